@@ -17,7 +17,7 @@ type Check<D> = fn(&D, &Path);
 /// # Panics
 /// If a check fails. The message names it.
 pub fn check_disk<D: Disk>(disk: &D, root: &Path) {
-    let checks: [(&str, Check<D>); 11] = [
+    let checks: [(&str, Check<D>); 12] = [
         ("open-modes", open_modes),
         ("reading", reading),
         ("writing", writing),
@@ -27,6 +27,7 @@ pub fn check_disk<D: Disk>(disk: &D, root: &Path) {
         ("exchanging", exchanging),
         ("removing", removing),
         ("listing", listing),
+        ("space", space),
         ("locking", locking),
         ("crash-safe", crash_safe),
     ];
@@ -229,6 +230,13 @@ pub fn listing<D: Disk>(disk: &D, root: &Path) {
     fails(disk.create_dir_all(&root.join("a/below")), ErrorKind::NotADirectory, "a file is in the way");
     good(disk.sync_dir(root), "sync_dir");
     fails(disk.sync_dir(&root.join("none")), ErrorKind::NotFound, "syncing a missing directory");
+}
+
+/// The usable space is part of the total.
+pub fn space<D: Disk>(disk: &D, root: &Path) {
+    let space = good(disk.space(root), "space");
+    assert!(space.total > 0 && space.usable <= space.total, "{space:?}");
+    fails(disk.space(&root.join("none")), ErrorKind::NotFound, "the space of a missing directory");
 }
 
 /// A lock is exclusive until it is dropped.

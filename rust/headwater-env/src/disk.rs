@@ -56,6 +56,15 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
+/// The size of a file system, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// The size of the whole file system.
+    pub total: u64,
+    /// What this process can still write.
+    pub usable: u64,
+}
+
 /// A file system. Cheap to clone; clones refer to the same disk.
 pub trait Disk: Clone + Send + Sync + 'static {
     /// An open file of this disk.
@@ -88,6 +97,9 @@ pub trait Disk: Clone + Send + Sync + 'static {
 
     /// Returns whether a file or directory exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
+
+    /// Returns the size of the file system that contains `path`.
+    fn space(&self, path: &Path) -> io::Result<DiskSpace>;
 
     /// Opens a directory. The returned function does the same as [`Disk::sync_dir`], but needs no new file descriptor.
     fn open_dir(&self, path: &Path) -> io::Result<impl Fn() -> io::Result<()>>;

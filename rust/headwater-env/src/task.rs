@@ -74,7 +74,8 @@ impl<T> Future for TaskHandle<T> {
     }
 }
 
-fn panic_message(payload: &(dyn Any + Send)) -> String {
+/// Returns the message of a panic, for example from `catch_unwind`.
+pub fn panic_message(payload: &(dyn Any + Send)) -> String {
     if let Some(text) = payload.downcast_ref::<&str>() {
         (*text).to_owned()
     } else if let Some(text) = payload.downcast_ref::<String>() {

@@ -1,9 +1,9 @@
-//! DescribeLogDirs: the data directory with its partitions and their sizes.
+//! DescribeLogDirs: the data directory with its partitions, their sizes, and the size of the disk (KIP-827).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use headwater_env::Env;
+use headwater_env::{Disk, Env};
 use headwater_protocol::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
     DescribeLogDirsTopic,
@@ -29,10 +29,15 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeLogDirsReques
         Some(_) => ErrorCode::KafkaStorageError,
         None => ErrorCode::None,
     };
+    let path = call.node.log_dir.path();
+    let space = call.node.env.disk().space(path).ok();
+    let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     response.results.push(DescribeLogDirsResult {
         error_code: code.code(),
-        log_dir: Str::from(call.node.log_dir.path().to_string_lossy().into_owned()),
+        log_dir: Str::from(path.to_string_lossy().into_owned()),
         topics: topics(&call, &request),
+        total_bytes: space.map_or(-1, |space| bytes(space.total)),
+        usable_bytes: space.map_or(-1, |space| bytes(space.usable)),
         ..DescribeLogDirsResult::default()
     });
     call.reply(&response)

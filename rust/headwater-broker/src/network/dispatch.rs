@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use headwater_env::Env;
+use headwater_env::{Env, panic_message};
 use headwater_protocol::{ApiKey, Reader, RequestHeader, Str};
 
 use super::{ConnectionError, Frame};
@@ -37,7 +37,7 @@ async fn guard<T>(
 ) -> Result<T, ConnectionError> {
     match AssertUnwindSafe(request).catch_unwind().await {
         Ok(outcome) => outcome.map_err(ConnectionError::from),
-        Err(payload) => Err(ConnectionError::Panic(panic_text(payload.as_ref()))),
+        Err(payload) => Err(ConnectionError::Panic(panic_message(payload.as_ref()))),
     }
 }
 
@@ -101,11 +101,6 @@ fn peek(frame: &Bytes) -> Result<(i16, i16), HandlerError> {
         }
         _ => Err(HandlerError::Disconnect("the request has no header")),
     }
-}
-
-fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
-    let text = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| payload.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".to_owned())
 }
 
 #[cfg(test)]

@@ -158,7 +158,9 @@ async fn the_cluster_its_directories_and_its_producers_are_described() {
 
     let everything = DescribeLogDirsRequest { topics: None };
     let directories = client.call(&everything, 4).await;
-    let topic = &directories.results[0].topics[0];
+    let directory = &directories.results[0];
+    assert!(0 < directory.usable_bytes && directory.usable_bytes <= directory.total_bytes, "{directory:?}");
+    let topic = &directory.topics[0];
     assert_eq!((&*topic.name, topic.partitions.len()), ("t", 2));
     assert!(topic.partitions[1].partition_size > 0 && topic.partitions[0].partition_size == 0);
 

@@ -193,7 +193,7 @@ mod system {
 
     use super::ReadOnlyFile;
 
-    /// Most files in one message.
+    /// Maximum number of files in one message.
     const FILES_PER_MESSAGE: usize = 1;
 
     /// How many connections can wait to be accepted.

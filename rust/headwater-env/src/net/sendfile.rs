@@ -11,7 +11,7 @@ use tokio::io::Interest;
 
 use super::tcp::TcpStream;
 
-/// Most bytes that one call of [`sendfile`] sends, so that other connections on the same thread can continue in
+/// Maximum number of bytes that one call of [`sendfile`] sends, so that other connections on the same thread can continue in
 /// between.
 pub const SENDFILE_BYTES_MAX: usize = 256 * 1024;
 

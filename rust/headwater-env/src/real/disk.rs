@@ -12,7 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::lock;
-use crate::disk::{DirEntry, DirLock, Disk, DiskFile, FileMap, LockError, OpenMode};
+use crate::disk::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, OpenMode};
 
 /// The real file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -84,6 +84,12 @@ impl Disk for RealDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         path.try_exists()
+    }
+
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        let status = rustix::fs::statvfs(path)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(status.f_frsize);
+        Ok(DiskSpace { total: bytes(status.f_blocks), usable: bytes(status.f_bavail) })
     }
 
     fn open_dir(&self, path: &Path) -> io::Result<impl Fn() -> io::Result<()>> {

@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 
 use super::faults::{Counters, Fault, Operation};
 use super::world::{NodeId, World, power_lost};
-use crate::disk::{DirEntry, DirLock, Disk, DiskFile, FileMap, LockError, LockHolder, OpenMode};
+use crate::disk::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder, OpenMode};
 
 /// The process id of all processes on simulated machines.
 pub(super) const SIMULATED_PID: u32 = 1;
@@ -192,6 +192,13 @@ impl Disk for SimDisk {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        let world = self.world()?;
+        world.resolve(path)?;
+        let total = world.capacity.unwrap_or(u64::MAX);
+        Ok(DiskSpace { total, usable: total.saturating_sub(world.used()) })
     }
 
     fn open_dir(&self, path: &Path) -> io::Result<impl Fn() -> io::Result<()>> {

@@ -295,7 +295,7 @@ impl World {
     }
 
     /// Returns the total size of all files that have a name, including gaps.
-    fn used(&self) -> u64 {
+    pub(super) fn used(&self) -> u64 {
         let mut used = 0;
         let mut dirs = vec![ROOT];
         while let Some(id) = dirs.pop() {
