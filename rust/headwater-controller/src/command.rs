@@ -150,7 +150,7 @@ impl Command {
                 }))
             }
             Command::PreferLeaders => {
-                let records = election::prefer(draft.image(), PREFERRED_AT_ONCE_MAX);
+                let records = election::prefer(draft.image(), draft.policy(), PREFERRED_AT_ONCE_MAX);
                 let count = records.len();
                 draft.take(records);
                 Reply::Preferred(count)

@@ -383,7 +383,7 @@ impl<E: Env> Steward<E> {
         }
         match self.carry_out(Command::PreferLeaders).await {
             Ok(Reply::Preferred(count)) if count > 0 => {
-                tracing::info!(partitions = count, "moved leadership to preferred leaders");
+                tracing::info!(partitions = count, "elected preferred leaders");
             }
             outcome => report(outcome.map(drop)),
         }

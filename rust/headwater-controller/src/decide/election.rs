@@ -220,15 +220,28 @@ fn each(
     records.into_iter().map(MetadataRecord::PartitionChange).collect()
 }
 
-/// Moves leadership back to the preferred leaders (the first replicas), for at most `count_max` partitions.
-pub(crate) fn prefer(image: &MetadataImage, count_max: usize) -> Vec<MetadataRecord> {
+/// Moves leadership back to the preferred leaders (the first replicas), for at most `count_max` partitions. Partitions without
+/// a leader get one if an unclean election was allowed in the meantime.
+pub(crate) fn prefer(
+    image: &MetadataImage,
+    policy: &dyn ConfigPolicy,
+    count_max: usize,
+) -> Vec<MetadataRecord> {
+    let is_active = |id| image.brokers.is_active(id);
     let mut records = Vec::new();
     for topic in image.topics.iter() {
         for (index, partition) in (0..).zip(&topic.partitions) {
             if records.len() == count_max {
                 return records;
             }
-            records.extend(prefer_one(image, topic, index, partition).map(MetadataRecord::PartitionChange));
+            let change = match partition.leader {
+                NO_LEADER => {
+                    let unclean = allows_unclean(image, policy, &topic.name);
+                    fill_vacancy(topic, index, partition, &is_active, unclean)
+                }
+                _ => prefer_one(image, topic, index, partition),
+            };
+            records.extend(change.map(MetadataRecord::PartitionChange));
         }
     }
     records

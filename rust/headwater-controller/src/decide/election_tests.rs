@@ -6,7 +6,11 @@ use headwater_record::Uuid;
 use proptest::prelude::*;
 
 use super::*;
+use crate::decide::configs::AcceptAnyConfig;
 use crate::decide::reassign::retarget;
+use crate::decide::testing::{broker, cluster, replay, with_topic};
+use crate::image::{BrokerState, ConfigResource};
+use crate::records::{BrokerRecord, ConfigRecord};
 
 fn topic(min_insync_replicas: i32) -> TopicImage {
     TopicImage { name: "a".into(), id: Uuid::from_bytes([1; 16]), min_insync_replicas, partitions: vec![] }
@@ -127,6 +131,29 @@ fn an_unclean_election_happens_only_where_it_is_allowed() {
         };
         assert_eq!(after(&alone, settle(&topic(1), 0, &alone, event)).leader, leader);
     }
+}
+
+#[test]
+fn a_partition_without_a_leader_gets_one_when_unclean_elections_are_allowed() {
+    let mut image = cluster(2, &[]);
+    let topic_id = with_topic(&mut image, "a", 1, 2);
+    let only_first = PartitionChangeRecord {
+        leader: Some(NO_LEADER),
+        isr: Some(vec![1]),
+        ..PartitionChangeRecord::of(topic_id, 0)
+    };
+    let stopped = BrokerRecord { state: BrokerState::Fenced, ..broker(1, 1) };
+    replay(&mut image, &[MetadataRecord::PartitionChange(only_first), MetadataRecord::Broker(stopped)]);
+    assert_eq!(prefer(&image, &AcceptAnyConfig, 9), []);
+    let allowed = ConfigRecord {
+        resource: ConfigResource::topic("a"),
+        key: UNCLEAN_ELECTION.to_owned(),
+        value: Some("true".to_owned()),
+    };
+    replay(&mut image, &[MetadataRecord::Config(allowed)]);
+    let elected = prefer(&image, &AcceptAnyConfig, 9);
+    replay(&mut image, &elected);
+    assert_eq!(image.topics.partition("a", 0).unwrap().leader, 2);
 }
 
 #[test]
