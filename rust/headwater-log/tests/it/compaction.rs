@@ -233,6 +233,27 @@ fn consumers_skip_empty_batches() {
     assert_eq!(batches(&bytes).next().expect("a batch").expect("whole").header().record_count, 0);
 }
 
+/// Otherwise, a new replica could not tell followers where an epoch ended, and they would keep records that it does not have.
+#[test]
+fn a_copy_of_a_compacted_log_has_the_same_leader_epochs() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = opened(&folder.path().join("t-0"));
+    let value = "x".repeat(100);
+    let mut epochs = (0..).flat_map(|epoch| [epoch; 3]);
+    for pass in ["first", "second"] {
+        for epoch in epochs.by_ref().take(300) {
+            let batch = keyed(Compression::None, None, &[("same", Some(&value))]);
+            log.append_as_leader(batch, epoch, Origin::Client, 0).expect("appended");
+        }
+        log.flush().expect("flushed");
+        log.set_high_watermark(log.log_end());
+        assert!(log.compact(0, KEYS_MAX).expect("compacted").segments > 1);
+        let copy = opened(&folder.path().join(pass));
+        copy.append_as_follower(&read_all(&log, 0)).expect("appended");
+        assert_eq!(copy.leader_epochs(), log.leader_epochs());
+    }
+}
+
 #[test]
 fn retention_deletes_empty_segments_with_the_next_one() {
     let folder = tempfile::tempdir().unwrap();

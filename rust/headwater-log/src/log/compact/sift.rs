@@ -32,6 +32,8 @@ pub(super) struct Sieve<'a, E: Env> {
     last_of_producers: HashSet<i64>,
     /// Producers whose current transaction still has a batch in the log, so its marker must be kept.
     in_transaction: HashSet<i64>,
+    /// The leader epoch of the previous batch.
+    leader_epoch: Option<i32>,
 }
 
 impl<'a, E: Env> Sieve<'a, E> {
@@ -48,6 +50,7 @@ impl<'a, E: Env> Sieve<'a, E> {
             horizon_ms: now_ms.saturating_add(log.config().delete_retention_ms),
             last_of_producers: last_of_producers(log, &scope.segments)?,
             in_transaction: HashSet::new(),
+            leader_epoch: None,
         })
     }
 
@@ -89,8 +92,11 @@ impl<'a, E: Env> Sieve<'a, E> {
         if header.base_offset >= self.newest.mapped_to() {
             return Ok(Sifted::Whole);
         }
-        // The last batch stays, so that the segment still ends where the next one begins.
-        let must_stay = is_last || self.last_of_producers.contains(&header.base_offset);
+        let epoch = header.partition_leader_epoch;
+        let begins_epoch = self.leader_epoch.replace(epoch) != Some(epoch);
+        // The last batch stays, so that the segment still ends where the next one begins. The first batch of each leader
+        // epoch stays, so that a new replica learns from the copied log where the epochs begin.
+        let must_stay = is_last || begins_epoch || self.last_of_producers.contains(&header.base_offset);
         if header.is_control() {
             return self.sift_marker(view, buffer, must_stay);
         }
