@@ -22,6 +22,7 @@ use headwater_protocol::messages::alter_partition_reassignments::{
 use headwater_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
+use headwater_protocol::messages::metadata::MetadataResponseBroker;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{BatchView, DecompressBuffer, TopicPartition, batches};
 use tokio::time::{sleep, timeout};
@@ -582,6 +583,28 @@ fn the_id_of_a_fenced_broker_is_not_given_away_while_it_runs() {
         let outcome = machine.spawn("starts with an id in use", start).await.unwrap();
         let error = outcome.err().expect("the id is in use").to_string();
         assert!(error.contains("belongs to a running node"), "{error}");
+    });
+}
+
+/// Clients look for the controller among the brokers in the response, and some wait until they find it.
+#[test]
+fn a_fenced_broker_is_not_reported_as_the_controller() {
+    sim::run(1, |env| async move {
+        let cluster = Cluster::found(&env).await;
+        cluster.create_topic().await;
+        let metadata = Client::memory(cluster.broker(0)).await.call(&all_topics(), 12).await;
+        let leads = |index: &usize| cluster.broker(*index).node_id() == metadata.controller_id;
+        let leader = (0..3).find(leads).expect("the quorum has a leader");
+        let fault = Fault::new(Operation::Sync, ErrorKind::Other).on("/t-").lasting();
+        cluster.machines[leader].env.disk().fail(fault);
+        let producer = cluster.producer(&env.new_machine());
+        while !is_fenced(&cluster, leader).await {
+            produce_soon(&producer, 0).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        let metadata = Client::memory(cluster.broker((leader + 1) % 3)).await.call(&all_topics(), 12).await;
+        let is_controller = |broker: &MetadataResponseBroker| broker.node_id == metadata.controller_id;
+        assert!(metadata.brokers.iter().any(is_controller), "{metadata:?}");
     });
 }
 

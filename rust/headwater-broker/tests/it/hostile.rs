@@ -2,6 +2,8 @@
 
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::messages::create_topics::CreatableTopic;
+use headwater_protocol::messages::find_coordinator::FindCoordinatorRequest;
+use headwater_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use headwater_protocol::messages::produce::ProduceRequest;
 use headwater_protocol::{ErrorCode, Reader, Str};
 use proptest::prelude::*;
@@ -114,6 +116,22 @@ async fn no_client_id_allows_writes_to_internal_topics() {
     let (_, response) = client.receive::<ProduceRequest>(PRODUCE).await;
     let code = response.responses[0].partition_responses[0].error_code;
     assert_eq!(ErrorCode::from_wire(code), ErrorCode::InvalidTopicException);
+}
+
+#[tokio::test]
+async fn offsets_of_a_repeated_partition_are_returned_once() {
+    let server = Server::start().await;
+    let mut client = server.tcp().await;
+    create_topic(&mut client, "t", 1, &[]).await;
+    client.call(&FindCoordinatorRequest { key: "g".into(), ..Default::default() }, 3).await;
+    let repeated = OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0; 1000] };
+    let request = OffsetFetchRequest {
+        group_id: "g".into(),
+        topics: Some(vec![repeated.clone(), repeated]),
+        ..Default::default()
+    };
+    let response = client.call(&request, 7).await;
+    assert_eq!(response.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(), 1);
 }
 
 /// A small request can have a large response. Many such requests arrive in one read.

@@ -1,5 +1,6 @@
 //! JoinGroup: new members, member ids, protocols, limits, and the time a rebalance takes.
 
+use bytes::Bytes;
 use headwater_coordinator::groups::*;
 
 use super::{Driver, join_request, rejoin, subscription};
@@ -43,6 +44,10 @@ fn invalid_joins_are_rejected_and_create_no_group() {
     let cases = [
         (
             JoinRequest { protocols: vec![("range".into(), too_large)], ..join_request(1) },
+            GroupError::UnknownServerError,
+        ),
+        (
+            JoinRequest { protocols: vec![("".into(), Bytes::new()); 200_000], ..join_request(1) },
             GroupError::UnknownServerError,
         ),
         (JoinRequest { group_id: "".into(), ..join_request(1) }, GroupError::InvalidGroupId),

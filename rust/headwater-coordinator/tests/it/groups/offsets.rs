@@ -47,6 +47,17 @@ fn a_commit_without_membership_creates_a_group() {
 }
 
 #[test]
+fn a_commit_that_would_take_too_much_memory_is_rejected() {
+    let mut driver = Driver::new();
+    let mut request = commit_request("", -1, 42);
+    request.group_id = "g".repeat(30_000).into();
+    let repeated = request.topics[0].partitions[0].clone();
+    request.topics[0].partitions = vec![repeated; 1_000];
+    assert_eq!(driver.commit_offset(request), Err(GroupError::InvalidCommitOffsetSize));
+    assert!(driver.log.is_empty());
+}
+
+#[test]
 fn a_new_coordinator_waits_until_the_offsets_in_its_log_are_committed() {
     let mut driver = Driver::new();
     driver.commit_offset(commit_request("", -1, 42)).unwrap();
