@@ -1,21 +1,20 @@
 """Checks the course's notebooks and runs them, as `make notebooks` does: `python notebooks/check.py [NAME...]`.
 
-Form. A notebook is committed without outputs, in one canonical writing (`--strip` makes both). It begins with a title
-and what it teaches. An exercise is three cells in a row that share a name:
+Format: notebooks are committed without outputs, in a normalized layout that `--strip` produces. They begin with a title
+and what they teach. An exercise is three cells in a row that share a name:
 
     exercise-NAME  (code, tag `exercise`)      what the student fills in: runs as it is, has a placeholder `...`
     check-NAME     (code, tag `check`)         says right or wrong, with a hint in words, through `course.check`
     solution-NAME  (markdown, tag `solution`)  `<details>` around one block of Python that replaces the exercise
 
-The solution is text, not a code cell: "Run all" must never run it over the student's own.
+The solution is text, so "Run all" never overwrites the student's answer.
 
-Run. Every notebook runs from top to bottom in a kernel of this interpreter and in an empty directory. At an exercise
-the placeholder runs first and the check must say "not yet"; it must say so again when the results are None, as of a
-function that forgot to `return`; then the solution runs and the check must say "right".
+Execution: each notebook runs from top to bottom, with this interpreter and in an empty directory. Each check must fail
+for the placeholder and for results of None, as if a `return` was forgotten, and pass for the solution.
 
-A notebook whose metadata has `"headwater": {"kafka": true}` is given the address of an Apache Kafka in the variable
-HEADWATER_COURSE_KAFKA where a JDK and Kafka's jars (or Maven, to fetch them) are there; elsewhere it runs as it does
-for a student who has no Kafka.
+A notebook whose metadata has `"headwater": {"kafka": true}` gets the address of an Apache Kafka in the variable
+HEADWATER_COURSE_KAFKA, if a JDK and Kafka's JARs (or Maven, to download them) are available. Otherwise it runs as it
+does for a student without Kafka.
 """
 
 from __future__ import annotations
@@ -77,11 +76,11 @@ def read(path: Path) -> nbformat.NotebookNode:
         text = path.read_text("utf-8")
         raw = json.loads(text)
     except ValueError as error:
-        raise Broken(f"is no notebook: {error}") from None
+        raise Broken(f"invalid notebook: {error}") from None
     if not isinstance(raw, dict) or (raw.get("nbformat"), raw.get("nbformat_minor")) != (4, 5):
-        raise Broken("is no notebook of format 4.5, the first whose cells have ids")
+        raise Broken("must have notebook format 4.5")
     for error in iter_validate(raw):
-        raise Broken(f"is no notebook: {error.message.splitlines()[0][:200]}")
+        raise Broken(f"invalid notebook: {error.message.splitlines()[0][:200]}")
     for name, count in Counter(cell["id"] for cell in raw["cells"]).items():
         if count > 1:
             raise Broken(f"{count} cells have the id `{name}`")
@@ -89,7 +88,7 @@ def read(path: Path) -> nbformat.NotebookNode:
 
 
 def canonical(notebook: nbformat.NotebookNode) -> str:
-    """The one writing in which a notebook is committed: nothing in it depends on who ran it last."""
+    """Returns the normalized text of a notebook, which does not depend on its last execution."""
     cells = []
     for cell in notebook.cells:
         kept: dict[str, Any] = {"cell_type": cell.cell_type, "id": cell.id}
@@ -256,7 +255,7 @@ class Run:
         check = self.notebook.cells[index]
         refused = self.attempt(check, index)
         if refused is None:
-            raise Broken(f"cell `{check.id}` says right to {what}")
+            raise Broken(f"cell `{check.id}` accepts {what}")
         if refused.ename != "NotYet":
             raise Broken(f"cell `{check.id}` broke on {what}: {plain(refused)}")
 

@@ -214,9 +214,7 @@ def run(data: Path) -> None:
     total, size = expected.count, sum(len(f.key) + len(f.value) for f in flights)
     print(f"{total:,} departures of 2013, {size / 1e6:,.0f} MB of keys and values\n")
 
-    # As in Kafka's settings for a single node: do not wait three seconds for more members before the first rebalance.
-    config = {"group.initial.rebalance.delay.ms": 0}
-    with headwater.Broker(data / "broker", config=config) as broker:
+    with headwater.Broker(data / "broker") as broker:
         headwater.Admin(broker).create_topic(TOPIC, partitions=PARTITIONS, config={"retention.ms": "-1"})
         step("produce", total, size, lambda p: produce(broker, flights, p))
 

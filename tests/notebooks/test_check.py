@@ -213,13 +213,13 @@ def test_each_fault_is_reported(course: Path, break_it: Callable[[NotebookNode],
 @pytest.mark.parametrize(
     ("content", "expected"),
     [
-        (b"", "is no notebook: Expecting value"),
-        (b"{", "is no notebook: Expecting property name"),
-        (b"\xff", "is no notebook: 'utf-8' codec can't decode byte 0xff"),
-        (b"[]", "is no notebook of format 4.5"),
-        (b"{}", "is no notebook of format 4.5"),
-        (b'{"nbformat": 4, "nbformat_minor": 4, "metadata": {}, "cells": []}', "is no notebook of format 4.5"),
-        (b'{"nbformat": 4, "nbformat_minor": 5, "metadata": {}}', "is no notebook: 'cells' is a required property"),
+        (b"", "invalid notebook: Expecting value"),
+        (b"{", "invalid notebook: Expecting property name"),
+        (b"\xff", "invalid notebook: 'utf-8' codec can't decode byte 0xff"),
+        (b"[]", "must have notebook format 4.5"),
+        (b"{}", "must have notebook format 4.5"),
+        (b'{"nbformat": 4, "nbformat_minor": 4, "metadata": {}, "cells": []}', "must have notebook format 4.5"),
+        (b'{"nbformat": 4, "nbformat_minor": 5, "metadata": {}}', "invalid notebook: 'cells' is a required property"),
     ],
 )
 def test_invalid_files(course: Path, content: bytes, expected: str) -> None:
@@ -236,11 +236,11 @@ def test_cells_need_unique_ids(course: Path) -> None:
     path.write_text(path.read_text("utf-8").replace('"id": "start"', '"id": "sum"'), "utf-8")
     assert list(check.faults(path)) == ["2 cells have the id `sum`"]
     path.write_text(path.read_text("utf-8").replace('"id": "sum",', ""), "utf-8")
-    assert list(check.faults(path)) == ["is no notebook: 'id' is a required property"]
+    assert list(check.faults(path)) == ["invalid notebook: 'id' is a required property"]
     committed = path.read_bytes()
     stripped = checker(course, "--strip")
     assert (stripped.returncode, stripped.stdout) == (1, "")
-    assert stripped.stderr == "error: 01-numbers.ipynb: is no notebook: 'id' is a required property\n"
+    assert stripped.stderr == "error: 01-numbers.ipynb: invalid notebook: 'id' is a required property\n"
     assert path.read_bytes() == committed
 
 
@@ -313,7 +313,7 @@ def run(notebook: NotebookNode, work: Path) -> None:
 def test_a_check_must_reject_the_placeholder(tmp_path: Path) -> None:
     notebook = lesson()
     cell(notebook, "check-two").source = 'check("it is two", two, "...")'
-    with pytest.raises(check.Broken, match=r"^cell `check-two` says right to the unsolved exercise$"):
+    with pytest.raises(check.Broken, match=r"^cell `check-two` accepts the unsolved exercise$"):
         run(notebook, tmp_path)
 
 

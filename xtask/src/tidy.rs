@@ -76,7 +76,7 @@ fn has_extension(path: &Path, wanted: &[&str]) -> bool {
 fn check(path: &Path, text: &str, findings: &mut Vec<String>) {
     let mut find =
         |line: usize, finding: &str| findings.push(format!("{}:{line}: {finding}", path.display()));
-    if !has_extension(path, &["rs", "py", "pyi", "toml", "md", "schema", "sh", "yml", "yaml"]) {
+    if !has_extension(path, &["rs", "py", "pyi", "toml", "md", "ipynb", "schema", "sh", "yml", "yaml"]) {
         return;
     }
     let generated = text.starts_with(MARK);
@@ -152,10 +152,9 @@ mod tests {
         for (phrases, instead) in PROSE {
             for phrase in phrases {
                 let sentence = format!("First line.\n{}{}.\n", phrase[..1].to_uppercase(), &phrase[1..]);
-                for path in ["a.md", "a.py", "a.schema"] {
+                for path in ["a.md", "a.py", "a.ipynb", "a.schema"] {
                     assert_eq!(findings(path, &sentence), [format!("{path}:2: `{phrase}`; {instead}")]);
                 }
-                assert!(findings("a.ipynb", &sentence).is_empty());
                 assert!(findings("a.rs", &format!("{MARK}; do not edit.\n\n//! {phrase}\n")).is_empty());
                 assert!(findings(THIS_FILE, &format!("//! {phrase}\n")).is_empty());
             }

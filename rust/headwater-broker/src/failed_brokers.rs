@@ -29,7 +29,7 @@ const DETECTION_TIME: Duration = Duration::from_millis(2);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long responses wait for new leaders. If the failed broker also led the metadata quorum, an election comes first.
 const NEW_LEADERS_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a broker that could not be reached is not probed again.
+/// How long to wait before an unreachable broker is probed again.
 const FORGET_AFTER: Duration = Duration::from_secs(30);
 
 /// A broker whose connections were lost.

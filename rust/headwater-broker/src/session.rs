@@ -19,7 +19,10 @@ use crate::node::Node;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BrokerFailure {
     /// Give every node its own data directory and node id.
-    #[error("node {0} was removed from the cluster, or another node has started with the same id")]
+    #[error(
+        "node {0} was removed from the cluster or replaced by another machine: start this one with an empty data \
+         directory and another `--node-id`"
+    )]
     Replaced(i32),
     /// The metadata contains records of a newer version, or differs from that of the other nodes.
     #[error("this node can no longer apply the metadata of the cluster: {0}")]

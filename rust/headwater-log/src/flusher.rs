@@ -23,7 +23,7 @@ use crate::error::StorageError;
 use crate::journal::{Journal, Written};
 use crate::log::{FlushPlan, Log, Moved, Tail};
 
-/// Most jobs on the blocking pool: files of a directory are synced in parallel. Syncing 16 files took 4.7 ms one by one
+/// Maximum number of jobs on the blocking pool: files of a directory are synced in parallel. Syncing 16 files took 4.7 ms one by one
 /// and 1.7 ms eight at a time.
 const JOBS_MAX: usize = 10;
 /// Bytes after which a round takes no further logs.

@@ -3,7 +3,7 @@
 //! Data that this process appended is trusted. Data from earlier processes is checked on the first read. Recovery does
 //! not check data below the recovery point, so this is where bit rot there is found.
 
-/// Most ranges stored per segment. Beyond this the smallest range is dropped, which costs another check.
+/// Maximum number of ranges stored per segment. Beyond this the smallest range is dropped, which costs another check.
 const RANGES_MAX: usize = 64;
 
 /// The checked ranges `from..to`, sorted and disjoint. Each begins and ends at a batch border.

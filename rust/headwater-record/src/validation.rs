@@ -14,7 +14,7 @@ use crate::record::{RECORD_SIZE_MIN, RecordDefect, record_timestamp, take_record
 use crate::scan::{ScanError, ScannedRecord, scan_compressed};
 use crate::{BatchHeader, BatchView, Compression, DecompressError, NO_TIMESTAMP, TimestampType, patch};
 
-/// Most record errors that are reported individually. Further ones are only counted.
+/// Maximum number of record errors that are reported individually. Further ones are only counted.
 pub const RECORD_ERRORS_MAX: usize = 1000;
 
 /// The requirements of a topic's configuration.

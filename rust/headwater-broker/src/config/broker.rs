@@ -32,7 +32,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::list("controller.listener.names", "", "The names of the listeners for controllers of other nodes. Headwater never opens them."),
     Key::list("controller.quorum.bootstrap.servers", "", "The addresses of the nodes of a cluster, `host:port`. A new node joins their cluster, or forms a new one with them if all have the same list."),
     Key::list("controller.quorum.voters", "", "The controllers of a cluster, `id@host:port`. Headwater chooses them itself.").ignored(),
-    Key::int("default.replication.factor", "-1", "The number of replicas of a new topic if the request does not set it; -1 for 3, or the number of brokers if that is lower."),
+    Key::int("default.replication.factor", "-1", "The number of replicas of a new topic if the request does not set it; -1 for 3, or the number of brokers if that is lower. Kafka's default is 1."),
     Key::boolean("delete.topic.enable", "true", "Whether topics can be deleted."),
     Key::int("fetch.max.bytes", "57671680", "The largest response to a fetch request, in bytes. A single batch may be larger.").at_least(1024),
     Key::long("follower.replication.throttled.rate", MAX, "The limit for throttled replicas that copy from their leaders, in bytes per second.").at_least(0).ignored().dynamic(),
@@ -41,7 +41,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("group.consumer.max.size", MAX_INT, "The largest number of members in a group that uses the consumer protocol.").at_least(1).ignored(),
     Key::int("group.consumer.session.timeout.ms", "45000", "How long a member that uses the consumer protocol may go without heartbeats before it is removed, in milliseconds.").at_least(1).ignored(),
     Key::int("group.coordinator.cached.buffer.max.bytes", "1048588", "The largest write buffer that Kafka's group coordinator keeps, in bytes.").at_least(524_288).ignored().dynamic(),
-    Key::list("group.coordinator.rebalance.protocols", "classic", "The supported group protocols. Headwater supports `classic`.")
+    Key::list("group.coordinator.rebalance.protocols", "classic", "The supported group protocols. Headwater supports only `classic`.")
         .valid(Valid::ListOf(&["classic", "consumer", "share", "streams"]))
         .ignored(),
     Key::int("group.initial.rebalance.delay.ms", "3000", "How long the first rebalance of an empty group waits for more members, in milliseconds. A broker started without a configuration file uses 0, like Kafka's sample configuration."),

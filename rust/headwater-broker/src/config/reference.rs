@@ -8,7 +8,7 @@ use super::{broker_keys, topic_keys};
 /// Returns the page as Markdown.
 pub fn reference_page() -> String {
     let mut page = String::from(
-        "# Configuration\n\nThe names, types and defaults of the settings are those of Apache Kafka 4.3. Settings with the prefix `headwater.` only exist in Headwater. Settings marked *no effect* are accepted and listed, but Headwater does not use their values. Elements of a list are separated by commas.\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
+        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.3, and its defaults unless the description says otherwise. Settings with the prefix `headwater.` only exist in Headwater. Settings marked *no effect* are accepted and listed, but Headwater does not use their values. Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater topic alter -c`. Set broker settings with `headwater start --config FILE` or `-c`.\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
     );
     section(&mut page, "Topic settings", topic_keys());
     section(&mut page, "Broker settings", broker_keys());

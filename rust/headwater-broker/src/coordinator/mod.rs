@@ -6,13 +6,7 @@
 //!                Leadership                            └──▶ effects: the markers that end a transaction
 //! ```
 //!
-//! | task | started by | ends when |
-//! |---|---|---|
-//! | one per loaded partition ([`actor`]) | [`CoordinatorRuntime::load`] | unload, the log is gone, the broker stops |
-//! | the task that follows leadership ([`leadership`]) | the start of the broker | the broker stops |
-//! | one per transaction that is ending ([`ending`]) | the committed decision to end it | all markers are written, or the broker stops |
-//!
-//! Each kind of coordinator consists of a shard, a topic and settings. Share groups could be added as a third kind.
+//! `docs/tasks.md` lists the tasks. Each kind of coordinator consists of a shard, a topic and settings. Share groups could be added as a third kind.
 
 mod actor;
 mod batch;

@@ -75,7 +75,7 @@ pub(crate) struct Partition<E: Env> {
     caught_up: Arc<Marked>,
     /// `replica.lag.time.max.ms`.
     lag_max: Duration,
-    /// When this broker, as the leader, could last not append a batch because its disk was full.
+    /// When an append last failed because the disk of this leader was full.
     full_at: Mutex<Option<Instant>>,
     /// Set when the data directory fails, the replica is removed or the broker stops.
     gone: AtomicBool,

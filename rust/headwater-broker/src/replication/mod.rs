@@ -14,13 +14,7 @@
 //! Requests and responses only contain partitions that have changed (fetch sessions, KIP-227). So the cost of replication
 //! depends on the records, and hardly on the number of partitions.
 //!
-//! | task | started by | ends | waits for |
-//! |---|---|---|---|
-//! | `replication` | the broker's start | the broker stops | a leader that was not followed before |
-//! | `fetch-from-leader`, one per followed node | `replication` | the broker stops | records, or other partitions to follow |
-//! | `keep-in-sync-replicas` | the broker's start | the broker stops | followers that catch up, and half of `replica.lag.time.max.ms` if there are followers |
-//!
-//! In a single-node cluster, all of them sleep.
+//! `docs/tasks.md` lists the tasks. In a single-node cluster, all of them sleep.
 
 mod fetcher;
 mod in_sync;

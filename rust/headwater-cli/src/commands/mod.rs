@@ -61,7 +61,7 @@ async fn run_other(command: Other, session: &Session) -> Result<(), Failure> {
     }
 }
 
-/// Reports what was deleted. An item whose deletion failed with `accepted` does not exist, which is no failure then.
+/// Reports what was deleted. Items that fail with `accepted` did not exist, which is not an error.
 pub(crate) fn report_deleted(
     kind: &str,
     outcomes: Each<String, ()>,
@@ -69,11 +69,11 @@ pub(crate) fn report_deleted(
 ) -> Result<(), Failure> {
     let outcomes = outcomes.into_iter().map(|(name, outcome)| match outcome {
         Ok(()) => {
-            print_to_stderr(&format!("deleted {kind}`{name}`"));
+            print_to_stderr(&format!("deleted {kind} `{name}`"));
             Ok(())
         }
         Err(error) if accepted.is_some() && error.code() == accepted => {
-            print_to_stderr(&format!("{kind}`{name}` does not exist"));
+            print_to_stderr(&format!("{kind} `{name}` does not exist"));
             Ok(())
         }
         Err(error) => Err(error.into()),

@@ -1,7 +1,7 @@
 //! `headwater start`: runs a server in the foreground.
 //!
 //! The configuration is assembled and checked before the runtime starts, because it sets the number of runtime threads.
-//! Later sources override earlier ones: `--config FILE`, then each `-c`, then `--listen`, `--advertise` and `--data`.
+//! Later sources override earlier ones: `--config FILE`, then each `-c`, then the other options.
 
 use crate::arguments::{examples, key_value};
 use crate::failure::{Failure, print_to_stderr};
@@ -163,7 +163,7 @@ impl Server {
         let broker = session.unless_interrupted(async { started.await.map_err(start_failure) }).await?;
         tracing::info!(data = %data.display(), cluster_id = %broker.cluster_id(), "started");
         if let Some(address) = broker.local_address() {
-            // A closed stdout is no error.
+            // Ignore a closed stdout.
             drop(session.print(format!("headwater is serving at {address}\n")).await);
         }
         let failure = tokio::select! {

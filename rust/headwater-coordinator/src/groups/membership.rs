@@ -69,14 +69,11 @@ impl Step<'_> {
     }
 
     fn leave(&mut self, member: LeavingMember) -> LeftMember {
-        let result = match self.find_leaving(&member) {
-            Ok(member_id) => {
-                self.remove_member(&member_id);
-                Ok(())
-            }
-            Err(error) => Err(error),
-        };
-        left(member, result.err())
+        let found = self.find_leaving(&member);
+        if let Ok(member_id) = &found {
+            self.remove_member(member_id);
+        }
+        left(member, found.err())
     }
 
     fn find_leaving(&self, member: &LeavingMember) -> Result<Name, GroupError> {

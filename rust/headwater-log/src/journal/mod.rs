@@ -31,7 +31,7 @@ use crate::log::{Inner, Log, Tail};
 use crate::types::DiskFileOf;
 pub(crate) use restore::{read_patches, restore_for_reading};
 
-/// Most files of a journal. If the segments of the older ones are not synced yet, flushes do without the journal.
+/// Maximum number of journal files. While the segments of the older ones are not synced, flushes bypass the journal.
 const FILES_MAX: usize = 3;
 /// Larger buffers are not kept between two writes.
 const BUFFER_KEPT_MAX: usize = 1 << 20;

@@ -15,7 +15,7 @@ use crate::scan::Found;
 use crate::segment::Segment;
 use crate::types::{Isolation, Slice};
 
-/// Most aborted transactions that one read returns (16 MiB).
+/// Maximum number of aborted transactions that one read returns (16 MiB).
 ///
 /// A fetch of a few MiB cannot reach this, since each transaction has a marker batch of 78 bytes.
 const ABORTED_MAX: usize = 1 << 20;

@@ -59,13 +59,13 @@ pub struct LogDirOptions {
     /// `log.cleaner.backoff.ms`: how often to check for logs to compact; `None` disables compaction. Default 15
     /// seconds.
     pub compaction_check_interval: Option<Duration>,
-    /// Most keys that one compaction pass handles, at about 48 bytes each. Default 2.8 million (128 MiB).
+    /// Maximum number of keys that one compaction pass handles, at about 48 bytes each. Default 2.8 million (128 MiB).
     pub compaction_keys_max: usize,
     /// How often checkpoints are written, like `log.flush.offset.checkpoint.interval.ms` in Kafka. Default 1 minute.
     pub checkpoint_interval: Duration,
     /// Size at which the next file of the journal begins, in bytes. There are up to three. Default 32 MiB.
     pub journal_file_bytes: u64,
-    /// Most files of sealed segments that are kept open. Default 512.
+    /// Maximum number of files of sealed segments that are kept open. Default 512.
     pub open_files_max: usize,
     /// How many logs are opened or closed in parallel. Default 8.
     pub parallel_opens_max: usize,

@@ -73,10 +73,10 @@ struct Awaited {
 
 /// How long to wait for the retry of a rejected producer. Producers normally retry much sooner.
 const AWAITED_MS: i64 = 10 * 60 * 1000;
-/// Most entries in `awaited`. Clients can send arbitrary producer ids, so the number must be bounded.
+/// Maximum number of entries in `awaited`. Clients can send arbitrary producer ids, so the number must be bounded.
 const AWAITED_MAX: usize = 100_000;
 
-/// Most producers without an open transaction. Clients can send arbitrary producer ids, and each takes about 200 bytes of
+/// Maximum number of producers without an open transaction. Clients can send arbitrary producer ids, and each takes about 200 bytes of
 /// memory.
 const IDLE_MAX: usize = 1_000_000;
 const _: () =

@@ -50,7 +50,7 @@ pub(crate) struct Consume {
     /// Name of the topic
     topic: String,
     /// Where to start: `beginning`, `end`, an offset, `-COUNT` before the end, a date and time, or `@MILLISECONDS`;
-    /// with `--group`, it applies only to partitions without a committed offset
+    /// with `--group`, only `beginning` or `end`, for partitions without a committed offset
     #[arg(long, value_name = "WHERE", default_value = "beginning", value_parser = From::parse, allow_hyphen_values = true)]
     from: From,
     /// Partitions to read [default: all]

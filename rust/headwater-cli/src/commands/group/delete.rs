@@ -27,6 +27,6 @@ impl Delete {
         let admin = self.connect.admin(session).await?;
         let names: Vec<&str> = self.groups.iter().map(String::as_str).collect();
         let accepted = self.if_exists.then_some(ErrorCode::GroupIdNotFound);
-        report_deleted("group ", admin.delete_groups(&names).await?, accepted)
+        report_deleted("group", admin.delete_groups(&names).await?, accepted)
     }
 }

@@ -30,6 +30,6 @@ impl Delete {
         let admin = self.connect.admin(session).await?;
         let names: Vec<&str> = self.topics.iter().map(String::as_str).collect();
         let accepted = self.if_exists.then_some(ErrorCode::UnknownTopicOrPartition);
-        report_deleted("", admin.delete_topics(&names).await?, accepted)
+        report_deleted("topic", admin.delete_topics(&names).await?, accepted)
     }
 }
