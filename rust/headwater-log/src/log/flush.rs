@@ -107,6 +107,7 @@ impl<E: Env> Log<E> {
             || state.names != state.names_synced
             || !state.unsynced.is_empty()
             || !state.unsynced_snapshots.is_empty()
+            || self.is_waiting_for_space()
             || self.0.is_start_outdated.load(Ordering::Acquire);
         if others_changed || range.end - range.start > JOURNALED_BYTES_MAX || !self.config().flush {
             return Ok(FlushPlan::Files);
@@ -175,6 +176,8 @@ impl<E: Env> Log<E> {
         let is_full = matches!(outcome, Err(StorageError::StorageFull { .. }));
         self.0.lacks_space.store(is_full, Ordering::Release);
         if is_full {
+            // Only a later flush ends this state, and a follower appends nothing that would cause one.
+            self.0.wake_flusher(self);
             self.0.notify(Moved::Flushed);
         }
         outcome
