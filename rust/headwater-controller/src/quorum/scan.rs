@@ -138,7 +138,7 @@ pub(super) fn create_segment<D: Disk>(
     Ok(Segment { number, path, file, last_index: None, end, allocated: bytes.len() as u64 })
 }
 
-/// Reads all segments. A torn tail of the last one is truncated, durably. Anything else that is wrong is an error, and
+/// Reads all segments. A torn tail of the last one is erased, durably. Anything else that is wrong is an error, and
 /// nothing is changed.
 pub(super) fn read_log<D: Disk>(disk: &D, directory: &Path) -> Result<Content<D::File>, OpenError> {
     let numbers = segment_numbers(disk, directory)?;
@@ -202,25 +202,30 @@ fn read_segment<D: Disk>(
         end: SEGMENT_HEADER_SIZE as u64,
         allocated: bytes.len() as u64,
     };
-    read_frames(&bytes, &mut segment, is_last, content)?;
+    let unsynced_from = read_frames(&bytes, &mut segment, is_last, content)?;
     if is_last {
-        settle_tail(&bytes, &mut segment)?;
+        settle_tail(bytes, unsynced_from, &segment)?;
     }
     content.segments.push_back(segment);
     Ok(())
 }
 
+/// Replays the frames of a segment. Returns the position of the first one that no later frame proves to be synced.
 fn read_frames<F: DiskFile>(
     bytes: &[u8],
     segment: &mut Segment<F>,
     is_last: bool,
     content: &mut Content<F>,
-) -> Result<(), OpenError> {
+) -> Result<u64, OpenError> {
+    // Sequence numbers and positions.
+    let mut unsynced = VecDeque::new();
     loop {
         let position = segment.end;
         let rest = bytes.get(position as usize..).unwrap_or_default();
         let reason = match decode_frame(rest) {
             Ok(framed) => {
+                while unsynced.pop_front_if(|(sequence, _)| *sequence <= framed.synced).is_some() {}
+                unsynced.push_back((framed.sequence, position));
                 take_frame(framed, segment, content)?;
                 continue;
             }
@@ -235,7 +240,7 @@ fn read_frames<F: DiskFile>(
             let reason = format!("{reason}, but the frame at byte {later} proves that it had been synced");
             return Err(damaged(&segment.path, position, reason));
         }
-        return Ok(());
+        return Ok(unsynced.front().map_or(position, |(_, position)| *position));
     }
 }
 
@@ -260,22 +265,25 @@ fn take_frame<F>(
     Ok(())
 }
 
-/// Truncates what follows the last frame, unless it is preallocated space. Then syncs the file: frames that a killed
-/// process had written but not synced have been read above and will be treated as durable.
-fn settle_tail<F: DiskFile>(bytes: &[u8], segment: &mut Segment<F>) -> Result<(), OpenError> {
-    let torn = bytes.get(segment.end as usize..).unwrap_or_default().iter().any(|byte| *byte != 0);
-    let settled = if torn {
-        tracing::warn!(
-            file = %segment.path.display(),
-            position = segment.end,
-            bytes = bytes.len() as u64 - segment.end,
-            "cutting the torn tail of the metadata log"
-        );
-        segment.allocated = segment.end;
-        segment.file.set_len(segment.end).and_then(|()| segment.file.sync())
-    } else {
-        segment.file.sync()
-    };
+/// Makes the frames that were read durable, and replaces a torn frame after them with zeros.
+///
+/// A sync alone is not enough: after a failed one, the operating system still returns the frames, but never writes them.
+/// So the frames from `unsynced_from` on are written again. The file keeps its size, because votes need the preallocated
+/// space if the disk is full.
+fn settle_tail<F: DiskFile>(
+    mut bytes: Vec<u8>,
+    unsynced_from: u64,
+    segment: &Segment<F>,
+) -> Result<(), OpenError> {
+    let end = segment.end as usize;
+    let torn = bytes[end..].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    if torn > 0 {
+        let file = segment.path.display();
+        tracing::warn!(%file, position = end, bytes = torn, "erasing the torn tail of the metadata log");
+        bytes[end..].fill(0);
+    }
+    let tail = &bytes[unsynced_from as usize..end + torn];
+    let settled = segment.file.write_all_at(tail, unsynced_from).and_then(|()| segment.file.sync());
     settled.map_err(|source| io_error("sync", &segment.path, source))
 }
 

@@ -279,7 +279,9 @@ impl<E: Env> Wal<E> {
             let Some(segment) = state.content.segments.back() else { return };
             (segment.file.clone(), state.content.next_sequence - 1, waiting)
         };
-        let result = self.shared.env.blocking(move || file.sync()).await;
+        let synced = self.shared.env.blocking(move || file.sync()).await;
+        // After a failed sync, a later one can succeed although frames were lost.
+        let result = synced.and_then(|()| self.state().check());
         {
             let mut state = self.state();
             match &result {

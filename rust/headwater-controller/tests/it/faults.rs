@@ -81,3 +81,22 @@ fn a_failed_start_says_what_and_where() {
         open(&env).await;
     });
 }
+
+/// The restarted process reads frames from the page cache that the failed sync has not written.
+#[test]
+fn a_power_cut_after_a_failed_sync_and_a_restart_loses_nothing() {
+    for seed in 0..10 {
+        sim::run(seed, |env| async move {
+            let controller = open(&env).await;
+            register(&controller, 1).await;
+            env.disk().fail_next(Operation::Sync, ErrorKind::Other);
+            let topics = (0..50).map(|number| topic(format!("t{number}"))).collect();
+            controller.create_topics(topics, false).await.remove(0).unwrap_err();
+            let env = env.kill().await;
+            let controller = open(&env).await;
+            controller.create_topics(vec![topic("last")], false).await.remove(0).unwrap();
+            let env = env.power_cut().await;
+            assert_eq!(open(&env).await.image().topics, controller.image().topics);
+        });
+    }
+}
