@@ -118,7 +118,7 @@ impl<E: Env> Search<'_, E> {
     }
 
     async fn search(&self, hello: &Hello) -> Result<Way, StartError> {
-        let mut silent = BTreeSet::new();
+        let (mut silent, mut reported) = (BTreeSet::new(), BTreeSet::new());
         loop {
             let answers =
                 join_all(self.addresses.iter().map(|address| greet(self.peers, address, hello))).await;
@@ -131,13 +131,14 @@ impl<E: Env> Search<'_, E> {
                 }
             }
             for (address, _) in answered.iter().filter(|(_, other)| other.cluster_id.is_some()) {
-                if let Some(way) = self.join(address).await? {
+                if let Some(way) = self.join(address, &mut reported).await? {
                     return Ok(way);
                 }
             }
             check_lists(hello, &answered)?;
             let is_first = answered.first().is_some_and(|(_, first)| first.incarnation == self.incarnation);
-            if missing.is_empty() && is_first {
+            let has_cluster = answered.iter().any(|(_, other)| other.cluster_id.is_some());
+            if missing.is_empty() && is_first && !has_cluster {
                 tracing::info!("creating a cluster with {}", hello.addresses.join(", "));
                 return Ok(Way::Founder);
             }
@@ -153,7 +154,12 @@ impl<E: Env> Search<'_, E> {
     }
 
     /// Joins the cluster of the node at `address`. Returns `None` if the search should continue.
-    async fn join(&self, address: &Address) -> Result<Option<Way>, StartError> {
+    /// `reported` contains the reasons for this that were already logged.
+    async fn join(
+        &self,
+        address: &Address,
+        reported: &mut BTreeSet<String>,
+    ) -> Result<Option<Way>, StartError> {
         let directory = self.joining_id().await?;
         let own = own_address(self.env, std::slice::from_ref(address)).await;
         let mut endpoints = self.endpoints.clone();
@@ -169,8 +175,10 @@ impl<E: Env> Search<'_, E> {
                 tracing::info!(cluster_id = %membership.cluster_id, node_id = membership.node_id, "joined the cluster");
                 Ok(Some(Way::Joined { directory, membership }))
             }
-            Ok(Some(Err(JoinError::Propose(error)))) => {
-                tracing::info!(%address, %error, "the cluster cannot accept this node yet, retrying");
+            Ok(Some(Err(error @ (JoinError::Propose(_) | JoinError::NotFencedYet { .. })))) => {
+                if reported.insert(error.to_string()) {
+                    tracing::info!(%address, %error, "the cluster cannot accept this node yet, retrying");
+                }
                 Ok(None)
             }
             Ok(Some(Err(error))) => Err(JoinFailure::from(error).into()),

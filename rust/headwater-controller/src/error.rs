@@ -388,6 +388,22 @@ pub enum JoinError {
     /// The quorum could not commit it.
     #[error(transparent)]
     Propose(#[from] ProposeError),
+    /// Retry: the node that had this address is fenced when its session expires.
+    #[error("node {node_id} had this address, and its session has not expired yet")]
+    NotFencedYet {
+        /// The former node.
+        node_id: i32,
+    },
+    /// Find the data directory of the node that had this address, or replace that node explicitly.
+    #[error(
+        "the data directory is empty, but node {node_id} had this address and the only complete copy of `{partition}`: start with its data directory, or with `--node-id {node_id}` if that is lost"
+    )]
+    OnlyCopy {
+        /// The former node.
+        node_id: i32,
+        /// One of the partitions that would lose records.
+        partition: String,
+    },
 }
 
 /// Errors of changing the level of a feature.

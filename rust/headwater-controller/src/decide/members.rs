@@ -55,13 +55,7 @@ pub(crate) fn join(
     if let Some((raft_id, owner)) = known {
         return Ok((Vec::new(), Membership { cluster_id, node_id: owner.node_id, raft_id: *raft_id }));
     }
-    let node_id = match newcomer.node_id {
-        Some(wanted) => {
-            check_free(image, wanted)?;
-            wanted
-        }
-        None => next_node_id(image),
-    };
+    let node_id = choose_node_id(image, newcomer)?;
     let raft_id = image.raft_ids.last_key_value().map_or(FIRST_RAFT_ID, |(last, _)| last + 1);
     let record = RaftIdRecord {
         raft_id,
@@ -71,6 +65,37 @@ pub(crate) fn join(
         retired: false,
     };
     Ok((vec![MetadataRecord::RaftId(record)], Membership { cluster_id, node_id, raft_id }))
+}
+
+/// Returns the configured node id, or that of the node that had the same addresses, or a new one. A machine whose disk was
+/// replaced therefore returns as the same node when it is started with the same command.
+fn choose_node_id(image: &MetadataImage, newcomer: &Newcomer) -> Result<i32, JoinError> {
+    let Newcomer { node_id: wanted, endpoints, .. } = newcomer;
+    let candidates = image.brokers.iter().filter(|broker| {
+        let has_addresses =
+            !endpoints.is_empty() && endpoints.iter().all(|endpoint| broker.endpoints.contains(endpoint));
+        has_addresses && wanted.is_none_or(|wanted| wanted == broker.node_id)
+    });
+    match (candidates.max_by_key(|broker| broker.epoch), *wanted) {
+        (Some(former), _) if !former.is_fenced() => Err(JoinError::NotFencedYet { node_id: former.node_id }),
+        (_, Some(wanted)) => check_free(image, wanted).map(|()| wanted),
+        (Some(former), None) => check_replaceable(image, former.node_id).map(|()| former.node_id),
+        (None, None) => Ok(next_node_id(image)),
+    }
+}
+
+/// Checks that other nodes have all committed records of a node. Its data directory may still exist, for example on a disk
+/// that is not mounted, and could not be used again after a replacement.
+fn check_replaceable(image: &MetadataImage, node_id: i32) -> Result<(), JoinError> {
+    for topic in image.topics.iter() {
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            let mut complete = partition.isr.iter().chain(&partition.elr);
+            if partition.replicas.contains(&node_id) && complete.all(|id| *id == node_id) {
+                return Err(JoinError::OnlyCopy { node_id, partition: format!("{}-{index}", topic.name) });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a node id is free, or that its broker is fenced and can be replaced.
