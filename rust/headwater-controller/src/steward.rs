@@ -36,6 +36,8 @@ use crate::transport::{Lane, Peer, Transport, TransportError};
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause between two attempts of a probe. Longer than the first pause of the transport after a failed connect.
 const PROBE_PAUSE: Duration = Duration::from_millis(60);
+/// The pause before the next attempt to fence a broker.
+const FENCE_RETRY: Duration = Duration::from_secs(1);
 /// Number of voters in a cluster with at least that many nodes; smaller clusters have one.
 const VOTERS: usize = 3;
 /// The maximum number of missing entries with which a learner can become a voter.
@@ -277,10 +279,10 @@ impl<E: Env> Steward<E> {
     async fn fence(&self, node_id: i32, epoch: i64, reason: &str) {
         let image = self.quorum.published().load();
         self.suspects.probe_others((&self.env, &*self.transport), &image, node_id).await;
-        tracing::warn!(node_id, reason, "broker fenced");
         let command = Command::SetBrokerState { node_id, epoch, state: BrokerState::Fenced };
-        if let Err(error) = self.carry_out(command).await {
-            tracing::warn!(node_id, %error, "cannot fence broker");
+        match self.carry_out(command).await {
+            Ok(_) => tracing::warn!(node_id, reason, "broker fenced"),
+            Err(error) => report(Err(error)),
         }
     }
 
@@ -310,16 +312,16 @@ impl<E: Env> Steward<E> {
             // A new leader has not seen earlier heartbeats, so it restarts every session.
             let session = sessions.get(&broker.node_id);
             let last = session.map_or(watch.began, |session| watch.began.max(session.extended_at));
-            let expires_at = last + self.session_timeout;
+            let mut expires_at = last + self.session_timeout;
             if expires_at <= self.env.now() {
                 let reason = match session.is_some_and(|session| session.is_outdated) {
                     true => "it does not apply new metadata",
                     false => "its session has expired",
                 };
                 self.fence(broker.node_id, broker.epoch, reason).await;
-            } else {
-                next = Some(next.map_or(expires_at, |next| next.min(expires_at)));
+                expires_at = self.env.now() + FENCE_RETRY;
             }
+            next = Some(next.map_or(expires_at, |next| next.min(expires_at)));
         }
         next
     }
