@@ -89,6 +89,9 @@ pub(crate) enum HandlerError {
     /// The protocol has no error response for this case, so Kafka disconnects too.
     #[error("{0}")]
     Disconnect(&'static str),
+    /// The sender should try another node, or this one later.
+    #[error("the broker is starting or stopping")]
+    NotRunning,
 }
 
 /// The outcome of a handler.

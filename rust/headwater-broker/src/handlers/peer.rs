@@ -37,7 +37,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
     let body = match kind {
         Kind::Controller => match call.node.controller.handle(request.body).await {
             Ok(answer) => answer,
-            Err(PeerError::Stopped(_)) => return Err(HandlerError::Disconnect("the controller is stopped")),
+            Err(PeerError::Stopped(_)) => return Err(HandlerError::NotRunning),
             Err(error) => {
                 tracing::warn!(from = request.node_id, %error, "cannot handle message from another controller");
                 return Err(HandlerError::Disconnect("malformed controller message"));
@@ -82,7 +82,7 @@ async fn admit<E: Env>(
     if let Some(reached) = call.context.connection.local
         && let Err(error) = addresses::register_reached(&call.node, reached).await
     {
-        tracing::info!(%error, "cannot add a node to the cluster yet");
+        tracing::debug!(%error, "cannot add a node to the cluster yet");
         return Err(ProposeError::NoQuorum.into());
     }
     call.node.controller.join(newcomer).await

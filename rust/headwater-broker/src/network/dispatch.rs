@@ -51,7 +51,7 @@ async fn handle<E: Env>(
     let api_key =
         ApiKey::from_i16(key).ok_or(HandlerError::Disconnect("the request has an unknown API key"))?;
     if api_key != ApiKey::Peer && !server.is_ready.load(Ordering::Acquire) {
-        return Err(HandlerError::Disconnect("the broker is still starting"));
+        return Err(HandlerError::NotRunning);
     }
     if handlers::is_rejected_produce(api_key, version) {
         let (call, reader) = open(server, connection, api_key, version, frame, order)?;

@@ -17,6 +17,7 @@ use super::{ConnectionError, Transport};
 use crate::context::{ConnectionContext, PeerAddress, Principal};
 use crate::failed_brokers;
 use crate::node::Node;
+use crate::reply::HandlerError;
 use crate::server::Server;
 
 /// The pause after a failed accept, for example when the process has no file descriptors left.
@@ -148,6 +149,10 @@ fn report<E: Env>(node: &Node<E>, peer: PeerAddress, error: &ConnectionError) {
     match error {
         // Normal: clients disconnect at any time.
         ConnectionError::Io(error) => tracing::debug!(%peer, %error, "connection lost"),
+        // Normal: clients retry during every restart.
+        ConnectionError::Handler(HandlerError::NotRunning) => {
+            tracing::debug!(%peer, %error, "connection closed")
+        }
         ConnectionError::Panic(_) => {
             node.metrics.connections_failed.inc();
             tracing::error!(%peer, %error, "connection closed");

@@ -137,8 +137,8 @@ impl<E: Env> Partition<E> {
     pub(crate) fn restart(&self, position: &Position, log_start: i64) -> Result<(), FollowError> {
         let _open = pass(&self.gate);
         self.check(position)?;
-        tracing::info!(partition = %self.id, from = position.offset, to = log_start, "restarting at the leader's log start");
         self.log.restart_at(log_start)?;
+        tracing::info!(partition = %self.id, from = position.offset, to = log_start, "restarted at the leader's log start");
         Ok(())
     }
 

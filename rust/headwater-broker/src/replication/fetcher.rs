@@ -266,6 +266,8 @@ impl<E: Env> Fetcher<E> {
             Ok(()) | Err(FollowError::Outdated | FollowError::Append(AppendError::BelowLogEnd { .. })) => {
                 Applied::Done
             }
+            // Already reported.
+            Err(error) if error.is_disk_full() && !self.full.is_empty() => Applied::DiskFull,
             Err(error) => {
                 tracing::warn!(partition = %id, leader = self.leader, %error, "cannot apply fetched records");
                 if error.is_disk_full() { Applied::DiskFull } else { Applied::Failed }
