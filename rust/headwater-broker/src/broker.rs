@@ -34,7 +34,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use headwater_controller::{
     BrokerError, BrokerRegistration, BrokerState, Controller, ControllerOptions, Endpoint,
-    METADATA_DIRECTORY, METADATA_LEVEL_MAX, ProposeError,
+    METADATA_DIRECTORY, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
 };
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
@@ -51,14 +51,14 @@ use crate::config::{BrokerConfig, ConfigError, Listener, PLAINTEXT, broker_keys,
 use crate::coordinator::{GroupCoordinator, Leadership, TransactionCoordinator};
 use crate::failed_brokers::FailedBrokers;
 use crate::handlers::FetchSessions;
-use crate::isolation::{SessionExpiry, disconnect_clients};
+use crate::isolation::SessionExpiry;
 use crate::joining::JoinFailure;
 use crate::limits::Limits;
 use crate::membership::{self, Place};
 use crate::metrics::Metrics;
-use crate::network::{accept_local, accept_memory, accept_tcp};
+use crate::network::{accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::node::Node;
-use crate::partition::{CreatedPartitions, PartitionTable, change_roles, open_partitions};
+use crate::partition::{CreatedPartitions, LocalReplica, PartitionTable, change_roles, open_partitions};
 use crate::peers::{Peers, Sender};
 use crate::policy::TablePolicy;
 use crate::producer_ids::ProducerIds;
@@ -181,6 +181,7 @@ async fn start_in<E: Env>(
         config_policy: Arc::new(TablePolicy::new(config.clone())),
         transport: Arc::new(peers.clone()),
         session_timeout: Duration::from_millis(config.count("broker.session.timeout.ms") as u64),
+        snapshot_bytes: config.count("metadata.log.max.record.bytes.between.snapshots") as u64,
         ..ControllerOptions::new(node_id)
     };
     let directory = config.data_dir().join(METADATA_DIRECTORY);
@@ -395,22 +396,34 @@ impl<E: Env> BrokerHandle<E> {
 
     /// Returns the cluster id.
     pub fn cluster_id(&self) -> Uuid {
-        self.inner.node.controller.image().cluster_id
+        self.metadata().cluster_id
     }
 
     /// Returns the names of all topics, including internal ones, in sorted order.
     pub fn topics(&self) -> Vec<String> {
-        self.inner.node.controller.image().topics.iter().map(|topic| topic.name.to_string()).collect()
+        self.metadata().topics.iter().map(|topic| topic.name.to_string()).collect()
     }
 
     /// Returns the number of partitions of a topic, or `None` if there is no such topic.
     pub fn partition_count(&self, topic: &str) -> Option<usize> {
-        self.inner.node.controller.image().topics.by_name(topic).map(|topic| topic.partitions.len())
+        self.metadata().topics.by_name(topic).map(|topic| topic.partitions.len())
     }
 
     /// Returns the log of a partition that this broker leads, to read it directly.
     pub fn local_log(&self, topic: &str, partition: i32) -> Option<Log<E>> {
         self.inner.node.partition(topic, partition).ok().map(|partition| partition.log().clone())
+    }
+
+    /// Returns the metadata of the cluster, as far as this node has applied it.
+    pub fn metadata(&self) -> Arc<MetadataImage> {
+        self.inner.node.controller.image()
+    }
+
+    /// Returns the working replicas of this broker, ordered by topic and partition.
+    pub fn replicas(&self) -> Vec<LocalReplica<E>> {
+        let table = self.inner.node.table();
+        let working = table.topics().flat_map(|topic| topic.online()).filter(|replica| !replica.is_gone());
+        working.map(|replica| replica.describe()).collect()
     }
 
     /// Returns the metrics, with up-to-date fsync counters.

@@ -8,7 +8,6 @@
 //! * A group coordinator could still answer heartbeats, and two consumers would process the same partitions. So
 //!   coordinators stop as soon as the session may have expired.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::Env;
@@ -16,17 +15,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::server::Server;
-
-/// When clients are disconnected after the session of this broker has expired, as pauses. Other brokers take over at once, or,
-/// if this one also led the metadata quorum, after another session timeout.
-const DISCONNECTIONS: [Duration; 5] = [
-    Duration::from_millis(500),
-    Duration::from_secs(1),
-    Duration::from_secs(2),
-    Duration::from_secs(4),
-    Duration::from_secs(8),
-];
 
 /// When the session of this broker expires, as far as it knows; `None` in a cluster of one, which needs no sessions.
 #[derive(Default)]
@@ -39,7 +27,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns whether this broker leads partitions that others could lead.
-    fn shares_led_partitions(&self) -> bool {
+    pub(crate) fn shares_led_partitions(&self) -> bool {
         let image = self.controller.image();
         let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
         partitions.any(|partition| partition.leader == self.node_id && partition.isr.len() > 1)
@@ -83,29 +71,5 @@ impl<E: Env> Node<E> {
         let Some(broker) = image.brokers.get(self.node_id) else { return false };
         // Every operation waits for the metadata on which it was decided, even if it changes nothing.
         self.controller.set_broker_state(self.node_id, self.broker_epoch(), broker.state).await.is_ok()
-    }
-}
-
-/// Disconnects clients when this broker is isolated, so that they look for the leaders on other brokers. If these have no new
-/// leaders yet, clients return here and are disconnected again, but only a few times: all other brokers may have failed.
-pub(crate) async fn disconnect_clients<E: Env>(server: Arc<Server<E>>) {
-    let node = &server.node;
-    let work = async {
-        loop {
-            node.isolation_changed(false).await;
-            for pause in DISCONNECTIONS {
-                if tokio::time::timeout(pause, node.isolation_changed(true)).await.is_err()
-                    && node.shares_led_partitions()
-                {
-                    tracing::warn!("disconnecting clients, because this broker is cut off from the cluster");
-                    server.disconnect_clients();
-                }
-            }
-            node.isolation_changed(true).await;
-        }
-    };
-    tokio::select! { biased;
-        () = node.stop.cancelled() => {}
-        () = work => {}
     }
 }

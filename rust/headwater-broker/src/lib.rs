@@ -48,4 +48,5 @@ pub use broker::{Broker, BrokerHandle, StartError};
 pub use config::{BrokerConfig, ConfigError, Listener};
 pub use joining::JoinFailure;
 pub use metrics::Metrics;
+pub use partition::LocalReplica;
 pub use session::BrokerFailure;

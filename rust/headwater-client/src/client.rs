@@ -23,7 +23,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 pub(crate) const UNKNOWN_TOPIC_RETRY_MAX: Duration = Duration::from_secs(3);
 
 /// Which broker a request goes to.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Destination {
     /// Any broker.
     Any,

@@ -10,7 +10,7 @@ use headwater_protocol::messages::metadata::{
 };
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, watch};
@@ -66,9 +66,9 @@ pub struct ClusterMetadata {
     /// Node id of the controller.
     pub controller: Option<i32>,
     /// Brokers by node id.
-    pub nodes: HashMap<i32, Node>,
+    pub nodes: BTreeMap<i32, Node>,
     /// Requested topics: their metadata, or the error that the broker returned.
-    pub topics: HashMap<Arc<str>, Result<Arc<TopicMetadata>, ClientError>>,
+    pub topics: BTreeMap<Arc<str>, Result<Arc<TopicMetadata>, ClientError>>,
     /// Number of responses received so far.
     pub(crate) version: u64,
 }
@@ -258,7 +258,7 @@ impl MetadataCache {
 }
 
 fn next_image(old: &ClusterMetadata, answer: &MetadataResponse, replace: bool) -> ClusterMetadata {
-    let mut topics = if replace { HashMap::new() } else { old.topics.clone() };
+    let mut topics = if replace { BTreeMap::new() } else { old.topics.clone() };
     for topic in &answer.topics {
         let Some(name) = topic.name.as_deref() else { continue };
         let before = old.topics.get(name);

@@ -20,7 +20,7 @@ use headwater_protocol::messages::offset_fetch::{
 };
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -159,7 +159,7 @@ async fn list_once(
             }
         },
     };
-    let mut by_leader: HashMap<i32, Vec<(&TopicPartition, i64)>> = HashMap::new();
+    let mut by_leader: BTreeMap<i32, Vec<(&TopicPartition, i64)>> = BTreeMap::new();
     for (partition, timestamp) in specs {
         match image.topics.get(&partition.topic) {
             Some(Err(error)) => {
@@ -210,7 +210,7 @@ async fn ask_leader(
             return wanted.iter().map(|(partition, _)| ((*partition).clone(), Err(error.clone()))).collect();
         }
     };
-    let mut found = HashMap::new();
+    let mut found = BTreeMap::new();
     for topic in &answer.topics {
         for partition in &topic.partitions {
             found.insert((topic.name.as_str(), partition.partition_index), partition);

@@ -113,6 +113,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("max.request.partition.size.limit", "2000", "The largest number of partitions in one response to DescribeTopicPartitions.").at_least(1),
     Key::int("message.max.bytes", "1048588", "The default for `max.message.bytes`.").at_least(0).dynamic(),
     Key::string("metadata.log.dir", "", "The directory of Kafka's metadata log. Headwater stores metadata in the data directory.").null().ignored(),
+    Key::long("metadata.log.max.record.bytes.between.snapshots", "8388608", "The size of the metadata log at which a snapshot replaces it, in bytes. Kafka's default is 20971520.").at_least(4096),
     Key::list("metric.reporters", "org.apache.kafka.common.metrics.JmxReporter", "The Java classes that publish Kafka's metrics.").ignored().dynamic(),
     Key::int("metrics.num.samples", "2", "The number of samples for the averages of Kafka's metrics.").at_least(1).ignored(),
     Key::long("metrics.sample.window.ms", "30000", "The window of Kafka's metrics, in milliseconds.").at_least(1).ignored(),

@@ -10,7 +10,7 @@
 //! task anyway, and requests never see each other's partial changes. An idle task sleeps until the shard's next
 //! deadline.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use headwater_coordinator::{Decision, OpenTransaction, Record, RecordPosition, Refusal, ReplyToken, Shard};
@@ -79,7 +79,7 @@ pub(super) struct Actor<E: Env, S: Shard, L> {
     clock: Clock<E>,
     now_ms: i64,
     links: Links<S>,
-    waiting: HashMap<ReplyToken, ReplyTo<S>>,
+    waiting: BTreeMap<ReplyToken, ReplyTo<S>>,
     next_token: u64,
     batch: OpenBatch<S>,
     /// Appended writes, oldest first, with ascending `end`.
@@ -112,7 +112,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             clock,
             now_ms,
             links,
-            waiting: HashMap::new(),
+            waiting: BTreeMap::new(),
             next_token: 0,
             batch: OpenBatch::new(),
             in_flight: VecDeque::new(),

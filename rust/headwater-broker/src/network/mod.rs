@@ -12,6 +12,7 @@
 //! only in their [`Transport`]. Deliberately absent: TLS and SASL.
 
 mod connection;
+mod disconnect;
 mod dispatch;
 mod frame;
 mod listener;
@@ -29,6 +30,7 @@ use headwater_env::Env;
 use crate::reply::Chunk;
 use crate::request_memory::Reservation;
 
+pub(crate) use disconnect::disconnect_clients;
 pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
 pub(crate) use newcomers::answer_newcomers;
 

@@ -42,6 +42,7 @@ use marked::Watchers;
 use replica::Durability;
 pub(crate) use replica::{Event, FollowerPosition, FollowerReport, IsrProposal, Members};
 pub(crate) use role::Assignment;
+pub use role::LocalReplica;
 use role::Role;
 use waiters::Waiters;
 

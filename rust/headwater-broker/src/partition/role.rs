@@ -36,6 +36,16 @@ impl Assignment {
     }
 }
 
+/// A replica of a broker, and its role at one moment.
+pub struct LocalReplica<E: Env> {
+    /// The replica's log, which continues to change.
+    pub log: Log<E>,
+    /// The latest leader epoch that the broker knows; -1 before the replica has a role.
+    pub leader_epoch: i32,
+    /// Whether the broker leads the partition in that epoch.
+    pub is_leader: bool,
+}
+
 /// The role of this broker in a leader epoch.
 pub(super) struct Role {
     pub(super) epoch: i32,
@@ -111,6 +121,13 @@ impl<E: Env> Partition<E> {
     /// Returns whether this broker leads the partition.
     pub(crate) fn is_leader(&self) -> bool {
         matches!(self.role.load().part, Part::Leader(_))
+    }
+
+    /// Returns the log and the current role.
+    pub(crate) fn describe(&self) -> LocalReplica<E> {
+        let role = self.role.load();
+        let is_leader = matches!(role.part, Part::Leader(_));
+        LocalReplica { log: self.log.clone(), leader_epoch: role.epoch, is_leader }
     }
 
     /// Returns the leader that this broker follows.

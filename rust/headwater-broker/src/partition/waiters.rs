@@ -78,13 +78,13 @@ impl Drop for Waiting {
 mod tests {
     use super::*;
 
-    fn told(notify: &Notify) -> bool {
+    fn is_notified(notify: &Notify) -> bool {
         let mut waiting = Box::pin(notify.notified());
         waiting.as_mut().enable()
     }
 
     #[test]
-    fn only_those_whose_target_is_reached_are_told() {
+    fn only_those_whose_target_is_reached_are_notified() {
         let waiters = Arc::new(Waiters::default());
         let notifies: Vec<_> = (0..3).map(|_| Arc::new(Notify::new())).collect();
         let places: Vec<_> = [5, 7, 7]
@@ -93,11 +93,14 @@ mod tests {
             .map(|(target, notify)| waiters.enter(*target, notify.clone()))
             .collect();
         waiters.reached(4);
-        assert!(notifies.iter().all(|notify| !told(notify)));
+        assert!(notifies.iter().all(|notify| !is_notified(notify)));
         waiters.reached(6);
-        assert_eq!(notifies.iter().map(|notify| told(notify)).collect::<Vec<_>>(), [true, false, false]);
+        assert_eq!(
+            notifies.iter().map(|notify| is_notified(notify)).collect::<Vec<_>>(),
+            [true, false, false]
+        );
         waiters.give_up();
-        assert!(told(&notifies[1]) && told(&notifies[2]));
+        assert!(is_notified(&notifies[1]) && is_notified(&notifies[2]));
         drop(places);
     }
 

@@ -11,7 +11,7 @@
 
 mod messages;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -43,7 +43,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const FREE_BYTES_MAX: usize = 16 << 20;
 
 /// The purpose of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     /// Messages between controllers.
     Controller(Lane),
@@ -90,7 +90,7 @@ struct Shared<E: Env> {
 }
 
 /// The connections, by node and purpose.
-type Slots = HashMap<(i32, Purpose), Arc<tokio::sync::Mutex<Slot>>>;
+type Slots = BTreeMap<(i32, Purpose), Arc<tokio::sync::Mutex<Slot>>>;
 
 #[derive(Default)]
 struct Slot {

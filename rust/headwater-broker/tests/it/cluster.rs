@@ -1,6 +1,7 @@
 //! Three brokers on simulated machines.
 
 mod administration;
+mod replaced_disks;
 mod silent_brokers;
 
 use std::collections::BTreeMap;
@@ -30,7 +31,6 @@ use tokio::time::{sleep, timeout};
 use crate::client::Client;
 use crate::support::*;
 
-const SEEDS_DEFAULT: u64 = 4;
 const PORT: u16 = 9092;
 pub(crate) const TOPIC: &str = "t";
 const PARTITIONS: i32 = 2;
@@ -325,91 +325,6 @@ fn acks_all_continues_without_a_follower_which_then_catches_up() {
 fn another_broker_leads_when_the_leader_is_killed() {
     for seed in 0..3 {
         sim::run(seed, |env| survives_a_kill(env, |cluster| cluster.leader(0).unwrap()));
-    }
-}
-
-/// Injects random faults, and finally cuts the power of all machines at once.
-async fn chaos(env: SimEnv) -> usize {
-    let mut cluster = Cluster::found(&env).await;
-    cluster.create_topic().await;
-    let acknowledged = Acknowledged::default();
-    let client = env.new_machine();
-    let producers: Vec<_> = (0..3)
-        .map(|number| {
-            let producer = Arc::new(cluster.producer(&client));
-            client.spawn("produces", keep_producing(client.clone(), producer, number, acknowledged.clone()))
-        })
-        .collect();
-    for _ in 0..1 + env.random_below(6) {
-        sleep(Duration::from_millis(env.random_below(8000))).await;
-        let index = env.random_below(3) as usize;
-        let pause = Duration::from_millis(env.random_below(3000));
-        match env.random_below(8) {
-            0 => {
-                cluster.kill(index).await;
-                sleep(pause).await;
-                cluster.start(&[index]).await;
-            }
-            1 => {
-                cluster.cut_power(index).await;
-                sleep(pause).await;
-                cluster.start(&[index]).await;
-            }
-            2 => {
-                cluster.machines[index].env.pause();
-                sleep(pause * 5).await;
-                cluster.machines[index].env.resume();
-            }
-            3 => {
-                let (one, other) = (&cluster.machines[index], &cluster.machines[(index + 1) % 3]);
-                env.network().cut(one.env.ip(), other.env.ip());
-                sleep(pause * 5).await;
-                env.network().heal_all();
-            }
-            4 => {
-                let broker = cluster.machines[index].broker.take().unwrap();
-                let stopping = broker.clone();
-                let stopped =
-                    cluster.machines[index].env.spawn("stops", async move { stopping.stop().await });
-                stopped.await.unwrap().unwrap();
-                drop(broker);
-                cluster.start(&[index]).await;
-            }
-            5 => {
-                let mut replicas = cluster.node_ids([index, (index + 1) % 3, (index + 2) % 3]);
-                replicas.truncate(1 + env.random_below(3) as usize);
-                let partition = env.random_below(2) as i32;
-                // Rejected while too few other replicas are in sync.
-                cluster.reassign(partition, (env.random_below(4) > 0).then_some(replicas)).await;
-            }
-            6 => {
-                let skew_ms = env.random_below(1_200_000).cast_signed() - 600_000;
-                cluster.machines[index].env.set_wall_skew_ms(skew_ms);
-            }
-            _ => cluster.cut_all_power().await,
-        }
-    }
-    sleep(Duration::from_secs(5)).await;
-    cluster.cut_all_power().await;
-    let everywhere = cluster.node_ids([0, 1, 2]);
-    for partition in 0..PARTITIONS {
-        while cluster.reassign(partition, Some(everywhere.clone())).await != ErrorCode::None {
-            sleep(Duration::from_millis(100)).await;
-        }
-    }
-    more_acknowledged(&acknowledged).await;
-    producers.iter().for_each(headwater_env::TaskHandle::abort);
-    let count = acknowledged.lock().unwrap().len();
-    // Wait until all followers have caught up.
-    sleep(Duration::from_secs(20)).await;
-    check(&cluster.stop_and_compare().await, &acknowledged);
-    count
-}
-
-#[test]
-fn what_was_acknowledged_survives_any_faults_of_the_cluster() {
-    for seed in sim::seeds(SEEDS_DEFAULT) {
-        assert!(sim::run(seed, chaos) > 20);
     }
 }
 

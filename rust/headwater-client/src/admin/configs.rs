@@ -11,7 +11,7 @@ use headwater_protocol::messages::describe_configs::{
 use headwater_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 impl ConfigResource {
     /// Returns Kafka's resource type and the resource name.
@@ -48,7 +48,7 @@ impl Admin {
         &self,
         resources: &[ConfigResource],
     ) -> Result<Each<ConfigResource, Vec<ConfigEntry>>, ClientError> {
-        let mut by_destination: HashMap<Destination, Vec<&ConfigResource>> = HashMap::new();
+        let mut by_destination: BTreeMap<Destination, Vec<&ConfigResource>> = BTreeMap::new();
         for resource in resources {
             by_destination.entry(resource.destination()).or_default().push(resource);
         }

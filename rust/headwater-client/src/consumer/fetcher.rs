@@ -23,7 +23,7 @@ use futures_util::stream::FuturesUnordered;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::fetch::{EpochEndOffset, FetchRequest, FetchResponse, PartitionData};
 use headwater_record::{AbortedTransaction, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -95,13 +95,13 @@ impl InFlight {
 
 pub(super) struct Fetcher {
     shared: Arc<Shared>,
-    nodes: HashMap<i32, NodeState>,
+    nodes: BTreeMap<i32, NodeState>,
     pending: FuturesUnordered<Pending>,
 }
 
 impl Fetcher {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, nodes: HashMap::new(), pending: FuturesUnordered::new() }
+        Self { shared, nodes: BTreeMap::new(), pending: FuturesUnordered::new() }
     }
 
     /// Runs until the consumer is closed or dropped.
@@ -258,8 +258,8 @@ impl Fetcher {
         let config = &shared.config;
         let queued = state.queued_bytes();
         let share = config.headwater_queued_bytes_max / state.partitions.len().max(1);
-        let mut by_node: HashMap<i32, BTreeMap<TopicPartition, (Wanted, u64)>> = HashMap::new();
-        let mut left_out: HashMap<i32, ()> = HashMap::new();
+        let mut by_node: BTreeMap<i32, BTreeMap<TopicPartition, (Wanted, u64)>> = BTreeMap::new();
+        let mut left_out: BTreeMap<i32, ()> = BTreeMap::new();
         // Brokers with unread records, according to their last responses.
         let mut have_records: BTreeSet<i32> = BTreeSet::new();
         let mut stale = false;

@@ -4,7 +4,7 @@ use super::fetcher::Wanted;
 use headwater_protocol::Str;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
 use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 /// The client side of the fetch session with one broker.
 #[derive(Debug, Default)]
@@ -13,7 +13,7 @@ pub(super) struct Session {
     /// 0: the next request is a full one.
     epoch: i32,
     /// The fetch parameters that the broker has stored, by partition.
-    sent: HashMap<TopicPartition, Wanted>,
+    sent: BTreeMap<TopicPartition, Wanted>,
 }
 
 /// The fields of a request that depend on the session.

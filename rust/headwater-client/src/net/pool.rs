@@ -9,7 +9,7 @@ use crate::runtime::{Backoff, Runtime};
 use headwater_env::net::{self, MemoryConnection, MemoryNetwork, connect_local};
 use headwater_protocol::lending::LOCAL_NAME_PREFIX;
 use headwater_record::Recycler;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -27,7 +27,7 @@ const LOCAL_PAUSE: Duration = Duration::from_secs(60);
 
 /// Requests of different lanes use separate connections. Responses arrive in order, so a long poll would delay all
 /// others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// All other requests.
     General,
@@ -38,7 +38,7 @@ pub(crate) enum Lane {
 }
 
 /// The peer of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
     /// A bootstrap server, by its index in the list.
     Seed(usize),
@@ -66,7 +66,7 @@ pub(crate) struct Pool {
     runtime: Runtime,
     config: ClientConfig,
     memory: Option<MemoryNetwork>,
-    slots: Mutex<HashMap<(Target, Lane), Arc<Slot>>>,
+    slots: Mutex<BTreeMap<(Target, Lane), Arc<Slot>>>,
     recycler: Recycler,
     closed: CancellationToken,
 }
@@ -108,7 +108,7 @@ impl Pool {
         Self { runtime, config, memory, slots: Mutex::default(), recycler, closed }
     }
 
-    fn slots(&self) -> MutexGuard<'_, HashMap<(Target, Lane), Arc<Slot>>> {
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<(Target, Lane), Arc<Slot>>> {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -260,7 +260,7 @@ impl Pool {
 
     /// Closes the connections with late responses to brokers that are not in `members`, the brokers of the cluster. Their
     /// partitions and groups have moved to other brokers.
-    pub(crate) fn close_late(&self, members: &HashMap<i32, Node>) {
+    pub(crate) fn close_late(&self, members: &BTreeMap<i32, Node>) {
         for ((target, _), slot) in self.slots().iter() {
             let has_left = matches!(target, Target::Node(id) if !members.contains_key(id));
             if let Some((_, connection)) = slot.current().as_ref().filter(|_| has_left)

@@ -20,7 +20,7 @@ use crate::partitioner::partition_for_key;
 use crate::runtime::Runtime;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use headwater_record::{BATCH_OVERHEAD, BatchBuilder};
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
@@ -123,7 +123,7 @@ impl Batch {
 pub(crate) struct Accumulator {
     pub(crate) config: ProducerConfig,
     runtime: Runtime,
-    topics: Mutex<HashMap<Arc<str>, Arc<Topic>>>,
+    topics: Mutex<BTreeMap<Arc<str>, Arc<Topic>>>,
     /// Partitions that have something for the sender, each listed once.
     announced: Mutex<Vec<Arc<PartitionQueue>>>,
     pub(crate) wake_sender: Notify,
@@ -142,7 +142,7 @@ pub(crate) struct Accumulator {
 
 #[derive(Default)]
 struct Incomplete {
-    batches: HashMap<u64, Arc<Completion>>,
+    batches: BTreeMap<u64, Arc<Completion>>,
     next_id: u64,
 }
 

@@ -21,7 +21,7 @@ use headwater_protocol::Str;
 use headwater_protocol::messages::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -91,9 +91,9 @@ pub(crate) struct Sender {
     unclaimed: Arc<Unclaimed>,
     closing: CancellationToken,
     partitions: Vec<PartitionState>,
-    indexes: HashMap<(Arc<str>, i32), usize>,
+    indexes: BTreeMap<(Arc<str>, i32), usize>,
     active: Vec<usize>,
-    nodes: HashMap<i32, NodeState>,
+    nodes: BTreeMap<i32, NodeState>,
     /// The batches on the wire, by request. Not part of `pending`, because they must be reported even if the producer is
     /// closed before the response.
     requests: BTreeMap<u64, Vec<(usize, Sealed)>>,
@@ -127,9 +127,9 @@ impl Sender {
             unclaimed,
             closing,
             partitions: Vec::new(),
-            indexes: HashMap::new(),
+            indexes: BTreeMap::new(),
             active: Vec::new(),
-            nodes: HashMap::new(),
+            nodes: BTreeMap::new(),
             requests: BTreeMap::new(),
             next_request: 0,
             pending: FuturesUnordered::new(),
@@ -247,7 +247,7 @@ impl Sender {
 
     /// Sends at most one request per node. Returns whether another round may send more.
     fn dispatch_round(&mut self, now: Instant, identity: Identity, next: &mut Earliest) -> bool {
-        let mut by_node: HashMap<i32, Vec<usize>> = HashMap::new();
+        let mut by_node: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
         let hurry = self.hurry();
         let mut indexes = std::mem::take(&mut self.active);
         // Rotate the order, so that full requests do not always leave out the same partitions.
@@ -418,7 +418,7 @@ impl Sender {
 
     fn request(&self, batches: &[(usize, Sealed)]) -> ProduceRequest {
         let mut topics: Vec<TopicProduceData> = Vec::new();
-        let mut indexes: HashMap<&str, usize> = HashMap::new();
+        let mut indexes: BTreeMap<&str, usize> = BTreeMap::new();
         for (index, batch) in batches {
             let queue = &self.partitions[*index].queue;
             let topic = *indexes.entry(&queue.topic).or_insert_with(|| {

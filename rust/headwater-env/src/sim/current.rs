@@ -8,7 +8,8 @@ thread_local! {
     static MACHINE: RefCell<Option<SimEnv>> = const { RefCell::new(None) };
 }
 
-pub(crate) fn current_machine() -> Option<SimEnv> {
+/// Returns the machine whose task is being polled, if any.
+pub fn current_machine() -> Option<SimEnv> {
     MACHINE.with_borrow(Clone::clone)
 }
 

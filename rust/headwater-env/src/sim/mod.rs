@@ -7,8 +7,7 @@
 //! A scenario can have several machines ([`SimEnv::new_machine`]). They are connected by a [`SimNetwork`], which
 //! delays, stalls and breaks connections. Each machine can be paused, killed or lose its power.
 //!
-//! To be repeatable, a scenario must not use `tokio::select!` without `biased`, iterate over a `HashMap` with the
-//! standard hasher, or start threads.
+//! To be repeatable, a scenario must not start threads, or depend on the order of a `HashMap` with the standard hasher.
 
 mod crash;
 mod current;
@@ -24,7 +23,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::panic;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ use rand::{Rng, RngCore, SeedableRng};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-pub(crate) use current::current_machine;
+pub use current::current_machine;
 pub use disk::{SimDisk, SimFile};
 pub use faults::{Counters, Fault, Operation};
 pub use network::{CONNECT_TIME_MAX, SimListener, SimNetwork};
@@ -64,6 +63,7 @@ struct Machine {
     /// Set on first use. After a power failure, the machine is off until then.
     is_on: OnceLock<()>,
     skew_ms: AtomicI64,
+    blocking_delay_ms_max: AtomicU64,
     disk: SimDisk,
     process: Process,
     random: Mutex<SmallRng>,
@@ -208,9 +208,19 @@ impl SimEnv {
         &self.machine.scenario.network
     }
 
+    /// Returns the virtual time since the start of the scenario.
+    pub fn elapsed(&self) -> Duration {
+        self.now() - self.machine.scenario.started
+    }
+
     /// Sets the difference between the wall clock and virtual time, in milliseconds. Monotonic time does not change.
     pub fn set_wall_skew_ms(&self, skew_ms: i64) {
         self.machine.skew_ms.store(skew_ms, Ordering::Relaxed);
+    }
+
+    /// Delays each call of [`Env::blocking`] by up to `millis`, like a disk that takes time. The default is 0.
+    pub fn set_blocking_delay_max(&self, millis: u64) {
+        self.machine.blocking_delay_ms_max.store(millis, Ordering::Relaxed);
     }
 
     /// Returns a random number below `bound`, for use by the scenario.
@@ -225,7 +235,9 @@ impl SimEnv {
     fn successor(&self, ip: IpAddr, boot_id: String, disk: SimDisk) -> Self {
         let successor = Machine::new(self.machine.scenario.clone(), ip, boot_id, disk, self.random_u64());
         successor.skew_ms.store(self.machine.skew_ms.load(Ordering::Relaxed), Ordering::Relaxed);
-        Self { machine: Arc::new(successor) }
+        let successor = Self { machine: Arc::new(successor) };
+        successor.set_blocking_delay_max(self.machine.blocking_delay_ms_max.load(Ordering::Relaxed));
+        successor
     }
 
     /// Creates the machine on which the scenario itself runs, so that [`ambient`](crate::ambient) works there, too. It
@@ -266,6 +278,7 @@ impl Machine {
             boot_id,
             is_on: OnceLock::new(),
             skew_ms: AtomicI64::new(0),
+            blocking_delay_ms_max: AtomicU64::new(0),
             disk,
             process: Process::default(),
             random: Mutex::new(SmallRng::seed_from_u64(random_seed)),
@@ -285,8 +298,7 @@ impl Env for SimEnv {
     }
 
     fn wall_ms(&self) -> i64 {
-        let elapsed = self.now() - self.machine.scenario.started;
-        let elapsed_ms = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
+        let elapsed_ms = i64::try_from(self.elapsed().as_millis()).unwrap_or(i64::MAX);
         (EPOCH_MS + self.machine.skew_ms.load(Ordering::Relaxed)).saturating_add(elapsed_ms)
     }
 
@@ -314,7 +326,12 @@ impl Env for SimEnv {
         T: Send + 'static,
     {
         let (before, after) = (self.schedule().delay(), self.schedule().delay());
+        let delay_ms_max = self.machine.blocking_delay_ms_max.load(Ordering::Relaxed);
+        let delay = (delay_ms_max > 0).then(|| Duration::from_millis(self.random_below(delay_ms_max)));
         let running = self.spawn("blocking", async move {
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
             yield_times(before).await;
             // Catch panics, so that they are propagated like in the real environment.
             let outcome = panic::catch_unwind(panic::AssertUnwindSafe(work));

@@ -1,0 +1,42 @@
+//! Sends clients away from a broker that is [cut off](crate::isolation) from the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_env::Env;
+
+use crate::server::Server;
+
+/// When clients are disconnected after the session of this broker has expired, as pauses. Other brokers take over at once, or,
+/// if this one also led the metadata quorum, after another session timeout.
+const DISCONNECTIONS: [Duration; 5] = [
+    Duration::from_millis(500),
+    Duration::from_secs(1),
+    Duration::from_secs(2),
+    Duration::from_secs(4),
+    Duration::from_secs(8),
+];
+
+/// Disconnects clients when this broker is isolated, so that they look for the leaders on other brokers. If these have no new
+/// leaders yet, clients return here and are disconnected again, but only a few times: all other brokers may have failed.
+pub(crate) async fn disconnect_clients<E: Env>(server: Arc<Server<E>>) {
+    let node = &server.node;
+    let work = async {
+        loop {
+            node.isolation_changed(false).await;
+            for pause in DISCONNECTIONS {
+                if tokio::time::timeout(pause, node.isolation_changed(true)).await.is_err()
+                    && node.shares_led_partitions()
+                {
+                    tracing::warn!("disconnecting clients, because this broker is cut off from the cluster");
+                    server.disconnect_clients();
+                }
+            }
+            node.isolation_changed(true).await;
+        }
+    };
+    tokio::select! { biased;
+        () = node.stop.cancelled() => {}
+        () = work => {}
+    }
+}

@@ -1,0 +1,207 @@
+//! Random faults of processes, disks, clocks and the network. They overlap, and also hit nodes that are starting.
+//!
+//! The cluster promises to survive any number of faults that keep acknowledged data on the disks, and one fault that
+//! does not. With `headwater.flush=none`, a power failure is of the second kind.
+
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use headwater_env::sim::{self, Operation, SimEnv};
+use headwater_env::{Disk, Env};
+use tokio::time::Instant;
+
+use super::clients::{Clients, EVENTS};
+use super::nodes::{DATA, DISK_DELAY_MS_MAX, Node, Nodes};
+use super::{Plan, millis_below, pick};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Kill,
+    KillAll,
+    Stop,
+    Pause,
+    PowerCut,
+    PowerCutOfAll,
+    /// The power fails in the middle of one of the next disk operations.
+    PowerCutWhileWriting,
+    /// Packets to one other machine are dropped.
+    CutOneWay,
+    CutBothWays,
+    /// The node reaches clients, but no other node.
+    Isolation,
+    BrokenConnections,
+    ClockJump,
+    SlowDisk,
+    FullDisk,
+    FailedSync,
+    LostDisk,
+    /// The folder of one partition disappears while the broker is down.
+    LostLog,
+}
+
+use Fault::*;
+
+const ALL: [Fault; 17] = [
+    Kill,
+    KillAll,
+    Stop,
+    Pause,
+    PowerCut,
+    PowerCutOfAll,
+    PowerCutWhileWriting,
+    CutOneWay,
+    CutBothWays,
+    Isolation,
+    BrokenConnections,
+    ClockJump,
+    SlowDisk,
+    FullDisk,
+    FailedSync,
+    LostDisk,
+    LostLog,
+];
+
+/// A fault that has not been repaired yet.
+struct Injected {
+    fault: Fault,
+    /// The index of the affected node.
+    node: usize,
+    /// The machines that it cannot reach.
+    peers: Vec<IpAddr>,
+    until: Instant,
+}
+
+pub(super) struct Faults {
+    env: SimEnv,
+    clients: IpAddr,
+    flushes: bool,
+    /// The faults of this run. A random subset finds more than all kinds at once, because each kind occurs more often.
+    kinds: Vec<Fault>,
+    remaining: u64,
+    next_at: Instant,
+    /// Whether a fault may still destroy acknowledged records on one node.
+    may_lose_data: bool,
+    injected: Vec<Injected>,
+}
+
+impl Faults {
+    pub(super) fn new(env: &SimEnv, clients: &Clients, plan: Plan) -> Faults {
+        Faults {
+            env: env.clone(),
+            clients: clients.ip(),
+            flushes: plan.flushes,
+            kinds: (0..2 + env.random_below(8)).map(|_| pick(env, &ALL)).collect(),
+            remaining: 3 + env.random_below(12),
+            next_at: env.now() + millis_below(env, 4000),
+            may_lose_data: plan.loses_data,
+            injected: Vec::new(),
+        }
+    }
+
+    /// Injects and repairs the faults that are due. Returns false once the last one is repaired.
+    pub(super) async fn step(&mut self, nodes: &mut Nodes) -> bool {
+        let now = self.env.now();
+        let over: Vec<Injected> = self.injected.extract_if(.., |injected| injected.until <= now).collect();
+        for injected in over {
+            repair(&injected, &mut nodes.all[injected.node]).await;
+        }
+        if self.remaining > 0 && self.next_at <= now {
+            self.remaining -= 1;
+            self.next_at = now + millis_below(&self.env, pick(&self.env, &[300, 3000, 10_000]));
+            let fault = self.choose();
+            self.inject(fault, nodes).await;
+        }
+        self.remaining > 0 || !self.injected.is_empty()
+    }
+
+    /// Returns a fault that the cluster promises to survive.
+    fn choose(&mut self) -> Fault {
+        // A last power failure shows whether the recovery from earlier faults was durable.
+        let ends_without_power = self.remaining == 0 && self.env.random_below(2) == 0;
+        let fault = if ends_without_power { PowerCutOfAll } else { pick(&self.env, &self.kinds) };
+        let loses_data = match fault {
+            PowerCutOfAll if !self.flushes => return KillAll,
+            PowerCut | PowerCutWhileWriting | FailedSync => !self.flushes,
+            LostDisk | LostLog => true,
+            _ => false,
+        };
+        if loses_data && !std::mem::take(&mut self.may_lose_data) { Kill } else { fault }
+    }
+
+    async fn inject(&mut self, fault: Fault, nodes: &mut Nodes) {
+        let env = &self.env;
+        let index = env.random_below(nodes.all.len() as u64) as usize;
+        let duration = millis_below(env, pick(env, &[500, 5000, 20_000]));
+        let ip = nodes.all[index].env.ip();
+        let mut peers: Vec<IpAddr> =
+            nodes.all.iter().map(|node| node.env.ip()).filter(|peer| *peer != ip).collect();
+        match fault {
+            Isolation => {}
+            CutOneWay | CutBothWays | BrokenConnections => {
+                peers.push(self.clients);
+                peers = vec![pick(env, &peers)];
+            }
+            _ => peers.clear(),
+        }
+        let node = &mut nodes.all[index];
+        tracing::info!(?fault, node = node.id, ?peers, ?duration, "injecting");
+        match fault {
+            Kill => node.kill(duration).await,
+            Stop => node.stop(duration),
+            Pause => node.env.pause(),
+            PowerCut => node.cut_power(duration).await,
+            KillAll | PowerCutOfAll => {
+                for node in &mut nodes.all {
+                    let downtime = millis_below(env, duration.as_millis() as u64 + 1);
+                    if fault == KillAll { node.kill(downtime).await } else { node.cut_power(downtime).await }
+                }
+            }
+            PowerCutWhileWriting => node.env.disk().crash_at_op(1 + env.random_below(200)),
+            CutOneWay => env.network().cut(ip, peers[0]),
+            CutBothWays | Isolation => peers.iter().for_each(|peer| env.network().cut_both(ip, *peer)),
+            BrokenConnections => env.network().break_connections(ip, peers[0]),
+            ClockJump => node.env.set_wall_skew_ms(env.random_below(1_200_000).cast_signed() - 600_000),
+            SlowDisk => node.env.set_blocking_delay_max(pick(env, &[100, 1500])),
+            FullDisk => {
+                let space = node.env.disk().space(Path::new("/")).unwrap();
+                node.env.disk().fill(space.total - space.usable + env.random_below(2000));
+            }
+            FailedSync => {
+                node.may_fail = true;
+                let failure = sim::Fault::new(Operation::Sync, ErrorKind::Other);
+                node.env.disk().fail(failure.nth(1 + env.random_below(20)));
+            }
+            LostDisk => lose(node, Path::new(DATA), duration).await,
+            LostLog => lose(node, &Path::new(DATA).join(format!("{EVENTS}-0")), duration).await,
+        }
+        self.injected.push(Injected { fault, node: index, peers, until: env.now() + duration });
+    }
+}
+
+async fn lose(node: &mut Node, folder: &Path, downtime: Duration) {
+    node.cut_power(downtime).await;
+    let disk = node.env.disk();
+    if disk.exists(folder).unwrap() {
+        disk.remove_dir_all(folder).unwrap();
+        disk.sync_dir(folder.parent().unwrap()).unwrap();
+    }
+}
+
+async fn repair(injected: &Injected, node: &mut Node) {
+    tracing::info!(fault = ?injected.fault, node = node.id, "repairing");
+    injected.peers.iter().for_each(|peer| node.env.network().heal(node.env.ip(), *peer));
+    match injected.fault {
+        Pause => node.env.resume(),
+        PowerCutWhileWriting => node.env.disk().crash_at_op(0),
+        SlowDisk => node.env.set_blocking_delay_max(DISK_DELAY_MS_MAX),
+        FullDisk => node.env.disk().unfill(),
+        // A data directory stays offline until the broker is restarted.
+        FailedSync => {
+            node.env.disk().clear_faults();
+            node.kill(Duration::ZERO).await;
+        }
+        _ => {}
+    }
+}

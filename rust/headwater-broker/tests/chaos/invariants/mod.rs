@@ -1,0 +1,90 @@
+//! What must hold in every run, one file each.
+
+mod acknowledged_records_survive;
+mod group_offsets_survive;
+mod images_are_equal;
+mod no_task_panics;
+mod nothing_lags;
+mod offsets_never_decrease;
+mod one_leader_per_epoch;
+mod one_record_per_offset;
+mod replicas_are_identical;
+mod transactions_are_atomic;
+
+use headwater_env::sim::SimEnv;
+use headwater_log::{Isolation, Log};
+use headwater_record::{BatchView, DecompressBuffer, Uuid, batches};
+
+use super::clients::Event;
+use super::nodes::{NodeState, Nodes};
+pub(super) use nothing_lags::check_nothing_lags;
+
+/// Describes a condition that does not hold.
+pub(super) type Violation = String;
+
+/// A property of the cluster. Methods without a result panic if it is violated.
+pub(super) trait Invariant {
+    /// Checks what a client has observed.
+    fn on_event(&mut self, _event: &Event) {}
+
+    /// Checks a running node. Called at every step.
+    fn on_node(&mut self, _node: &NodeState) {}
+
+    /// Checks the cluster after the quiet period. Repeated for a while if it fails, because consumers may be behind.
+    fn at_end(&self, _nodes: &Nodes) -> Result<(), Violation> {
+        Ok(())
+    }
+}
+
+pub(super) fn all() -> Vec<Box<dyn Invariant>> {
+    vec![
+        Box::new(no_task_panics::NoTaskPanics::new()),
+        Box::<images_are_equal::ImagesAreEqual>::default(),
+        Box::<one_leader_per_epoch::OneLeaderPerEpoch>::default(),
+        Box::<offsets_never_decrease::OffsetsNeverDecrease>::default(),
+        Box::<one_record_per_offset::OneRecordPerOffset>::default(),
+        Box::new(replicas_are_identical::ReplicasAreIdentical),
+        Box::<acknowledged_records_survive::AcknowledgedRecordsSurvive>::default(),
+        Box::<transactions_are_atomic::TransactionsAreAtomic>::default(),
+        Box::<group_offsets_survive::GroupOffsetsSurvive>::default(),
+    ]
+}
+
+/// Topic id and partition index. Unlike the name, the id changes when a topic is created again.
+type PartitionId = (Uuid, i32);
+
+fn id_of(log: &Log<SimEnv>) -> PartitionId {
+    (log.identity().topic_id, log.identity().partition)
+}
+
+/// Names a replica in messages.
+fn name_of(node: &NodeState, log: &Log<SimEnv>) -> String {
+    format!("{} on node {}", log.identity().topic_partition(), node.id)
+}
+
+/// Visits the committed batches from `offset` on, as far as they can be read. Returns the offset after them.
+fn read_batches(log: &Log<SimEnv>, offset: i64, mut visit: impl FnMut(&BatchView<'_>)) -> i64 {
+    let (mut next, mut bytes) = (offset.max(log.log_start()), Vec::new());
+    while next < log.high_watermark()
+        && let Ok(slice) = log.read(next, 1 << 24, true, Isolation::HighWatermark)
+        && !slice.is_empty()
+        && slice.read_into(&mut bytes).is_ok()
+    {
+        for batch in batches(&bytes).map(Result::unwrap) {
+            visit(&batch);
+            next = batch.header().next_offset();
+        }
+    }
+    next
+}
+
+/// Like [`read_batches`], for the offset and the value of each record. For a transaction marker it passes the key instead,
+/// which says whether the transaction was committed.
+fn read_records(log: &Log<SimEnv>, offset: i64, mut visit: impl FnMut(i64, &[u8])) -> i64 {
+    read_batches(log, offset, |batch| {
+        for record in batch.records(&mut DecompressBuffer::new(), 1 << 20).unwrap().map(Result::unwrap) {
+            let value = if batch.header().is_control() { record.key } else { record.value };
+            visit(record.offset, value.unwrap_or_default());
+        }
+    })
+}

@@ -1,0 +1,197 @@
+//! The machines of the cluster. Like a service manager, [`Nodes::supervise`] restarts brokers that have ended.
+
+use std::mem;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_broker::{Broker, BrokerConfig, BrokerHandle, Listener, LocalReplica, StartError};
+use headwater_controller::MetadataImage;
+use headwater_env::sim::SimEnv;
+use headwater_env::{Env, TaskHandle};
+use headwater_log::verify::verify_directory;
+use tokio::time::{Instant, sleep};
+
+use super::{RECOVERY_MAX, STEP, pick};
+
+pub(super) const DATA: &str = "/data";
+/// How long a healthy disk may take for a flush or other blocking work.
+pub(super) const DISK_DELAY_MS_MAX: u64 = 8;
+const PORT: u16 = 9092;
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+/// Settings of the brokers, and the values that a run chooses from. Small ones make rare work frequent.
+const SETTINGS: [(&str, &[&str]); 9] = [
+    ("broker.session.timeout.ms", &["3000", "9000"]),
+    ("log.cleaner.backoff.ms", &["3000"]),
+    ("log.flush.offset.checkpoint.interval.ms", &["2000", "60000"]),
+    ("log.retention.check.interval.ms", &["3000"]),
+    ("metadata.log.max.record.bytes.between.snapshots", &["4096", "8388608"]),
+    ("offsets.topic.num.partitions", &["2"]),
+    ("replica.fetch.max.bytes", &["500", "1048576"]),
+    ("replica.lag.time.max.ms", &["2000", "30000"]),
+    ("transaction.state.log.num.partitions", &["2"]),
+];
+
+pub(super) struct Nodes {
+    pub(super) all: Vec<Node>,
+    pub(super) addresses: String,
+}
+
+pub(super) struct Node {
+    pub(super) env: SimEnv,
+    pub(super) id: i32,
+    /// Whether the disk has returned an error after which the broker may stop.
+    pub(super) may_fail: bool,
+    config: BrokerConfig,
+    process: Process,
+    starts: u32,
+    start_at: Instant,
+}
+
+enum Process {
+    Ended,
+    Starting(TaskHandle<Result<BrokerHandle<SimEnv>, StartError>>),
+    Running(BrokerHandle<SimEnv>),
+    Stopping(BrokerHandle<SimEnv>, TaskHandle<()>),
+}
+
+/// The state of a running broker.
+pub(super) struct NodeState {
+    pub(super) id: i32,
+    /// How often the node was started.
+    pub(super) starts: u32,
+    pub(super) image: Arc<MetadataImage>,
+    pub(super) replicas: Vec<LocalReplica<SimEnv>>,
+}
+
+impl Nodes {
+    /// Returns once `count` machines have formed a cluster.
+    pub(super) async fn start(env: &SimEnv, count: usize) -> Nodes {
+        let machines: Vec<SimEnv> = (0..count).map(|_| env.new_machine()).collect();
+        let addresses: Vec<String> =
+            machines.iter().map(|machine| format!("{}:{PORT}", machine.ip())).collect();
+        let addresses = addresses.join(",");
+        let mut config = BrokerConfig::new(DATA);
+        config.set("controller.quorum.bootstrap.servers", &addresses).unwrap();
+        for (name, values) in SETTINGS {
+            let value = pick(env, values);
+            tracing::info!(name, value, "setting");
+            config.set(name, value).unwrap();
+        }
+        let all = (1..).zip(machines).map(|(id, machine)| Node::new(machine, id, config.clone())).collect();
+        let mut nodes = Nodes { all, addresses };
+        while nodes.observe().count() < count {
+            assert!(env.elapsed() < RECOVERY_MAX, "the nodes do not form a cluster");
+            nodes.supervise().await;
+            sleep(STEP).await;
+        }
+        nodes
+    }
+
+    /// Notices brokers that have started or ended, and starts those whose time has come.
+    pub(super) async fn supervise(&mut self) {
+        for node in &mut self.all {
+            node.supervise().await;
+        }
+    }
+
+    /// Returns the states of the running brokers, including paused ones.
+    pub(super) fn observe(&self) -> impl Iterator<Item = NodeState> {
+        self.all.iter().filter_map(|node| {
+            let (Process::Running(broker) | Process::Stopping(broker, _)) = &node.process else {
+                return None;
+            };
+            Some(NodeState {
+                id: node.id,
+                starts: node.starts,
+                image: broker.metadata(),
+                replicas: broker.replicas(),
+            })
+        })
+    }
+
+    /// Stops all brokers, and checks their files like `headwater verify`.
+    pub(super) async fn stop_and_verify(mut self) {
+        self.all.iter_mut().for_each(|node| node.stop(Duration::ZERO));
+        for node in self.all {
+            let Process::Stopping(_, stopped) = node.process else {
+                panic!("node {} is not running", node.id)
+            };
+            tokio::time::timeout(RECOVERY_MAX, stopped).await.expect("the broker stops").unwrap();
+            let report = verify_directory(node.env.disk(), Path::new(DATA)).unwrap();
+            assert!(report.is_sound(), "node {}: {:?}", node.id, report.findings);
+        }
+    }
+}
+
+impl Node {
+    fn new(env: SimEnv, id: i32, mut config: BrokerConfig) -> Node {
+        config.listen(vec![Listener::plaintext(env.ip().to_string(), PORT)]);
+        env.set_blocking_delay_max(pick(&env, &[0, DISK_DELAY_MS_MAX]));
+        Node { id, may_fail: false, config, process: Process::Ended, starts: 0, start_at: env.now(), env }
+    }
+
+    /// Kills the broker. It is restarted after `downtime`.
+    pub(super) async fn kill(&mut self, downtime: Duration) {
+        self.env = self.env.kill().await;
+        self.ended(downtime);
+    }
+
+    /// Cuts the power of the machine for `downtime`.
+    pub(super) async fn cut_power(&mut self, downtime: Duration) {
+        self.env = self.env.power_cut().await;
+        self.ended(downtime);
+    }
+
+    /// Begins a clean stop if the broker is running. It is restarted after `downtime`.
+    pub(super) fn stop(&mut self, downtime: Duration) {
+        let Process::Running(broker) = &self.process else { return };
+        let stopping = broker.clone();
+        // A stop fails if the disk does. The next start then recovers.
+        let stopped = self.env.spawn("stop", async move { drop(stopping.stop().await) });
+        self.process = Process::Stopping(broker.clone(), stopped);
+        self.start_at = self.env.now() + downtime;
+    }
+
+    /// Returns whether the broker runs and is not about to stop.
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self.process, Process::Running(_))
+    }
+
+    fn ended(&mut self, downtime: Duration) {
+        (self.process, self.may_fail) = (Process::Ended, false);
+        self.start_at = self.start_at.max(self.env.now() + downtime);
+    }
+
+    async fn supervise(&mut self) {
+        if !self.env.disk().is_powered() {
+            return self.cut_power(RESTART_PAUSE).await;
+        }
+        match mem::replace(&mut self.process, Process::Ended) {
+            Process::Ended if self.start_at <= self.env.now() => {
+                self.starts += 1;
+                let mut config = self.config.clone();
+                // Later, the data directory or the address identifies the node.
+                if self.starts == 1 || self.env.random_below(2) == 0 {
+                    config.set("node.id", &self.id.to_string()).unwrap();
+                }
+                let start = Broker::start(self.env.clone(), config, None);
+                self.process = Process::Starting(self.env.spawn("start", start));
+            }
+            Process::Starting(start) if start.is_finished() => match start.await.unwrap() {
+                Ok(broker) => self.process = Process::Running(broker),
+                Err(error) => {
+                    tracing::info!(node = self.id, %error, "the start failed");
+                    self.kill(RESTART_PAUSE).await;
+                }
+            },
+            Process::Running(broker) if broker.failure().is_some() => {
+                assert!(self.may_fail, "node {} has stopped: {:?}", self.id, broker.failure());
+                self.kill(RESTART_PAUSE).await;
+            }
+            Process::Stopping(_, stopped) if stopped.is_finished() => self.kill(Duration::ZERO).await,
+            unchanged => self.process = unchanged,
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Runs seeds on all cores, and reports those that fail.
+
+use std::fmt;
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::Mutex;
+
+use headwater_env::sim;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+
+/// Calls `test` for every seed, even after one has failed.
+pub(super) fn for_each(seeds: impl Iterator<Item = u64> + Send, test: impl Fn(u64) + Sync) {
+    let (seeds, failed) = (Mutex::new(seeds), Mutex::new(Vec::new()));
+    let next = || seeds.lock().unwrap().next();
+    let work = || {
+        let _logging = log_if_requested();
+        while let Some(seed) = next() {
+            if panic::catch_unwind(AssertUnwindSafe(|| test(seed))).is_err() {
+                failed.lock().unwrap().push(seed);
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    let failed = failed.into_inner().unwrap();
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}");
+}
+
+/// Prints the log lines of this thread that `RUST_LOG` selects, with the simulated time and machine.
+fn log_if_requested() -> Option<impl Drop> {
+    let place: fn(&mut Writer<'_>) -> fmt::Result = |writer| match sim::current_machine() {
+        Some(machine) => write!(writer, "{:8.3} {:9}", machine.elapsed().as_secs_f64(), machine.ip()),
+        None => Ok(()),
+    };
+    let subscriber = tracing_subscriber::fmt().with_timer(place).with_ansi(false).with_test_writer();
+    let subscriber = subscriber.with_env_filter(EnvFilter::try_from_default_env().ok()?).finish();
+    Some(tracing::subscriber::set_default(subscriber))
+}
