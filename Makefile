@@ -52,6 +52,7 @@ verify: tools ## check everything without changing files: format, lints, all tes
 	@$(STEP) "xtask features" cargo xtask features
 	@$(STEP) "xtask codegen" cargo xtask codegen --check
 	@$(STEP) "cargo deny" cargo deny --locked check bans licenses sources
+	@$(STEP) "license texts" scripts/quietly $(PY) -X utf8 scripts/third_party_licenses.py
 	@$(STEP) "clippy" cargo clippy --workspace --all-targets --locked -- -D warnings
 	@$(STEP) "rustdoc" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --features headwater-log/sim
 	@$(MAKE) --no-print-directory test
@@ -75,14 +76,14 @@ docs-serve: .venv/docs.stamp ## show the documentation at http://127.0.0.1:8000 
 	@NO_MKDOCS_2_WARNING=1 $(VENV)/bin/mkdocs serve --dev-addr 127.0.0.1:8000
 
 .PHONY: wheel
-wheel: tools ## build the release wheel into dist/
+wheel: tools licenses ## build the release wheel into dist/
 	@rm -f dist/headwater-*.whl
 	maturin build --release --locked --out dist
 
 # zig links against an old glibc, so the wheel runs on every Linux distribution with glibc since 2014. Building from the sdist
 # proves that it is complete.
 .PHONY: release-check
-release-check: .venv/release-tools.stamp ## build the sdist and a portable wheel into dist/, check both, and use the wheel
+release-check: .venv/release-tools.stamp licenses ## build the sdist and a portable wheel into dist/, check both, and use the wheel
 	@rm -f dist/headwater-*
 	@$(STEP) "sdist and wheel" scripts/quietly maturin build --release --locked --sdist $(if $(filter Linux,$(shell uname)),--zig --compatibility manylinux2014) --out dist
 	@$(STEP) "twine" twine check --strict dist/headwater-*
@@ -112,12 +113,14 @@ sim: tools ## test nodes and clusters under simulated faults, with SEEDS=n seeds
 fuzz: ## fuzz all decoders, for SECONDS=n each
 	@scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
 
-.PHONY: tools kafka-jars spark-versions kcat
+.PHONY: tools kafka-jars spark-versions kcat licenses
 tools: .venv/tools.stamp
 kafka-jars: .cache/kafka-jars.stamp
 spark-versions: .cache/spark-versions.stamp
 kcat:
 	@scripts/need-kcat
+licenses: | $(PY)
+	@$(PY) -X utf8 scripts/third_party_licenses.py > LICENSE-THIRD-PARTY
 
 $(PY):
 	@scripts/need python3 cargo cc
