@@ -143,6 +143,7 @@ nav:
       - Configuration: configuration.md
       - Spark options: spark-options.md
       - Protocol versions: reference/protocol.md
+      - Metrics: reference/metrics.md
   - Explanations:
       - explanations/index.md
       - Durability: explanations/durability.md
