@@ -115,7 +115,7 @@ class AuthorizationError(BrokerResponseError):
     """The client is not allowed to do this."""
 
 
-# Tables: one class after the other, without blank lines.
+# Tables without blank lines. Each row is a class statement, because type checkers cannot see classes made in a loop.
 # fmt: off
 
 class Cancelled(RetriableError):
