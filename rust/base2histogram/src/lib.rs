@@ -6,7 +6,7 @@
 //!
 //! When to remove it: as soon as openraft no longer depends on `base2histogram` unconditionally (today it does, even
 //! without its feature `runtime-stats`), or the original builds only the tables in use (today its static `LOG_SCALES`
-//! holds all of them). Then delete this folder and the entry in `[patch.crates-io]`.
+//! holds all of them). Then delete this folder, its entry in `[patch.crates-io]`, and `include` in `pyproject.toml`.
 
 use std::fmt;
 use std::marker::PhantomData;
