@@ -6,6 +6,8 @@ VENV := $(CURDIR)/.venv
 PY := $(VENV)/bin/python
 STEP := scripts/step
 SEEDS ?= 2000
+# Stable rustfmt accepts this option on the command line, but not in rustfmt.toml.
+RUSTFMT := cargo fmt --all -- --config group_imports=StdExternalCrate
 
 # cargo, maturin and pyo3's build script must use the same interpreter; otherwise each of them triggers a rebuild.
 export PYO3_PYTHON := $(PY)
@@ -44,7 +46,7 @@ lab: .venv/quick.stamp .venv/spark.stamp ## open the course in JupyterLab
 
 .PHONY: verify
 verify: tools ## check everything without changing files: format, lints, all tests, docs, stubs
-	@$(STEP) "rustfmt" cargo fmt --all --check
+	@$(STEP) "rustfmt" $(RUSTFMT) --check
 	@$(STEP) "ruff format" ruff format --check .
 	@$(STEP) "ruff" ruff check .
 	@$(STEP) "xtask tidy" cargo xtask tidy
@@ -62,7 +64,7 @@ verify: tools ## check everything without changing files: format, lints, all tes
 
 .PHONY: fix
 fix: tools ## format, apply lint fixes, regenerate committed files
-	cargo fmt --all
+	$(RUSTFMT)
 	cargo xtask codegen
 	HEADWATER_WRITE_DOCS=1 cargo test --locked -q -p headwater-broker --test it -- the_reference_page_is_current
 	ruff check --fix .

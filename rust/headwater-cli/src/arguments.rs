@@ -2,8 +2,9 @@
 //!
 //! Each command declares its arguments in its own file under `commands/`; this file combines them.
 
-use crate::commands;
 use clap::{Parser, Subcommand};
+
+use crate::commands;
 
 /// Formats the list of examples at the end of a help text.
 macro_rules! examples {

@@ -1,11 +1,13 @@
 //! Options that select a cluster, and a quick check that it is reachable.
 
+use std::time::Duration;
+
+use clap::Args;
+use headwater_client::{Admin, AdminConfig, Bootstrap, Client, ClientError, ConsumerConfig, ProducerConfig};
+
 use crate::arguments::key_value;
 use crate::failure::Failure;
 use crate::session::Session;
-use clap::Args;
-use headwater_client::{Admin, AdminConfig, Bootstrap, Client, ClientError, ConsumerConfig, ProducerConfig};
-use std::time::Duration;
 
 /// How long to wait for the first response. Long enough for a server that is just starting.
 const ANSWER_WAIT: Duration = Duration::from_secs(4);

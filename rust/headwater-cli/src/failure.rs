@@ -1,8 +1,9 @@
 //! Why a command fails: message, hint and exit code.
 
-use headwater_client::{ClientError, ConfigError, ErrorCode, ProduceError};
 use std::fmt;
 use std::io;
+
+use headwater_client::{ClientError, ConfigError, ErrorCode, ProduceError};
 
 /// Exit code for success.
 pub(crate) const DONE: i32 = 0;

@@ -3,9 +3,10 @@
 //! At most [`CHUNKS_MAX`] chunks wait in the channel, so endless input needs bounded memory. Lines are raw bytes: NUL
 //! and invalid UTF-8 pass unchanged. The last line needs no line ending.
 
+use std::io::{self, Read};
+
 use headwater_env::Env;
 use headwater_env::real::RealEnv;
-use std::io::{self, Read};
 use tokio::sync::mpsc;
 
 const CHUNK_BYTES: usize = 64 << 10;

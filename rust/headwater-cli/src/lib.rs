@@ -27,8 +27,9 @@ mod table;
 mod timestamp;
 mod values;
 
-use clap::{CommandFactory, Parser};
 use std::ffi::OsString;
+
+use clap::{CommandFactory, Parser};
 
 /// Runs the command with `arguments` (without the program's name) and returns its exit code: 0 success, 1 failure,
 /// 2 invalid usage, 130 interrupted by Ctrl-C or SIGTERM. `start` returns 0 after a signal and a clean shutdown.

@@ -3,12 +3,14 @@
 //! At most [`CHUNKS_MAX`] chunks wait in the channel. Once the reader has closed the pipe, every call returns
 //! [`Failure::OutputClosed`], which ends the command without an error.
 
-use crate::failure::Failure;
-use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use std::io::{self, Write};
 use std::pin::Pin;
+
+use headwater_env::Env;
+use headwater_env::real::RealEnv;
 use tokio::sync::{mpsc, oneshot};
+
+use crate::failure::Failure;
 
 /// Size at which buffered bytes are sent to the writing thread.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -124,8 +126,9 @@ fn output_failure(error: &io::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::sync::{Arc, Mutex};
+
+    use super::*;
 
     /// Accepts `room` bytes, then fails like a closed pipe.
     struct Pipe {

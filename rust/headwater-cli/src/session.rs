@@ -7,20 +7,22 @@
 //!
 //! stdin and stdout are read and written on blocking threads, so signals are handled even while a pipe is full.
 
-use crate::arguments::{Arguments, Command};
-use crate::commands::Work;
-use crate::failure::{DONE, Failure};
-use crate::output::Output;
-use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use std::io::IsTerminal;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
+
+use headwater_env::Env;
+use headwater_env::real::RealEnv;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
+
+use crate::arguments::{Arguments, Command};
+use crate::commands::Work;
+use crate::failure::{DONE, Failure};
+use crate::output::Output;
 
 /// How long shutdown waits for blocking threads. A thread that reads a terminal never ends by itself.
 const SHUTDOWN_WAIT: Duration = Duration::from_millis(200);

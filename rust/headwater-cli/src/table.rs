@@ -1,7 +1,8 @@
 //! Formats output as text tables or JSON.
 
-use crate::escape::printable;
 use std::fmt::{Display, Write as _};
+
+use crate::escape::printable;
 
 /// A text table with a header and aligned columns.
 pub(crate) struct Table {

@@ -1,12 +1,13 @@
 //! Options that turn the values of a topic into typed columns.
 
-use crate::failure::{Failure, print_to_stderr};
-use crate::table::counted;
 use clap::{Args, ValueEnum};
 use headwater_arrow::source::PartitionSource;
 use headwater_arrow::{
     BadRows, BytesLayout, InferError, Inferred, Projection, ScanError, ScanPlan, ValueSchema, infer_values,
 };
+
+use crate::failure::{Failure, print_to_stderr};
+use crate::table::counted;
 
 /// The encoding of the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -1,22 +1,24 @@
 //! Connections, metadata and raw requests, shared by producer, consumer and admin.
 
+use std::collections::BTreeSet;
+use std::future::{self, Future};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use headwater_env::net::first_success;
+use headwater_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use headwater_protocol::{ErrorCode, Request};
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
 use crate::config::ClientConfig;
 use crate::coordinators::{Coordinators, Kind};
 use crate::error::ClientError;
 use crate::metadata::{ClusterMetadata, MetadataCache, Node, Scope};
 use crate::net::{Address, Bootstrap, Connection, LATE_AFTER, Lane, Pool, Reply, Target, split_address};
 use crate::runtime::{Backoff, Runtime};
-use arc_swap::ArcSwapOption;
-use headwater_env::net::first_success;
-use headwater_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
-use headwater_protocol::{ErrorCode, Request};
-use std::collections::BTreeSet;
-use std::future::{self, Future};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
-use std::time::Duration;
-use tokio::sync::watch;
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// How long to retry after an unknown topic or partition. All brokers know a new topic well within this time, and a
 /// misspelled name is reported long before `default.api.timeout.ms`.

@@ -1,13 +1,15 @@
 //! Caches which broker coordinates a group or a transactional id. An entry is dropped when its broker no longer
 //! responds as the coordinator.
 
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use headwater_protocol::Str;
+use headwater_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
+
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::metadata::Node;
-use headwater_protocol::Str;
-use headwater_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
-use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of cached coordinators; the cache is cleared when it is full.
 const CACHED_MAX: usize = 10_000;

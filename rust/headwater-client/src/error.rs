@@ -4,11 +4,13 @@
 //! `code()` (Kafka's error code, if there is one), `retriable()` (the same call may succeed later) and `fatal()` (this
 //! object is unusable; create a new one).
 
-use crate::client::UNKNOWN_TOPIC_RETRY_MAX;
-use crate::config::ConfigError;
-use headwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
+
+use headwater_protocol::ErrorCode;
+
+use crate::client::UNKNOWN_TOPIC_RETRY_MAX;
+use crate::config::ConfigError;
 
 /// A failed request, delivery, fetch or commit.
 #[derive(Debug, Clone, thiserror::Error)]

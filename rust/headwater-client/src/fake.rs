@@ -4,7 +4,9 @@
 
 mod transactions;
 
-use crate::runtime::Runtime;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+
 use bytes::Bytes;
 use headwater_env::net::{Frame, MemoryConnection, MemoryNetwork};
 use headwater_protocol::messages::api_versions::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
@@ -18,9 +20,9 @@ use headwater_protocol::messages::produce::{
 };
 use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Writer, frame};
 use headwater_record::{BatchHeader, BatchView, DecompressBuffer};
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
 use transactions::Coordinator;
+
+use crate::runtime::Runtime;
 
 /// What happens to one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

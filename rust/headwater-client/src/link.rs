@@ -4,16 +4,18 @@
 //! Unlike the connections of a [`Client`](crate::Client) it is not pooled and never reopened. The caller chooses the
 //! version of each request; there is no version handshake.
 
+use std::future::Future;
+use std::io;
+use std::time::Duration;
+
+use headwater_protocol::Request;
+use headwater_record::Recycler;
+use tokio_util::sync::CancellationToken;
+
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::net::{Connection, streams_of};
 use crate::runtime::Runtime;
-use headwater_protocol::Request;
-use headwater_record::Recycler;
-use std::future::Future;
-use std::io;
-use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// An open connection to one broker. Dropping it closes the connection.
 pub struct Link(Connection);

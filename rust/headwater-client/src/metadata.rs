@@ -3,17 +3,19 @@
 //! One task per client refreshes the image: on request (after an error that indicates a moved leader, or for a new
 //! topic), and when it is older than `metadata.max.age.ms`. The task starts with the first tracked topic or request.
 
-use crate::error::ClientError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use arc_swap::ArcSwap;
 use headwater_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, watch};
+
+use crate::error::ClientError;
 
 /// A broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -328,8 +330,9 @@ pub(crate) fn read_topic(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use headwater_protocol::messages::metadata::{MetadataResponseBroker, MetadataResponsePartition};
+
+    use super::*;
 
     fn answer(topic: &str, leaders: &[(i32, i32)]) -> MetadataResponse {
         let partition = |(index, (leader, epoch)): (usize, &(i32, i32))| MetadataResponsePartition {

@@ -3,11 +3,10 @@
 //! Shared by consumer and admin. Each partition has its own result. Retriable errors are retried until the timeout, at
 //! the new leader if it has moved.
 
-use crate::client::{Client, Destination};
-use crate::config::IsolationLevel;
-use crate::error::ClientError;
-use crate::metadata::Scope;
-use crate::net::Lane;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use headwater_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -20,9 +19,12 @@ use headwater_protocol::messages::offset_fetch::{
 };
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
+
+use crate::client::{Client, Destination};
+use crate::config::IsolationLevel;
+use crate::error::ClientError;
+use crate::metadata::Scope;
+use crate::net::Lane;
 
 /// Requests the offset after the last visible record.
 pub(crate) const LATEST: i64 = -1;

@@ -3,13 +3,14 @@
 //! A `headwater_env::Env` provides all of it. It is stored behind a small trait object, which keeps type parameters out
 //! of `Client`, `Producer`, `Consumer` and `Admin`. Hot paths call it at most once per record.
 
-use headwater_env::Env;
-use headwater_env::net::Connection;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+
+use headwater_env::Env;
+use headwater_env::net::Connection;
 use tokio::time::Instant;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -160,8 +160,9 @@ impl Hash for Str {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::HashMap;
+
+    use super::*;
 
     #[test]
     fn hashes_and_compares_like_text() {

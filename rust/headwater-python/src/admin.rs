@@ -1,15 +1,7 @@
 //! `Admin`: topics, settings, groups and offsets.
 
-use crate::config::{pairs, text_map};
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
-use crate::hints;
-use crate::offset_spec::{read_isolation, read_offset_spec};
-use crate::runtime::{OwnerProcess, env};
-use crate::settings::{config_value, read_changes};
-use crate::target;
-use crate::tuples::{self, by_partition, make, read_partition, read_partitions};
-use crate::values::ValueOptions;
-use crate::wait::{seconds, wait};
+use std::collections::BTreeMap;
+
 use headwater_client::admin::{
     ConfigChange, ConfigResource, Each, GroupDescription, MemberName, NewPartitions, NewTopic, OffsetSpec,
     TopicDescription,
@@ -21,7 +13,17 @@ use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
-use std::collections::BTreeMap;
+
+use crate::config::{pairs, text_map};
+use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::hints;
+use crate::offset_spec::{read_isolation, read_offset_spec};
+use crate::runtime::{OwnerProcess, env};
+use crate::settings::{config_value, read_changes};
+use crate::target;
+use crate::tuples::{self, by_partition, make, read_partition, read_partitions};
+use crate::values::ValueOptions;
+use crate::wait::{seconds, wait};
 
 /// Administers a cluster; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]

@@ -1,12 +1,10 @@
 //! `Broker`: a broker embedded in the Python process.
 
-use crate::config::pairs;
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
-use crate::hints;
-use crate::open_producers;
-use crate::runtime::{OwnerProcess, env, runtime};
-use crate::temporary::{self, Temporary};
-use crate::wait::{wait, without_gil};
+use std::future::Future;
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
 use futures_util::future::try_join_all;
 use headwater_broker::config::{broker_keys, nearest_key, settings_without_file};
 use headwater_broker::{BrokerConfig, BrokerHandle, ConfigError, Listener, StartError};
@@ -17,10 +15,14 @@ use headwater_env::real::RealEnv;
 use headwater_log::{Log, OpenDirError, StorageError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
-use std::future::Future;
-use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+
+use crate::config::pairs;
+use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::hints;
+use crate::open_producers;
+use crate::runtime::{OwnerProcess, env, runtime};
+use crate::temporary::{self, Temporary};
+use crate::wait::{wait, without_gil};
 
 /// Topics that brokers create for their own use.
 const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];

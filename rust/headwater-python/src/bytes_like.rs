@@ -1,9 +1,11 @@
 //! Converts keys, values and headers from Python: bytes-like objects, str (as UTF-8) or None.
 
-use crate::errors::misuse;
+use std::borrow::Cow;
+
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyString};
-use std::borrow::Cow;
+
+use crate::errors::misuse;
 
 /// Borrows from `bytes` and `str`; copies from `bytearray` and `memoryview`.
 pub(crate) fn bytes_like<'a>(value: &'a Bound<'_, PyAny>, what: &str) -> PyResult<Option<Cow<'a, [u8]>>> {

@@ -1,6 +1,5 @@
 //! Arrow's PyCapsule interface: exchanges streams, arrays and schemas with Python without pyarrow.
 
-use crate::errors::misuse;
 use arrow_array::cast::AsArray;
 use arrow_array::ffi::{FFI_ArrowArray, FFI_ArrowSchema};
 use arrow_array::ffi_stream::FFI_ArrowArrayStream;
@@ -10,6 +9,8 @@ use headwater_arrow::{ImportedStream, import_array};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple};
+
+use crate::errors::misuse;
 
 const STREAM: &std::ffi::CStr = c"arrow_array_stream";
 const ARRAY: &std::ffi::CStr = c"arrow_array";

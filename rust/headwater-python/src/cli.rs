@@ -1,8 +1,10 @@
 //! The `headwater` command inside the wheel.
 
-use crate::wait::without_gil;
-use pyo3::prelude::*;
 use std::ffi::OsString;
+
+use pyo3::prelude::*;
+
+use crate::wait::without_gil;
 
 /// Runs the `headwater` command with `arguments` (without the program's name) and returns its exit code.
 #[pyfunction]

@@ -1,9 +1,11 @@
 //! Converts keyword arguments to Kafka settings: names with underscores, values as str, number, bool or list.
 
-use crate::errors::misuse;
+use std::collections::BTreeMap;
+
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyInt, PyList, PyString, PyTuple};
-use std::collections::BTreeMap;
+
+use crate::errors::misuse;
 
 /// Returns settings as pairs of strings. Skips `None`, which keeps the default.
 pub(crate) fn pairs(settings: Option<&Bound<'_, PyDict>>) -> PyResult<Vec<(String, String)>> {

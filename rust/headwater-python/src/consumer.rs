@@ -3,6 +3,20 @@
 //! Iteration reads such a list ahead and returns its records one at a time. Commits, positions and `close` only count
 //! the records that the program has received. `headwater.kafka` iterates with `_read_ahead` and `_take_ahead`.
 
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use headwater_arrow::ValueSchema;
+use headwater_client::{
+    ClientError, ConsumerConfig, FetchedPartition, GroupMetadata, PollLimits, Polled, Runtime,
+};
+use headwater_record::TopicPartition;
+use pyo3::exceptions::PyException;
+use pyo3::prelude::*;
+use pyo3::types::{PyDict, PyString};
+
 use crate::config::{pairs, take_callable};
 use crate::errors::{IntoPyErr, misuse};
 use crate::listener::Listener;
@@ -16,18 +30,6 @@ use crate::target;
 use crate::tuples::{self, by_partition, read_offsets, read_partition, read_partitions};
 use crate::values::ValueOptions;
 use crate::wait::{seconds, wait};
-use headwater_arrow::ValueSchema;
-use headwater_client::{
-    ClientError, ConsumerConfig, FetchedPartition, GroupMetadata, PollLimits, Polled, Runtime,
-};
-use headwater_record::TopicPartition;
-use pyo3::exceptions::PyException;
-use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyString};
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
 
 /// Default number of records per poll, as in Kafka's `max.poll.records`.
 const RECORDS_MAX: usize = 500;

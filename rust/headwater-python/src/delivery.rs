@@ -1,18 +1,20 @@
 //! Reports delivered and failed records to Python: by callbacks on the polling thread, or by a `Delivery` to wait for.
 
-use crate::errors::IntoPyErr;
-use crate::runtime::{OwnerProcess, runtime};
-use crate::wait::{seconds, wait};
-use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink};
-use pyo3::exceptions::{PyException, PyRuntimeError};
-use pyo3::prelude::*;
 use std::collections::VecDeque;
 use std::io::Write;
 use std::os::fd::{FromRawFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
+
+use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink};
+use pyo3::exceptions::{PyException, PyRuntimeError};
+use pyo3::prelude::*;
 use tokio::sync::Notify;
+
+use crate::errors::IntoPyErr;
+use crate::runtime::{OwnerProcess, runtime};
+use crate::wait::{seconds, wait};
 
 /// Topic, partition, offset and timestamp of a delivered record.
 #[pyclass(frozen, get_all, module = "headwater")]

@@ -1,8 +1,9 @@
 //! Converts errors of the Rust crates to the exceptions defined in `headwater.errors`.
 
-use crate::hints;
 use headwater_client::{ClientError, ConfigError, ProduceError};
 use pyo3::prelude::*;
+
+use crate::hints;
 
 /// The exception classes of `headwater.errors`.
 #[derive(Debug, Clone, Copy)]

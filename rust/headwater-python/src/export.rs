@@ -1,15 +1,17 @@
 //! `Admin.export`: writes retained records to Parquet.
 
+use std::path::PathBuf;
+
+use headwater_arrow::{BytesLayout, ExportError, ExportOptions, ExportReport, ScanPlan, export};
+use headwater_env::Env;
+use pyo3::prelude::*;
+
 use crate::errors::{ExceptionClass, IntoPyErr};
 use crate::progress::Progress;
 use crate::runtime::env;
 use crate::sources::{self, ReadConfig, bound};
 use crate::values::{self, ValueOptions};
 use crate::wait::without_gil;
-use headwater_arrow::{BytesLayout, ExportError, ExportOptions, ExportReport, ScanPlan, export};
-use headwater_env::Env;
-use pyo3::prelude::*;
-use std::path::PathBuf;
 
 /// The arguments of one export.
 pub(crate) struct Request<'a, 'py> {

@@ -3,18 +3,20 @@
 //! Uses the sources of scans, so it also reads embedded brokers and the directories of stopped ones. Joins no group and
 //! commits nothing.
 
-use crate::errors::IntoPyErr;
-use crate::record::{Deserializers, Record, decode};
-use crate::sources::{self, ReadConfig, python_interrupt};
-use crate::wait::without_gil;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use headwater_arrow::source::{PartitionSource, RawBatches};
 use headwater_arrow::{BytesLayout, Interrupt};
 use headwater_client::{ClientError, FetchedPartition};
 use headwater_record::{BatchError, batches};
 use pyo3::prelude::*;
 use pyo3::types::PyString;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+
+use crate::errors::IntoPyErr;
+use crate::record::{Deserializers, Record, decode};
+use crate::sources::{self, ReadConfig, python_interrupt};
+use crate::wait::without_gil;
 
 /// Bytes per read. Small, because only a few records are needed; a read always returns at least one whole batch.
 const READ_BYTES: usize = 64 << 10;

@@ -46,8 +46,6 @@ use pyo3::prelude::*;
 /// The extension module.
 #[pymodule(gil_used = true)]
 mod _headwater {
-    use super::*;
-
     #[pymodule_export]
     use super::admin::Admin;
     #[pymodule_export]
@@ -68,6 +66,7 @@ mod _headwater {
     use super::scan::{ArrowBatch, Scan, infer_schema, scan};
     #[pymodule_export]
     use super::values::InferredSchema;
+    use super::*;
 
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {

@@ -1,9 +1,11 @@
 //! The callbacks that `Consumer.subscribe` registers for changes of the assignment.
 
-use crate::tuples;
+use std::sync::Arc;
+
 use headwater_client::{RebalanceEvent, RebalanceKind};
 use pyo3::prelude::*;
-use std::sync::Arc;
+
+use crate::tuples;
 
 #[derive(Default, Clone)]
 pub(crate) struct Listener {

@@ -1,10 +1,11 @@
 //! Reads the arguments that select offsets and records: offset specs, datetimes and isolation levels.
 
-use crate::errors::misuse;
 use headwater_client::IsolationLevel;
 use headwater_client::admin::OffsetSpec;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyString};
+
+use crate::errors::misuse;
 
 /// Reads an offset spec: a name such as "latest", a datetime with a time zone, or milliseconds.
 pub(crate) fn read_offset_spec(what: &str, given: &Bound<'_, PyAny>) -> PyResult<OffsetSpec> {

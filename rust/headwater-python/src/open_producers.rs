@@ -1,13 +1,15 @@
 //! Delivers the records of producers that the program forgot to close: before a broker of this process stops, and
 //! before Python exits.
 
-use crate::runtime::OwnerProcess;
-use crate::wait::wait;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use headwater_client::Producer;
 use pyo3::prelude::*;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
+
+use crate::runtime::OwnerProcess;
+use crate::wait::wait;
 
 /// How long to wait for the records of a producer that was not closed.
 pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);

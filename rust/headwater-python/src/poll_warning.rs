@@ -3,14 +3,16 @@
 //! A warning and not an exception: like Kafka's clients, `poll` keeps retrying, since the broker may restart and the
 //! topic may be created.
 
-use crate::hints;
-use crate::wait::wait;
-use headwater_client::{ClientError, Consumer};
-use pyo3::exceptions::{PyException, PyRuntimeWarning};
-use pyo3::prelude::*;
 use std::ffi::CString;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use headwater_client::{ClientError, Consumer};
+use pyo3::exceptions::{PyException, PyRuntimeWarning};
+use pyo3::prelude::*;
+
+use crate::hints;
+use crate::wait::wait;
 
 /// How long polls may return nothing before the warning about unreachable brokers.
 const UNREACHABLE_AFTER: Duration = Duration::from_millis(900);

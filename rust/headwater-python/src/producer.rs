@@ -1,5 +1,19 @@
 //! `Producer`: one call per record, on a fast path that creates no future and no Python object.
 
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::ffi::CString;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use headwater_arrow::send::SendColumns;
+use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, Runtime, TopicHandle};
+use headwater_record::RecordHeader;
+use pyo3::exceptions::PyRuntimeWarning;
+use pyo3::prelude::*;
+use pyo3::types::{PyDict, PyString};
+
 use crate::bytes_like::{OwnedHeaders, bytes_like, check_serialized, headers};
 use crate::config::{pairs, take_callable};
 use crate::consumer::Consumer;
@@ -13,18 +27,6 @@ use crate::send_arrow;
 use crate::target;
 use crate::tuples::{read_group_metadata, read_offsets};
 use crate::wait::{seconds, wait};
-use headwater_arrow::send::SendColumns;
-use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, Runtime, TopicHandle};
-use headwater_record::RecordHeader;
-use pyo3::exceptions::PyRuntimeWarning;
-use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyString};
-use std::borrow::Cow;
-use std::collections::HashMap;
-use std::ffi::CString;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 /// Default time that `close` waits for records in flight.
 const CLOSE_SECONDS: f64 = 120.0;

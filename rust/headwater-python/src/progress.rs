@@ -3,15 +3,17 @@
 //! The callable runs on the calling thread. If it raises (for example on Ctrl-C), the work stops and the exception is
 //! raised to the caller.
 
-use crate::errors::misuse;
-use crate::sources::python_interrupt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
 use headwater_arrow::{Interrupt, Interruption};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use pyo3::prelude::*;
 use pyo3::types::PyBool;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+
+use crate::errors::misuse;
+use crate::sources::python_interrupt;
 
 /// Minimum time between two calls into Python.
 const CALL_INTERVAL: Duration = Duration::from_millis(100);

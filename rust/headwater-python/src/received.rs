@@ -7,15 +7,17 @@
 //!
 //! Commits and positions only count returned records. After an exception, those of the last call do not count either.
 
+use std::collections::{BTreeMap, HashMap};
+
+use headwater_client::{ClientError, FetchedPartition, OffsetAndMetadata};
+use headwater_record::TopicPartition;
+use pyo3::prelude::*;
+
 use crate::consumer::Consumer;
 use crate::errors::{IntoPyErr, misuse};
 use crate::record::Record;
 use crate::tuples::read_partitions;
 use crate::wait::wait;
-use headwater_client::{ClientError, FetchedPartition, OffsetAndMetadata};
-use headwater_record::TopicPartition;
-use pyo3::prelude::*;
-use std::collections::{BTreeMap, HashMap};
 
 /// The first offset of some records, per partition.
 pub(crate) type FirstOffsets = HashMap<TopicPartition, i64>;

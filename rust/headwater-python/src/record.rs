@@ -3,14 +3,16 @@
 //! Bytes objects are created when an attribute is read. Each batch is copied out of the fetch response (or
 //! decompressed), so a record that is kept holds one batch in memory, not the whole response.
 
-use crate::display;
-use crate::errors::IntoPyErr;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use headwater_client::FetchedPartition;
 use headwater_record::{BatchHeader, Compression, RecordView, TopicPartition};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyString};
-use std::sync::Arc;
+
+use crate::display;
+use crate::errors::IntoPyErr;
 
 /// The position of a null field.
 const NULL: (u32, u32) = (u32::MAX, 0);

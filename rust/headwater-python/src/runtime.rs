@@ -11,13 +11,15 @@
 //! forever. So the fork handler only updates two atomics and closes inherited listeners and sockets, and the old
 //! runtime is leaked. The runtime is also leaked at exit, which is safe because its threads never touch Python.
 
-use crate::errors::ExceptionClass;
+use std::ptr;
+use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
+
 use headwater_env::real::RealEnv;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
-use std::ptr;
-use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 use tokio::runtime::{Builder, Runtime};
+
+use crate::errors::ExceptionClass;
 
 /// Maximum number of runtime threads. All brokers and clients of the process share them.
 const WORKERS_MAX: usize = 4;

@@ -1,14 +1,7 @@
 //! `scan`: reads a topic as a lazy Arrow stream. Also implements `Consumer.poll_arrow`.
 
-use crate::capsule;
-use crate::consumer::Consumer;
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
-use crate::hints;
-use crate::received::starts;
-use crate::runtime::OwnerProcess;
-use crate::sources::{self, ReadConfig, bound, python_interrupt};
-use crate::values::{self, InferredSchema, ValueOptions};
-use crate::wait::{seconds, without_gil};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
 use arrow_array::{RecordBatch, RecordBatchIterator, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
 use headwater_arrow::source::PartitionSource;
@@ -19,7 +12,16 @@ use headwater_arrow::{
 use headwater_client::{FetchedPartition, PollLimits};
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use crate::capsule;
+use crate::consumer::Consumer;
+use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::hints;
+use crate::received::starts;
+use crate::runtime::OwnerProcess;
+use crate::sources::{self, ReadConfig, bound, python_interrupt};
+use crate::values::{self, InferredSchema, ValueOptions};
+use crate::wait::{seconds, without_gil};
 
 /// Default and maximum number of rows of an Arrow batch.
 const ROWS: usize = 65_536;

@@ -1,17 +1,19 @@
 //! `Producer.send_arrow`: sends the rows of an Arrow table with the GIL released.
 
-use crate::capsule;
-use crate::delivery::Reports;
-use crate::errors::{IntoPyErr, in_context, misuse};
-use crate::runtime::env;
-use crate::wait::{wait, without_gil};
+use std::time::Duration;
+
 use headwater_arrow::send::{RecordSink, SendColumns, SendError, ValueFormat, rows_before, send};
 use headwater_client::{ProduceError, ProduceRecord, Producer, TopicHandle};
 use headwater_env::Env;
 use pyo3::exceptions::PyKeyboardInterrupt;
 use pyo3::prelude::*;
-use std::time::Duration;
 use tokio::time::Instant;
+
+use crate::capsule;
+use crate::delivery::Reports;
+use crate::errors::{IntoPyErr, in_context, misuse};
+use crate::runtime::env;
+use crate::wait::{wait, without_gil};
 
 /// How often to run signal handlers and delivery callbacks.
 const ATTACH_EVERY: Duration = Duration::from_millis(50);

@@ -1,10 +1,11 @@
 //! Converts settings of topics, brokers and groups: reads changes and creates `ConfigValue` tuples.
 
-use crate::config::{pairs, text};
-use crate::tuples::make;
 use headwater_client::admin::{ConfigChange, ConfigEntry};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
+
+use crate::config::{pairs, text};
+use crate::tuples::make;
 
 /// Reads the changes of an `alter` call: values to set (`None` resets to the default), and items to add to and remove
 /// from list settings.

@@ -1,13 +1,9 @@
 //! Opens the sources of scans and exports: an embedded broker, a stopped broker's directory, or any cluster.
 
-use crate::broker::Broker;
-use crate::config::pairs;
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
-use crate::hints;
-use crate::offset_spec::read_time;
-use crate::runtime::{env, runtime};
-use crate::target;
-use crate::wait::without_gil;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
 use headwater_arrow::source::{
     ClusterSources, Isolation, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, StoppedDirError,
 };
@@ -16,9 +12,15 @@ use headwater_client::{ConsumerConfig, IsolationLevel, Runtime};
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
-use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+
+use crate::broker::Broker;
+use crate::config::pairs;
+use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::hints;
+use crate::offset_spec::read_time;
+use crate::runtime::{env, runtime};
+use crate::target;
+use crate::wait::without_gil;
 
 /// Returns an interrupt that stops the work when a Python signal handler raises (Ctrl-C). The caller must raise
 /// `KeyboardInterrupt`, because the exception of the handler is dropped.

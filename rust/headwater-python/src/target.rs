@@ -1,10 +1,11 @@
 //! Reads `target` arguments: an embedded [`Broker`] or `"host:port,…"`.
 
-use crate::broker::Broker;
-use crate::errors::{ExceptionClass, misuse};
 use headwater_client::Bootstrap;
 use pyo3::prelude::*;
 use pyo3::types::PyString;
+
+use crate::broker::Broker;
+use crate::errors::{ExceptionClass, misuse};
 
 /// Returns the bootstrap of a `target` argument.
 pub(crate) fn bootstrap(target: &Bound<'_, PyAny>) -> PyResult<Bootstrap> {

@@ -5,12 +5,14 @@
 //! old name. If that process is killed too, the next one removes the rest. This runs before the broker starts, which
 //! may need the disk space.
 
-use crate::runtime::OwnerProcess;
+use std::io;
+use std::path::{Path, PathBuf};
+
 use headwater_env::Disk;
 use headwater_env::real::{LifeMark, RealDisk};
 use headwater_log::{LIFE_MARK, LOCK_FILE};
-use std::io;
-use std::path::{Path, PathBuf};
+
+use crate::runtime::OwnerProcess;
 
 /// Prefix of the directory names.
 pub(crate) const PREFIX: &str = "headwater-";

@@ -1,13 +1,15 @@
 //! Converts between Rust types and the named tuples of `headwater._types`.
 
-use crate::errors::misuse;
-use crate::record::Record;
+use std::collections::BTreeMap;
+
 use headwater_client::{GroupMetadata, OffsetAndMetadata, OffsetAndTimestamp};
 use headwater_record::TopicPartition;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyDict, PyList, PyType};
-use std::collections::BTreeMap;
+
+use crate::errors::misuse;
+use crate::record::Record;
 
 static TOPIC_PARTITION: PyOnceLock<Py<PyType>> = PyOnceLock::new();
 static OFFSET_AND_METADATA: PyOnceLock<Py<PyType>> = PyOnceLock::new();

@@ -1,9 +1,8 @@
 //! Decoding of values into typed columns: `value_format`, `value_schema`, `bad_rows` and `sample`.
 
-use crate::capsule;
-use crate::display::html;
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
-use crate::wait::without_gil;
+use std::collections::hash_map::DefaultHasher;
+use std::hash::{Hash, Hasher};
+
 use headwater_arrow::source::PartitionSource;
 use headwater_arrow::{
     BadRows, BytesLayout, InferError, Inferred, Projection, ProjectionError, ScanPlan, ValueSchema,
@@ -11,8 +10,11 @@ use headwater_arrow::{
 };
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString};
-use std::collections::hash_map::DefaultHasher;
-use std::hash::{Hash, Hasher};
+
+use crate::capsule;
+use crate::display::html;
+use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::wait::without_gil;
 
 /// How to decode values.
 #[derive(Clone, Debug)]

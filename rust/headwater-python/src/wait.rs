@@ -1,11 +1,13 @@
 //! The only place that releases the GIL: waits for futures, handles Ctrl-C and converts errors.
 
-use crate::errors::IntoPyErr;
-use crate::runtime::runtime;
-use pyo3::prelude::*;
 use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
+
+use pyo3::prelude::*;
+
+use crate::errors::IntoPyErr;
+use crate::runtime::runtime;
 
 /// Maximum delay before Python's signal handlers run.
 const SIGNAL_CHECK_MS: u64 = 50;

@@ -3,8 +3,9 @@
 //! Key: version i16, type i16. Value of a transaction marker: version i16, coordinator epoch i32. The other types
 //! belong to KRaft; their values are not decoded here.
 
-use crate::{BatchBuilder, BuildError, Compression, RecordView};
 use bytes::Bytes;
+
+use crate::{BatchBuilder, BuildError, Compression, RecordView};
 
 /// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

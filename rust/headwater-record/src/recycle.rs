@@ -3,9 +3,10 @@
 //! New memory from the system costs a page fault per 4 KiB and is not in the processor's caches. A stream of buffers of
 //! similar size is faster if they are reused.
 
-use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use bytes::Bytes;
 
 /// Capacities are rounded up to multiples of this, so that a buffer also fits slightly larger requests. Smaller
 /// buffers are cheap to allocate, so they are neither rounded up nor kept.

@@ -10,15 +10,15 @@ use arrow_array::cast::AsArray;
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, RecordBatchOptions, TimestampMillisecondArray};
 use arrow_buffer::Buffer;
 use arrow_schema::ArrowError;
+use binary::BinaryColumn;
+use constants::{Constants, Run};
+use headers::HeadersColumn;
 use headwater_record::RecordView;
 
 use crate::requested::cast_column;
 use crate::schema::Slot;
 use crate::typed::{BadValue, Decoded, ValueDecoder};
 use crate::{BytesLayout, Column, DecodeError, Projection};
-use binary::BinaryColumn;
-use constants::{Constants, Run};
-use headers::HeadersColumn;
 
 /// The buffer that contains a record's bytes, for columns that point into it.
 #[derive(Clone, Copy)]

@@ -19,14 +19,14 @@ mod staging;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use file::PartitionFile;
 use headwater_env::{Disk, LockError, LockHolder};
 use parquet::errors::ParquetError;
+use staging::Staging;
 
 use crate::scan::begin_all;
 use crate::source::PartitionSource;
 use crate::{PartitionScan, ScanError, ScanPlan};
-use file::PartitionFile;
-use staging::Staging;
 
 /// A note for users about the `partition` column of exported files.
 pub const PARTITION_COLUMN_NOTE: &str = "The partition is in the folder names (`partition=0/`), not in the files; hive-aware readers show it as a column.";

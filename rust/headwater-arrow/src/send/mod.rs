@@ -24,13 +24,11 @@ mod topics;
 #[cfg(test)]
 mod tests;
 
-pub use error::{PlanError, RowProblem, SendError, rows_before};
-pub use plan::{SendColumns, ValueFormat};
-
 use arrow_array::{RecordBatch, RecordBatchReader};
+pub use error::{PlanError, RowProblem, SendError, rows_before};
 use headwater_client::{ProduceRecord, RecordHeader};
-
 use plan::Plan;
+pub use plan::{SendColumns, ValueFormat};
 use topics::Topics;
 
 /// The maximum number of rows between two calls of [`RecordSink::check`].

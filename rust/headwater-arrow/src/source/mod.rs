@@ -9,15 +9,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_client::FetchedPartition;
-
-use crate::{FilePosition, Interrupt, SourceError};
-
 pub use cluster::{ClusterSources, SCAN_SETTINGS};
+use headwater_client::FetchedPartition;
 pub use headwater_record::AbortedTransaction;
 pub use log::{LogSource, SegmentReader};
 pub use memory::MemorySource;
 pub use read_only::{ReadOnlySources, StoppedDirError};
+
+use crate::{FilePosition, Interrupt, SourceError};
 
 /// Which transactional records are visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

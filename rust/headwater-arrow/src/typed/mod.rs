@@ -28,14 +28,12 @@ mod schema;
 mod type_names;
 mod zone;
 
-pub use ddl::DdlError;
-pub use infer::{InferError, Inferred, infer_fetched, infer_values};
-pub use schema::{ValueSchema, ValueSchemaError};
-
-pub(crate) use decode::{BadValue, Decoded, ValueDecoder};
-pub(crate) use names::{VALUE_ERROR, output_names, output_type};
-
 use arrow_schema::Fields;
+pub use ddl::DdlError;
+pub(crate) use decode::{BadValue, Decoded, ValueDecoder};
+pub use infer::{InferError, Inferred, infer_fetched, infer_values};
+pub(crate) use names::{VALUE_ERROR, output_names, output_type};
+pub use schema::{ValueSchema, ValueSchemaError};
 
 /// How to handle a value that is not a JSON object, or has fields that do not match their types.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -28,23 +28,22 @@ mod transactions;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use ending::MarkerError;
+pub(crate) use groups::GroupCoordinator;
 use headwater_controller::{MetadataImage, TopicError, TopicImage};
 use headwater_coordinator::{Refusal, Shard};
 use headwater_env::Env;
-
-use crate::context::Order;
-use crate::metrics::CoordinatorMetrics;
-use crate::node::Node;
-use crate::partition::Unavailable;
-
-pub(crate) use ending::MarkerError;
-pub(crate) use groups::GroupCoordinator;
 pub(crate) use leadership::Leadership;
 pub(crate) use marker::Marker;
 use runtime::{CoordinatorRuntime, RuntimeSettings, Term};
 use topic::StateTopic;
 pub(crate) use topic::{OFFSETS, TRANSACTIONS};
 pub(crate) use transactions::{TransactionCoordinator, failure as transaction_failure};
+
+use crate::context::Order;
+use crate::metrics::CoordinatorMetrics;
+use crate::node::Node;
+use crate::partition::Unavailable;
 
 /// How long a request waits for a partition to load. After that the client gets a retriable error.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(1);

@@ -42,17 +42,16 @@ mod table;
 mod transactions;
 mod unregister_broker;
 
+pub(crate) use api_versions::unsupported_version;
+pub(crate) use fetch::FetchSessions;
 use headwater_controller::MetadataImage;
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
-
-use crate::server::Call;
-
-pub(crate) use crate::reply::HandlerResult;
-pub(crate) use api_versions::unsupported_version;
-pub(crate) use fetch::FetchSessions;
 pub(crate) use produce::reject as reject_produce;
 pub(crate) use table::{advertised, is_rejected_produce, row};
+
+pub(crate) use crate::reply::HandlerResult;
+use crate::server::Call;
 
 /// Whether the topic is an internal topic that only coordinators write to.
 pub(crate) fn is_internal(topic: &str) -> bool {

@@ -1,6 +1,9 @@
 //! Peer: Headwater's own API for messages between nodes that Kafka's protocol does not have. Not advertised to
 //! clients.
 
+use std::io;
+use std::time::Duration;
+
 use bytes::Bytes;
 use headwater_controller::{
     BrokerError, BrokerRegistration, Endpoint, JoinError, Membership, Newcomer, PeerError, ProposeError,
@@ -9,8 +12,6 @@ use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_record::Uuid;
-use std::io;
-use std::time::Duration;
 
 use super::{HandlerResult, transactions};
 use crate::addresses;

@@ -4,14 +4,13 @@ mod coordinator;
 
 use std::sync::Arc;
 
+pub(crate) use coordinator::{CoordinatorMetrics, GaugeShare};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-
-pub(crate) use coordinator::{CoordinatorMetrics, GaugeShare};
 
 /// The labels of the request counter.
 #[derive(Debug, Clone, Hash, PartialEq, Eq, EncodeLabelSet)]

@@ -25,14 +25,13 @@ mod tcp;
 use std::io;
 
 use bytes::Bytes;
+pub(crate) use disconnect::disconnect_clients;
 use headwater_env::Env;
+pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
+pub(crate) use newcomers::answer_newcomers;
 
 use crate::reply::Chunk;
 use crate::request_memory::Reservation;
-
-pub(crate) use disconnect::disconnect_clients;
-pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
-pub(crate) use newcomers::answer_newcomers;
 
 /// A received request, with the memory that is reserved for it.
 pub(crate) struct Frame {

@@ -29,30 +29,29 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+pub(crate) use created::CreatedPartitions;
+pub(crate) use follow::{FollowError, Position};
 use headwater_env::Env;
 use headwater_log::{
     AppendError, Appended, Isolation, Log, LogListener, Origin, ReadError, Slice, StorageError,
 };
 use headwater_record::{TopicPartition, Uuid};
-use tokio::sync::Notify;
-use tokio::time::Instant;
-
-use crate::config::TopicSettings;
+pub(crate) use marked::Marked;
 use marked::Watchers;
+pub(crate) use reconcile::open_partitions;
 use replica::Durability;
 pub(crate) use replica::{Event, FollowerPosition, FollowerReport, IsrProposal, Members};
 pub(crate) use role::Assignment;
 pub use role::LocalReplica;
 use role::Role;
-use waiters::Waiters;
-
-pub(crate) use created::CreatedPartitions;
-pub(crate) use follow::{FollowError, Position};
-pub(crate) use marked::Marked;
-pub(crate) use reconcile::open_partitions;
 pub(crate) use roles::change_roles;
 pub(crate) use table::{PartitionTable, TopicEntry, Unavailable};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use waiters::Waiters;
 pub(crate) use waiters::Waiting;
+
+use crate::config::TopicSettings;
 
 /// A replica of a partition.
 pub(crate) struct Partition<E: Env> {

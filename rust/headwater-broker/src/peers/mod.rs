@@ -24,11 +24,10 @@ use headwater_env::net::first_success;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_protocol::{ErrorCode, Request};
 use headwater_record::{Recycler, Uuid};
+pub(crate) use messages::{Hello, Kind, TransactionQuestion, decode, encode};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-pub(crate) use messages::{Hello, Kind, TransactionQuestion, decode, encode};
 
 /// The only version of `Peer` requests.
 pub(crate) const PEER_VERSION: i16 = 0;

@@ -24,11 +24,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use headwater_env::Env;
+use session::Key;
 use tokio::sync::{Notify, watch};
 
 use crate::node::Node;
 use crate::partition::{Marked, Partition};
-use session::Key;
 
 /// The partitions that are followed from one node, by topic id and index.
 type Followed<E> = BTreeMap<Key, Arc<Partition<E>>>;

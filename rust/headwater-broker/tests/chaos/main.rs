@@ -17,14 +17,13 @@ mod runner;
 
 use std::time::Duration;
 
-use headwater_env::Env;
-use headwater_env::sim::{self, SimEnv};
-use tokio::time::sleep;
-
 use clients::{Clients, Event};
 use faults::Faults;
+use headwater_env::Env;
+use headwater_env::sim::{self, SimEnv};
 use invariants::{Invariant, Violation};
 use nodes::Nodes;
+use tokio::time::sleep;
 
 const SEEDS_DEFAULT: u64 = 6;
 /// The simulated time between two checks of the invariants.

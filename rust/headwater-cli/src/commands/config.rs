@@ -1,13 +1,14 @@
 //! `headwater config …`
 
+use clap::{Args, Subcommand};
+use headwater_client::admin::{ConfigEntry, ConfigResource};
+use serde::Serialize;
+
 use crate::arguments::examples;
 use crate::connect::Connect;
 use crate::failure::Failure;
 use crate::session::Session;
 use crate::table::{self, Table};
-use clap::{Args, Subcommand};
-use headwater_client::admin::{ConfigEntry, ConfigResource};
-use serde::Serialize;
 
 /// Kafka's number for a setting that was set on the topic.
 pub(crate) const SOURCE_TOPIC: i8 = 1;

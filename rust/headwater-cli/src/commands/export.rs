@@ -3,13 +3,10 @@
 //! The exporter runs on a blocking thread. A signal sets its cancel flag, and the command waits until it has cleaned
 //! up.
 
-use crate::arguments::examples;
-use crate::connect::Connect;
-use crate::failure::{Failure, print_to_stderr};
-use crate::session::Session;
-use crate::table::{self, counted};
-use crate::timestamp;
-use crate::values::ValueFlags;
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
 use clap::Args;
 use headwater_arrow::source::{ClusterSources, Isolation, PartitionSource, ReadOnlySources, SCAN_SETTINGS};
 use headwater_arrow::{
@@ -21,10 +18,15 @@ use headwater_env::Env;
 use headwater_env::real::{RealDisk, RealEnv};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
-use std::io::IsTerminal;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use tokio::runtime::Handle;
+
+use crate::arguments::examples;
+use crate::connect::Connect;
+use crate::failure::{Failure, print_to_stderr};
+use crate::session::Session;
+use crate::table::{self, counted};
+use crate::timestamp;
+use crate::values::ValueFlags;
 
 /// Write a topic to Parquet files
 ///

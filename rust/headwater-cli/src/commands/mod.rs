@@ -10,11 +10,12 @@ pub(crate) mod start;
 pub(crate) mod topic;
 pub(crate) mod verify;
 
+use headwater_client::ErrorCode;
+use headwater_client::admin::Each;
+
 use crate::arguments::{Command, Other};
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
-use headwater_client::ErrorCode;
-use headwater_client::admin::Each;
 
 /// A command after the checks that need no runtime.
 pub(crate) enum Work {

@@ -7,6 +7,16 @@
 //! Every step has bounded memory, so input may be endless. Records of one partition are delivered in the order of their
 //! lines. The command stops at the first failure, so that no record is missing in the middle.
 
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use clap::Args;
+use headwater_client::{
+    BatchReport, ClientError, DeliverySink, ProduceError, ProduceRecord, Producer, TopicHandle,
+};
+use headwater_record::{Compression, RecordHeader};
+
 use crate::arguments::{examples, key_value};
 use crate::connect::Connect;
 use crate::escape::Unescaped;
@@ -16,14 +26,6 @@ use crate::record_text::{JsonRecord, LineFormat, OwnedHeader, json_line_bytes_ma
 use crate::session::Session;
 use crate::table::counted;
 use crate::{escape, timestamp};
-use clap::Args;
-use headwater_client::{
-    BatchReport, ClientError, DeliverySink, ProduceError, ProduceRecord, Producer, TopicHandle,
-};
-use headwater_record::{Compression, RecordHeader};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 /// Time allowed after an interruption for delivering the records already read.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

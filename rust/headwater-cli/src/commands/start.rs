@@ -3,10 +3,9 @@
 //! The configuration is assembled and checked before the runtime starts, because it sets the number of runtime threads.
 //! Later sources override earlier ones: `--config FILE`, then each `-c`, then the other options.
 
-use crate::arguments::{examples, key_value};
-use crate::failure::{Failure, print_to_stderr};
-use crate::properties;
-use crate::session::Session;
+use std::io;
+use std::path::{Path, PathBuf};
+
 use clap::Args;
 use headwater_broker::config::{is_loopback, settings_without_file};
 use headwater_broker::{Broker, BrokerConfig, ConfigError, Listener, StartError};
@@ -14,9 +13,12 @@ use headwater_env::real::RealDisk;
 use headwater_env::{Disk, DiskFile, LockError, OpenMode};
 use headwater_log::{OpenDirError, StorageError};
 use rustix::process::{Resource, Signal, getrlimit, setrlimit};
-use std::io;
-use std::path::{Path, PathBuf};
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::arguments::{examples, key_value};
+use crate::failure::{Failure, print_to_stderr};
+use crate::properties;
+use crate::session::Session;
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:9092";
 const DEFAULT_DATA: &str = "./headwater-data";
@@ -222,8 +224,9 @@ fn start_failure(error: StartError) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
+
+    use super::*;
 
     #[derive(Parser)]
     struct OnlyStart {

@@ -1,17 +1,19 @@
 //! `headwater verify`: checks the data directories of stopped servers and reports damage with file and position.
 
-use crate::arguments::examples;
-use crate::failure::{Failure, print_to_stderr};
-use crate::session::Session;
-use crate::table::{self, counted};
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+
 use clap::Args;
 use headwater_env::real::RealDisk;
 use headwater_env::{DirLock, Disk, Env, LockError};
 use headwater_log::lock_to_keep;
 use headwater_log::verify::{Finding, Severity, VerifyReport, compare_replicas, verify_directory};
 use serde::Serialize;
-use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+
+use crate::arguments::examples;
+use crate::failure::{Failure, print_to_stderr};
+use crate::session::Session;
+use crate::table::{self, counted};
 
 /// Check the data directories of stopped servers
 ///

@@ -1,8 +1,9 @@
 //! `consume --format`: text with placeholders. They use the letters of kcat where kcat has the same placeholder.
 
+use std::io::Write;
+
 use super::LocatedRecord;
 use crate::{escape, timestamp};
-use std::io::Write;
 
 /// The placeholders, for the help text.
 pub(crate) const PLACEHOLDERS: &str = "\
@@ -132,8 +133,9 @@ fn length(bytes: Option<&[u8]>) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use headwater_record::{HeadersView, RecordView};
+
+    use super::*;
 
     fn show(format: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
         show_on(format, key, value, false)

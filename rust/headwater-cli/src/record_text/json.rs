@@ -6,7 +6,9 @@
 //! that the record has none. `produce --json` turns every line of `consume --json` back into the same record. It also
 //! accepts a `value` (or key) that is an object, a list, a number or a boolean, and sends its JSON text unchanged.
 
-use super::{LocatedRecord, OwnedHeader};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use headwater_record::NO_TIMESTAMP;
@@ -14,8 +16,8 @@ use serde::de::Error as _;
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+
+use super::{LocatedRecord, OwnedHeader};
 
 /// A JSON line has at most this many times the bytes of its record: a header with an empty name and a null value takes
 /// 2 bytes in a record and 24 in a line.
@@ -241,10 +243,11 @@ fn text_or_base64(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use headwater_record::{
         BatchBuilder, BatchView, Compression, DecompressBuffer, RecordHeader, RecordView,
     };
+
+    use super::*;
 
     fn parse(line: &str) -> Result<JsonRecord<'_>, String> {
         JsonRecord::parse(line.as_bytes())

@@ -5,10 +5,9 @@ mod json;
 mod line;
 
 pub(crate) use format::{Format, PLACEHOLDERS};
+use headwater_record::RecordView;
 pub(crate) use json::{JsonRecord, json_line_bytes_max, write_json};
 pub(crate) use line::LineFormat;
-
-use headwater_record::RecordView;
 
 /// A record with its topic and partition.
 #[derive(Clone, Copy)]

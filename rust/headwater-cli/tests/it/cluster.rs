@@ -1,11 +1,13 @@
 //! Commands for clusters: `cluster`, `topic add-replicas` and `verify`.
 
-use crate::support::{Done, Server, TIMEOUT, run};
-use rustix::process::Signal;
-use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
 use tempfile::TempDir;
+
+use crate::support::{Done, Server, TIMEOUT, run};
 
 /// Polls the cluster status until `is_reached` accepts it.
 fn status_when(server: &Server, is_reached: impl Fn(&Value) -> bool) -> Value {

@@ -1,9 +1,11 @@
 //! `consume --group` and the `group` commands.
 
-use crate::support::{server, signal, wait};
+use std::io::{BufRead, BufReader};
+
 use rustix::process::Signal;
 use serde_json::json;
-use std::io::{BufRead, BufReader};
+
+use crate::support::{server, signal, wait};
 
 #[test]
 fn a_group_resumes_at_its_committed_offsets() {

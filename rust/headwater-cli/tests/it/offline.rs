@@ -1,10 +1,12 @@
 //! `verify` and `export`, with and without a server.
 
-use crate::support::{run, server};
+use std::path::{Path, PathBuf};
+
 use parquet::file::reader::{FileReader, SerializedFileReader};
 use rustix::process::Signal;
 use serde_json::json;
-use std::path::{Path, PathBuf};
+
+use crate::support::{run, server};
 
 fn files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();

@@ -1,8 +1,10 @@
 //! Pipes with empty, endless and binary data, and closed pipes.
 
-use crate::support::{server, signal, wait};
-use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Read, Write};
+
+use rustix::process::Signal;
+
+use crate::support::{server, signal, wait};
 
 #[test]
 fn empty_and_binary_lines_are_records() {

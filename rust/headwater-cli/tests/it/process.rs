@@ -1,9 +1,11 @@
 //! `start` as a process: signals, crashes and locks.
 
-use crate::support::{Server, headwater, run, server, wait};
-use rustix::process::Signal;
 use std::io::Read;
 use std::process::Stdio;
+
+use rustix::process::Signal;
+
+use crate::support::{Server, headwater, run, server, wait};
 
 #[test]
 fn a_signal_shuts_the_server_down_cleanly() {

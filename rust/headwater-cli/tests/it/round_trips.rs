@@ -1,7 +1,8 @@
 //! Records written by `produce` are printed unchanged by `consume`: values, keys, headers, timestamps, order.
 
-use crate::support::{Server, json_lines, server};
 use serde_json::{Value, json};
+
+use crate::support::{Server, json_lines, server};
 
 fn values(server: &Server, arguments: &[&str]) -> Vec<u8> {
     server.run(&[&["consume"], arguments].concat()).ok().stdout

@@ -1,7 +1,8 @@
 //! The `topic` and `config` commands.
 
-use crate::support::server;
 use serde_json::json;
+
+use crate::support::server;
 
 #[test]
 fn topics_are_created_changed_and_deleted() {

@@ -1,12 +1,14 @@
 //! The brokers of the cluster.
 
+use std::collections::BTreeSet;
+
+use headwater_protocol::messages::describe_cluster::DescribeClusterRequest;
+use headwater_protocol::messages::unregister_broker::UnregisterBrokerRequest;
+
 use super::{Admin, ClusterDescription};
 use crate::client::Destination;
 use crate::error::ClientError;
 use crate::metadata::Node;
-use headwater_protocol::messages::describe_cluster::DescribeClusterRequest;
-use headwater_protocol::messages::unregister_broker::UnregisterBrokerRequest;
-use std::collections::BTreeSet;
 
 /// The first version of DescribeCluster that can report fenced brokers.
 const FENCED_SINCE: i16 = 2;

@@ -1,8 +1,7 @@
 //! Settings of topics, brokers and groups.
 
-use super::{Admin, ConfigChange, ConfigEntry, ConfigResource, Each};
-use crate::client::Destination;
-use crate::error::ClientError;
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 use headwater_protocol::Str;
 use headwater_protocol::messages::describe_configs::{
@@ -11,7 +10,10 @@ use headwater_protocol::messages::describe_configs::{
 use headwater_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use std::collections::BTreeMap;
+
+use super::{Admin, ConfigChange, ConfigEntry, ConfigResource, Each};
+use crate::client::Destination;
+use crate::error::ClientError;
 
 impl ConfigResource {
     /// Returns Kafka's resource type and the resource name.

@@ -1,14 +1,7 @@
 //! Groups, their members, and their committed offsets.
 
-use super::{
-    Admin, Each, GroupDescription, GroupListing, MemberDescription, MemberName, OffsetSpec, PartitionLag,
-};
-use crate::client::Destination;
-use crate::config::IsolationLevel;
-use crate::consumer::assignment_of;
-use crate::error::ClientError;
-use crate::metadata::Scope;
-use crate::offsets::{self, Committer, OffsetAndMetadata};
+use std::collections::{BTreeMap, BTreeSet};
+
 use futures_util::future::join_all;
 use headwater_protocol::Str;
 use headwater_protocol::messages::delete_groups::DeleteGroupsRequest;
@@ -19,7 +12,16 @@ use headwater_protocol::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    Admin, Each, GroupDescription, GroupListing, MemberDescription, MemberName, OffsetSpec, PartitionLag,
+};
+use crate::client::Destination;
+use crate::config::IsolationLevel;
+use crate::consumer::assignment_of;
+use crate::error::ClientError;
+use crate::metadata::Scope;
+use crate::offsets::{self, Committer, OffsetAndMetadata};
 
 impl Admin {
     /// Returns the groups of all brokers, sorted by id.

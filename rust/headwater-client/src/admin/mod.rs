@@ -13,6 +13,9 @@ mod records;
 mod topics;
 mod types;
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 pub use types::*;
 
 use crate::client::Client;
@@ -20,8 +23,6 @@ use crate::config::AdminConfig;
 use crate::error::ClientError;
 use crate::net::Bootstrap;
 use crate::runtime::Runtime;
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// One result per requested item.
 pub type Each<K, T> = BTreeMap<K, Result<T, ClientError>>;

@@ -1,15 +1,17 @@
 //! Moving partitions to other brokers.
 
-use super::{Admin, Each};
-use crate::client::Destination;
-use crate::error::ClientError;
+use std::collections::BTreeMap;
+
 use headwater_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
 use headwater_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
-use std::collections::BTreeMap;
+
+use super::{Admin, Each};
+use crate::client::Destination;
+use crate::error::ClientError;
 
 impl Admin {
     /// Assigns new replicas to partitions, the preferred leader first. Returns when the reassignment has started; new

@@ -1,18 +1,20 @@
 //! Looks up offsets, and deletes the records before an offset.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use headwater_protocol::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use headwater_protocol::{ErrorCode, Str};
+use headwater_record::TopicPartition;
+
 use super::{Admin, Each, OffsetSpec};
 use crate::client::Destination;
 use crate::config::IsolationLevel;
 use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::offsets::{self, OffsetAndTimestamp};
-use headwater_protocol::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
-use headwater_protocol::{ErrorCode, Str};
-use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 impl Admin {
     /// Looks up one offset per partition; `None` if there is no such record.

@@ -1,12 +1,8 @@
 //! Creating, deleting, growing, listing and describing topics.
 
-use super::{
-    Admin, ConfigEntry, CreatedTopic, Each, NewPartitions, NewTopic, TopicDescription, TopicListing,
-};
-use crate::client::Destination;
-use crate::error::ClientError;
-use crate::metadata::{Scope, TopicMetadata, read_topic};
-use crate::net::Lane;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use headwater_protocol::messages::create_partitions::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -16,8 +12,14 @@ use headwater_protocol::messages::create_topics::{
 };
 use headwater_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use headwater_protocol::{ErrorCode, Str};
-use std::collections::BTreeMap;
-use std::sync::Arc;
+
+use super::{
+    Admin, ConfigEntry, CreatedTopic, Each, NewPartitions, NewTopic, TopicDescription, TopicListing,
+};
+use crate::client::Destination;
+use crate::error::ClientError;
+use crate::metadata::{Scope, TopicMetadata, read_topic};
+use crate::net::Lane;
 
 impl Admin {
     /// Creates topics, or only validates the request.

@@ -1,9 +1,11 @@
 //! Arguments and results of the admin calls.
 
+use std::collections::BTreeMap;
+
+use headwater_record::{TopicPartition, Uuid};
+
 use crate::error::ClientError;
 use crate::metadata::{Node, PartitionMetadata};
-use headwater_record::{TopicPartition, Uuid};
-use std::collections::BTreeMap;
 
 /// A topic to be created.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -8,11 +8,13 @@ mod range;
 mod round_robin;
 mod sticky;
 
-use crate::config::AssignmentStrategy;
-use headwater_record::TopicPartition;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+
+use headwater_record::TopicPartition;
+
+use crate::config::AssignmentStrategy;
 
 /// A member of a group, as its leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,10 +1,12 @@
 //! The range strategy: each subscriber gets consecutive partitions of each topic, and the first subscribers get one
 //! more.
 
-use super::{Member, Shares, empty};
-use headwater_record::TopicPartition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use headwater_record::TopicPartition;
+
+use super::{Member, Shares, empty};
 
 pub(super) fn assign(members: &[&Member], counts: &BTreeMap<Arc<str>, usize>) -> Shares {
     let mut shares = empty(members);

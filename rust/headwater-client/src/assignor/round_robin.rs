@@ -1,8 +1,9 @@
 //! The round-robin strategy: each partition goes to the next member that subscribes to its topic.
 
-use super::{Member, Shares, empty, partitions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use super::{Member, Shares, empty, partitions};
 
 pub(super) fn assign(members: &[&Member], counts: &BTreeMap<Arc<str>, usize>) -> Shares {
     let mut shares = empty(members);

@@ -4,10 +4,12 @@
 //! Then partitions move from larger to smaller shares until no move improves the balance. Each move reduces the sum of
 //! squared share sizes, so this ends.
 
-use super::{Member, Shares, empty, partitions};
-use headwater_record::TopicPartition;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+
+use headwater_record::TopicPartition;
+
+use super::{Member, Shares, empty, partitions};
 
 /// Returns the owner of each partition, as an index into `members`. If several members claim a partition, the latest
 /// generation wins; claims of the same generation cancel each other out.

@@ -1,7 +1,8 @@
 //! Kafka's documented examples, and properties that hold for every group.
 
-use super::*;
 use proptest::prelude::*;
+
+use super::*;
 
 fn member(id: &str, topics: &[&str]) -> Member {
     Member {

@@ -1,9 +1,10 @@
 //! Tests against a scripted broker that answers metadata requests, but not Produce requests.
 
-use super::*;
-use crate::fake::{FakeBroker, Fault, Script};
 use headwater_env::sim;
 use headwater_protocol::messages::produce::ProduceRequest;
+
+use super::*;
+use crate::fake::{FakeBroker, Fault, Script};
 
 const LIMIT: Duration = Duration::from_secs(30);
 

@@ -1,8 +1,9 @@
 //! Settings that producer, consumer and admin share: connections, retries, metadata.
 
+use std::time::Duration;
+
 use super::value::{BYTES, COUNT, FLAG, MILLISECONDS, TEXT, TIMEOUT};
 use super::{ConfigError, settings};
-use std::time::Duration;
 
 settings! {
     /// Settings of connections and metadata, shared by every kind of client.

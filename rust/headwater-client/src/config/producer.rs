@@ -1,10 +1,11 @@
 //! Settings of the producer.
 
+use headwater_record::Compression;
+
 use super::value::{
     BUDGET, BYTES, COUNT, FLAG, FLAG_IF_SET, MILLISECONDS, RETRIES, TEXT_IF_SET, TIMEOUT, Value,
 };
 use super::{ClientConfig, ConfigError, settings};
-use headwater_record::Compression;
 
 /// How many replicas must have a record before it counts as delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

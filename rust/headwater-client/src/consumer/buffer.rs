@@ -1,14 +1,16 @@
 //! The fetched data of one partition, which polls return piece by piece.
 
-use super::PollLimits;
-use super::fetched::{Decoded, FetchedPartition, count_between};
-use super::state::Reached;
-use crate::error::ClientError;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use headwater_record::{
     AbortedFilter, AbortedTransaction, BatchError, BatchHeader, BatchView, TopicPartition, batches,
 };
-use std::sync::Arc;
+
+use super::PollLimits;
+use super::fetched::{Decoded, FetchedPartition, count_between};
+use super::state::Reached;
+use crate::error::ClientError;
 
 /// The data of one fetch response that is not consumed yet.
 pub(super) struct Answer {

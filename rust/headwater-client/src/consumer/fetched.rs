@@ -8,14 +8,16 @@
 //! The bounds may lie inside a batch, so a poll of 500 records needs no copy. Decompressed records are kept with the
 //! response, so the next poll continues where this one stopped.
 
-use crate::error::ClientError;
+use std::sync::{Arc, Mutex, PoisonError};
+
 use bytes::Bytes;
 use headwater_record::varint::read_varint;
 use headwater_record::{
     AbortedFilter, AbortedTransaction, BatchError, BatchHeader, BatchView, Compression, DecompressBuffer,
     RecordIter, RecordView, batches,
 };
-use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::error::ClientError;
 
 /// Maximum decompressed size of the records of one batch.
 pub const DECOMPRESSED_BYTES_MAX: usize = headwater_record::DECOMPRESSED_BYTES_MAX;

@@ -7,6 +7,20 @@
 //! Responses arrive in order, so a fetch that waits for new records would delay the first fetch after a seek or a
 //! resume. It is cancelled then, by closing its connection.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::{AbortHandle, Aborted, abortable};
+use futures_util::stream::FuturesUnordered;
+use headwater_protocol::ErrorCode;
+use headwater_protocol::messages::fetch::{EpochEndOffset, FetchRequest, FetchResponse, PartitionData};
+use headwater_record::{AbortedTransaction, TopicPartition};
+use tokio::time::Instant;
+
 use super::Shared;
 use super::buffer::{Answer, Marks, end_of};
 use super::session::Session;
@@ -17,18 +31,6 @@ use crate::error::ClientError;
 use crate::metadata::ClusterMetadata;
 use crate::net::Lane;
 use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp, Outcomes};
-use futures_util::StreamExt;
-use futures_util::future::{AbortHandle, Aborted, abortable};
-use futures_util::stream::FuturesUnordered;
-use headwater_protocol::ErrorCode;
-use headwater_protocol::messages::fetch::{EpochEndOffset, FetchRequest, FetchResponse, PartitionData};
-use headwater_record::{AbortedTransaction, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// The newest Fetch version with topic names; later ones use topic ids.
 const FETCH_VERSION_MAX: i16 = 12;

@@ -18,12 +18,24 @@ mod session;
 mod shared;
 mod state;
 
-#[cfg(fuzzing)]
-pub(crate) use group::read_group_bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 pub use fetched::{DECOMPRESSED_BYTES_MAX, FetchedPartition, RecordCursor};
+use fetcher::Fetcher;
+use group::Member;
 pub(crate) use group::assignment_of;
+#[cfg(fuzzing)]
+pub(crate) use group::read_group_bytes;
+use headwater_protocol::ErrorCode;
+use headwater_record::TopicPartition;
 pub use polled::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
+use shared::Shared;
+use state::{Pattern, Position, Subscription, View};
+use tokio::sync::Notify;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::buffer::Checksums;
 use crate::client::Client;
@@ -33,18 +45,6 @@ use crate::metadata::Scope;
 use crate::net::Bootstrap;
 use crate::offsets::{self, Committer, GroupMetadata, OffsetAndMetadata};
 use crate::runtime::Runtime;
-use fetcher::Fetcher;
-use group::Member;
-use headwater_protocol::ErrorCode;
-use headwater_record::TopicPartition;
-use shared::Shared;
-use state::{Pattern, Position, Subscription, View};
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use tokio::sync::Notify;
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Receives the result of a background commit.
 pub type CommitDone =

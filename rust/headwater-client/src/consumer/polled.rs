@@ -1,8 +1,9 @@
 //! Limits and results of a poll.
 
+use headwater_record::TopicPartition;
+
 use super::fetched::FetchedPartition;
 use crate::config::ConsumerConfig;
-use headwater_record::TopicPartition;
 
 /// How much one poll may return.
 #[derive(Debug, Clone, Copy)]

@@ -1,13 +1,15 @@
 //! Queries of a consumer that read no records: committed offsets, offsets by timestamp, first and last offsets,
 //! partitions.
 
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use headwater_protocol::ErrorCode;
+use headwater_record::TopicPartition;
+
 use super::Consumer;
 use crate::error::ClientError;
 use crate::metadata::{PartitionMetadata, Scope};
 use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp};
-use headwater_protocol::ErrorCode;
-use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 impl Consumer {
     /// Returns the committed offsets of the group; `None` for partitions without one.

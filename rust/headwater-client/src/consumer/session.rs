@@ -1,10 +1,12 @@
 //! Fetch sessions (KIP-227): after a first full fetch, requests and responses only contain partitions that changed.
 
-use super::fetcher::Wanted;
+use std::collections::BTreeMap;
+
 use headwater_protocol::Str;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
 use headwater_record::TopicPartition;
-use std::collections::BTreeMap;
+
+use super::fetcher::Wanted;
 
 /// The client side of the fetch session with one broker.
 #[derive(Debug, Default)]

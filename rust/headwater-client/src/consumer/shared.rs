@@ -1,16 +1,18 @@
 //! What the polling thread and the tasks of one consumer share, including commits of positions.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use headwater_record::TopicPartition;
+use tokio::sync::{Notify, oneshot};
+use tokio_util::sync::CancellationToken;
+
 use super::state::{State, Subscription, View};
 use crate::client::Client;
 use crate::config::ConsumerConfig;
 use crate::error::ClientError;
 use crate::offsets::{self, Committer, OffsetAndMetadata};
-use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
-use tokio_util::sync::CancellationToken;
 
 /// Shared by the polling thread and the tasks of one consumer.
 pub(super) struct Shared {

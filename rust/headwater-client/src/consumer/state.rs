@@ -7,6 +7,14 @@
 //!
 //! One lock protects it. It is held briefly and never across an `await`.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use headwater_record::{TopicPartition, Uuid};
+use regex::Regex;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
 use super::buffer::{Allowance, Answer, Checksums};
 use super::fetched::FetchedPartition;
 use super::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
@@ -14,12 +22,6 @@ use crate::config::AutoOffsetReset;
 use crate::error::ClientError;
 use crate::metadata::ClusterMetadata;
 use crate::offsets::{self, Committer, OffsetAndMetadata};
-use headwater_record::{TopicPartition, Uuid};
-use regex::Regex;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
-use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 /// Maximum number of errors queued for the polling thread; further ones are dropped.
 const ERRORS_MAX: usize = 16;

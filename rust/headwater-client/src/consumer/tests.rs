@@ -1,15 +1,17 @@
 //! Tests of fetched data and consumer state without a broker: bounds, gaps, markers, aborted transactions, damaged
 //! batches, partitions that are being revoked.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use headwater_record::control::ControlType;
+use headwater_record::{AbortedTransaction, BatchBuilder, Compression, TopicPartition};
+
 use super::buffer::{Allowance, Answer, Checksums, Marks};
 use super::fetched::FetchedPartition;
 use super::state::{Position, Reached, State, Subscription};
 use super::{PollLimits, RebalanceKind};
 use crate::error::ClientError;
-use bytes::Bytes;
-use headwater_record::control::ControlType;
-use headwater_record::{AbortedTransaction, BatchBuilder, Compression, TopicPartition};
-use std::collections::BTreeSet;
 
 /// A batch of records whose values are their offsets.
 fn batch(codec: Compression, base: i64, count: i64, producer: Option<i64>) -> Vec<u8> {

@@ -1,6 +1,7 @@
 //! The fake broker's transaction coordinator for one transactional id, with both versions of the transaction protocol.
 
-use super::{Fault, Script};
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use headwater_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -10,7 +11,8 @@ use headwater_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 use headwater_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 use headwater_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Writer, frame};
-use std::collections::VecDeque;
+
+use super::{Fault, Script};
 
 #[derive(Default)]
 pub(crate) struct Coordinator {

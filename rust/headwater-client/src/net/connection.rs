@@ -1,22 +1,24 @@
 //! One connection: requests are sent in order, and responses arrive in the same order.
 
-use super::transport::{FrameReader, FrameWriter};
-use crate::config::ClientConfig;
-use crate::error::ClientError;
-use crate::runtime::Runtime;
-use bytes::Bytes;
-use headwater_env::net::Frame;
-use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use headwater_protocol::{ErrorCode, Message, Request, Str, Writer, frame};
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_env::net::Frame;
+use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use headwater_protocol::{ErrorCode, Message, Request, Str, Writer, frame};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+
+use super::transport::{FrameReader, FrameWriter};
+use crate::config::ClientConfig;
+use crate::error::ClientError;
+use crate::runtime::Runtime;
 
 /// Maximum number of frames per write.
 const FRAMES_PER_WRITE: usize = 32;
@@ -413,12 +415,13 @@ async fn read_all(shared: &Shared, wire: &mut FrameReader) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::net::streams_of;
     use headwater_env::net::{self, MemoryConnection};
     use headwater_env::sim;
     use headwater_protocol::messages::produce::ProduceRequest;
     use headwater_record::Recycler;
+
+    use super::*;
+    use crate::net::streams_of;
 
     #[test]
     fn writing_to_a_broker_that_does_not_read_times_out() {

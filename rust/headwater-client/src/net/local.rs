@@ -4,14 +4,16 @@
 //! The result is the same frame that TCP would deliver. Every error in a response, including an unreadable file, is
 //! `InvalidData`; the pool then uses TCP for a while.
 
-use super::transport::{LARGE_BYTES, RESERVE_BYTES_MAX, frame_length};
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
 use bytes::{Buf, Bytes, BytesMut};
 use headwater_env::net::{LocalStream, ReadOnlyFile};
 use headwater_protocol::lending::{LENT, WRITTEN};
 use headwater_record::Recycler;
-use std::collections::VecDeque;
-use std::io;
-use std::sync::Arc;
+
+use super::transport::{LARGE_BYTES, RESERVE_BYTES_MAX, frame_length};
 
 /// Bytes per read; responses whose records are lent are small.
 const READ_BYTES: usize = 16 * 1024;
@@ -123,11 +125,12 @@ fn broken(text: &str) -> io::Error {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use super::*;
     use headwater_env::net::{connect_local, listen_local};
     use headwater_env::real::RealDisk;
     use headwater_env::{Disk, DiskFile, OpenMode};
     use tokio::io::AsyncWriteExt;
+
+    use super::*;
 
     const BYTES_MAX: usize = 1 << 28;
 

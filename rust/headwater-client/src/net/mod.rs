@@ -18,10 +18,10 @@ mod pool;
 mod transport;
 
 pub(crate) use connection::{Connection, LATE_AFTER, Reply};
+use headwater_env::net::MemoryNetwork;
 pub(crate) use pool::{Address, Lane, Pool, Target, streams_of};
 
 use crate::config::ConfigError;
-use headwater_env::net::MemoryNetwork;
 
 /// Where to find the cluster.
 #[derive(Clone, Debug)]

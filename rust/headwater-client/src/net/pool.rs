@@ -1,19 +1,21 @@
 //! The connections of one client: opened when first needed, one per node and lane, reopened with backoff.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use headwater_env::net::{self, MemoryConnection, MemoryNetwork, connect_local};
+use headwater_protocol::lending::LOCAL_NAME_PREFIX;
+use headwater_record::Recycler;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
 use super::connection::Connection;
 use super::transport::{FrameReader, FrameWriter, over_local, over_tcp};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::metadata::Node;
 use crate::runtime::{Backoff, Runtime};
-use headwater_env::net::{self, MemoryConnection, MemoryNetwork, connect_local};
-use headwater_protocol::lending::LOCAL_NAME_PREFIX;
-use headwater_record::Recycler;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 /// At this many slots, those without an open connection are removed.
 const SLOTS_MAX: usize = 4096;
@@ -313,13 +315,14 @@ fn is_on_this_machine(connection: &net::Connection) -> bool {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use super::*;
     use bytes::{Bytes, BytesMut};
     use headwater_env::net::{listen, listen_local};
     use headwater_env::real::RealEnv;
     use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
     use headwater_protocol::{ApiKey, RequestHeader, Str, frame};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
 
     /// Answers the version handshake (`in_parts`: in the format of local sockets) and returns the stream.
     async fn shake_hands<S>(mut stream: S, offer: Option<&str>, in_parts: bool) -> S

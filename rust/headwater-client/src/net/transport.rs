@@ -1,13 +1,15 @@
 //! Transports of a connection: TCP with length-prefixed frames, a local socket whose responses may contain lent files,
 //! and in-memory frames.
 
-use super::local::LocalReader;
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use headwater_env::net::{Frame, LocalStream, MemoryReceiver, MemorySender, TcpStream};
 use headwater_protocol::frame::length_prefix;
 use headwater_record::Recycler;
-use std::io::{self, IoSlice};
-use std::sync::Arc;
+
+use super::local::LocalReader;
 
 /// Bytes per read while small frames are expected.
 const READ_BYTES: usize = 16 * 1024;

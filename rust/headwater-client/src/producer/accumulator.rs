@@ -10,6 +10,15 @@
 //! `headwater.batch.size.max` instead. Memory is reserved per batch in steps of `batch.size`, so most records need no
 //! atomic operation on shared memory.
 
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use headwater_record::{BATCH_OVERHEAD, BatchBuilder};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
 use super::ProduceRecord;
 use super::delivery::{Completion, DeliveryHandle, DeliveryResult, Token};
 use super::gate::{Gate, Stamp};
@@ -18,13 +27,6 @@ use crate::error::{Blocked, ClientError, ProduceError};
 use crate::metadata::TopicMetadata;
 use crate::partitioner::partition_for_key;
 use crate::runtime::Runtime;
-use arc_swap::{ArcSwap, ArcSwapOption};
-use headwater_record::{BATCH_OVERHEAD, BatchBuilder};
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::Notify;
-use tokio::time::Instant;
 
 /// A topic of one producer, looked up once. Cheap to clone.
 #[derive(Clone)]

@@ -4,10 +4,12 @@
 //! 24 bytes in the batch. Each record is reported exactly once: a result never changes, and a batch that is split
 //! passes its tokens to its parts.
 
-use crate::error::ClientError;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
 use tokio::sync::Notify;
+
+use crate::error::ClientError;
 
 /// The position of a delivered record.
 #[derive(Debug, Clone, PartialEq, Eq)]

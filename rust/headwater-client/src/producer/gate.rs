@@ -1,9 +1,10 @@
 //! Controls whether a producer accepts records, and to which transaction they belong.
 
-use super::sealed::Identity;
-use crate::error::ClientError;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::sealed::Identity;
+use crate::error::ClientError;
 
 /// The transaction of a batch. Assigned with its first record, and unaffected by later changes of the producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

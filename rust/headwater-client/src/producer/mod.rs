@@ -11,9 +11,16 @@ mod sealed;
 mod sender;
 mod transaction;
 
+use std::sync::Arc;
+use std::time::Duration;
+
 pub use accumulator::TopicHandle;
+use accumulator::{Accumulator, Counted, Partitions};
 pub use delivery::{BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, RecordMetadata};
 pub use headwater_record::RecordHeader;
+use sender::{Sender, Unclaimed};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use transaction::Transactions;
 
 use crate::client::Client;
 use crate::config::ProducerConfig;
@@ -21,12 +28,6 @@ use crate::error::{ClientError, ProduceError};
 use crate::metadata::PartitionMetadata;
 use crate::net::Bootstrap;
 use crate::runtime::Runtime;
-use accumulator::{Accumulator, Counted, Partitions};
-use sender::{Sender, Unclaimed};
-use std::sync::Arc;
-use std::time::Duration;
-use tokio_util::sync::{CancellationToken, DropGuard};
-use transaction::Transactions;
 
 /// One record to send. Its fields are borrowed, and copied once into the batch.
 #[derive(Debug, Clone, Copy, Default)]

@@ -1,10 +1,11 @@
 //! Decides what to do with a batch after the broker's response (KIP-98, KIP-360); the sender carries it out.
 
+use headwater_protocol::ErrorCode;
+use headwater_protocol::messages::produce::PartitionProduceResponse;
+
 use super::delivery::Delivered;
 use super::sealed::{PartitionState, Sealed};
 use crate::error::ClientError;
-use headwater_protocol::ErrorCode;
-use headwater_protocol::messages::produce::PartitionProduceResponse;
 
 /// What to do with a batch.
 #[derive(Debug)]

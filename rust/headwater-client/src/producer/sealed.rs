@@ -11,14 +11,16 @@
 //!              └─ retry (by ordinal; only the oldest outstanding batch is retried, before any new batch)
 //! ```
 
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use headwater_record::{BATCH_OVERHEAD, BatchView, BuildError, DecompressBuffer, RecordHeader, patch};
+use tokio::time::Instant;
+
 use super::accumulator::{Accumulator, Batch, PartitionQueue};
 use super::delivery::{Completion, Part, Token};
 use crate::error::ClientError;
-use bytes::{Bytes, BytesMut};
-use headwater_record::{BATCH_OVERHEAD, BatchView, BuildError, DecompressBuffer, RecordHeader, patch};
-use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
-use tokio::time::Instant;
 
 /// Maximum decompressed size of a batch that is split; real batches are far smaller.
 const SPLIT_BYTES_MAX: usize = 1 << 30;

@@ -7,6 +7,22 @@ mod identity;
 mod settle;
 mod transaction;
 
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use headwater_protocol::Str;
+use headwater_protocol::messages::produce::{
+    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
+};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
 use super::accumulator::{Accumulator, PartitionQueue, Partitions, Readiness};
 use super::delivery::{DeliveryResult, DeliverySink};
 use super::sealed::{Identity, PartitionState, Sealed};
@@ -15,20 +31,6 @@ use crate::client::Client;
 use crate::config::Acks;
 use crate::error::ClientError;
 use crate::net::{Connection, Lane};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use headwater_protocol::Str;
-use headwater_protocol::messages::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
-use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 /// The newest Produce version with topic names; later ones use topic ids.
 const PRODUCE_VERSION_MAX: i16 = 12;

@@ -1,6 +1,12 @@
 //! Tests of the producer against a scripted broker, in virtual time: no record is lost, duplicated, reordered or
 //! reported twice.
 
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use headwater_env::sim;
+use headwater_protocol::ErrorCode;
+
 use super::accumulator::Accumulator;
 use super::{DeliveryHandle, DeliveryQueue, ProduceRecord, Producer, TopicHandle};
 use crate::config::ProducerConfig;
@@ -9,10 +15,6 @@ use crate::fake::{FakeBroker, Fault, Script};
 use crate::metadata::{PartitionMetadata, TopicMetadata};
 use crate::net::Bootstrap;
 use crate::runtime::Runtime;
-use headwater_env::sim;
-use headwater_protocol::ErrorCode;
-use std::collections::VecDeque;
-use std::time::Duration;
 
 /// One record per batch, so that each record can have a separate fault.
 const ONE_BY_ONE: [(&str, &str); 3] =

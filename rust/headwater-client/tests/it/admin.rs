@@ -1,11 +1,13 @@
 //! Tests of the admin client.
 
-use crate::consume::fill;
-use crate::support::{eventually, server, unique};
+use std::collections::BTreeMap;
+
 use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic, OffsetSpec};
 use headwater_client::{ErrorCode, IsolationLevel, OffsetAndMetadata};
 use headwater_record::TopicPartition;
-use std::collections::BTreeMap;
+
+use crate::consume::fill;
+use crate::support::{eventually, server, unique};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_created_described_grown_and_deleted() {

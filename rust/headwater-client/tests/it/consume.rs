@@ -1,12 +1,14 @@
 //! Tests of consumers without a group: order, seeks, timestamps, first and last offsets.
 
-use crate::support::{Server, server};
+use std::collections::HashMap;
+use std::time::Duration;
+
 use headwater_client::{
     ClientError, Consumer, ErrorCode, OffsetAndTimestamp, PollLimits, ProduceRecord, RecordHeader,
 };
 use headwater_record::TopicPartition;
-use std::collections::HashMap;
-use std::time::Duration;
+
+use crate::support::{Server, server};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

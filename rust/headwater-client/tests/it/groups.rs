@@ -1,11 +1,13 @@
 //! Tests of consumer groups: rebalances with every strategy, commits, static members, patterns.
 
-use crate::consume::{fill, read};
-use crate::support::{Server, server, unique};
-use headwater_client::{Consumer, PollLimits, ProduceRecord, RebalanceKind};
-use headwater_record::TopicPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+
+use headwater_client::{Consumer, PollLimits, ProduceRecord, RebalanceKind};
+use headwater_record::TopicPartition;
+
+use crate::consume::{fill, read};
+use crate::support::{Server, server, unique};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -1,8 +1,10 @@
 //! Tests of the producer: offsets, tokens, batch splitting, acks and invalid topics.
 
-use crate::support::server;
-use headwater_client::{ClientError, DeliveryQueue, ErrorCode, ProduceRecord, Producer, ProducerConfig};
 use std::time::Duration;
+
+use headwater_client::{ClientError, DeliveryQueue, ErrorCode, ProduceRecord, Producer, ProducerConfig};
+
+use crate::support::server;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offsets_are_reported_in_order() {

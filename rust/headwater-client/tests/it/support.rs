@@ -1,14 +1,15 @@
 //! The server under test, and a new topic for each test.
 
+use std::collections::hash_map::RandomState;
+use std::hash::{BuildHasher, Hasher};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use headwater_client::admin::NewTopic;
 use headwater_client::{
     Admin, AdminConfig, Bootstrap, Consumer, ConsumerConfig, Producer, ProducerConfig, Runtime,
 };
 use headwater_env::real::RealEnv;
-use std::collections::hash_map::RandomState;
-use std::hash::{BuildHasher, Hasher};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 static TOPICS: AtomicU32 = AtomicU32::new(0);
 

@@ -1,15 +1,17 @@
 //! Tests of transactions: commit and abort, consumer offsets, fencing, and recovery from failures.
 
-use crate::consume::read;
-use crate::support::{Server, eventually, server, unique};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use headwater_client::admin::{MemberName, NewTopic};
 use headwater_client::{
     ClientError, Consumer, ErrorCode, GroupMetadata, OffsetAndMetadata, PollLimits, ProduceRecord, Producer,
     RebalanceKind,
 };
 use headwater_record::TopicPartition;
-use std::collections::BTreeMap;
-use std::time::Duration;
+
+use crate::consume::read;
+use crate::support::{Server, eventually, server, unique};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const ALL: PollLimits = PollLimits { records: 500, bytes: usize::MAX };

@@ -15,12 +15,11 @@ mod topics;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use headwater_record::{Uuid, crc32c};
-
 pub use brokers::{BrokerImage, BrokerState, BrokersImage, Endpoint};
 pub(crate) use completed::CompletedRequests;
 pub use configs::{ConfigResource, ConfigResourceKind, ConfigsImage};
 pub use features::FeaturesImage;
+use headwater_record::{Uuid, crc32c};
 pub use topics::{NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage};
 
 use crate::decide::features::{METADATA_FEATURE, METADATA_LEVEL_FIRST};

@@ -37,9 +37,6 @@ mod tests;
 mod types;
 mod wal;
 
-#[cfg(fuzzing)]
-pub(crate) use snapshot::decode_twice;
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -47,22 +44,23 @@ use std::time::Duration;
 
 use headwater_env::{Disk, Env, LockError, crashsafe, is_full};
 use headwater_record::Uuid;
-use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, Fatal, RaftError};
-use openraft::{Config, Raft, ReadPolicy, SnapshotPolicy};
-use tokio::sync::Notify;
-use tokio::time::Instant;
-use tokio_util::sync::{CancellationToken, DropGuard};
-
 use identity::Origin;
 pub(crate) use identity::{Identity, random_uuid, read as read_identity};
 use log_store::LogStore;
 pub(crate) use members::MemberStatus;
 use network::Network;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, Fatal, RaftError};
+use openraft::{Config, Raft, ReadPolicy, SnapshotPolicy};
 use receive::IncomingSnapshot;
 use snapshot::SnapshotStore;
+#[cfg(fuzzing)]
+pub(crate) use snapshot::decode_twice;
 pub(crate) use state_machine::Published;
 use state_machine::StateMachine;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use types::{Applied, Proposal, TypeConfig, Voter};
 use wal::Wal;
 

@@ -16,10 +16,10 @@ pub(crate) mod format;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use codec::{Decoder, Encoder};
 use headwater_record::Uuid;
 
 use crate::image::{BrokerState, ConfigResource, Endpoint, PartitionImage};
-pub(crate) use codec::{Decoder, Encoder};
 
 /// The version of the batch frame.
 const BATCH_VERSION: u8 = 1;

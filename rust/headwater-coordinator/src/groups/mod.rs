@@ -34,22 +34,21 @@ mod sync;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::convert::Infallible;
 
-use bytes::Bytes;
-
 pub use admin::CLASSIC_GROUP_TYPE;
+use bytes::Bytes;
 pub use config::{GroupConfig, MEMBER_METADATA_BYTES_MAX};
 pub use durable::SnapshotCursor;
+use durable::{DurableState, Touched};
 pub use error::GroupError;
+use group::{Group, Member};
 pub use message::*;
+use rebalance::Step;
 pub use state::GroupState;
 
 use crate::shard::{
     Decision, EndTransaction, RecordPosition, Refusal, ReplayError, ReplyToken, Shard, SnapshotChunk,
 };
 use crate::timers::TimerQueue;
-use durable::{DurableState, Touched};
-use group::{Group, Member};
-use rebalance::Step;
 
 /// The timers of a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

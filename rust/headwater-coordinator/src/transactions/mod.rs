@@ -33,18 +33,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 
 pub use config::TransactionConfig;
+use durable::DurableState;
 pub use error::TransactionError;
 pub use message::*;
+use records::ID_BYTES_MAX;
 pub use state::TransactionState;
+use transaction::{Step, Transaction};
 
 use crate::shard::{
     Decision, EndTransaction, Name, Producer, RecordPosition, Refusal, ReplayError, ReplyToken, Shard,
     SnapshotChunk,
 };
 use crate::timers::TimerQueue;
-use durable::DurableState;
-use records::ID_BYTES_MAX;
-use transaction::{Step, Transaction};
 
 /// How long a request waits for the end of a transaction before it is answered with CONCURRENT_TRANSACTIONS.
 const ENDING_WAIT_MS: i64 = 1_000;

@@ -9,12 +9,11 @@ use std::panic;
 use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+pub use disk::{RealDisk, RealFile};
+pub use life::LifeMark;
 use rand::TryRngCore;
 use rand::rngs::OsRng;
 use tokio::runtime::Handle;
-
-pub use disk::{RealDisk, RealFile};
-pub use life::LifeMark;
 
 use crate::env::Env;
 use crate::net;

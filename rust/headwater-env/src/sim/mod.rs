@@ -27,21 +27,20 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
-use tokio::runtime::Handle;
-use tokio::time::Instant;
-
 pub use current::current_machine;
 pub use disk::{SimDisk, SimFile};
 pub use faults::{Counters, Fault, Operation};
 pub use network::{CONNECT_TIME_MAX, SimListener, SimNetwork};
+use process::Process;
+use rand::rngs::SmallRng;
+use rand::{Rng, RngCore, SeedableRng};
+use schedule::{Interleaved, Schedule, yield_times};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
 
 use crate::env::Env;
 use crate::net;
 use crate::task::TaskHandle;
-use process::Process;
-use schedule::{Interleaved, Schedule, yield_times};
 
 /// The value of [`Env::wall_ms`] at the start of a scenario: 2026-01-01T00:00:00Z.
 pub const EPOCH_MS: i64 = 1_767_225_600_000;

@@ -24,12 +24,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use headwater_env::{Disk, DiskFile, Env, OpenMode};
 use headwater_record::TopicPartition;
+pub(crate) use restore::{read_patches, restore_for_reading};
 
 use crate::context::{Context, Counters};
 use crate::error::StorageError;
 use crate::log::{Inner, Log, Tail};
 use crate::types::DiskFileOf;
-pub(crate) use restore::{read_patches, restore_for_reading};
 
 /// Maximum number of journal files. While the segments of the older ones are not synced, flushes bypass the journal.
 const FILES_MAX: usize = 3;

@@ -22,17 +22,17 @@ mod world;
 
 use std::path::Path;
 
+use generate::{Generator, Random};
 use headwater_env::Env;
 use headwater_record::{TopicPartition, Uuid};
+use model::Model;
+pub use world::{RealWorld, SimWorld, World};
 
 use crate::config::{CleanupPolicy, LogConfig, LogIdentity};
 use crate::error::{AppendError, StorageError};
 use crate::log::Log;
 use crate::log_dir::{LoadedLogs, LogDir, LogDirOptions, OpenDirError, Placement, ReadOnlyDir};
 use crate::types::Origin;
-use generate::{Generator, Random};
-use model::Model;
-pub use world::{RealWorld, SimWorld, World};
 
 const TOPIC: &str = "laws";
 const TOPIC_ID: Uuid = Uuid::from_bytes([3; 16]);

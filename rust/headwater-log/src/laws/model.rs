@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use headwater_record::{BatchHeader, BatchView, DecompressBuffer, batches};
 
 use crate::log::marker_of;
-
 use crate::types::Progress;
 
 /// A batch in the log.

@@ -26,8 +26,13 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+pub(crate) use append::marker_of;
 use arc_swap::ArcSwap;
+pub use compact::Compacted;
+pub(crate) use flush::{FlushPlan, Tail};
 use headwater_env::Env;
+pub(crate) use load::{LoadedLog, SNAPSHOT_SIZE_MAX, load, parse_name};
+pub(crate) use repair::{METADATA_FILE, read_topic_id};
 use tokio::sync::watch;
 
 use crate::config::{LogConfig, LogIdentity, OpenHints};
@@ -38,12 +43,6 @@ use crate::flusher::FlushState;
 use crate::producer_state::{Draft, Producers};
 use crate::segment::Segment;
 use crate::types::{Confirmation, EpochEnd, LogListener, ProducerView, Progress, RecoveryReport};
-
-pub(crate) use append::marker_of;
-pub use compact::Compacted;
-pub(crate) use flush::{FlushPlan, Tail};
-pub(crate) use load::{LoadedLog, SNAPSHOT_SIZE_MAX, load, parse_name};
-pub(crate) use repair::{METADATA_FILE, read_topic_id};
 
 /// The log of one partition. Clones refer to the same log.
 pub struct Log<E: Env>(pub(crate) Arc<Inner<E>>);

@@ -25,11 +25,13 @@ use std::time::Duration;
 
 use headwater_env::{DirLock, Disk, Env, LockError, TaskHandle, crashsafe};
 use headwater_record::{TopicPartition, Uuid};
-use tokio::sync::watch;
-
 pub use load::{FoundLog, LoadFailure, LoadedLogs, Placement};
+pub(crate) use metadata::Metadata;
+pub(crate) use offsets::{CLEAN_MARKER, read as read_offsets};
+use offsets::{Offsets, Written};
 pub use read_only::{ReadOnlyDir, ReadOnlyLog};
 pub use temporary::{LIFE_MARK, LOCK_FILE, lock_to_keep};
+use tokio::sync::watch;
 
 use crate::config::{LogConfig, LogIdentity, OpenHints};
 use crate::context::{Context, Counters, Health};
@@ -38,9 +40,6 @@ use crate::error::{DirectoryFailure, OpenError, StorageError};
 use crate::flusher::Flusher;
 use crate::journal::Journal;
 use crate::log::Log;
-pub(crate) use metadata::Metadata;
-pub(crate) use offsets::{CLEAN_MARKER, read as read_offsets};
-use offsets::{Offsets, Written};
 
 /// Approximate memory per key during compaction: three numbers in a hash table that is half full.
 pub const COMPACTION_KEY_BYTES: usize = 48;

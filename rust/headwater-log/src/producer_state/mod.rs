@@ -13,10 +13,9 @@ mod snapshot;
 
 use std::collections::BTreeMap;
 
+pub(crate) use entry::ProducerEntry;
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{BatchHeader, NO_PRODUCER_EPOCH};
-
-pub(crate) use entry::ProducerEntry;
 
 use crate::error::AppendError;
 use crate::log::SNAPSHOT_SIZE_MAX;

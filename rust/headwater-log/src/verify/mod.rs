@@ -8,8 +8,6 @@ mod partition;
 mod replicas;
 mod segment;
 
-pub use replicas::compare_replicas;
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -17,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use headwater_env::Disk;
 use headwater_record::TopicPartition;
+pub use replicas::compare_replicas;
 
 use crate::checkpoint::{HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, decode_offsets, read_text};
 use crate::config::OpenHints;

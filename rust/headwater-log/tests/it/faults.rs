@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use headwater_env::Disk;
 use headwater_env::Env;
@@ -12,7 +13,6 @@ use headwater_log::{
     OpenHints, Origin, Placement, ReadError, StorageError,
 };
 use headwater_record::TopicPartition;
-use std::time::Duration;
 
 use crate::support::{TOPIC_ID, batch, batch_of, identity, read_all, small};
 

@@ -14,6 +14,7 @@ mod session;
 use std::sync::Arc;
 use std::time::Duration;
 
+use follower::Follower;
 use headwater_env::Env;
 use headwater_log::{EpochEnd, Isolation, Slice};
 use headwater_protocol::messages::fetch::{
@@ -22,6 +23,8 @@ use headwater_protocol::messages::fetch::{
 };
 use headwater_protocol::{ErrorCode, Message, Piece, Str};
 use headwater_record::Uuid;
+pub(crate) use session::FetchSessions;
+use session::{Answer, TopicKey, Wanted};
 use tokio::sync::Notify;
 
 use super::HandlerResult;
@@ -32,9 +35,6 @@ use crate::handlers::check_leader_epoch;
 use crate::partition::{Partition, Waiting};
 use crate::reply::{Chunk, FileRange, HandlerError, Reply};
 use crate::server::Call;
-use follower::Follower;
-pub(crate) use session::FetchSessions;
-use session::{Answer, TopicKey, Wanted};
 
 /// From this version on topics are given by id.
 const TOPIC_IDS_SINCE: i16 = 13;

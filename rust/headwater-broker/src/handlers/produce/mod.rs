@@ -26,6 +26,8 @@ use headwater_env::Env;
 use headwater_log::{AppendError, Appended, Confirmation, Origin};
 use headwater_protocol::messages::produce::{ProduceRequest, TopicProduceData};
 use headwater_protocol::{ErrorCode, Str};
+pub(crate) use legacy::reject;
+use response::{Rejection, Target};
 use tokio::time::Instant;
 
 use super::transactions::may_write;
@@ -35,9 +37,6 @@ use crate::errors;
 use crate::partition::{Acks, Partition, PartitionTable, WriteError};
 use crate::reply::{HandlerError, Reply};
 use crate::server::Call;
-
-pub(crate) use legacy::reject;
-use response::{Rejection, Target};
 
 /// Wait for all in-sync replicas.
 const ACKS_ALL: i16 = -1;

@@ -11,6 +11,7 @@ pub(super) mod list_transactions;
 pub(super) mod txn_offset_commit;
 pub(super) mod write_txn_markers;
 
+pub(super) use confirm::{Confirming, answer, confirm, join};
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::Change;
 use headwater_env::Env;
@@ -19,8 +20,6 @@ use headwater_protocol::{ErrorCode, Str};
 use super::groups::{name, text};
 use crate::authorize::{Operation, Resource, authorize};
 use crate::server::Call;
-
-pub(super) use confirm::{Confirming, answer, confirm, join};
 
 /// Changes the state of a transactional id at its coordinator. Clients understand PRODUCER_FENCED from version
 /// `fenced_from` on.

@@ -14,10 +14,10 @@ mod transactions_are_atomic;
 use headwater_env::sim::SimEnv;
 use headwater_log::{Isolation, Log};
 use headwater_record::{BatchView, DecompressBuffer, Uuid, batches};
+pub(super) use nothing_lags::check_nothing_lags;
 
 use super::clients::Event;
 use super::nodes::{NodeState, Nodes};
-pub(super) use nothing_lags::check_nothing_lags;
 
 /// Describes a condition that does not hold.
 pub(super) type Violation = String;

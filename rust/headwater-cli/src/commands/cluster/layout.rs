@@ -1,9 +1,10 @@
 //! Distributes replicas and preferred leaders over the nodes of a cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use headwater_client::Node;
 use headwater_client::admin::TopicDescription;
 use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The replicas of all partitions; the first of each is the preferred leader.
 pub(crate) struct Layout<'a> {
@@ -152,9 +153,10 @@ fn shares_rack(nodes: &[Node], id: i32, others: &[i32]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use headwater_client::PartitionMetadata;
     use headwater_record::Uuid;
+
+    use super::*;
 
     fn node(id: i32, rack: Option<&str>) -> Node {
         Node { id, host: "localhost".to_owned(), port: 9092, rack: rack.map(str::to_owned) }

@@ -5,14 +5,16 @@ mod rebalance;
 mod status;
 mod unregister;
 
-use crate::arguments::examples;
-use crate::failure::Failure;
-use crate::session::Session;
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use headwater_client::Admin;
 use headwater_client::admin::TopicDescription;
 use headwater_record::TopicPartition;
-use std::collections::BTreeMap;
+
+use crate::arguments::examples;
+use crate::failure::Failure;
+use crate::session::Session;
 
 /// Show the state of a cluster, balance it, and remove nodes
 #[derive(Debug, Args)]

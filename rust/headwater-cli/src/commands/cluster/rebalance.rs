@@ -1,5 +1,15 @@
 //! `headwater cluster rebalance`
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clap::Args;
+use headwater_client::admin::{ClusterDescription, TopicDescription};
+use headwater_client::{Admin, Node};
+use headwater_record::TopicPartition;
+use indicatif::{ProgressBar, ProgressStyle};
+use serde::Serialize;
+
 use super::layout::Layout;
 use super::{all_topics, without_removed};
 use crate::arguments::examples;
@@ -8,14 +18,6 @@ use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 use crate::table::{self, Table, comma_separated, counted};
-use clap::Args;
-use headwater_client::admin::{ClusterDescription, TopicDescription};
-use headwater_client::{Admin, Node};
-use headwater_record::TopicPartition;
-use indicatif::{ProgressBar, ProgressStyle};
-use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// How often to check which partitions have moved.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

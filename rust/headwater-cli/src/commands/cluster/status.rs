@@ -1,14 +1,15 @@
 //! `headwater cluster status`
 
+use clap::Args;
+use headwater_client::admin::{ClusterDescription, TopicDescription};
+use serde::Serialize;
+
 use super::all_topics;
 use crate::arguments::examples;
 use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 use crate::table::{self, Table, comma_separated, counted, or_dash, text_or_dash};
-use clap::Args;
-use headwater_client::admin::{ClusterDescription, TopicDescription};
-use serde::Serialize;
 
 /// Show nodes, and partitions without a leader or with replicas out of sync
 ///

@@ -1,10 +1,11 @@
 //! `headwater cluster unregister`
 
+use clap::Args;
+
 use crate::arguments::examples;
 use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
-use clap::Args;
 
 /// Remove a stopped node from the cluster for good
 ///

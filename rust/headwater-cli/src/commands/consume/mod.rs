@@ -7,6 +7,15 @@
 mod reading;
 mod start;
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use headwater_client::{Consumer, ConsumerConfig};
+use headwater_record::TopicPartition;
+use reading::Reading;
+use start::From;
+
 use crate::arguments::examples;
 use crate::connect::Connect;
 use crate::escape::{self, Unescaped};
@@ -14,13 +23,6 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::record_text::{Format, LocatedRecord, PLACEHOLDERS, write_json};
 use crate::session::Session;
-use clap::Args;
-use headwater_client::{Consumer, ConsumerConfig};
-use headwater_record::TopicPartition;
-use reading::Reading;
-use start::From;
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Time allowed after an interruption for flushing output, committing and leaving the group.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);

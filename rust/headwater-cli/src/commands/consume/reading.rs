@@ -1,19 +1,21 @@
 //! The main loop of `consume`: poll, print, flush and commit until the end offsets are reached.
 
-use super::Consume;
-use crate::failure::Failure;
-use crate::output::Output;
-use crate::record_text::LocatedRecord;
-use crate::session::Session;
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::time::Duration;
+
 use headwater_client::{
     Consumer, FetchedPartition, OffsetAndMetadata, PollLimits, Polled, RebalanceEvent, RebalanceKind,
 };
 use headwater_env::Env;
 use headwater_record::TopicPartition;
-use std::collections::BTreeMap;
-use std::io::IsTerminal;
-use std::time::Duration;
 use tokio::time::Instant;
+
+use super::Consume;
+use crate::failure::Failure;
+use crate::output::Output;
+use crate::record_text::LocatedRecord;
+use crate::session::Session;
 
 /// Limits of one poll, small enough to react to signals and to print steadily.
 const LIMITS: PollLimits = PollLimits { records: 10_000, bytes: 4 << 20 };

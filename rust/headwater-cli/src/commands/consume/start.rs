@@ -1,10 +1,12 @@
 //! `consume --from`: where to start reading.
 
-use crate::failure::Failure;
-use crate::timestamp;
+use std::collections::{BTreeMap, HashMap};
+
 use headwater_client::Consumer;
 use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, HashMap};
+
+use crate::failure::Failure;
+use crate::timestamp;
 
 /// The parsed value of `--from`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,12 +1,13 @@
 //! `headwater group delete`
 
+use clap::Args;
+use headwater_client::ErrorCode;
+
 use crate::arguments::examples;
 use crate::commands::report_deleted;
 use crate::connect::Connect;
 use crate::failure::Failure;
 use crate::session::Session;
-use clap::Args;
-use headwater_client::ErrorCode;
 
 /// Delete groups without members, including their committed offsets
 #[derive(Debug, Args)]

@@ -1,14 +1,16 @@
 //! `headwater group describe`
 
+use std::fmt::Write as _;
+
+use clap::Args;
+use headwater_client::admin::PartitionLag;
+use serde::Serialize;
+
 use crate::arguments::examples;
 use crate::connect::Connect;
 use crate::failure::Failure;
 use crate::session::Session;
 use crate::table::{self, Table, counted, or_dash, text_or_dash};
-use clap::Args;
-use headwater_client::admin::PartitionLag;
-use serde::Serialize;
-use std::fmt::Write as _;
 
 /// Show members, committed offsets and lag of a group
 #[derive(Debug, Args)]

@@ -1,12 +1,13 @@
 //! `headwater group list`
 
+use clap::Args;
+use serde::Serialize;
+
 use crate::arguments::examples;
 use crate::connect::Connect;
 use crate::failure::Failure;
 use crate::session::Session;
 use crate::table::{self, Table, text_or_dash};
-use clap::Args;
-use serde::Serialize;
 
 /// List groups
 #[derive(Debug, Args)]

@@ -4,10 +4,11 @@ mod delete;
 mod describe;
 mod list;
 
+use clap::{Args, Subcommand};
+
 use crate::arguments::examples;
 use crate::failure::Failure;
 use crate::session::Session;
-use clap::{Args, Subcommand};
 
 /// List, describe and delete consumer groups
 #[derive(Debug, Args)]

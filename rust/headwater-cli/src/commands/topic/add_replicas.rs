@@ -1,5 +1,9 @@
 //! `headwater topic add-replicas`
 
+use std::collections::BTreeSet;
+
+use clap::Args;
+
 use crate::arguments::examples;
 use crate::commands::all_or_failure;
 use crate::commands::cluster::layout::Layout;
@@ -8,8 +12,6 @@ use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 use crate::table::counted;
-use clap::Args;
-use std::collections::BTreeSet;
 
 /// Add replicas to the partitions of topics
 ///

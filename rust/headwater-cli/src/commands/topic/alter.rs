@@ -1,13 +1,15 @@
 //! `headwater topic alter`
 
+use std::collections::BTreeMap;
+
+use clap::Args;
+use headwater_client::admin::{ConfigChange, ConfigResource};
+
 use crate::arguments::{examples, key_value};
 use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 use crate::table::counted;
-use clap::Args;
-use headwater_client::admin::{ConfigChange, ConfigResource};
-use std::collections::BTreeMap;
 
 /// Change settings of a topic, or add partitions
 ///

@@ -1,15 +1,16 @@
 //! `headwater topic create`
 
+use clap::Args;
+use headwater_client::admin::{CreatedTopic, NewTopic};
+use headwater_client::{ClientError, ErrorCode};
+use serde::Serialize;
+
 use crate::arguments::{examples, key_value};
 use crate::commands::all_or_failure;
 use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 use crate::table::{self, counted};
-use clap::Args;
-use headwater_client::admin::{CreatedTopic, NewTopic};
-use headwater_client::{ClientError, ErrorCode};
-use serde::Serialize;
 
 /// Create topics
 ///

@@ -1,12 +1,13 @@
 //! `headwater topic delete`
 
+use clap::Args;
+use headwater_client::ErrorCode;
+
 use crate::arguments::examples;
 use crate::commands::report_deleted;
 use crate::connect::Connect;
 use crate::failure::Failure;
 use crate::session::Session;
-use clap::Args;
-use headwater_client::ErrorCode;
 
 /// Delete topics with all their records
 #[derive(Debug, Args)]

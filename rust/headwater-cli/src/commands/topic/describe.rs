@@ -1,18 +1,20 @@
 //! `headwater topic describe`
 
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use clap::Args;
+use headwater_client::admin::{ConfigResource, OffsetSpec, TopicDescription};
+use headwater_client::{Admin, IsolationLevel};
+use headwater_record::TopicPartition;
+use serde::Serialize;
+
 use crate::arguments::examples;
 use crate::commands::all_or_failure;
 use crate::connect::Connect;
 use crate::failure::Failure;
 use crate::session::Session;
 use crate::table::{self, Table, comma_separated, or_dash};
-use clap::Args;
-use headwater_client::admin::{ConfigResource, OffsetSpec, TopicDescription};
-use headwater_client::{Admin, IsolationLevel};
-use headwater_record::TopicPartition;
-use serde::Serialize;
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 /// Show partitions, replicas, offsets and settings of topics
 ///

@@ -1,12 +1,13 @@
 //! `headwater topic list`
 
+use clap::Args;
+use serde::Serialize;
+
 use crate::arguments::examples;
 use crate::connect::Connect;
 use crate::failure::Failure;
 use crate::session::Session;
 use crate::table::{self, Table, or_dash};
-use clap::Args;
-use serde::Serialize;
 
 /// List topics
 #[derive(Debug, Args)]

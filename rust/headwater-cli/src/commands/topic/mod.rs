@@ -7,10 +7,11 @@ mod delete;
 mod describe;
 mod list;
 
+use clap::{Args, Subcommand};
+
 use crate::arguments::examples;
 use crate::failure::Failure;
 use crate::session::Session;
-use clap::{Args, Subcommand};
 
 /// Create, list, describe, change and delete topics
 #[derive(Debug, Args)]

@@ -3,18 +3,20 @@
 mod join;
 mod steady;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_protocol::Str;
+use headwater_protocol::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
+use headwater_record::TopicPartition;
+use tokio::time::Instant;
+
 use crate::client::Destination;
 use crate::config::AssignmentStrategy;
 use crate::consumer::Shared;
 use crate::error::ClientError;
 use crate::net::Lane;
-use headwater_protocol::Str;
-use headwater_protocol::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
-use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// Time that a JoinGroup may take beyond the rebalance timeout.
 const JOIN_GRACE: Duration = Duration::from_secs(5);

@@ -1,8 +1,9 @@
 //! Metadata and assignments of the consumer group protocol, in Kafka's formats, so that different clients can share a
 //! group.
 
-use crate::assignor;
-use crate::config::AssignmentStrategy;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
 use bytes::Bytes;
 use headwater_protocol::records::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicPartition as WirePartitions,
@@ -11,8 +12,9 @@ use headwater_protocol::{
     DecodeError, EncodeError, Reader, Str, Writer, decode_versioned_leniently, encode_versioned,
 };
 use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+
+use crate::assignor;
+use crate::config::AssignmentStrategy;
 
 /// The newest version of both messages.
 const VERSION: i16 = 3;

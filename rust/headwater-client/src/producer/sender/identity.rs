@@ -1,12 +1,14 @@
 //! The producer id: requested when it is first needed. Its epoch is bumped when sequence numbers are missing.
 
+use std::time::Duration;
+
+use headwater_protocol::messages::init_producer_id::InitProducerIdRequest;
+use tokio::time::Instant;
+
 use super::{Earliest, Event, Sender};
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::producer::sealed::Identity;
-use headwater_protocol::messages::init_producer_id::InitProducerIdRequest;
-use std::time::Duration;
-use tokio::time::Instant;
 
 impl Sender {
     // Idempotence (KIP-98, KIP-360).

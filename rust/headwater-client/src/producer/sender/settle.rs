@@ -1,16 +1,18 @@
 //! Completes, retries or splits batches after a response, an error or a timeout.
 
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_protocol::messages::produce::{PartitionProduceResponse, ProduceResponse};
+use tokio::time::Instant;
+
 use super::{EXPIRY_CHECK, Earliest, Event, Sender};
 use crate::error::ClientError;
 use crate::producer::accumulator::Batch;
 use crate::producer::delivery::{BatchReport, Completion, Delivered, DeliveryResult, Token};
 use crate::producer::response::{Action, evaluate};
 use crate::producer::sealed::Sealed;
-use headwater_protocol::messages::produce::{PartitionProduceResponse, ProduceResponse};
-use std::collections::HashMap;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 
 impl Sender {
     pub(super) fn handle(&mut self, event: Event) {

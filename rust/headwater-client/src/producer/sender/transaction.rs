@@ -1,11 +1,13 @@
 //! The sender's part in transactions: adds partitions before their first batch, and drops batches of aborted
 //! transactions.
 
+use std::sync::Arc;
+
+use headwater_record::TopicPartition;
+
 use super::{Event, Sender};
 use crate::error::ClientError;
 use crate::producer::transaction::{Operation, SenderMode, Transactions};
-use headwater_record::TopicPartition;
-use std::sync::Arc;
 
 impl Sender {
     /// Drops the batches of a failed or aborted transaction. Returns false if nothing may be sent.

@@ -1,5 +1,13 @@
 //! The calls of one transactional producer: they execute the steps of the state machine at the coordinators until done.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use headwater_protocol::{ErrorCode, Str};
+use headwater_record::TopicPartition;
+use tokio::time::Instant;
+
 use super::coordinator::{Coordinators, Turn};
 use super::errors::{self, Operation};
 use super::state::{Phase, SenderMode, State, Step};
@@ -10,12 +18,6 @@ use crate::offsets::{GroupMetadata, OffsetAndMetadata};
 use crate::producer::accumulator::Accumulator;
 use crate::producer::sealed::Identity;
 use crate::runtime::Backoff;
-use headwater_protocol::{ErrorCode, Str};
-use headwater_record::TopicPartition;
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// The first pause before a retry. Usually the coordinator is still writing the markers of the last transaction.
 const RETRY_BACKOFF_MS: u64 = 5;

@@ -5,11 +5,10 @@
 //! response arrives, even if the caller has stopped waiting. In the second version (KIP-890), brokers add partitions
 //! themselves, and each transaction has its own epoch.
 
-use crate::client::{Client, Destination};
-use crate::error::ClientError;
-use crate::net::Lane;
-use crate::offsets::{GroupMetadata, OffsetAndMetadata, by_topic};
-use crate::producer::sealed::Identity;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use headwater_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use headwater_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
@@ -21,10 +20,13 @@ use headwater_protocol::messages::txn_offset_commit::{
 };
 use headwater_protocol::{ErrorCode, Request, Str};
 use headwater_record::TopicPartition;
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
+
+use crate::client::{Client, Destination};
+use crate::error::ClientError;
+use crate::net::Lane;
+use crate::offsets::{GroupMetadata, OffsetAndMetadata, by_topic};
+use crate::producer::sealed::Identity;
 
 const INIT_PRODUCER_ID_VERSION_MAX: i16 = 5;
 /// Later ones are for brokers.

@@ -1,7 +1,8 @@
 //! Classifies the errors of a transactional producer in the same way as Kafka's own client (KIP-98, KIP-360, KIP-890).
 
-use crate::error::ClientError;
 use headwater_protocol::ErrorCode;
+
+use crate::error::ClientError;
 
 /// The operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,17 +16,18 @@ mod coordinator;
 mod errors;
 mod state;
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 pub(crate) use calls::Transactions;
 pub(crate) use errors::Operation;
+use headwater_record::TopicPartition;
 pub(crate) use state::SenderMode;
+use state::State;
 
 use super::Producer;
 use crate::error::ClientError;
 use crate::offsets::{GroupMetadata, OffsetAndMetadata};
-use headwater_record::TopicPartition;
-use state::State;
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 impl Producer {
     fn transactions(&self) -> Result<&Transactions, ClientError> {

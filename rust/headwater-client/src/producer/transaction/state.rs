@@ -1,11 +1,13 @@
 //! The state machine of a transactional producer, without I/O: its phases, their transitions, and the errors of invalid
 //! calls.
 
+use std::collections::BTreeSet;
+
+use headwater_record::TopicPartition;
+
 use crate::error::ClientError;
 use crate::producer::gate::Stamp;
 use crate::producer::sealed::Identity;
-use headwater_record::TopicPartition;
-use std::collections::BTreeSet;
 
 /// The phases of a transactional producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,5 +1,11 @@
 //! Tests of the state machine, then of whole transactions against a scripted coordinator in virtual time.
 
+use std::time::Duration;
+
+use headwater_env::sim;
+use headwater_protocol::ErrorCode;
+use headwater_record::TopicPartition;
+
 use super::state::{Phase, State, Step};
 use super::{Operation, errors};
 use crate::config::ProducerConfig;
@@ -9,10 +15,6 @@ use crate::net::Bootstrap;
 use crate::producer::sealed::Identity;
 use crate::producer::{ProduceRecord, Producer};
 use crate::runtime::Runtime;
-use headwater_env::sim;
-use headwater_protocol::ErrorCode;
-use headwater_record::TopicPartition;
-use std::time::Duration;
 
 const IDENTITY: Identity = Identity { id: 7, epoch: 3 };
 

@@ -25,6 +25,8 @@ use std::sync::{Arc, PoisonError};
 
 use headwater_env::Env;
 use headwater_record::{BatchError, BatchHeader, BatchView, DecompressBuffer, SiftError};
+use keys::Newest;
+use sift::Sieve;
 
 use super::Log;
 use crate::context::read_failed;
@@ -32,8 +34,6 @@ use crate::descriptors::FileKind;
 use crate::error::{Damage, StorageError};
 use crate::scan::{Found, Walk, read_batch};
 use crate::segment::Segment;
-use keys::Newest;
-use sift::Sieve;
 
 /// Largest decompressed size of a batch. Batches within `max.message.bytes` stay far below this.
 const BATCH_SIZE_MAX: usize = 1 << 30;

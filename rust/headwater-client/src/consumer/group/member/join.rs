@@ -1,5 +1,16 @@
 //! One rebalance of a member: revoke, join, sync, take over.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_protocol::messages::join_group::{
+    JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
+};
+use headwater_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
+use headwater_protocol::{ErrorCode, Message, Str};
+use headwater_record::TopicPartition;
+
 use super::{Change, JOIN_GRACE, Member};
 use crate::assignor;
 use crate::client::Destination;
@@ -12,15 +23,6 @@ use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::net::Lane;
 use crate::offsets::Committer;
-use headwater_protocol::messages::join_group::{
-    JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
-};
-use headwater_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
-use headwater_protocol::{ErrorCode, Message, Str};
-use headwater_record::TopicPartition;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-use std::time::Duration;
 
 impl Member {
     /// Runs one round of revoke, join, sync and take over. Returns whether another round must follow immediately.

@@ -1,14 +1,16 @@
 //! A member between rebalances: heartbeats, and the changes that cause the next rebalance.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_protocol::messages::heartbeat::HeartbeatRequest;
+use headwater_protocol::{ErrorCode, Str};
+
 use super::{Change, Member};
 use crate::client::Destination;
 use crate::coordinators::Kind;
 use crate::error::ClientError;
 use crate::net::Lane;
-use headwater_protocol::messages::heartbeat::HeartbeatRequest;
-use headwater_protocol::{ErrorCode, Str};
-use std::sync::Arc;
-use std::time::Duration;
 
 impl Member {
     /// Sends heartbeats until something changes.
