@@ -67,7 +67,9 @@ P
 }
 
 is_running() { # NODE
-  local pid; pid=$(cat "$KAFKA_DATA/node$1/pid" 2>/dev/null) && kill -0 "$pid" 2>/dev/null
+  local pid; pid=$(cat "$KAFKA_DATA/node$1/pid" 2>/dev/null) || return 1
+  # `kill -0` also succeeds for a killed node that is still a zombie.
+  kill -0 "$pid" 2>/dev/null && ! grep -qs '^State:.Z' "/proc/$pid/status"
 }
 
 start() { # COUNT
