@@ -29,6 +29,14 @@ def all_at_once(calls: Iterable[Callable[[], object]]) -> None:
             done.result()
 
 
+def java_hash(text: str) -> int:
+    """Returns Java's string hash, which maps groups and transactional ids to partitions of internal topics."""
+    value = 0
+    for character in text:
+        value = (31 * value + ord(character)) & 0x7FFFFFFF
+    return value
+
+
 class Machine(NamedTuple):
     """Where a node runs: its IP address, and a command that starts programs there."""
 
@@ -48,6 +56,13 @@ class Cluster:
             )
             for number, (address, machine) in enumerate(zip(addresses, machines, strict=True))
         ]
+
+    def __enter__(self) -> Cluster:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
 
     def start(self) -> None:
         """Starts all stopped nodes."""
@@ -98,6 +113,14 @@ class Cluster:
 
         until(is_led, f"{topic}-{partition} has no leader; {self.log_text()}")
         return found[-1]
+
+    def coordinator(self, internal_topic: str, name: str) -> Server:
+        """Returns the coordinator of a group or a transactional id."""
+        return self.leader(internal_topic, java_hash(name) % 50)
+
+    def quorum_leader(self) -> Server:
+        metadata = self.admin.list_topics(timeout=SECONDS_MAX)
+        return next(node for node in self.nodes if self.node_id(metadata, node) == metadata.controller_id)
 
     @staticmethod
     def node_id(metadata: ClusterMetadata, node: Server) -> int | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -15,7 +16,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 from java import java
 from load import PARTITIONS, Loads, under_load
-from server import HEADWATER, Server, free_port
+from server import HEADWATER, Server, free_port, headwater
 
 SESSION_TIMEOUT = "broker.session.timeout.ms=3000"
 # A library that sets the wall clock of a process 10 minutes ahead.
@@ -54,6 +55,19 @@ def test_a_leader_is_killed(cluster: Cluster, loads: Loads) -> None:
     loads.until_progress()
     leader.start()
     cluster.until_in_sync()
+
+
+def test_a_leader_returns_with_a_wiped_disk(cluster: Cluster, loads: Loads) -> None:
+    leader = cluster.leader("numbers", 0)
+    node_id = cluster.node_id(cluster.admin.list_topics(timeout=SECONDS_MAX), leader)
+    leader.kill()
+    cluster.until_fenced(leader)
+    shutil.rmtree(leader.data)
+    # Without its old id, the node would join as a fourth one.
+    leader.config += (f"node.id={node_id}",)
+    leader.start()
+    cluster.until_in_sync()
+    loads.until_progress()
 
 
 def test_all_nodes_are_killed_at_once(cluster: Cluster, loads: Loads) -> None:
@@ -124,18 +138,6 @@ def test_a_topic_created_while_a_node_is_down_gets_all_replicas(cluster: Cluster
     assert len(metadata.topics["early"].partitions[0].replicas) == len(cluster.nodes)
 
 
-def java_hash(text: str) -> int:
-    """Returns Java's string hash, which maps groups and transactional ids to partitions of internal topics."""
-    value = 0
-    for character in text:
-        value = (31 * value + ord(character)) & 0x7FFFFFFF
-    return value
-
-
-def coordinator(cluster: Cluster, internal_topic: str, name: str) -> Server:
-    return cluster.leader(internal_topic, java_hash(name) % 50)
-
-
 def test_a_group_keeps_its_offsets_when_its_coordinator_is_killed(cluster: Cluster) -> None:
     cluster.create_topic("grouped", PARTITIONS)
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
@@ -155,7 +157,7 @@ def test_a_group_keeps_its_offsets_when_its_coordinator_is_killed(cluster: Clust
     consumer.subscribe(["grouped"])
     seen = read(consumer, 30)
     consumer.commit(asynchronous=False)
-    killed = coordinator(cluster, "__consumer_offsets", "readers")
+    killed = cluster.coordinator("__consumer_offsets", "readers")
     killed.kill()
 
     # The same member continues with the offsets from the new coordinator.
@@ -198,7 +200,7 @@ def test_transactions_survive_their_coordinator(cluster: Cluster) -> None:
         for partition, value in enumerate(values):
             producer.produce("transactions", value, partition=partition)
         producer.flush()
-        killed = coordinator(cluster, "__transaction_state", "survivor")
+        killed = cluster.coordinator("__transaction_state", "survivor")
         killed.kill()
         if is_committed:
             producer.commit_transaction(SECONDS_MAX)
@@ -225,6 +227,43 @@ def test_a_node_id_in_use_is_rejected(cluster: Cluster, tmp_path: Path) -> None:
     _, error = node.communicate(timeout=SECONDS_MAX)
     assert node.returncode == 1
     assert re.search(r"^error: .*node id 1 belongs to a running node at 127\.0\.0\.1:\d+", error, re.M), error
+
+
+def test_an_unreachable_advertised_address_is_rejected(cluster: Cluster, tmp_path: Path) -> None:
+    node = start_node(tmp_path, "127.0.0.1:0", cluster.bootstrap, "advertised.listeners=PLAINTEXT://127.0.0.1:1")
+    _, error = node.communicate(timeout=SECONDS_MAX)
+    assert node.returncode == 1
+    assert re.search(r"^error: .*cannot reach this node at 127\.0\.0\.1:1,.*`--advertise`", error, re.M), error
+
+
+def test_a_directory_of_a_newer_version_is_rejected_and_unchanged(tmp_path: Path) -> None:
+    def files() -> dict[Path, bytes]:
+        return {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file() and path.name != ".lock"}
+
+    with Server(tmp_path):
+        pass
+    properties = tmp_path / "meta.properties"
+    properties.write_text(properties.read_text().replace("version=1", "version=2"))
+    before = files()
+    done = headwater("start", "--data", str(tmp_path), "--listen", "127.0.0.1:0", check=False)
+    assert done.returncode == 1
+    assert re.search(rb"^error: .*meta\.properties.*version 2", done.stderr, re.M), done.stderr
+    assert files() == before
+
+
+def test_an_unreachable_node_is_logged_once(tmp_path: Path) -> None:
+    with Cluster(tmp_path) as cluster:
+        cluster.create_topic("numbers", PARTITIONS)
+        leader = cluster.quorum_leader()
+        node_id = cluster.node_id(cluster.admin.list_topics(timeout=SECONDS_MAX), leader)
+        for node in cluster.nodes:
+            node.log.clear()
+        leader.kill()
+        # Both other nodes retry many times during the election.
+        cluster.until_fenced(leader)
+    pattern = rf"node is unreachable, retrying.*node {node_id}\b"
+    counts = [len(re.findall(pattern, node.log_text())) for node in cluster.nodes if node is not leader]
+    assert counts == [1, 1], cluster.log_text()
 
 
 def test_nodes_of_a_new_cluster_need_the_same_list(tmp_path: Path) -> None:

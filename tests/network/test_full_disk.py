@@ -1,0 +1,45 @@
+"""A cluster of three nodes keeps accepting records while the disk of one node is full.
+
+This test is here because it mounts a file system, which needs the namespaces of `scripts/network-tests`.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from cluster import Cluster, until
+from confluent_kafka.admin import NewTopic
+from load import PARTITIONS, under_load
+from machines import run
+
+DISK_BYTES = 64 << 20
+
+
+def test_the_disk_of_one_node_is_full(tmp_path: Path) -> None:
+    run("ip link set lo up")
+    cluster = Cluster(tmp_path, "broker.session.timeout.ms=3000")
+    for node in cluster.nodes:
+        node.data.mkdir()
+        run(f"mount -t tmpfs -o size={DISK_BYTES} tmpfs {node.data}")
+
+    def isr_sizes() -> set[int]:
+        metadata = cluster.metadata()
+        return {len(p.isrs) for p in metadata.topics["numbers"].partitions.values()} if metadata else set()
+
+    with cluster:
+        cluster.create_topic("numbers", PARTITIONS)
+        with under_load(cluster.bootstrap, "numbers") as loads:
+            # This node also leads one partition, and follows in the others.
+            node = cluster.quorum_leader()
+            filler = node.data / "filler"
+            with pytest.raises(OSError, match="No space left"):
+                filler.write_bytes(bytes(DISK_BYTES))
+            until(lambda: isr_sizes() == {2}, "the node does not leave the ISR")
+            # The metadata of this topic does not fit into the last block of the metadata log.
+            cluster.admin.create_topics([NewTopic("later", 100)])["later"].result()
+            loads.until_progress()
+            filler.unlink()
+            cluster.until_in_sync()
+            loads.until_progress()
+        cluster.stop_and_compare()
