@@ -23,7 +23,7 @@ demo: .venv/quick.stamp ## send 336,776 flights through an embedded broker and c
 	@$(PY) -m headwater.demo --data .cache/demo
 
 .PHONY: test
-test: .venv/dev.stamp .venv/spark.stamp kafka-jars spark-versions kcat ## run all tests: Rust, Python, third-party clients, Spark, notebooks
+test: .venv/dev.stamp .venv/spark.stamp kafka-jars spark-versions go-clients kcat ## run all tests: Rust, Python, third-party clients, Spark, notebooks
 	@$(STEP) "rust tests" scripts/rust-tests
 	@$(STEP) "python tests" $(PY) -m pytest tests/python
 	@$(STEP) "interop tests" $(PY) -m pytest tests/interop
@@ -112,10 +112,11 @@ sim: tools ## test nodes and clusters under simulated faults, with SEEDS=n seeds
 fuzz: ## fuzz all decoders, for SECONDS=n each
 	@scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
 
-.PHONY: tools kafka-jars spark-versions kcat
+.PHONY: tools kafka-jars spark-versions go-clients kcat
 tools: .venv/tools.stamp
 kafka-jars: .cache/kafka-jars.stamp
 spark-versions: .cache/spark-versions.stamp
+go-clients: .cache/go-clients
 kcat:
 	@scripts/need-kcat
 
@@ -160,6 +161,12 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 .cache/spark-versions.stamp: .venv/tools.stamp tests/spark/pom.xml tests/spark/spark.sh
 	@scripts/need java mvn
 	@$(STEP) "other Spark versions and spark-sql-kafka" tests/spark/spark.sh fetch
+	@touch $@
+
+# Without optimisations, which only make the build slower.
+.cache/go-clients: $(wildcard tests/interop/go/*)
+	@scripts/need go
+	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/interop/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o $(CURDIR)/$@
 	@touch $@
 
 .cache/kafka-jars.stamp: tests/kafka/pom.xml tests/kafka/kafka.sh

@@ -33,7 +33,8 @@ class Load:
         self.bootstrap = bootstrap
         self.topic = topic
         self.sent = 0
-        self.acknowledged: dict[Position, bytes] = {}
+        # The offset of each number.
+        self.acknowledged: dict[int, int] = {}
         self.failures: list[object] = []
         self.latest = [-1] * PARTITIONS
         self.is_over = False
@@ -54,11 +55,10 @@ class Load:
                 yield number, number % PARTITIONS, f"{self.name} {number}".encode()
 
     def acknowledge(self, number: int, offset: int) -> None:
-        position = (number % PARTITIONS, offset)
-        if position in self.acknowledged:
-            self.failures.append(f"offset {position} is acknowledged twice")
-        self.acknowledged[position] = f"{self.name} {number}".encode()
-        self.latest[number % PARTITIONS] = max(self.latest[number % PARTITIONS], number)
+        """Records the offset of a number; -1 if the producer has dropped it."""
+        self.acknowledged[number] = offset
+        if offset >= 0:
+            self.latest[number % PARTITIONS] = max(self.latest[number % PARTITIONS], number)
 
     def until_progress(self) -> None:
         """Waits until each partition has acknowledged a record that was sent after this call."""
@@ -108,10 +108,9 @@ def confluent_idempotent(load: Load) -> None:
     confluent(load, **{"enable.idempotence": True})
 
 
-def aiokafka(load: Load) -> None:
+def aiokafka(load: Load, **config: object) -> None:
     async def run() -> None:
-        # By default only the leader acknowledges records, which are lost if the leader fails.
-        producer = AIOKafkaProducer(bootstrap_servers=load.bootstrap, enable_idempotence=True)
+        producer = AIOKafkaProducer(bootstrap_servers=load.bootstrap, **config)
         await producer.start()
         waits = []
         while not load.is_over:
@@ -133,6 +132,11 @@ def aiokafka(load: Load) -> None:
     asyncio.run(run())
 
 
+def aiokafka_idempotent(load: Load) -> None:
+    # By default only the leader acknowledges records, which are lost if the leader fails.
+    aiokafka(load, enable_idempotence=True)
+
+
 def headwater_producer(load: Load) -> None:
     def delivered(number: int, error: HeadwaterError | None, metadata: RecordMetadata) -> None:
         if error is None:
@@ -147,9 +151,9 @@ def headwater_producer(load: Load) -> None:
             producer.poll(PAUSE_SECONDS)
 
 
-PRODUCERS = [kafka_python, confluent, confluent_idempotent, aiokafka, headwater_producer]
-# Retries of this producer can reorder and duplicate records.
-NOT_IDEMPOTENT = {"confluent"}
+PRODUCERS = [kafka_python, confluent, confluent_idempotent, aiokafka_idempotent, headwater_producer]
+# Retries of these producers can reorder and duplicate records.
+NOT_IDEMPOTENT = {"confluent", "kcat"}
 
 
 class Loads:
@@ -164,8 +168,8 @@ class Loads:
 
 
 @contextmanager
-def under_load(bootstrap: str, topic: str, producers: Sequence[Callable[[Load], None]] = PRODUCERS) -> Iterator[Loads]:
-    """Runs these producers during the block, then checks that all their records are in the topic."""
+def producing(bootstrap: str, topic: str, producers: Sequence[Callable[[Load], None]]) -> Iterator[Loads]:
+    """Runs these producers during the block, then waits for their last acknowledgements."""
     loads = Loads(bootstrap, topic, producers)
     try:
         loads.until_progress()
@@ -175,6 +179,13 @@ def under_load(bootstrap: str, topic: str, producers: Sequence[Callable[[Load], 
             load.is_over = True
     for load in loads.all:
         load.finish()
+
+
+@contextmanager
+def under_load(bootstrap: str, topic: str, producers: Sequence[Callable[[Load], None]] = PRODUCERS) -> Iterator[Loads]:
+    """Runs these producers during the block, then checks that all their records are in the topic."""
+    with producing(bootstrap, topic, producers) as loads:
+        yield loads
     check(read_all(bootstrap, topic), loads.all)
 
 
@@ -198,6 +209,16 @@ def read_all(bootstrap: str, topic: str) -> dict[Position, bytes]:
     return read
 
 
+def check_acknowledged(read: dict[Position, bytes], load: Load, first: int = 0) -> None:
+    """Checks that the numbers from `first` on are at their acknowledged offsets."""
+    lost = [
+        (number, offset)
+        for number, offset in load.acknowledged.items()
+        if number >= first and read.get((number % PARTITIONS, offset)) != f"{load.name} {number}".encode()
+    ]
+    assert not lost, f"{load.name} lost {len(lost)} of {load.sent} records; numbers and offsets: {lost[:5]}"
+
+
 def check(read: dict[Position, bytes], loads: Sequence[Load]) -> None:
     """Checks that every acknowledged record is at its offset, and that idempotent producers wrote all in order."""
     written: dict[tuple[str, int], list[int]] = defaultdict(list)
@@ -205,8 +226,7 @@ def check(read: dict[Position, bytes], loads: Sequence[Load]) -> None:
         name, number = value.decode().split()
         written[name, partition].append(int(number))
     for load in loads:
-        lost = {position: value for position, value in load.acknowledged.items() if read.get(position) != value}
-        assert not lost, f"{load.name} lost {len(lost)} of {load.sent} records: {sorted(lost.items())[:5]}"
+        check_acknowledged(read, load)
         if load.name in NOT_IDEMPOTENT:
             continue
         for partition in range(PARTITIONS):
