@@ -299,9 +299,9 @@ def measure_failures(bench: Bench, contestants: list[Contestant], rounds: int) -
     for _ in range(rounds):
         for workload, measure_pause in FAILURES.items():
             for contestant in contestants:
-                pause = measure_pause(contestant.server, topics[contestant.name])
-                samples.append(Sample(workload, contestant.name, {"pause": pause}))
-                print(f"  {workload:<24} {contestant.name:<22} {pause:.2f} s", flush=True)
+                for client, pause in measure_pause(contestant.server, topics[contestant.name]).items():
+                    samples.append(Sample(f"{workload}, {client}", contestant.name, {"pause": pause}))
+                    print(f"  {workload:<50} {client:<12} {contestant.name:<14} {pause:.2f} s", flush=True)
     return samples
 
 
@@ -329,6 +329,13 @@ def ratio(ours: list[float], theirs: list[float]) -> str:
     return middle if len(ratios) == 1 else f"{middle} ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
+def cell(measure_name: str, values: list[float]) -> str:
+    """Returns the median, and for failures also the worst case."""
+    _, show = UNITS[measure_name]
+    median = show(statistics.median(values))
+    return f"{median} (worst {show(max(values))})" if measure_name == "pause" else median
+
+
 def table(samples: list[Sample]) -> str:
     found: dict[tuple[str, str], dict[str, list[float]]] = {}
     for sample in samples:
@@ -341,12 +348,12 @@ def table(samples: list[Sample]) -> str:
     ]
     lines.append("|---" * (3 + 2 * len(others)) + "|")
     for (workload, measure_name), values in found.items():
-        unit, show = UNITS[measure_name]
-        cells = [workload, unit, show(statistics.median(values[reference]))]
+        unit, _ = UNITS[measure_name]
+        cells = [workload, unit, cell(measure_name, values[reference])]
         for name in others:
             # Some values exist once per server, not per topic configuration.
             known = name in values
-            cells.append(show(statistics.median(values[name])) if known else "")
+            cells.append(cell(measure_name, values[name]) if known else "")
             cells.append(ratio(values[name], values[reference]) if known else "")
         lines.append("| " + " | ".join(cells) + " |")
     return "\n".join(lines)
