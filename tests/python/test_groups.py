@@ -30,6 +30,16 @@ def share(first: headwater.Consumer, second: headwater.Consumer, deadline: float
     return seen
 
 
+@pytest.mark.parametrize("name", ["group", "group_id", "group.id"])
+def test_every_name_of_the_group_setting_commits_offsets(target: Target, topic: str, name: str) -> None:
+    produce(target, topic, 1)
+    with headwater.Consumer(target, topic, auto_offset_reset="earliest", **{name: topic}) as consumer:
+        assert drain(consumer, 60) == [0]
+    produce(target, topic, 1)
+    with headwater.Consumer(target, topic, auto_offset_reset="earliest", group=topic) as consumer:
+        assert [record.offset for record in consumer.poll(timeout=60)] == [1]
+
+
 @pytest.mark.parametrize("strategy", ["range", "roundrobin", "sticky", "cooperative-sticky"])
 def test_two_members_share_and_one_takes_over(target: Target, topic: str, strategy: str) -> None:
     produce(target, topic, 1_000)

@@ -84,14 +84,14 @@ impl Consumer {
         };
         // A misspelled name must not create a topic.
         let mut settings = vec![("allow.auto.create.topics".to_owned(), "false".to_owned())];
-        if let Some(group) = &group {
-            settings.push(("group.id".to_owned(), group.clone()));
-        } else {
+        settings.extend(group.map(|group| ("group.id".to_owned(), group)));
+        let given = pairs(config)?;
+        if !settings.iter().chain(&given).any(|(name, _)| matches!(name.as_str(), "group.id" | "group_id")) {
             settings.push(("auto.offset.reset".to_owned(), "earliest".to_owned()));
             settings.push(("enable.auto.commit".to_owned(), "false".to_owned()));
         }
         // Later pairs override earlier ones, so the caller's settings replace these defaults.
-        settings.extend(pairs(config)?);
+        settings.extend(given);
         let settings = ConsumerConfig::from_pairs(settings).map_err(|error| error.into_py_err(py))?;
         let inner =
             headwater_client::Consumer::new(Runtime::new(env()?), target::bootstrap(target)?, settings)
@@ -106,7 +106,7 @@ impl Consumer {
         };
         if let Some(topics) = topics {
             consumer
-                .subscribe_or_assign(&names_of(topics)?, group.is_some())
+                .subscribe_or_assign(&names_of(topics)?, consumer.has_group())
                 .map_err(|error| error.into_py_err(py))?;
         }
         Ok(consumer)
