@@ -85,7 +85,8 @@ impl<E: Env> Log<E> {
     /// [`StorageError::Offline`] after a failed fsync. The directory then stays offline until a restart.
     pub fn flush(&self) -> Result<i64, StorageError> {
         let _alone = self.0.lock_flushing();
-        self.flush_alone(true)
+        self.0.check_open()?;
+        self.flush_work(true)
     }
 
     /// Returns the flush lock if it is free. The log cannot be truncated while the guard exists.
@@ -134,9 +135,19 @@ impl<E: Env> Log<E> {
 
     /// Flushes as much as the configuration requires. Without `headwater.flush` these are the sealed segments, which moves
     /// the recovery point to the start of the active one.
+    ///
+    /// If the disk is full, the log waits for space until a retry of the flusher succeeds. Other flushes must not cause that
+    /// state: they are not retried, and a waiting follower appends nothing that would start another flush.
     pub(crate) fn flush_as_configured(&self) -> Result<i64, StorageError> {
         let _alone = self.0.lock_flushing();
-        self.flush_alone(self.config().flush)
+        self.0.check_open()?;
+        let outcome = self.flush_work(self.config().flush);
+        let is_full = matches!(outcome, Err(StorageError::StorageFull { .. }));
+        self.0.lacks_space.store(is_full, Ordering::Release);
+        if is_full {
+            self.0.notify(Moved::Flushed);
+        }
+        outcome
     }
 
     /// Writes the data that is not synced again, unchanged. Otherwise an fsync would ignore what an earlier one has failed to
@@ -168,19 +179,6 @@ impl<E: Env> Log<E> {
             || !state.unsynced.is_empty()
             || !state.unsynced_snapshots.is_empty()
             || (self.config().flush && published.flushed < published.log_end)
-    }
-
-    pub(super) fn flush_alone(&self, whole: bool) -> Result<i64, StorageError> {
-        self.0.check_open()?;
-        let outcome = self.flush_work(whole);
-        let is_full = matches!(outcome, Err(StorageError::StorageFull { .. }));
-        self.0.lacks_space.store(is_full, Ordering::Release);
-        if is_full {
-            // Only a later flush ends this state, and a follower appends nothing that would cause one.
-            self.0.wake_flusher(self);
-            self.0.notify(Moved::Flushed);
-        }
-        outcome
     }
 
     pub(super) fn flush_work(&self, whole: bool) -> Result<i64, StorageError> {

@@ -128,14 +128,13 @@ fn without_space_to_restore_records_the_journal_is_kept() {
 }
 
 #[test]
-fn a_flush_that_finds_the_disk_full_is_retried_without_new_records() {
+fn a_log_without_new_records_does_not_keep_waiting_for_space() {
     sim::run(1, |env| async move {
         let (directory, _) = start(&env).await;
         let log = create_journaled(&directory).await;
         env.disk().fill(0);
         log.assign_leader_epoch(9, log.log_end());
         assert!(matches!(log.flush(), Err(StorageError::StorageFull { .. })));
-        assert!(log.is_waiting_for_space());
         env.disk().unfill();
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert!(!log.is_waiting_for_space());
