@@ -63,10 +63,9 @@ def test_a_leader_returns_with_a_wiped_disk(cluster: Cluster, loads: Loads) -> N
     leader.kill()
     cluster.until_fenced(leader)
     shutil.rmtree(leader.data)
-    # Without its old id, the node would join as a fourth one.
-    leader.config += (f"node.id={node_id}",)
     leader.start()
     cluster.until_in_sync()
+    assert cluster.node_id(cluster.admin.list_topics(timeout=SECONDS_MAX), leader) == node_id
     loads.until_progress()
 
 

@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use headwater_client::admin::NewTopic;
 use headwater_client::{
-    Admin, AdminConfig, Bootstrap, ClientError, Consumer, ConsumerConfig, DeliveryHandle, PollLimits,
-    ProduceRecord, Producer, ProducerConfig, Runtime,
+    Admin, AdminConfig, Bootstrap, ClientError, Consumer, ConsumerConfig, DeliveryHandle, Destination,
+    PollLimits, ProduceRecord, Producer, ProducerConfig, Runtime,
 };
 use headwater_env::sim::SimEnv;
 use headwater_env::{Env, TaskHandle};
+use headwater_protocol::Str;
+use headwater_protocol::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
 use headwater_record::TopicPartition;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -305,8 +309,15 @@ impl Client {
                     node_ids.sort_by_cached_key(|_| env.random_u64());
                     let count = if plan.loses_data { 3 } else { pick(env, &[1, 2, 3, 3]) };
                     let replicas = node_ids[..count].to_vec();
+                    // `None` cancels a reassignment.
+                    let replicas = (env.random_below(4) > 0).then_some(replicas);
                     tracing::info!(%partition, ?replicas, "reassigning");
-                    drop(admin.alter_partition_reassignments(&BTreeMap::from([(partition, replicas)])).await);
+                    drop(
+                        admin
+                            .client()
+                            .send(&Destination::Controller, reassignment(&partition, replicas))
+                            .await,
+                    );
                 }
             }
         }
@@ -316,6 +327,15 @@ impl Client {
 fn topic(name: &str, configs: &[(&str, &str)]) -> NewTopic {
     let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     NewTopic { name: name.to_owned(), partitions: Some(PARTITIONS), configs, ..NewTopic::default() }
+}
+
+fn reassignment(
+    partition: &TopicPartition,
+    replicas: Option<Vec<i32>>,
+) -> AlterPartitionReassignmentsRequest {
+    let partitions = vec![ReassignablePartition { partition_index: partition.partition, replicas }];
+    let topics = vec![ReassignableTopic { name: Str::from(&*partition.topic), partitions }];
+    AlterPartitionReassignmentsRequest { topics, ..Default::default() }
 }
 
 /// Returns the key of the record with this value: its last digit.
