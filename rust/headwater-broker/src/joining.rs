@@ -146,7 +146,10 @@ impl<E: Env> Search<'_, E> {
             if now_silent != silent && !missing.is_empty() {
                 let names: Vec<String> =
                     missing.iter().map(|(address, reason)| format!("{address} ({reason})")).collect();
-                tracing::info!("waiting for {}", names.join(", "));
+                tracing::info!(
+                    "waiting for {}: start the missing nodes, or correct the `--join` list",
+                    names.join(", ")
+                );
             }
             silent = now_silent;
             tokio::time::sleep(PAUSE).await;

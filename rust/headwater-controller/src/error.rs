@@ -68,7 +68,7 @@ pub enum OpenError {
         found: Uuid,
     },
     /// A newer version wrote this. Use that version.
-    #[error("{} is of version {found}, this program reads up to {supported}", path.display())]
+    #[error("{} has format version {found}, but this program supports up to {supported}: upgrade Headwater", path.display())]
     Newer {
         /// The file.
         path: PathBuf,

@@ -45,7 +45,9 @@ impl Metadata {
         let get = |key: &str| values.get(key).copied().ok_or_else(|| format!("`{key}` is missing"));
         let version = get("version")?;
         if version != VERSION {
-            return Err(format!("unsupported version {version}, expected {VERSION}"));
+            return Err(format!(
+                "unsupported version {version}, expected {VERSION}: use the version of Headwater that wrote this directory, or a newer one"
+            ));
         }
         Ok(Metadata {
             cluster_id: get("cluster.id")?.to_owned(),
