@@ -89,7 +89,7 @@ const LEAVE_FULL_DISK_INTERVAL: Duration = Duration::from_secs(60);
 /// The heartbeat interval, and the election timeouts. A member votes for no other candidate until `ELECTION_MAX_MS`
 /// after the leader's last heartbeat, so a new leader is elected 1.5 to 2 seconds after the old one failed. With
 /// shorter times, a busy two-core machine has unnecessary elections.
-const HEARTBEAT_MS: u64 = 200;
+const HEARTBEAT_MS: u64 = 250;
 const ELECTION_MIN_MS: u64 = 500;
 const ELECTION_MAX_MS: u64 = 1000;
 
