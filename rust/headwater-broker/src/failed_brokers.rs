@@ -27,6 +27,8 @@ use crate::node::Node;
 const DETECTION_TIME: Duration = Duration::from_millis(2);
 /// How long responses wait for the result of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The pause before a probe without a clear result is repeated.
+const PROBE_PAUSE: Duration = Duration::from_millis(20);
 /// How long responses wait for new leaders. If the failed broker also led the metadata quorum, an election comes first.
 const NEW_LEADERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before an unreachable broker is probed again.
@@ -93,7 +95,13 @@ async fn check<E: Env>(node: Arc<Node<E>>, node_id: i32, failed: Failed) {
     };
     let probe = async {
         let Some(peer) = node.peer(node_id) else { return Ok(()) };
-        node.peers.probe(&peer).await
+        loop {
+            match node.peers.probe(&peer).await {
+                // A process that is ending may close its listener last, and resets new connections until then.
+                Err(TransportError::Unreachable { .. }) => tokio::time::sleep(PROBE_PAUSE).await,
+                certain => return certain,
+            }
+        }
     };
     let outcome = match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
         // The connection was closed for another reason.

@@ -59,7 +59,7 @@ pub(crate) enum Purpose {
 pub(crate) struct Sender {
     /// The cluster id, zero before the node has a cluster.
     pub(crate) cluster_id: Uuid,
-    /// The node id, -1 before the node has one.
+    /// The node id, -1 before the node has one and in probes.
     pub(crate) node_id: i32,
     /// A random id of the process.
     pub(crate) incarnation: Uuid,
@@ -169,8 +169,14 @@ impl<E: Env> Peers<E> {
     }
 
     /// Checks whether the node accepts connections.
+    ///
+    /// The probe does not name this node. Otherwise the other node would probe this one when the connection closes, and the
+    /// two would never stop.
     pub(crate) async fn probe(&self, peer: &Peer) -> Result<(), TransportError> {
-        self.connect(peer).await.map(drop)
+        let Shared { env, sender, listener, stop, .. } = &*self.0;
+        let anonymous =
+            Peers::new(env.clone(), Sender { node_id: -1, ..*sender }, listener.clone(), stop.clone());
+        anonymous.connect(peer).await.map(drop)
     }
 
     /// Closes the connection for a purpose. The next call opens a new one.
@@ -193,7 +199,7 @@ impl<E: Env> Peers<E> {
             tracing::trace!(?until, "waiting before the next attempt to connect");
             return Err(error.clone());
         }
-        // In a task, because callers may give up earlier: openraft cancels heartbeats after 200 ms. The next call then finds
+        // In a task, because callers may give up earlier: openraft cancels heartbeats after 250 ms. The next call then finds
         // the connection.
         let (peers, peer) = (self.clone(), peer.clone());
         let connecting = async move { peers.fill(slot, &peer).await };

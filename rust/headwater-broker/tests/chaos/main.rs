@@ -65,7 +65,7 @@ async fn run(env: SimEnv) -> History {
     let clients = Clients::start(&env, &nodes, plan).await;
     let mut faults = Faults::new(&env, &clients, plan);
     let mut run =
-        Run { env: env.clone(), nodes, clients, invariants: invariants::all(), history: Vec::new() };
+        Run { env: env.clone(), nodes, clients, invariants: invariants::all(&env), history: Vec::new() };
 
     while faults.step(&mut run.nodes).await {
         run.step().await;

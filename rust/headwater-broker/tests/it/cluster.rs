@@ -354,6 +354,25 @@ fn metadata_names_the_new_leader_immediately_after_a_failure() {
 }
 
 #[test]
+fn nodes_stop_probing_each_other_after_their_connections_broke() {
+    sim::run(1, |env| async move {
+        let cluster = Cluster::found(&env).await;
+        let packets_in_ten_seconds = async || {
+            let before = env.network().packets();
+            sleep(Duration::from_secs(10)).await;
+            env.network().packets() - before
+        };
+        let at_rest = packets_in_ten_seconds().await;
+        for _ in 0..5 {
+            env.network().break_connections(cluster.machines[0].env.ip(), cluster.machines[1].env.ip());
+            sleep(Duration::from_secs(3)).await;
+        }
+        let afterwards = packets_in_ten_seconds().await;
+        assert!(afterwards < 2 * at_rest, "{afterwards} instead of {at_rest}");
+    });
+}
+
+#[test]
 fn errors_of_produce_and_fetch_name_the_leader() {
     sim::run(1, |env| async move {
         let cluster = Cluster::found(&env).await;

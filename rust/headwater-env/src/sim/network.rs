@@ -56,6 +56,7 @@ pub(super) struct State {
     cut: BTreeSet<(IpAddr, IpAddr)>,
     connections: BTreeMap<u64, Wire>,
     next_connection: u64,
+    packets: u64,
 }
 
 #[derive(Debug)]
@@ -97,6 +98,7 @@ impl SimNetwork {
             cut: BTreeSet::new(),
             connections: BTreeMap::new(),
             next_connection: 0,
+            packets: 0,
         };
         Self(Arc::new(Shared { handle, state: Mutex::new(state), opened: Notify::new() }))
     }
@@ -117,6 +119,11 @@ impl SimNetwork {
     pub fn heal(&self, one: IpAddr, other: IpAddr) {
         self.state().cut.retain(|link| *link != (one, other) && *link != (other, one));
         self.0.opened.notify_waiters();
+    }
+
+    /// Returns the number of packets so far: one per frame, and a few per connection.
+    pub fn packets(&self) -> u64 {
+        self.state().packets
     }
 
     /// Restores all links.
@@ -279,6 +286,7 @@ impl SimNetwork {
 
     /// Returns a random latency.
     pub(super) fn latency(&self) -> Duration {
+        self.state().packets += 1;
         let random = &mut self.state().random;
         let is_burst = random.random_ratio(BURST_PERMILLE, 1000);
         Duration::from_micros(random.random_range(if is_burst { BURST_MICROS } else { USUAL_MICROS }))

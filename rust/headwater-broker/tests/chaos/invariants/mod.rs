@@ -9,6 +9,7 @@ mod offsets_never_decrease;
 mod one_leader_per_epoch;
 mod one_record_per_offset;
 mod replicas_are_identical;
+mod the_cluster_comes_to_rest;
 mod transactions_are_atomic;
 
 use headwater_env::sim::SimEnv;
@@ -36,7 +37,7 @@ pub(super) trait Invariant {
     }
 }
 
-pub(super) fn all() -> Vec<Box<dyn Invariant>> {
+pub(super) fn all(env: &SimEnv) -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(no_task_panics::NoTaskPanics::new()),
         Box::<images_are_equal::ImagesAreEqual>::default(),
@@ -47,6 +48,7 @@ pub(super) fn all() -> Vec<Box<dyn Invariant>> {
         Box::<acknowledged_records_survive::AcknowledgedRecordsSurvive>::default(),
         Box::<transactions_are_atomic::TransactionsAreAtomic>::default(),
         Box::<group_offsets_survive::GroupOffsetsSurvive>::default(),
+        Box::new(the_cluster_comes_to_rest::TheClusterComesToRest::new(env)),
     ]
 }
 
