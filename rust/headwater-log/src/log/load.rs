@@ -36,8 +36,11 @@ use crate::types::{Cut, RecoveryReport};
 
 /// Upper bound for the size of a snapshot: about five million producers.
 pub(crate) const SNAPSHOT_SIZE_MAX: usize = 256 << 20;
-/// How many bytes before a snapshot's offset are read to find older batches of the producers.
+/// How many bytes before a snapshot's offset are searched in one step for older batches of the producers.
 const RECALL_BYTES: u64 = 1 << 20;
+/// The search takes no further step after this many steps or batches. Retries only concern the newest batches.
+const RECALL_STEPS_MAX: usize = 16;
+const RECALL_BATCHES_MAX: usize = 256;
 
 /// The state of a log as found on disk.
 pub(crate) struct LoadedLog<E: Env> {
@@ -457,27 +460,41 @@ pub(super) fn recall_traces<E: Env>(
     snapshot_offset: i64,
     producers: &mut Producers,
 ) -> Result<(), StorageError> {
-    let Some(index) = super::Inner::floor(segments, snapshot_offset - 1) else { return Ok(()) };
-    if producers.is_empty() {
-        return Ok(());
+    let (mut before, mut batches) = (snapshot_offset, 0);
+    for _ in 0..RECALL_STEPS_MAX {
+        if batches >= RECALL_BATCHES_MAX || !producers.lacks_traces() {
+            break;
+        }
+        let headers = headers_before(context, segments, before)?;
+        let Some(oldest) = headers.first() else { break };
+        (before, batches) = (oldest.base_offset, batches + headers.len());
+        headers.iter().rev().for_each(|header| producers.recall(header));
     }
+    Ok(())
+}
+
+/// Returns the headers of the last batches below `offset`: those in about [`RECALL_BYTES`] of one segment.
+fn headers_before<E: Env>(
+    context: &Context<E>,
+    segments: &[Arc<Segment<E>>],
+    offset: i64,
+) -> Result<Vec<headwater_record::BatchHeader>, StorageError> {
+    let Some(index) = super::Inner::floor(segments, offset - 1) else { return Ok(Vec::new()) };
     let segment = &segments[index];
-    let end = segment
-        .locate(context, snapshot_offset, segment.size())?
-        .map_or(segment.size(), |found| found.position);
+    let end = segment.locate(context, offset, segment.size())?.map_or(segment.size(), |found| found.position);
     let from = match segment.first_indexed_from(context, end.saturating_sub(RECALL_BYTES))? {
-        Some(offset) if end > RECALL_BYTES => offset,
+        // At least one batch, even if it is larger.
+        Some(indexed) if end > RECALL_BYTES => indexed.min(offset - 1),
         _ => segment.base_offset(),
     };
-    let Some(start) = segment.locate(context, from, end)? else { return Ok(()) };
+    let Some(start) = segment.locate(context, from, end)? else { return Ok(Vec::new()) };
     let file = segment.log_file(context)?;
     let mut walk = Walk::new(&*file, start.position, end);
     let mut headers = Vec::new();
     while let Some(found) = walk.next().map_err(|error| segment.walk_failed(error))? {
         headers.push(found.header);
     }
-    headers.iter().rev().for_each(|header| producers.recall(header));
-    Ok(())
+    Ok(headers)
 }
 
 /// Collects files to delete: indexes without a log, outdated snapshots, and temporary files.

@@ -119,6 +119,12 @@ impl ProducerEntry {
         Some(Completed { producer_id: self.producer_id, first_offset, last_offset, aborted: !marker.commit })
     }
 
+    /// Returns whether the producer could repeat a batch that precedes the stored ones.
+    pub(super) fn lacks_traces(&self) -> bool {
+        self.trace_count < TRACES_MAX
+            && self.traces().first().is_some_and(|oldest| oldest.first_sequence() > 0)
+    }
+
     /// Adds a batch from the log that precedes the oldest stored one.
     pub(super) fn recall(&mut self, header: &BatchHeader) {
         let Some(oldest) = self.traces().first() else { return };

@@ -281,10 +281,6 @@ impl Producers {
         });
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-
     /// Creates the state from its entries, and derives the open transactions from them.
     fn from_entries(entries: impl Iterator<Item = ProducerEntry>) -> Producers {
         let mut producers = Producers::default();
@@ -295,6 +291,11 @@ impl Producers {
             producers.entries.insert(entry.producer_id, entry);
         }
         producers
+    }
+
+    /// Returns whether the log may have batches for [`Producers::recall`].
+    pub(crate) fn lacks_traces(&self) -> bool {
+        self.entries.values().any(ProducerEntry::lacks_traces)
     }
 
     /// Restores an older batch of a producer from the log. Snapshots only have the last one.

@@ -5,7 +5,9 @@ use std::path::Path;
 
 use headwater_env::real::RealEnv;
 use headwater_log::verify::verify_partition;
-use headwater_log::{Isolation, Log, OpenError, OpenHints, Origin, ReadError, ReadOnlyLog, StorageError};
+use headwater_log::{
+    Isolation, Log, LogConfig, OpenError, OpenHints, Origin, ReadError, ReadOnlyLog, StorageError,
+};
 
 use crate::support::{batch, batch_of, env, identity, open, read_all, small};
 
@@ -240,4 +242,22 @@ fn a_read_only_open_writes_nothing() {
     let after: Vec<_> =
         files(folder.path(), "").into_iter().map(|path| (fs::read(&path).unwrap(), path)).collect();
     assert!(before == after);
+}
+
+#[test]
+fn the_last_five_batches_of_a_producer_are_duplicates_after_a_restart() {
+    // One segment per batch, and batches of more than a megabyte.
+    for (segment_bytes, count) in [(4096, 30), (1 << 30, 20_000)] {
+        let folder = tempfile::tempdir().unwrap();
+        let config = LogConfig { segment_bytes, ..small() };
+        let append = |log: &Log<RealEnv>, number: i32| {
+            let batch = batch_of(1000, count.into(), Some((7, 0, number * count, false)));
+            log.append_as_leader(batch, 0, Origin::Client, 0).unwrap()
+        };
+        let log = open(folder.path(), config.clone(), OpenHints::default());
+        assert!((0..7).all(|number| !append(&log, number).duplicate));
+        log.close().unwrap();
+        let log = open(folder.path(), config, OpenHints { recovery_point: log.log_end(), ..clean() });
+        assert!((2..7).all(|number| append(&log, number).duplicate));
+    }
 }
