@@ -105,11 +105,15 @@ bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with A
 bench-spark: .venv/release.stamp .venv/spark.stamp kafka-jars spark-versions ## compare the Spark connector with spark-sql-kafka, Parquet and in-memory batches
 	@$(PY) benches/spark.py $(BENCH_ARGS)
 
-# A failure prints its seed; SEEDS=17..18 repeats seed 17. The words after `--` are the test modules that use seeds.
-.PHONY: sim
-sim: tools ## test nodes and clusters under simulated faults, with SEEDS=n seeds
-	RUSTFLAGS="--cfg tokio_unstable" HEADWATER_SEEDS=$(SEEDS) cargo test --locked --profile sim --target-dir target/sim \
-		-p headwater-log -p headwater-controller -p headwater-broker --test it -- laws:: crash:: cluster:: simulated::
+# A failure prints its seed; SEEDS=17..18 repeats seed 17 of the same commit.
+SIM := HEADWATER_SEEDS=$(SEEDS) cargo test --locked --profile sim
+FAILED_AT := { echo "failed at commit $$(git describe --always --dirty)" >&2; exit 1; }
+
+.PHONY: sim sim-parts
+sim: ## test whole clusters under simulated faults, with SEEDS=n seeds
+	@$(SIM) -p headwater-broker --test chaos -- --nocapture || $(FAILED_AT)
+sim-parts: ## the same for the log, the controller and a single node
+	@$(SIM) -p headwater-log -p headwater-controller -p headwater-broker --test it -- laws:: crash:: any_faults simulated:: || $(FAILED_AT)
 
 .PHONY: fuzz
 fuzz: ## fuzz all decoders, for SECONDS=n each

@@ -43,7 +43,12 @@ fn the_same_seed_produces_the_same_history() {
 
 #[test]
 fn the_invariants_hold_under_random_faults() {
-    runner::for_each(sim::seeds(SEEDS_DEFAULT), |seed| drop(sim::run(seed, run)));
+    runner::for_each(sim::seeds(SEEDS_DEFAULT), |seed| {
+        sim::run(seed, run);
+        if seed % 100 == 99 {
+            eprintln!("reached seed {seed}");
+        }
+    });
 }
 
 /// What the clients observed, and when.
