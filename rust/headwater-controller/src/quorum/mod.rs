@@ -206,7 +206,11 @@ impl<E: Env> Quorum<E> {
     /// Returns the leader, as far as this node knows.
     pub(crate) fn lead(&self) -> Lead {
         match self.raft.as_leader() {
-            Ok(leader) => Lead::Here { term: leader.term() },
+            Ok(leader) if self.raft.server_metrics().borrow_watched().state.is_leader() => {
+                Lead::Here { term: leader.term() }
+            }
+            // A leader that has stepped down keeps its vote. If it was removed, no successor contacts it.
+            Ok(_) => Lead::Unknown,
             Err(forward) => match forward.leader_node {
                 Some(voter) => Lead::At(self.published.peer(&voter)),
                 None => Lead::Unknown,
