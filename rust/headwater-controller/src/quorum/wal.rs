@@ -231,10 +231,14 @@ impl<E: Env> Wal<E> {
         self.write_durably(Frame::Purged(upto)).await?;
         let wal = self.clone();
         // Appends wait for this; it is rare and takes a few milliseconds.
-        self.shared
-            .env
-            .blocking(move || wal.state().recycle(wal.shared.env.disk(), &wal.shared.directory))
-            .await
+        let recycle = move || {
+            let mut state = wal.state();
+            let recycled = state.recycle(wal.shared.env.disk(), &wal.shared.directory);
+            recycled.inspect_err(|error| {
+                _ = state.failed.get_or_insert_with(|| format!("a purge failed: {error}"))
+            })
+        };
+        self.shared.env.blocking(recycle).await
     }
 
     /// Syncs the remaining frames and releases the directory. Later writes fail.
