@@ -281,7 +281,13 @@ impl<E: Env> Steward<E> {
         self.suspects.probe_others((&self.env, &*self.transport), &image, node_id).await;
         let command = Command::SetBrokerState { node_id, epoch, state: BrokerState::Fenced };
         match self.carry_out(command).await {
-            Ok(_) => tracing::warn!(node_id, reason, "broker fenced"),
+            Ok(_) => {
+                tracing::warn!(node_id, reason, "broker fenced");
+                // The broker must apply this change before its heartbeats count again.
+                if let Some(session) = self.suspects.state().sessions.get_mut(&node_id) {
+                    session.metadata_index = self.quorum.published().load().index;
+                }
+            }
             Err(error) => report(Err(error)),
         }
     }
