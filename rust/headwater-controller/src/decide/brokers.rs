@@ -54,6 +54,13 @@ pub(crate) fn register(
     if was_removed || known.is_some_and(|known| known.raft_id > request.raft_id) {
         return Err(BrokerError::Replaced(request.node_id));
     }
+    // The node was fenced when its successor joined, but has returned since.
+    if known.is_some_and(|known| known.raft_id < request.raft_id && !known.is_fenced()) {
+        let id = request.node_id;
+        return Err(BrokerError::Invalid(format!(
+            "node id {id} belongs to a running node: stop that node to replace it"
+        )));
+    }
     let repeated = known.filter(|known| known.incarnation == request.incarnation);
     if repeated.is_some_and(|known| is_same(known, request)) {
         return Ok(Vec::new());
@@ -328,6 +335,8 @@ mod tests {
     fn a_replaced_machine_cannot_register() {
         let mut image = cluster(2, &[]);
         let from = |raft_id| BrokerRegistration { raft_id, ..registration(1, 9) };
+        assert!(matches!(registered(&image, &from(3)), Err(BrokerError::Invalid(_))), "it is not fenced");
+        restart(&mut image, &BrokerRegistration { incarnation: uuid(7), ..from(1) });
         restart(&mut image, &from(3));
         assert_eq!(registered(&image, &from(1)), Err(BrokerError::Replaced(1)));
         restart(&mut image, &BrokerRegistration { incarnation: uuid(8), ..from(3) });

@@ -87,10 +87,16 @@ fn choose_node_id(image: &MetadataImage, newcomer: &Newcomer) -> Result<i32, Joi
 /// Checks that other nodes have all committed records of a node. Its data directory may still exist, for example on a disk
 /// that is not mounted, and could not be used again after a replacement.
 fn check_replaceable(image: &MetadataImage, node_id: i32) -> Result<(), JoinError> {
+    // A node whose successor has joined still counts as complete in the metadata, until the successor registers.
+    let is_replaced = |id: &i32| {
+        let fenced = image.brokers.get(*id).filter(|broker| broker.is_fenced());
+        let mut later = fenced.into_iter().flat_map(|broker| image.raft_ids.range(broker.raft_id + 1..));
+        *id == node_id || later.any(|(_, owner)| owner.node_id == *id && !owner.retired)
+    };
     for topic in image.topics.iter() {
         for (index, partition) in topic.partitions.iter().enumerate() {
-            let mut complete = partition.isr.iter().chain(&partition.elr);
-            if partition.replicas.contains(&node_id) && complete.all(|id| *id == node_id) {
+            let mut complete = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
+            if complete.clone().any(|id| *id == node_id) && complete.all(is_replaced) {
                 return Err(JoinError::OnlyCopy { node_id, partition: format!("{}-{index}", topic.name) });
             }
         }
@@ -118,8 +124,10 @@ fn next_node_id(image: &MetadataImage) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::testing::{cluster, replay, uuid};
+    use super::super::testing::{broker, cluster, replay, uuid, with_topic};
     use super::*;
+    use crate::image::BrokerState;
+    use crate::records::BrokerRecord;
 
     fn newcomer(directory: u8, node_id: Option<i32>) -> Newcomer {
         Newcomer { directory: uuid(directory), node_id, endpoints: vec![], metadata_level_max: 1 }
@@ -129,6 +137,30 @@ mod tests {
         let (records, membership) = join(image, newcomer).unwrap();
         replay(image, &records);
         membership
+    }
+
+    #[test]
+    fn the_last_complete_replica_is_not_replaced_while_the_other_one_is() {
+        let mut image = cluster(2, &[]);
+        with_topic(&mut image, "a", 1, 2);
+        let at = |node_id| {
+            vec![Endpoint { name: "PLAINTEXT".into(), host: format!("host-{node_id}"), port: 9092 }]
+        };
+        for node_id in [1, 2] {
+            let (records, member) = join(&image, &newcomer(node_id as u8, None)).unwrap();
+            replay(&mut image, &records);
+            let fenced = BrokerRecord {
+                state: BrokerState::Fenced,
+                endpoints: at(node_id),
+                ..broker(node_id, member.raft_id)
+            };
+            replay(&mut image, &[MetadataRecord::Broker(fenced)]);
+        }
+        let (records, first) = join(&image, &Newcomer { endpoints: at(1), ..newcomer(11, None) }).unwrap();
+        assert_eq!(first.node_id, 1);
+        replay(&mut image, &records);
+        let second = join(&image, &Newcomer { endpoints: at(2), ..newcomer(12, None) });
+        assert!(matches!(second, Err(JoinError::OnlyCopy { node_id: 2, .. })), "{second:?}");
     }
 
     #[test]
