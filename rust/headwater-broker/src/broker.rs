@@ -78,6 +78,15 @@ pub enum StartError {
     /// The metadata in the data directory cannot be opened.
     #[error("cannot open the metadata: {0}")]
     Metadata(#[from] headwater_controller::OpenError),
+    /// The metadata was deleted, or Apache Kafka wrote the data directory.
+    #[error(
+        "{} contains partitions, but no metadata in `{METADATA_DIRECTORY}`: restore that folder, or start with an empty data directory",
+        path.display()
+    )]
+    NoMetadata {
+        /// The data directory.
+        path: PathBuf,
+    },
     /// The node found no cluster that it can join.
     #[error("cannot join a cluster: {0}")]
     Join(#[from] JoinFailure),

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_controller::{
     BrokerError, BrokerRegistration, BrokerState, METADATA_DIRECTORY, MetadataImage, Owner, ProposeError,
 };
-use headwater_env::{Disk, Env, crashsafe};
+use headwater_env::{DirEntry, Disk, Env, crashsafe};
 use headwater_log::LogDir;
-use headwater_record::Uuid;
+use headwater_record::{TopicPartition, Uuid};
 use tokio_util::sync::CancellationToken;
 
 use crate::addresses;
@@ -62,7 +63,11 @@ pub(crate) async fn find<E: Env>(
         let (disk, path) = (env.clone(), config.data_dir().to_owned());
         let read = move || -> Result<_, StartError> {
             let node_id = LogDir::<E>::node_id_of(disk.disk(), &path)?;
-            Ok((Owner::of(disk.disk(), &path.join(METADATA_DIRECTORY))?, node_id))
+            let owner = Owner::of(disk.disk(), &path.join(METADATA_DIRECTORY))?;
+            if owner.is_none() && node_id.is_some() {
+                check_no_partitions(disk.disk(), path)?;
+            }
+            Ok((owner, node_id))
         };
         env.blocking(read).await?
     };
@@ -104,6 +109,18 @@ pub(crate) async fn find<E: Env>(
             env.clone().blocking(move || Owner::join(&env, &metadata, directory, membership)).await?;
             Ok(Place { config, cluster_id: Some(membership.cluster_id), incarnation, is_new: true })
         }
+    }
+}
+
+/// Checks that a data directory without metadata has no partitions. The node would otherwise create a second cluster with the
+/// id of its old one, and move all partitions aside. Blocking.
+fn check_no_partitions(disk: &impl Disk, path: PathBuf) -> Result<(), StartError> {
+    let is_partition =
+        |entry: &DirEntry| entry.is_dir && TopicPartition::from_folder_name(&entry.name).is_some();
+    match disk.read_dir(&path) {
+        Ok(entries) if entries.iter().any(is_partition) => Err(StartError::NoMetadata { path }),
+        Ok(_) => Ok(()),
+        Err(source) => Err(StartError::File { path, source }),
     }
 }
 

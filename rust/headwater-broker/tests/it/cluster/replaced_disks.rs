@@ -1,4 +1,4 @@
-//! A machine that is started with its usual command, but with an empty data directory.
+//! A machine that is started with its usual command, but has lost its data.
 
 use headwater_broker::StartError;
 use headwater_env::{Disk, TaskHandle};
@@ -60,5 +60,23 @@ fn the_first_node_does_not_create_a_second_cluster_while_the_others_have_no_quor
         sleep(Duration::from_secs(60)).await;
         env.network().heal_all();
         assert_eq!(starting.await.unwrap().unwrap().cluster_id(), cluster.broker(1).cluster_id());
+    });
+}
+
+#[test]
+fn partitions_without_metadata_neither_create_nor_join_a_cluster() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::found(&env).await;
+        cluster.create_topic().await;
+        cluster.kill(0).await;
+        let joining = cluster.config(0);
+        cluster.addresses.clear();
+        let machine = &cluster.machines[0].env;
+        machine.disk().remove_dir_all(Path::new("/data/__cluster_metadata")).unwrap();
+        for config in [joining, cluster.config(0)] {
+            let started = Broker::start(machine.clone(), config, None).await;
+            assert!(matches!(started, Err(StartError::NoMetadata { .. })), "{:?}", started.err());
+        }
+        assert!(machine.disk().exists(Path::new("/data/t-0")).unwrap());
     });
 }
