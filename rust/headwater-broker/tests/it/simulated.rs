@@ -4,8 +4,7 @@
 //! all unsynced writes, also during a start. Everything acknowledged must survive: topics, records of acks=1 and
 //! acks=all (once and in order), committed offsets, and whole transactions.
 //!
-//! `HEADWATER_SEEDS` selects the seeds. A seed reproduces the disk faults and random decisions. With
-//! `--cfg tokio_unstable`, which `make sim` sets, it also reproduces the order of tasks.
+//! `HEADWATER_SEEDS` selects the seeds. A seed reproduces the disk faults, random decisions and the order of tasks.
 
 use std::collections::BTreeMap;
 use std::io;

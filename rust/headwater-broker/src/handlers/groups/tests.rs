@@ -233,9 +233,13 @@ async fn commit_and_fetch(
         assert_eq!((partition.committed_offset, partition.metadata.as_deref()), (42, Some("note")));
         return;
     }
-    let fetched = client.call_near(&fetch_batched(group, topic_id, version), version).await;
-    assert_eq!(fetched.groups.len(), 2);
-    for group in &fetched.groups {
+    let batched = fetch_batched(group, topic_id, version);
+    let fetched = client.call_near(&batched, version).await;
+    let codes: Vec<i16> = fetched.groups.iter().map(|group| group.error_code).collect();
+    assert_eq!(codes, [0, ErrorCode::InvalidRequest.code()], "a repeated group is rejected");
+    for one in batched.groups {
+        let request = OffsetFetchRequest { groups: vec![one], ..Default::default() };
+        let group = &client.call_near(&request, version).await.groups[0];
         assert_eq!((group.error_code, group.topics.len()), (0, 1));
         let topic = &group.topics[0];
         assert_eq!((topic.partitions[0].committed_offset, topic.partitions[0].error_code), (42, 0));
