@@ -148,6 +148,7 @@ nav:
       - explanations/index.md
       - Durability: explanations/durability.md
       - Clusters: cluster.md
+      - Simulation: simulation.md
       - Compared with Kafka and Redpanda: explanations/comparison.md
       - What does not work yet: explanations/limits.md
       - Performance: performance.md
