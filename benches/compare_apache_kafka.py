@@ -27,7 +27,9 @@ import subprocess
 import tempfile
 import time
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -75,13 +77,14 @@ class Server(ABC):
         statuses = [Path(f"/proc/{pid}/status").read_text() for pid in self.pids]
         return statistics.mean(int(re.findall(r"VmRSS:\s+(\d+)", status)[0]) for status in statuses) / 1024
 
-    def switches(self) -> float:
-        """Returns how often the threads of a node have been woken up."""
-        count = 0
+    def switches(self) -> Counter[Path]:
+        """Returns how often each thread of the nodes has been woken up."""
+        counts: Counter[Path] = Counter()
         for pid in self.pids:
             for status in Path(f"/proc/{pid}/task").glob("*/status"):
-                count += int(re.findall(r"^voluntary_ctxt_switches:\s+(\d+)", status.read_text(), re.M)[0])
-        return count / len(self.pids)
+                with suppress(FileNotFoundError, ProcessLookupError):
+                    counts[status] = int(re.findall(r"^voluntary_ctxt_switches:\s+(\d+)", status.read_text(), re.M)[0])
+        return counts
 
     def age_seconds(self) -> float:
         """Returns how long ago the first process was started."""
@@ -289,7 +292,8 @@ def at_rest(server: Server) -> Sample:
     time.sleep(IDLE_SECONDS)
     before = server.switches()
     time.sleep(IDLE_SECONDS)
-    switches = (server.switches() - before) / IDLE_SECONDS
+    # By thread, because idle threads end.
+    switches = (server.switches() - before).total() / IDLE_SECONDS / len(server.pids)
     return Sample("a node at rest", server.name, {"memory": server.resident_mb(), "switches": switches})
 
 
