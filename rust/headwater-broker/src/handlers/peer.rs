@@ -30,15 +30,16 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
     // A node that is looking for a cluster sends no cluster id.
     let is_searching = request.cluster_id == Uuid::ZERO && matches!(kind, Kind::Hello | Kind::Join);
     if request.cluster_id != own_cluster && !is_searching {
-        let response =
-            PeerResponse { error_code: ErrorCode::InconsistentClusterId.code(), body: Bytes::new() };
-        return call.reply(&response);
+        return reject(&call, ErrorCode::InconsistentClusterId);
     }
     call.context.connection.set_peer_node(request.node_id, request.incarnation);
     let body = match kind {
         Kind::Controller => match call.node.controller.handle(request.body).await {
             Ok(answer) => answer,
             Err(PeerError::Stopped(_)) => return Err(HandlerError::NotRunning),
+            // Normal while a new disk replaces the old one in the quorum. The connection must stay open, because it also carries
+            // the messages for the new member.
+            Err(PeerError::WrongMember { .. }) => return reject(&call, ErrorCode::InvalidVoterKey),
             Err(error) => {
                 tracing::warn!(from = request.node_id, %error, "cannot handle message from another controller");
                 return Err(HandlerError::Disconnect("malformed controller message"));
@@ -62,6 +63,10 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
         }
     };
     call.reply(&PeerResponse { error_code: ErrorCode::None.code(), body })
+}
+
+fn reject<E: Env>(call: &Call<E>, code: ErrorCode) -> HandlerResult<E> {
+    call.reply(&PeerResponse { error_code: code.code(), body: Bytes::new() })
 }
 
 fn hello<E: Env>(call: &Call<E>) -> Hello {

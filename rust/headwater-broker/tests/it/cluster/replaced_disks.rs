@@ -80,3 +80,16 @@ fn partitions_without_metadata_neither_create_nor_join_a_cluster() {
         assert!(machine.disk().exists(Path::new("/data/t-0")).unwrap());
     });
 }
+
+/// The leader of the quorum sends the messages for the old and the new disk over the same connections.
+#[test]
+fn messages_for_the_old_disk_do_not_close_connections() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::found(&env).await;
+        // With a slow disk, both stay in the quorum for a few seconds.
+        cluster.machines[2].env.set_blocking_delay_max(1000);
+        let broker = start_without_data(&mut cluster, 2).await.await.unwrap().unwrap();
+        let metrics = broker.metrics().encode();
+        assert!(metrics.contains("connections_failed_total 0\n"), "{metrics}");
+    });
+}
