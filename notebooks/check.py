@@ -226,7 +226,8 @@ class Run:
         Raises:
             Broken: a cell failed, or a check did not tell wrong from right.
         """
-        with self.client.setup_kernel(env=self.environment, cleanup_kc=True):
+        # Errors of cells arrive as messages. On a busy machine, the kernel also logs errors about its sockets.
+        with self.client.setup_kernel(env=self.environment, stderr=subprocess.DEVNULL, cleanup_kc=True):
             for index, cell in enumerate(self.notebook.cells):
                 if cell.cell_type != "code":
                     continue
