@@ -17,10 +17,11 @@ type Check<D> = fn(&D, &Path);
 /// # Panics
 /// If a check fails. The message names it.
 pub fn check_disk<D: Disk>(disk: &D, root: &Path) {
-    let checks: [(&str, Check<D>); 12] = [
+    let checks: [(&str, Check<D>); 13] = [
         ("open-modes", open_modes),
         ("reading", reading),
         ("writing", writing),
+        ("direct-io", direct_io),
         ("lengths", lengths),
         ("renaming-files", renaming_files),
         ("renaming-directories", renaming_directories),
@@ -110,6 +111,20 @@ pub fn writing<D: Disk>(disk: &D, root: &Path) {
     assert_eq!(good(file.len(), "len"), 11, "no change");
     good(file.sync(), "sync");
     assert_eq!(content(&file), b"abXYeghi\0\0!", "sync does not change the content");
+}
+
+/// Direct writes are visible through other handles, also if they are not aligned.
+pub fn direct_io<D: Disk>(disk: &D, root: &Path) {
+    let path = root.join("file");
+    let file = write(disk, &path, b"");
+    let block_bytes = file.enable_direct_io();
+    assert!(crate::DIRECT_BLOCK_BYTES.is_multiple_of(block_bytes));
+    let memory = vec![7; 2 * block_bytes];
+    let block = &memory[memory.as_ptr().align_offset(block_bytes)..][..block_bytes];
+    good(file.write_all_at(block, 0), "aligned write");
+    good(file.write_all_at(b"odd", block_bytes as u64), "unaligned write");
+    good(file.sync(), "sync");
+    assert_eq!(content(&open(disk, &path)), [block, b"odd"].concat());
 }
 
 /// `set_len` truncates a file, or extends it with zeros.

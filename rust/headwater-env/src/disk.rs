@@ -12,6 +12,9 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The largest block size of [`DiskFile::enable_direct_io`], in bytes.
+pub const DIRECT_BLOCK_BYTES: usize = 4096;
+
 /// How [`Disk::open`] opens a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
@@ -149,6 +152,13 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Makes content and length durable. After an error it is unknown what was written since the last successful sync,
     /// even if a second attempt succeeds. Stop using the file then.
     fn sync(&self) -> io::Result<()>;
+
+    /// Makes writes through this handle bypass the page cache, if the file system supports it. They then wait for the
+    /// disk, and still need [`DiskFile::sync`]. Do not read through this handle afterwards.
+    ///
+    /// Returns a block size, or 1 without direct I/O. Address, length and position of each write should be multiples of
+    /// it. Other writes succeed too, but may turn direct I/O off.
+    fn enable_direct_io(&self) -> usize;
 
     /// Maps the whole file into memory for reading. Only use this for files that never change again: if a mapped file
     /// is truncated, reading the map raises a fatal signal.

@@ -31,8 +31,8 @@ pub mod sim;
 mod task;
 
 pub use disk::{
-    DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder, OpenMode, is_full,
-    is_out_of_descriptors,
+    DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder,
+    OpenMode, is_full, is_out_of_descriptors,
 };
 pub use env::Env;
 pub use task::{TaskError, TaskHandle, panic_message};

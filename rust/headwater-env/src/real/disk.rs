@@ -1,7 +1,7 @@
 //! The real file system.
 //!
 //! Differences between platforms: `sync` is fdatasync on Linux and F_FULLFSYNC on macOS, where fsync leaves data in
-//! the drive's cache.
+//! the drive's cache. Only Linux has direct I/O.
 
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 
@@ -12,7 +12,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::lock;
-use crate::disk::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, OpenMode};
+use crate::disk::{
+    DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, OpenMode,
+};
 
 /// The real file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -102,6 +104,20 @@ impl Disk for RealDisk {
     }
 }
 
+impl RealFile {
+    #[cfg(target_os = "linux")]
+    fn set_direct(&self, is_direct: bool) -> io::Result<()> {
+        let mut flags = rustix::fs::fcntl_getfl(&self.0)?;
+        flags.set(rustix::fs::OFlags::DIRECT, is_direct);
+        Ok(rustix::fs::fcntl_setfl(&self.0, flags)?)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn set_direct(&self, _is_direct: bool) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
 impl DiskFile for RealFile {
     fn len(&self) -> io::Result<u64> {
         self.0.metadata().map(|metadata| metadata.len())
@@ -121,7 +137,13 @@ impl DiskFile for RealFile {
     }
 
     fn write_all_at(&self, buffer: &[u8], position: u64) -> io::Result<()> {
-        self.0.write_all_at(buffer, position)
+        match self.0.write_all_at(buffer, position) {
+            // Direct I/O rejects writes that are not aligned as the device requires.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput && self.set_direct(false).is_ok() => {
+                self.0.write_all_at(buffer, position)
+            }
+            outcome => outcome,
+        }
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
@@ -136,6 +158,10 @@ impl DiskFile for RealFile {
     #[cfg(target_os = "macos")]
     fn sync(&self) -> io::Result<()> {
         Ok(rustix::fs::fcntl_fullfsync(&self.0)?)
+    }
+
+    fn enable_direct_io(&self) -> usize {
+        self.set_direct(true).map_or(1, |()| DIRECT_BLOCK_BYTES)
     }
 
     fn map(&self) -> io::Result<FileMap> {

@@ -267,6 +267,11 @@ impl DiskFile for SimFile {
         self.disk.world()?.sync(&self.path, self.node)
     }
 
+    fn enable_direct_io(&self) -> usize {
+        // Small blocks, because tests use small files and disks.
+        64
+    }
+
     fn map(&self) -> io::Result<FileMap> {
         self.disk.world()?.read_whole(&self.path, self.node).map(FileMap::copied)
     }

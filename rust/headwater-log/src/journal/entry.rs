@@ -10,6 +10,7 @@
 
 use std::ops::Range;
 
+use super::buffer::AlignedBuffer;
 use crate::log_dir::NAME_LENGTH_MAX;
 
 const CRC_BYTES: usize = 4;
@@ -19,6 +20,7 @@ const HEADER_BYTES: usize = 30;
 
 const WRITE: u8 = 0;
 const DISCARD: u8 = 1;
+const PADDING: u8 = 2;
 
 const _: () = assert!(NAME_LENGTH_MAX <= u8::MAX as usize);
 
@@ -38,11 +40,13 @@ pub(super) enum Entry<'a> {
     },
     /// All earlier entries of segments below this base offset are obsolete.
     Discard { folder: &'a str, below: i64 },
+    /// Fills the last block of a write.
+    Padding,
 }
 
 /// Starts a [`Entry::Write`] in `buffer` and returns its start. The caller appends the data and calls [`finish`].
 pub(super) fn begin_write(
-    buffer: &mut Vec<u8>,
+    buffer: &mut AlignedBuffer,
     number: u64,
     folder: &str,
     base_offset: i64,
@@ -53,21 +57,38 @@ pub(super) fn begin_write(
 }
 
 /// Appends an [`Entry::Discard`] to `buffer`.
-pub(super) fn push_discard(buffer: &mut Vec<u8>, number: u64, folder: &str, below: i64) {
+pub(super) fn push_discard(buffer: &mut AlignedBuffer, number: u64, folder: &str, below: i64) {
     let start = begin(buffer, number, DISCARD, folder, below, 0);
     finish(buffer, start);
 }
 
-fn begin(buffer: &mut Vec<u8>, number: u64, kind: u8, folder: &str, offset: i64, position: u32) -> usize {
+/// Appends an [`Entry::Padding`], unless `buffer` already ends at a multiple of `block_bytes`.
+pub(super) fn pad(buffer: &mut AlignedBuffer, number: u64, block_bytes: usize) {
+    if !buffer.len().is_multiple_of(block_bytes) {
+        let start = begin(buffer, number, PADDING, "", 0, 0);
+        let missing = buffer.len().next_multiple_of(block_bytes) - buffer.len();
+        buffer.grow(missing).fill(0);
+        finish(buffer, start);
+    }
+}
+
+fn begin(
+    buffer: &mut AlignedBuffer,
+    number: u64,
+    kind: u8,
+    folder: &str,
+    offset: i64,
+    position: u32,
+) -> usize {
     let start = buffer.len();
-    buffer.extend_from_slice(&[0; LENGTH_END]);
-    buffer.extend_from_slice(&number.to_be_bytes());
-    buffer.push(kind);
-    buffer.extend_from_slice(&offset.to_be_bytes());
-    buffer.extend_from_slice(&position.to_be_bytes());
+    buffer.push(&[0; LENGTH_END]);
+    buffer.push(&number.to_be_bytes());
+    buffer.push(&[kind]);
+    buffer.push(&offset.to_be_bytes());
+    buffer.push(&position.to_be_bytes());
     // The file system limits names to 255 bytes.
-    buffer.push(folder.len() as u8);
-    buffer.extend_from_slice(folder.as_bytes());
+    buffer.push(&[folder.len() as u8]);
+    buffer.push(folder.as_bytes());
     start
 }
 
@@ -119,6 +140,7 @@ fn decode(file: &[u8], start: usize, number: u64) -> Option<(Entry<'_>, usize)> 
             data: data..end,
         },
         DISCARD => Entry::Discard { folder, below: offset },
+        PADDING => Entry::Padding,
         _ => return None,
     };
     Some((entry, end))
@@ -129,13 +151,13 @@ mod tests {
     use super::*;
 
     fn example() -> (Vec<u8>, usize) {
-        let mut file = Vec::new();
+        let mut file = AlignedBuffer::default();
         let start = begin_write(&mut file, 7, "flights-0", 42, 1000);
-        file.extend_from_slice(b"records");
+        file.push(b"records");
         finish(&mut file, start);
         let second = file.len();
         push_discard(&mut file, 7, "flights-0", 43);
-        (file, second)
+        (file.to_vec(), second)
     }
 
     #[test]
@@ -149,6 +171,18 @@ mod tests {
             data: second - b"records".len()..second,
         };
         assert_eq!(found, [write, Entry::Discard { folder: "flights-0", below: 43 }]);
+    }
+
+    #[test]
+    fn entries_after_padding_of_any_length_are_found() {
+        for length in 0..=64 {
+            let mut file = AlignedBuffer::default();
+            push_discard(&mut file, 7, &"x".repeat(length), 1);
+            pad(&mut file, 7, 64);
+            assert_eq!(file.len() % 64, 0);
+            push_discard(&mut file, 7, "last", 2);
+            assert_eq!(entries(&file, 7).last(), Some(Entry::Discard { folder: "last", below: 2 }));
+        }
     }
 
     #[test]

@@ -8,12 +8,14 @@
 //! ```
 //!
 //! Without it, each round of flushes needs an fsync per partition, and file systems commit their own journal for each.
-//! With six partitions and batches of 16 KiB, this took eight times as much CPU time.
+//! With six partitions and batches of 16 KiB, this took eight times as much CPU time. Writes use direct I/O where possible,
+//! and are padded to whole blocks for it.
 //!
 //! Segments remain the only place that is read. An entry is needed until the segment's file is synced up to its end:
 //! until the log's recovery point passes it. Before a segment changes in any other way than by appending, its entries
 //! must be discarded ([`Journal::discard`]), because restoring them would undo the change.
 
+mod buffer;
 mod entry;
 mod restore;
 
@@ -22,6 +24,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use buffer::AlignedBuffer;
 use headwater_env::{Disk, DiskFile, Env, OpenMode};
 use headwater_record::TopicPartition;
 pub(crate) use restore::{read_patches, restore_for_reading};
@@ -33,8 +36,6 @@ use crate::types::DiskFileOf;
 
 /// Maximum number of journal files. While the segments of the older ones are not synced, flushes bypass the journal.
 const FILES_MAX: usize = 3;
-/// Larger buffers are not kept between two writes.
-const BUFFER_KEPT_MAX: usize = 1 << 20;
 
 const PREFIX: &str = "headwater-";
 const SUFFIX: &str = ".journal";
@@ -52,12 +53,14 @@ struct Files<E: Env> {
     /// Oldest first. Entries are added to the last one.
     files: VecDeque<JournalFile<E>>,
     next_number: u64,
-    buffer: Vec<u8>,
+    buffer: AlignedBuffer,
 }
 
 struct JournalFile<E: Env> {
     number: u64,
     file: DiskFileOf<E>,
+    /// Each write is padded to a multiple of this.
+    block_bytes: usize,
     length: u64,
     /// Whether the file's name is durable.
     is_named: bool,
@@ -101,7 +104,7 @@ impl<E: Env> Journal<E> {
     pub(crate) fn new(context: Context<E>, directory: &Path, file_bytes: u64) -> Journal<E> {
         // A new file can show old content of the disk after a power failure. The clock makes its number unique.
         let next_number = context.env.wall_ms().unsigned_abs();
-        let files = Files { files: VecDeque::new(), next_number, buffer: Vec::new() };
+        let files = Files { files: VecDeque::new(), next_number, buffer: AlignedBuffer::default() };
         Journal { context, directory: directory.to_owned(), file_bytes, files: Mutex::new(files) }
     }
 
@@ -131,9 +134,7 @@ impl<E: Env> Journal<E> {
             let partition = log.identity().topic_partition();
             let (folder, base_offset) = (partition.to_string(), segment.base_offset());
             let start = entry::begin_write(buffer, current.number, &folder, base_offset, range.start);
-            let data = buffer.len();
-            buffer.resize(data + (range.end - range.start) as usize, 0);
-            file.read_exact_at(&mut buffer[data..], range.start)
+            file.read_exact_at(buffer.grow((range.end - range.start) as usize), range.start)
                 .map_err(|error| crate::context::read_failed(log.folder(), error))?;
             entry::finish(buffer, start);
             // Noted before the write, because a failed write can leave complete entries.
@@ -141,9 +142,7 @@ impl<E: Env> Journal<E> {
             current.logs.entry(partition).or_insert_with(new).end = *end;
         }
         let written = self.append(current, buffer);
-        if buffer.capacity() > BUFFER_KEPT_MAX {
-            *buffer = Vec::new();
-        }
+        buffer.clear();
         written.map(|()| Written::Durable { to_sync: full })
     }
 
@@ -196,12 +195,21 @@ impl<E: Env> Journal<E> {
                 .map_err(|error| self.context.write_failed(&path, "create", error))?
         };
         *next_number += 1;
-        let logs = BTreeMap::new();
-        files.push_back(JournalFile { number, file, length: 0, is_named: false, is_torn: false, logs });
+        let (block_bytes, logs) = (file.enable_direct_io(), BTreeMap::new());
+        files.push_back(JournalFile {
+            number,
+            file,
+            block_bytes,
+            length: 0,
+            is_named: false,
+            is_torn: false,
+            logs,
+        });
         Ok(())
     }
 
-    fn append(&self, current: &mut JournalFile<E>, bytes: &[u8]) -> Result<(), StorageError> {
+    fn append(&self, current: &mut JournalFile<E>, bytes: &mut AlignedBuffer) -> Result<(), StorageError> {
+        entry::pad(bytes, current.number, current.block_bytes);
         let path = || file_path(&self.directory, current.number);
         if !current.is_named {
             self.context.try_sync_dir(&self.directory)?;

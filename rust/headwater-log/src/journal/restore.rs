@@ -50,6 +50,7 @@ pub(crate) fn read_patches<D: Disk>(disk: &D, directory: &Path) -> io::Result<Ve
                 Entry::Discard { folder, below } => {
                     found.retain(|(of, base_offset), _| of != folder || *base_offset >= below);
                 }
+                Entry::Padding => {}
             }
         }
     }

@@ -1,0 +1,75 @@
+//! The memory in which entries are assembled for one write.
+
+use std::ops::{Deref, DerefMut};
+
+use headwater_env::DIRECT_BLOCK_BYTES;
+
+/// More memory than this is not kept between two writes.
+const KEPT_BYTES_MAX: usize = 2 << 20;
+
+/// A growing buffer whose address is aligned for direct I/O. Unlike a `Vec`, it reuses memory without zeroing it.
+#[derive(Debug, Default)]
+pub(super) struct AlignedBuffer {
+    memory: Vec<u8>,
+    start: usize,
+    length: usize,
+}
+
+impl AlignedBuffer {
+    /// Adds `count` bytes and returns them. They may have old content, so the caller must overwrite them.
+    pub(super) fn grow(&mut self, count: usize) -> &mut [u8] {
+        let before = self.length;
+        if self.start + before + count > self.memory.len() {
+            let mut memory = vec![0; (before + count).next_power_of_two() + DIRECT_BLOCK_BYTES];
+            let start = memory.as_ptr().align_offset(DIRECT_BLOCK_BYTES);
+            memory[start..][..before].copy_from_slice(self);
+            (self.memory, self.start) = (memory, start);
+        }
+        self.length += count;
+        &mut self[before..]
+    }
+
+    pub(super) fn push(&mut self, bytes: &[u8]) {
+        self.grow(bytes.len()).copy_from_slice(bytes);
+    }
+
+    /// Removes the content, and frees the memory if it is large.
+    pub(super) fn clear(&mut self) {
+        if self.memory.len() > KEPT_BYTES_MAX {
+            *self = AlignedBuffer::default();
+        }
+        self.length = 0;
+    }
+}
+
+impl Deref for AlignedBuffer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.memory[self.start..][..self.length]
+    }
+}
+
+impl DerefMut for AlignedBuffer {
+    fn deref_mut(&mut self) -> &mut [u8] {
+        &mut self.memory[self.start..][..self.length]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn growing_keeps_the_content_and_the_alignment() {
+        let (mut buffer, mut expected) = (AlignedBuffer::default(), Vec::new());
+        for (byte, count) in (1..).zip([1, 5_000, 0, 70_000, KEPT_BYTES_MAX]) {
+            buffer.grow(count).fill(byte);
+            expected.resize(expected.len() + count, byte);
+            assert!(*buffer == expected);
+            assert_eq!(buffer.as_ptr().addr() % DIRECT_BLOCK_BYTES, 0);
+        }
+        buffer.clear();
+        assert!(buffer.is_empty() && buffer.memory.is_empty());
+    }
+}
