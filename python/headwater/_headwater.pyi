@@ -38,6 +38,7 @@ __all__ = [
     "RecordMetadata",
     "Scan",
     "__version__",
+    "error_codes",
     "infer_schema",
     "partition_bounds",
     "read_records",
@@ -866,6 +867,9 @@ def read_records(
     topic: str, target: _Target | PathLike[str], ranges: Mapping[int, tuple[int, int]], limit: int
 ) -> dict[int, list[Record]]:
     """Returns the first `limit` records of each range of offsets. Internal, for `headwater._topic`."""
+
+def error_codes() -> list[tuple[int, str, bool, str]]:
+    """Returns number, name, whether it is retriable and meaning of each error code. Internal, for `headwater.kafka`."""
 
 def run_cli(arguments: Sequence[str]) -> int:
     """Runs the `headwater` command and returns its exit code."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import json
+import pickle
 import selectors
 import subprocess
 import sys
@@ -366,3 +367,8 @@ def test_error_codes_map_to_exceptions(code: str, name: str, errno: int) -> None
     assert isinstance(error, errors.BrokerResponseError)
     assert (type(error).__name__, error.errno) == (name, errno)
     assert "words" in str(error)
+
+
+def test_errors_of_all_codes_can_be_pickled() -> None:
+    raised = [error("words") for error in errors.kafka_errors.values()]
+    assert pickle.loads(pickle.dumps(raised)) == raised

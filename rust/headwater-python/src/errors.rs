@@ -1,6 +1,7 @@
 //! Converts errors of the Rust crates to the exceptions defined in `headwater.errors`.
 
 use headwater_client::{ClientError, ConfigError, ProduceError};
+use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
 
 use crate::hints;
@@ -54,6 +55,13 @@ impl ExceptionClass {
             Err(error) => error,
         }
     }
+}
+
+/// Returns `(number, name, is retriable, meaning)` for each of Kafka's error codes.
+#[pyfunction]
+pub(crate) fn error_codes() -> Vec<(i16, &'static str, bool, &'static str)> {
+    let row = |code: &ErrorCode| (code.code(), code.name(), code.is_retriable(), code.message());
+    ErrorCode::ALL.iter().map(row).collect()
 }
 
 /// Creates a `MisuseError`; `message` says what was expected.

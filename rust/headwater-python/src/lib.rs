@@ -57,6 +57,8 @@ mod _headwater {
     #[pymodule_export]
     use super::delivery::{Delivery, DeliveryNotifier, RecordMetadata};
     #[pymodule_export]
+    use super::errors::error_codes;
+    #[pymodule_export]
     use super::inspect::{partition_bounds, read_records};
     #[pymodule_export]
     use super::producer::Producer;
