@@ -40,6 +40,7 @@ __all__ = [
     "__version__",
     "error_codes",
     "infer_schema",
+    "murmur2",
     "partition_bounds",
     "read_records",
     "run_cli",
@@ -870,6 +871,9 @@ def read_records(
 
 def error_codes() -> list[tuple[int, str, bool, str]]:
     """Returns number, name, whether it is retriable and meaning of each error code. Internal, for `headwater.kafka`."""
+
+def murmur2(data: bytes) -> int:
+    """Returns the hash that chooses the partition of a key. Internal, for `headwater.kafka`."""
 
 def run_cli(arguments: Sequence[str]) -> int:
     """Runs the `headwater` command and returns its exit code."""

@@ -61,7 +61,7 @@ mod _headwater {
     #[pymodule_export]
     use super::inspect::{partition_bounds, read_records};
     #[pymodule_export]
-    use super::producer::Producer;
+    use super::producer::{Producer, murmur2};
     #[pymodule_export]
     use super::record::Record;
     #[pymodule_export]

@@ -512,6 +512,12 @@ impl<'a> Parts<'a> {
     }
 }
 
+/// Returns the hash that chooses the partition of a key.
+#[pyfunction]
+pub(crate) fn murmur2(data: &[u8]) -> u32 {
+    headwater_client::partitioner::murmur2(data)
+}
+
 /// Returns the next item of an optional sequence that runs parallel to the values.
 fn next_of<'py>(
     py: Python<'py>,

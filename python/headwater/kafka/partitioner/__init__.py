@@ -7,6 +7,7 @@ import threading
 from abc import ABC, abstractmethod
 from typing import Any, TypeAlias
 
+from headwater import _headwater
 from headwater.kafka.cluster import ClusterMetadata
 
 Data: TypeAlias = bytes | None
@@ -75,15 +76,4 @@ class StickyPartitioner(DefaultPartitioner):
 
 def murmur2(data: bytes | bytearray | memoryview) -> int:
     """Returns the hash that all Kafka clients use for keys, as an unsigned 32-bit number."""
-    mask, multiplier, seed = 0xFFFFFFFF, 0x5BD1E995, 0x9747B28C
-    data = bytes(data)
-    whole = len(data) & ~3
-    mixed = seed ^ len(data)
-    for start in range(0, whole, 4):
-        word = int.from_bytes(data[start : start + 4], "little") * multiplier & mask
-        word = (word ^ word >> 24) * multiplier & mask
-        mixed = (mixed * multiplier & mask) ^ word
-    if rest := data[whole:]:
-        mixed = (mixed ^ int.from_bytes(rest, "little")) * multiplier & mask
-    mixed = (mixed ^ mixed >> 13) * multiplier & mask
-    return mixed ^ mixed >> 15
+    return _headwater.murmur2(bytes(data))
