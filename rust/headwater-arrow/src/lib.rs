@@ -26,7 +26,7 @@ mod import;
 mod interrupt;
 mod partition;
 mod plan;
-mod requested;
+mod requested_types;
 mod retype;
 mod scan;
 mod schema;
@@ -43,7 +43,7 @@ pub use import::{ImportedStream, import_array};
 pub use interrupt::{CancelFlag, Deadline, Interrupt, Interruption, Uninterrupted};
 pub use partition::PartitionScan;
 pub use plan::{ScanBound, ScanPlan};
-pub use requested::{as_requested, cast_batch};
+pub use requested_types::{as_requested, cast_batch};
 pub use scan::Scan;
 pub use schema::{BytesLayout, Column, Projection, ProjectionError};
 pub use typed::{

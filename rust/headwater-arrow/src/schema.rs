@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
 
-use crate::requested::as_requested;
+use crate::requested_types::as_requested;
 use crate::retype::map_types;
 use crate::typed::{BadRows, TypedValues, VALUE_ERROR, ValueSchema, output_names, output_type};
 

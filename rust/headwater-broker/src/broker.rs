@@ -39,7 +39,7 @@ use headwater_controller::{
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
 use headwater_log::{COMPACTION_KEY_BYTES, Log, LogDir, LogDirOptions, OpenDirError, StorageError};
-use headwater_protocol::lending::LOCAL_NAME_PREFIX;
+use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Uuid;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
@@ -48,9 +48,11 @@ use tokio_util::task::TaskTracker;
 
 use crate::addresses;
 use crate::config::{BrokerConfig, ConfigError, Listener, PLAINTEXT, broker_keys, without_effect};
+use crate::config_policy::TablePolicy;
 use crate::coordinator::{GroupCoordinator, Leadership, TransactionCoordinator};
 use crate::failed_brokers::FailedBrokers;
 use crate::handlers::FetchSessions;
+use crate::heartbeats::{self, BrokerFailure};
 use crate::isolation::SessionExpiry;
 use crate::joining::JoinFailure;
 use crate::limits::Limits;
@@ -60,11 +62,9 @@ use crate::network::{accept_local, accept_memory, accept_tcp, disconnect_clients
 use crate::node::Node;
 use crate::partition::{CreatedPartitions, LocalReplica, PartitionTable, change_roles, open_partitions};
 use crate::peers::{Peers, Sender};
-use crate::policy::TablePolicy;
 use crate::producer_ids::ProducerIds;
 use crate::replication::{self, Replication};
 use crate::server::Server;
-use crate::session::{self, BrokerFailure};
 
 /// An error that prevents a broker from starting. The data directory is unlocked again.
 #[derive(Debug, thiserror::Error)]
@@ -293,7 +293,7 @@ async fn bring_up<E: Env>(
     node.spawn("reconcile-partitions", reconciler.run());
     node.spawn("change-roles", change_roles(node.clone()));
     replication::start(node);
-    node.spawn("keep-session", session::keep(node.clone()));
+    node.spawn("keep-session", heartbeats::keep(node.clone()));
     node.spawn("disconnect-clients", disconnect_clients(server.clone()));
     node.caught_up().await;
     if is_new {

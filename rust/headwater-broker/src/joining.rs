@@ -17,14 +17,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_controller::{Endpoint, JoinError, METADATA_LEVEL_MAX, Membership, Newcomer};
+use headwater_controller::{Endpoint, JoinError, JoiningNode, METADATA_LEVEL_MAX, Membership};
 use headwater_env::{Disk, Env, crashsafe, net};
 use headwater_record::Uuid;
 
 use crate::addresses::{Address, own_address};
 use crate::broker::StartError;
 use crate::limits::Limits;
-use crate::network::answer_newcomers;
+use crate::network::answer_hellos;
 use crate::peers::{Hello, Kind, Peers, decode, encode};
 
 /// How long to wait for the `Hello` of a node.
@@ -113,7 +113,7 @@ impl<E: Env> Search<'_, E> {
         let hello = Hello { incarnation: self.incarnation, cluster_id: None, node_id: None, addresses };
         tokio::select! { biased;
             found = self.search(&hello) => found,
-            () = answer_newcomers(self.env, listeners, &self.limits, &hello) => unreachable!("answers until dropped"),
+            () = answer_hellos(self.env, listeners, &self.limits, &hello) => unreachable!("answers until dropped"),
         }
     }
 
@@ -169,9 +169,13 @@ impl<E: Env> Search<'_, E> {
         for endpoint in endpoints.iter_mut().filter(|endpoint| endpoint.host.is_empty()) {
             endpoint.host = own.map(|own| own.to_string()).unwrap_or_default();
         }
-        let newcomer =
-            Newcomer { directory, node_id: self.node_id, endpoints, metadata_level_max: METADATA_LEVEL_MAX };
-        let message = (Kind::Join, encode(&newcomer));
+        let joining_node = JoiningNode {
+            directory,
+            node_id: self.node_id,
+            endpoints,
+            metadata_level_max: METADATA_LEVEL_MAX,
+        };
+        let message = (Kind::Join, encode(&joining_node));
         let answer = self.peers.ask((&address.host, address.port), message, JOIN_TIMEOUT).await;
         match answer.map(|answer| decode::<Result<Membership, JoinError>>(&answer)) {
             Ok(Some(Ok(membership))) => {

@@ -18,13 +18,13 @@ use tokio_util::task::TaskTracker;
 
 use crate::config::{BrokerConfig, Layers, TopicSettings};
 use crate::failed_brokers::FailedBrokers;
+use crate::heartbeats::BrokerFailure;
 use crate::isolation::SessionExpiry;
 use crate::metrics::Metrics;
 use crate::partition::{Partition, PartitionTable, TopicEntry, Unavailable};
 use crate::peers::Peers;
 use crate::producer_ids::ProducerIds;
 use crate::replication::Replication;
-use crate::session::BrokerFailure;
 
 /// The state of a running broker, without that of the requests it serves.
 pub(crate) struct Node<E: Env> {

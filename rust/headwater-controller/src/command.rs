@@ -14,7 +14,7 @@ use crate::decide::configs::{self, ConfigChange};
 use crate::decide::election::{self, Election};
 use crate::decide::features;
 use crate::decide::isr::{self, AlterPartition, LostReplica};
-use crate::decide::members::{self, Membership, Newcomer};
+use crate::decide::members::{self, JoiningNode, Membership};
 use crate::decide::producer_ids;
 use crate::decide::reassign::{self, Reassignment};
 use crate::decide::topics::{self, NewPartitions, NewTopic, TopicRef, TopicSummary};
@@ -34,7 +34,7 @@ pub(crate) const PREFERRED_AT_ONCE_MAX: usize = 500;
 /// A change requested by a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Command {
-    Join(Newcomer),
+    Join(JoiningNode),
     RegisterBroker(BrokerRegistration),
     SetBrokerState { node_id: i32, epoch: i64, state: BrokerState },
     UnregisterBroker { node_id: i32 },
@@ -92,8 +92,8 @@ impl Command {
     /// Executes the command: adds the resulting records to the draft.
     pub(crate) fn decide(&self, draft: &mut Draft) -> Reply {
         match self {
-            Command::Join(newcomer) => {
-                Reply::Joined(members::join(draft.image(), newcomer).map(|(records, membership)| {
+            Command::Join(joining_node) => {
+                Reply::Joined(members::join(draft.image(), joining_node).map(|(records, membership)| {
                     draft.take(records);
                     membership
                 }))

@@ -16,12 +16,13 @@ use headwater_record::Uuid;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster_monitor::{ClusterMonitor, Suspects};
 use crate::command::{self, Command, Reply, RequestId};
 use crate::decide::brokers::BrokerRegistration;
 use crate::decide::configs::{AcceptAnyConfig, ConfigChange, ConfigPolicy};
 use crate::decide::election::Election;
 use crate::decide::isr::{AlterPartition, LostReplica};
-use crate::decide::members::{Membership, Newcomer};
+use crate::decide::members::{JoiningNode, Membership};
 use crate::decide::reassign::Reassignment;
 use crate::decide::topics::{NewPartitions, NewTopic, TopicRef, TopicSummary};
 use crate::decider::{Decided, Decider, Submission};
@@ -33,7 +34,6 @@ use crate::error::{
 use crate::image::{BrokerState, MetadataImage};
 use crate::peer::{self, Forwarded, Message, Outcome, PeerError, QuorumView, Session, SessionReply};
 use crate::quorum::{Lead, Quorum, QuorumOptions};
-use crate::steward::{Steward, Suspects};
 use crate::transport::{Lane, NoTransport, Peer, Transport, TransportError};
 
 /// The metadata folder in a data directory. It cannot conflict with a topic partition, whose folder name ends with `-`
@@ -211,7 +211,7 @@ impl<E: Env> Controller<E> {
             new_id,
             suspects: suspects.clone(),
         };
-        let steward = Steward {
+        let monitor = ClusterMonitor {
             env: env.clone(),
             quorum: quorum.clone(),
             commands: commands.downgrade(),
@@ -221,7 +221,7 @@ impl<E: Env> Controller<E> {
         };
         let tasks = vec![
             env.spawn("metadata-decider", decider.run(queue, stop.clone())),
-            env.spawn("metadata-steward", steward.run(stop.clone())),
+            env.spawn("metadata-monitor", monitor.run(stop.clone())),
         ];
         let transport = options.transport;
         let inner = Inner { env, commands, quorum, transport, suspects, stop, tasks: tasks.into() };
@@ -386,8 +386,8 @@ impl<E: Env> Controller<E> {
     }
 
     /// Registers a node that joins the cluster.
-    pub async fn join(&self, newcomer: Newcomer) -> Result<Membership, JoinError> {
-        match self.submit(Command::Join(newcomer)).await? {
+    pub async fn join(&self, joining_node: JoiningNode) -> Result<Membership, JoinError> {
+        match self.submit(Command::Join(joining_node)).await? {
             Reply::Joined(joined) => joined,
             other => Err(unexpected(&other).into()),
         }

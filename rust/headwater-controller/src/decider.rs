@@ -9,13 +9,13 @@ use headwater_env::Env;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster_monitor::Suspects;
 use crate::command::{self, Command, Reply, RequestId};
 use crate::decide::configs::ConfigPolicy;
 use crate::draft::{Draft, IdSource};
 use crate::error::ProposeError;
 use crate::quorum::{Lead, Quorum};
 use crate::records::{CompletedRecord, MetadataRecord};
-use crate::steward::Suspects;
 
 /// Number of entries between two checksums of the image.
 const CHECKSUM_INTERVAL: u64 = 1_000;

@@ -16,13 +16,14 @@
 //! * `image` is the state: small images behind `Arc`, joined in one [`MetadataImage`]. Only replaying a record creates
 //!   a new one, during recovery as well as in normal operation.
 //! * `quorum` is the only module that depends on openraft: log store, state machine, snapshots, members.
-//! * `decider` and `steward` are the leader's tasks: one executes commands, the other monitors the brokers.
+//! * `decider` and `cluster_monitor` are the leader's tasks: one executes commands, the other monitors the brokers.
 //! * [`Controller`] is the public API. Every operation answers after its records are committed *and* replayed on the
 //!   node that was called, so the caller finds the result in [`Controller::image`].
 //!
 //! Deliberately absent: client requests and their versions, the list of configuration keys (see [`ConfigPolicy`]),
 //! partition logs, connections (see [`Transport`]), authorisation.
 
+mod cluster_monitor;
 mod command;
 mod controller;
 mod decide;
@@ -35,7 +36,6 @@ mod image;
 mod peer;
 mod quorum;
 mod records;
-mod steward;
 mod transport;
 
 pub use controller::{Controller, ControllerOptions, METADATA_DIRECTORY, MemberView, Owner, Status};
@@ -46,7 +46,7 @@ pub use decide::configs::{
 pub use decide::election::Election;
 pub use decide::features::METADATA_LEVEL_MAX;
 pub use decide::isr::{AlterPartition, IsrMember, LostReplica};
-pub use decide::members::{Membership, Newcomer};
+pub use decide::members::{JoiningNode, Membership};
 pub use decide::names::check as check_topic_name;
 pub use decide::producer_ids::PRODUCER_ID_BLOCK_SIZE;
 pub use decide::reassign::{Reassignment, ReplicaTarget};

@@ -19,6 +19,7 @@
 //! Deliberately absent: requests and error codes, replication (the caller sets the high watermark), and validation of
 //! a producer's records (see `headwater-record`).
 
+mod checked_ranges;
 mod checkpoint;
 mod config;
 mod context;
@@ -26,9 +27,9 @@ mod descriptors;
 mod epoch_cache;
 mod error;
 mod flusher;
-mod journal;
 #[cfg(feature = "sim")]
-pub mod laws;
+pub mod invariants;
+mod journal;
 mod log;
 mod log_dir;
 mod offset_index;
@@ -38,7 +39,6 @@ mod segment;
 mod sparse_index;
 mod time_index;
 mod transaction_index;
-mod trust;
 mod types;
 pub mod verify;
 
@@ -49,7 +49,7 @@ pub use error::{
 pub use headwater_record::AbortedTransaction;
 pub use log::{Compacted, Log};
 pub use log_dir::{
-    COMPACTION_KEY_BYTES, FlushCounters, FoundLog, LIFE_MARK, LOCK_FILE, LoadFailure, LoadedLogs, LogDir,
+    COMPACTION_KEY_BYTES, FlushCounters, FoundLog, LIVENESS_MARK, LOCK_FILE, LoadFailure, LoadedLogs, LogDir,
     LogDirOptions, OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, lock_to_keep,
 };
 pub use types::{

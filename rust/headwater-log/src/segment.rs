@@ -11,6 +11,7 @@ use headwater_env::crashsafe::TEMPORARY_SUFFIX;
 use headwater_env::{Disk, DiskFile, Env, OpenMode};
 use headwater_record::{BatchHeader, NO_TIMESTAMP};
 
+use crate::checked_ranges::CheckedRanges;
 use crate::config::LogConfig;
 use crate::context::{Context, Counters, open_failed, read_failed};
 use crate::descriptors::FileKind;
@@ -20,7 +21,6 @@ use crate::scan::{Found, Walk, WalkError, verify_crc};
 use crate::sparse_index::{IndexEntry, SparseIndex};
 use crate::time_index::TimeEntry;
 use crate::transaction_index::AbortedEntry;
-use crate::trust::Trust;
 use crate::types::DiskFileOf;
 
 /// Largest relative offset an index entry may hold; Kafka reads it as a signed number.
@@ -43,7 +43,7 @@ pub(crate) struct Segment<E: Env> {
     /// Whether the files were closed for good, so that readers must not leave them in the descriptor cache.
     is_released: AtomicBool,
     indexes: RwLock<Indexes>,
-    trust: Mutex<Trust>,
+    checked_ranges: Mutex<CheckedRanges>,
 }
 
 /// The three indexes and the state to maintain them.
@@ -149,7 +149,7 @@ impl<E: Env> Segment<E> {
             pinned: Mutex::new(pinned),
             is_released: AtomicBool::new(false),
             indexes: RwLock::new(indexes),
-            trust: Mutex::new(Trust::new(own_from)),
+            checked_ranges: Mutex::new(CheckedRanges::new(own_from)),
         }
     }
 
@@ -243,8 +243,8 @@ impl<E: Env> Segment<E> {
         self.indexes.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn trust(&self) -> MutexGuard<'_, Trust> {
-        self.trust.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn checked_ranges(&self) -> MutexGuard<'_, CheckedRanges> {
+        self.checked_ranges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the log file: the pinned one, or one from the cache.
@@ -501,7 +501,7 @@ impl<E: Env> Segment<E> {
         let mut buffer = Vec::new();
         loop {
             while position < to
-                && let Some(until) = self.trust().checked_until(position)
+                && let Some(until) = self.checked_ranges().checked_until(position)
             {
                 position = until;
             }
@@ -518,7 +518,7 @@ impl<E: Env> Segment<E> {
             });
             match checked {
                 Ok(Some(found)) => {
-                    self.trust().add(position, found.end());
+                    self.checked_ranges().add(position, found.end());
                     position = found.end();
                 }
                 Ok(None) => return Ok(to),

@@ -16,7 +16,7 @@ mod error;
 mod error_code;
 pub mod frame;
 mod header;
-pub mod lending;
+pub mod local_response;
 mod message;
 pub mod messages;
 mod reader;

@@ -9,8 +9,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use headwater_env::Disk;
-use headwater_env::real::{LifeMark, RealDisk};
-use headwater_log::{LIFE_MARK, LOCK_FILE};
+use headwater_env::real::{LivenessMark, RealDisk};
+use headwater_log::{LIVENESS_MARK, LOCK_FILE};
 
 use crate::runtime::OwnerProcess;
 
@@ -22,7 +22,7 @@ const DELETED: &str = "-delete";
 /// A temporary directory. Dropping it removes the directory, except in a forked child.
 pub(crate) struct Temporary {
     directory: PathBuf,
-    mark: Option<LifeMark>,
+    mark: Option<LivenessMark>,
     owner: OwnerProcess,
 }
 
@@ -38,7 +38,7 @@ impl Temporary {
     /// Marks the directory for removal in case this process is killed. Must be repeated after the broker has started,
     /// because locking the directory removes the mark. A process killed in between leaves a few empty files.
     pub(crate) fn mark(&mut self) {
-        match LifeMark::make(&self.directory, LIFE_MARK) {
+        match LivenessMark::make(&self.directory, LIVENESS_MARK) {
             Ok(mark) => self.mark = Some(mark),
             Err(error) => {
                 tracing::debug!(%error, data = %self.directory.display(), "could not mark temporary directory for removal")
@@ -75,7 +75,7 @@ impl Drop for Temporary {
 
 /// Moves a leftover directory to `to`. Returns false if it is in use or should be kept.
 fn take(left: &Path, to: &Path) -> io::Result<bool> {
-    let Some(mark) = LifeMark::of_dead(left, LIFE_MARK)? else { return Ok(false) };
+    let Some(mark) = LivenessMark::of_dead(left, LIVENESS_MARK)? else { return Ok(false) };
     // A broker that opens the directory by name takes the lock first and then removes the mark.
     let Ok(_lock) = RealDisk.lock(&left.join(LOCK_FILE)) else { return Ok(false) };
     if !mark.is_in_place()? {

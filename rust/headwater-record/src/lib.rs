@@ -20,13 +20,13 @@ mod batch;
 mod builder;
 pub mod compression;
 pub mod control;
+mod filter;
 mod header;
 pub mod patch;
 mod recompress;
 mod record;
 mod recycle;
 mod scan;
-mod sift;
 mod topic_partition;
 mod uuid;
 mod validation;
@@ -37,6 +37,7 @@ pub use attributes::{Compression, TimestampType, UnknownCompression};
 pub use batch::{BatchIter, BatchView, batches};
 pub use builder::{BatchBuilder, BuildError, RecordHeader};
 pub use compression::{CompressError, DECOMPRESSED_BYTES_MAX, DecompressBuffer, DecompressError};
+pub use filter::{FilterError, Filtered, filter_records, without_records};
 pub use header::{
     BATCH_OVERHEAD, BatchError, BatchHeader, CURRENT_MAGIC, LOG_OVERHEAD, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
     NO_SEQUENCE, NO_TIMESTAMP,
@@ -46,7 +47,6 @@ pub use record::{
     HeaderView, HeadersIter, HeadersView, RecordDefect, RecordIter, RecordPosition, RecordView,
 };
 pub use recycle::Recycler;
-pub use sift::{SiftError, Sifted, sift, without_records};
 pub use topic_partition::TopicPartition;
 pub use uuid::{ParseUuidError, Uuid};
 pub use validation::{

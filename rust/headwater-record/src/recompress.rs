@@ -6,7 +6,7 @@ use std::io::{self, Write};
 
 use crate::attributes::CODEC_MASK;
 use crate::compression::{compress_into, compress_stream, with_stream};
-use crate::sift::finish;
+use crate::filter::finish;
 use crate::{
     BATCH_OVERHEAD, BatchError, BatchHeader, BatchView, BuildError, CompressError, Compression,
     DecompressError,

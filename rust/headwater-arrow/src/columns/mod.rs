@@ -15,7 +15,7 @@ use constants::{Constants, Run};
 use headers::HeadersColumn;
 use headwater_record::RecordView;
 
-use crate::requested::cast_column;
+use crate::requested_types::cast_column;
 use crate::schema::Slot;
 use crate::typed::{BadValue, Decoded, ValueDecoder};
 use crate::{BytesLayout, Column, DecodeError, Projection};

@@ -7,8 +7,8 @@ use arrow_buffer::{NullBuffer, NullBufferBuilder, OffsetBuffer, ScalarBuffer};
 use arrow_schema::{ArrowError, DataType};
 
 use super::json::{Json, Value};
-use super::leaves::leaf;
 use super::nested::{Lists, Maps, Structs};
+use super::primitives::leaf;
 use super::row::Problems;
 
 /// Maximum number of characters of an invalid value in an error message.

@@ -9,7 +9,7 @@
 //!
 //! Each value is read once, from [`json`] text into a [`row`] of [`columns`]. The reader can find the end of any value,
 //! so a value that does not match its type only makes its own field null, and fields that are not selected are skipped.
-//! [`leaves`] lists what each type accepts. `arrow-json` is not used for reading: it stops at the first invalid value
+//! [`primitives`] lists what each type accepts. `arrow-json` is not used for reading: it stops at the first invalid value
 //! of a batch, and supports neither `NaN` nor unpaired surrogates, which other writers produce.
 //!
 //! Deliberately absent: schema registries, Avro, Protobuf, and writing (see [`crate::send`]).
@@ -19,14 +19,14 @@ mod ddl;
 mod decode;
 mod infer;
 mod json;
-mod leaves;
 mod names;
 mod nested;
 mod numbers;
+mod primitives;
 mod row;
 mod schema;
+mod time_zone;
 mod type_names;
-mod zone;
 
 use arrow_schema::Fields;
 pub use ddl::DdlError;

@@ -9,7 +9,7 @@ use arrow_schema::{ArrowError, DataType, FieldRef, Fields};
 
 use super::columns::{Column, Offsets, Values, column_of, mismatch};
 use super::json::Json;
-use super::leaves::Strings;
+use super::primitives::Strings;
 use super::row::{Problems, Row};
 
 /// A column of lists. An invalid element makes the whole list null, as in Spark: omitting it would move the others.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
 
-use super::{DdlError, ddl, leaves, type_names};
+use super::{DdlError, ddl, primitives, type_names};
 
 /// The maximum nesting depth of lists, structs and maps.
 pub(super) const DEPTH_MAX: usize = 64;
@@ -34,7 +34,7 @@ pub enum ValueSchemaError {
         name: String,
     },
     /// The type cannot be read from JSON.
-    #[error("field `{name}` has type {data_type}, which cannot be read from JSON; {expected}", expected = leaves::EXPECTED)]
+    #[error("field `{name}` has type {data_type}, which cannot be read from JSON; {expected}", expected = primitives::EXPECTED)]
     Type {
         /// The path of the field.
         name: String,
@@ -141,7 +141,7 @@ fn nullable(field: &Field, name: &str, depth: usize) -> Result<FieldRef, ValueSc
             let entries = Field::new(entries.name(), DataType::Struct(pair.into()), false);
             DataType::Map(Arc::new(entries), false)
         }
-        other if leaves::reads(other) => other.clone(),
+        other if primitives::reads(other) => other.clone(),
         _ => return Err(rejected()),
     };
     Ok(Arc::new(Field::new(field.name(), data_type, true).with_metadata(field.metadata().clone())))

@@ -7,4 +7,4 @@ mod logs;
 mod model;
 mod scan;
 mod typed;
-mod typed_odd;
+mod unusual_json;

@@ -14,7 +14,7 @@ use headwater_record::Uuid;
 use tokio_util::sync::CancellationToken;
 
 use super::partition_log::LedLog;
-use super::{Coordinator, GroupCoordinator, Term, TransactionCoordinator, ending};
+use super::{Coordinator, GroupCoordinator, Term, TransactionCoordinator, end_transaction};
 
 /// The state of the task.
 pub(crate) struct Leadership<E: Env> {
@@ -56,7 +56,7 @@ impl<E: Env> Leadership<E> {
             let (groups, transactions) = (groups.clone(), transactions.clone());
             move |ending, unloaded| {
                 let (groups, coordinator) = (groups.clone(), transactions.clone());
-                let ended = ending::end(groups, coordinator, (partition, term), ending, unloaded);
+                let ended = end_transaction::end(groups, coordinator, (partition, term), ending, unloaded);
                 transactions.node.spawn("end-transaction", ended);
             }
         });

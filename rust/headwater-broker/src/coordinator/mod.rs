@@ -11,7 +11,7 @@
 mod actor;
 mod batch;
 mod clock;
-mod ending;
+mod end_transaction;
 mod groups;
 mod leadership;
 mod load;
@@ -28,7 +28,7 @@ mod transactions;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use ending::MarkerError;
+pub(crate) use end_transaction::MarkerError;
 pub(crate) use groups::GroupCoordinator;
 use headwater_controller::{MetadataImage, TopicError, TopicImage};
 use headwater_coordinator::{Refusal, Shard};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_controller::{
-    BrokerError, BrokerRegistration, Endpoint, JoinError, Membership, Newcomer, PeerError, ProposeError,
+    BrokerError, BrokerRegistration, Endpoint, JoinError, JoiningNode, Membership, PeerError, ProposeError,
 };
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
@@ -53,8 +53,9 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
             encode(&answer.map_err(ErrorCode::code))
         }
         Kind::Join => {
-            let newcomer = decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;
-            encode(&admit(&call, newcomer, request.incarnation).await)
+            let joining_node =
+                decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;
+            encode(&admit(&call, joining_node, request.incarnation).await)
         }
         Kind::Register => {
             let registration =
@@ -78,11 +79,11 @@ fn hello<E: Env>(call: &Call<E>) -> Hello {
 /// Adds a node to the cluster, if both nodes can reach each other.
 async fn admit<E: Env>(
     call: &Call<E>,
-    newcomer: Newcomer,
+    joining_node: JoiningNode,
     incarnation: Uuid,
 ) -> Result<Membership, JoinError> {
-    check_endpoints(call, &newcomer.endpoints, incarnation).await?;
-    if let Some(node_id) = newcomer.node_id {
+    check_endpoints(call, &joining_node.endpoints, incarnation).await?;
+    if let Some(node_id) = joining_node.node_id {
         check_not_running(call, node_id).await?;
     }
     if let Some(reached) = call.context.connection.local
@@ -91,7 +92,7 @@ async fn admit<E: Env>(
         tracing::debug!(%error, "cannot add a node to the cluster yet");
         return Err(ProposeError::NoQuorum.into());
     }
-    call.node.controller.join(newcomer).await
+    call.node.controller.join(joining_node).await
 }
 
 /// Checks that no running node has this id. A node that is still starting is fenced, like one that has failed, but must not

@@ -1,6 +1,6 @@
 //! The transport for clients on the same machine. Large ranges of segment files are lent: the client receives a file
 //! descriptor and reads the range itself. Everything else is written to the socket. The format is described in
-//! [`headwater_protocol::lending`].
+//! [`headwater_protocol::local_response`].
 //!
 //! Replies contain the same ranges as over TCP, because the handler has already decided what the client may read. A
 //! lent range stays readable after its segment is deleted, and occupies disk space until the client closes the
@@ -12,7 +12,7 @@ use std::io;
 use bytes::{BufMut, Bytes, BytesMut};
 use headwater_env::net::{LocalStream, ReadOnlyFile, is_cached};
 use headwater_env::{DiskFile, Env};
-use headwater_protocol::lending::{LENT, WRITTEN};
+use headwater_protocol::local_response::{BYTES_PART, FILE_RANGE_PART};
 use tokio::io::AsyncWriteExt;
 
 use super::stream::{Inbound, write_bytes};
@@ -57,7 +57,7 @@ impl<E: Env> LocalTransport<E> {
     }
 
     async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
-        self.outbound.push(part(WRITTEN, bytes.len())?.freeze());
+        self.outbound.push(part(BYTES_PART, bytes.len())?.freeze());
         self.outbound.push(bytes);
         if self.outbound.bytes >= PENDING_BYTES_MAX { self.flush().await } else { Ok(()) }
     }
@@ -65,7 +65,7 @@ impl<E: Env> LocalTransport<E> {
     /// Passes a range as a file descriptor. Returns false if the system rejects the descriptor; nothing was sent then.
     async fn lend(&mut self, file: &ReadOnlyFile, range: &FileRange<E>) -> io::Result<bool> {
         self.flush().await?;
-        let mut part = part(LENT, range.length)?;
+        let mut part = part(FILE_RANGE_PART, range.length)?;
         part.put_u64(range.position);
         let sent = match self.limits.written(self.stream.send_with_file(&part, file)).await {
             Ok(sent) => sent,
@@ -220,7 +220,7 @@ mod tests {
         read.unwrap();
         let (mut content, mut rest) = (Vec::new(), &received[..]);
         while let [kind, a, b, c, d, more @ ..] = rest {
-            assert_eq!(*kind, WRITTEN);
+            assert_eq!(*kind, BYTES_PART);
             let (bytes, after) = more.split_at(u32::from_be_bytes([*a, *b, *c, *d]) as usize);
             assert!(bytes.len() <= PENDING_BYTES_MAX);
             content.extend_from_slice(bytes);

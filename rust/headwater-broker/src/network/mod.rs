@@ -11,6 +11,7 @@
 //! ready go into an ordered queue, and replies are sent in request order. TCP, local and memory connections differ
 //! only in their [`Transport`]. Deliberately absent: TLS and SASL.
 
+mod before_joining;
 mod connection;
 mod disconnect;
 mod dispatch;
@@ -18,17 +19,16 @@ mod frame;
 mod listener;
 mod local;
 mod memory;
-mod newcomers;
 mod stream;
 mod tcp;
 
 use std::io;
 
+pub(crate) use before_joining::answer_hellos;
 use bytes::Bytes;
 pub(crate) use disconnect::disconnect_clients;
 use headwater_env::Env;
 pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
-pub(crate) use newcomers::answer_newcomers;
 
 use crate::reply::Chunk;
 use crate::request_memory::Reservation;

@@ -14,13 +14,13 @@
 //! lock on `gate`, so none is in progress while the role changes. A wait for an acknowledgement belongs to one epoch,
 //! because the same offset may contain another record in the next one.
 
-mod created;
-mod follow;
-mod marked;
+mod created_partitions;
+mod follower;
+mod pending_partitions;
 mod reconcile;
 mod replica;
 mod role;
-mod roles;
+mod role_changes;
 mod table;
 mod waiters;
 
@@ -29,22 +29,22 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub(crate) use created::CreatedPartitions;
-pub(crate) use follow::{FollowError, Position};
+pub(crate) use created_partitions::CreatedPartitions;
+pub(crate) use follower::{FollowError, Position};
 use headwater_env::Env;
 use headwater_log::{
     AppendError, Appended, Isolation, Log, LogListener, Origin, ReadError, Slice, StorageError,
 };
 use headwater_record::{TopicPartition, Uuid};
-pub(crate) use marked::Marked;
-use marked::Watchers;
+pub(crate) use pending_partitions::PendingPartitions;
+use pending_partitions::Watchers;
 pub(crate) use reconcile::open_partitions;
 use replica::Durability;
 pub(crate) use replica::{Event, FollowerPosition, FollowerReport, IsrProposal, Members};
 pub(crate) use role::Assignment;
 pub use role::LocalReplica;
 use role::Role;
-pub(crate) use roles::change_roles;
+pub(crate) use role_changes::change_roles;
 pub(crate) use table::{PartitionTable, TopicEntry, Unavailable};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -72,7 +72,7 @@ pub(crate) struct Partition<E: Env> {
     /// Fetches of followers.
     watchers: Watchers,
     /// Marks partitions of which a follower has caught up.
-    caught_up: Arc<Marked>,
+    caught_up: Arc<PendingPartitions>,
     /// `replica.lag.time.max.ms`.
     lag_max: Duration,
     /// When an append last failed because the disk of this leader was full.
@@ -124,7 +124,7 @@ impl<E: Env> Partition<E> {
         topic_id: Uuid,
         log: Log<E>,
         settings: Arc<TopicSettings>,
-        caught_up: Arc<Marked>,
+        caught_up: Arc<PendingPartitions>,
         lag_max: Duration,
     ) -> Arc<Partition<E>> {
         let partition = Arc::new(Partition {
@@ -274,7 +274,7 @@ impl<E: Env> Partition<E> {
 
     /// Marks this partition in `marked` when records are appended or its role ends, but only once. Call this before reading
     /// the log. Used by fetches of followers.
-    pub(crate) fn mark_next_change(&self, marked: &Arc<Marked>) {
+    pub(crate) fn mark_next_change(&self, marked: &Arc<PendingPartitions>) {
         self.watchers.add(marked);
     }
 

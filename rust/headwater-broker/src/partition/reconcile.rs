@@ -2,7 +2,7 @@
 //!
 //! One task watches the metadata. It creates new logs durably, deletes those of deleted topics and of partitions that have
 //! moved to other brokers, applies changed configs, and then replaces the partition table. CreateTopics is answered once the table contains the topic. The
-//! roles of existing replicas are changed by [`roles`](super::roles), which never waits for the disk.
+//! roles of existing replicas are changed by [`role_changes`](super::role_changes), which never waits for the disk.
 //!
 //! If a log cannot be created, because the disk is full or the process has too many open files, other replicas take over
 //! and the creation is retried.
@@ -21,7 +21,7 @@ use headwater_log::{
 };
 use headwater_record::{TopicPartition, Uuid};
 
-use super::roles::{apply_roles, take_role};
+use super::role_changes::{apply_roles, take_role};
 use super::table::{PartitionTable, Slot, TopicEntry};
 use super::{CreatedPartitions, Partition};
 use crate::config::TopicSettings;

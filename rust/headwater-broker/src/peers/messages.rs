@@ -17,7 +17,7 @@ pub(crate) enum Kind {
     Hello,
     /// [`TransactionQuestion`], answered with a `Result<(), i16>` that contains a Kafka error code.
     Transaction,
-    /// A `Newcomer` that wants to join the cluster, answered with its `Membership` or a `JoinError`.
+    /// A `JoiningNode` that wants to join the cluster, answered with its `Membership` or a `JoinError`.
     Join,
     /// The `BrokerRegistration` of a member that does not know the leader, answered with a `Result<i64, BrokerError>`.
     Register,

@@ -28,7 +28,7 @@ use session::Key;
 use tokio::sync::{Notify, watch};
 
 use crate::node::Node;
-use crate::partition::{Marked, Partition};
+use crate::partition::{Partition, PendingPartitions};
 
 /// The partitions that are followed from one node, by topic id and index.
 type Followed<E> = BTreeMap<Key, Arc<Partition<E>>>;
@@ -38,7 +38,7 @@ pub(crate) struct Replication<E: Env> {
     leaders: Mutex<BTreeMap<i32, Leader<E>>>,
     /// Notified when a leader is added.
     added: Notify,
-    caught_up: Arc<Marked>,
+    caught_up: Arc<PendingPartitions>,
 }
 
 /// Another node, which leads partitions that this broker follows.
@@ -55,7 +55,7 @@ impl<E: Env> Replication<E> {
     }
 
     /// Returns the set in which partitions mark that a follower could join their ISR.
-    pub(crate) fn caught_up(&self) -> Arc<Marked> {
+    pub(crate) fn caught_up(&self) -> Arc<PendingPartitions> {
         self.caught_up.clone()
     }
 

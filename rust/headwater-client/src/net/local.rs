@@ -1,5 +1,5 @@
 //! Reads responses from a local socket. A response consists of bytes and of ranges of files that the broker lends, in
-//! the format of [`headwater_protocol::lending`].
+//! the format of [`headwater_protocol::local_response`].
 //!
 //! The result is the same frame that TCP would deliver. Every error in a response, including an unreadable file, is
 //! `InvalidData`; the pool then uses TCP for a while.
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use headwater_env::net::{LocalStream, ReadOnlyFile};
-use headwater_protocol::lending::{LENT, WRITTEN};
+use headwater_protocol::local_response::{BYTES_PART, FILE_RANGE_PART};
 use headwater_record::Recycler;
 
 use super::transport::{LARGE_BYTES, RESERVE_BYTES_MAX, frame_length};
@@ -59,8 +59,8 @@ impl LocalReader {
                 return Err(broken("a part extends beyond the end of the response"));
             }
             match kind {
-                WRITTEN => self.written(part, &mut frame).await?,
-                LENT => {
+                BYTES_PART => self.written(part, &mut frame).await?,
+                FILE_RANGE_PART => {
                     let position = u64::from_be_bytes(self.array().await?);
                     let file =
                         self.files.pop_front().ok_or_else(|| broken("a part arrived without its file"))?;
@@ -147,11 +147,11 @@ mod tests {
     }
 
     fn written(bytes: &[u8]) -> Vec<u8> {
-        [&[WRITTEN][..], &(bytes.len() as u32).to_be_bytes(), bytes].concat()
+        [&[BYTES_PART][..], &(bytes.len() as u32).to_be_bytes(), bytes].concat()
     }
 
     fn lent(position: u64, length: usize) -> Vec<u8> {
-        [&[LENT][..], &(length as u32).to_be_bytes(), &position.to_be_bytes()].concat()
+        [&[FILE_RANGE_PART][..], &(length as u32).to_be_bytes(), &position.to_be_bytes()].concat()
     }
 
     /// An open file of `length` bytes that is already deleted.
@@ -225,7 +225,7 @@ mod tests {
         far.send_with_file(&1_000_000_u32.to_be_bytes(), &file).await.unwrap();
         let sending = async {
             // A part that never ends, with one more file for each of its bytes.
-            far.send_with_file(&[WRITTEN, 0, 0, 255, 255], &file).await.unwrap();
+            far.send_with_file(&[BYTES_PART, 0, 0, 255, 255], &file).await.unwrap();
             while far.send_with_file(&[0], &file).await.is_ok() {}
         };
         let receiving = async {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use headwater_env::net::{self, MemoryConnection, MemoryNetwork, connect_local};
-use headwater_protocol::lending::LOCAL_NAME_PREFIX;
+use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Recycler;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::sealed::Identity;
+use super::sealed_batches::Identity;
 use crate::error::ClientError;
 
 /// The transaction of a batch. Assigned with its first record, and unaffected by later changes of the producer.

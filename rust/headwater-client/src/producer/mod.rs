@@ -7,7 +7,7 @@ mod accumulator;
 mod delivery;
 mod gate;
 mod response;
-mod sealed;
+mod sealed_batches;
 mod sender;
 mod transaction;
 

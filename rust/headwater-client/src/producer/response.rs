@@ -4,7 +4,7 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::produce::PartitionProduceResponse;
 
 use super::delivery::Delivered;
-use super::sealed::{PartitionState, Sealed};
+use super::sealed_batches::{PartitionState, Sealed};
 use crate::error::ClientError;
 
 /// What to do with a batch.

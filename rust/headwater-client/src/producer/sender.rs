@@ -3,8 +3,8 @@
 //! One task owns all of this state, so it needs no lock. It wakes when a batch is full, when a linger or a retry is
 //! due, when a response arrives and when metadata changes. Without pending work it sleeps without a timer.
 
-mod identity;
-mod settle;
+mod complete_batches;
+mod producer_id;
 mod transaction;
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::accumulator::{Accumulator, PartitionQueue, Partitions, Readiness};
 use super::delivery::{DeliveryResult, DeliverySink};
-use super::sealed::{Identity, PartitionState, Sealed};
+use super::sealed_batches::{Identity, PartitionState, Sealed};
 use super::transaction::Transactions;
 use crate::client::Client;
 use crate::config::Acks;

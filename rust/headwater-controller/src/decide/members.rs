@@ -17,7 +17,7 @@ pub(crate) const FIRST_RAFT_ID: u64 = 1;
 
 /// A request to join the cluster from a node that belongs to none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Newcomer {
+pub struct JoiningNode {
     /// Random id, generated when its metadata directory was created.
     pub directory: Uuid,
     /// The configured node id; `None` to have one assigned.
@@ -43,25 +43,25 @@ pub struct Membership {
 /// same result.
 pub(crate) fn join(
     image: &MetadataImage,
-    newcomer: &Newcomer,
+    joining_node: &JoiningNode,
 ) -> Result<(Vec<MetadataRecord>, Membership), JoinError> {
     let level = image.features.level(METADATA_FEATURE).unwrap_or(0);
-    if level > newcomer.metadata_level_max {
-        return Err(JoinError::TooOld { cluster: level, node: newcomer.metadata_level_max });
+    if level > joining_node.metadata_level_max {
+        return Err(JoinError::TooOld { cluster: level, node: joining_node.metadata_level_max });
     }
     let cluster_id = image.cluster_id;
     let known =
-        image.raft_ids.iter().find(|(_, owner)| owner.directory == newcomer.directory && !owner.retired);
+        image.raft_ids.iter().find(|(_, owner)| owner.directory == joining_node.directory && !owner.retired);
     if let Some((raft_id, owner)) = known {
         return Ok((Vec::new(), Membership { cluster_id, node_id: owner.node_id, raft_id: *raft_id }));
     }
-    let node_id = choose_node_id(image, newcomer)?;
+    let node_id = choose_node_id(image, joining_node)?;
     let raft_id = image.raft_ids.last_key_value().map_or(FIRST_RAFT_ID, |(last, _)| last + 1);
     let record = RaftIdRecord {
         raft_id,
         node_id,
-        directory: newcomer.directory,
-        endpoints: newcomer.endpoints.clone(),
+        directory: joining_node.directory,
+        endpoints: joining_node.endpoints.clone(),
         retired: false,
     };
     Ok((vec![MetadataRecord::RaftId(record)], Membership { cluster_id, node_id, raft_id }))
@@ -69,8 +69,8 @@ pub(crate) fn join(
 
 /// Returns the configured node id, or that of the node that had the same addresses, or a new one. A machine whose disk was
 /// replaced therefore returns as the same node when it is started with the same command.
-fn choose_node_id(image: &MetadataImage, newcomer: &Newcomer) -> Result<i32, JoinError> {
-    let Newcomer { node_id: wanted, endpoints, .. } = newcomer;
+fn choose_node_id(image: &MetadataImage, joining_node: &JoiningNode) -> Result<i32, JoinError> {
+    let JoiningNode { node_id: wanted, endpoints, .. } = joining_node;
     let candidates = image.brokers.iter().filter(|broker| {
         let has_addresses =
             !endpoints.is_empty() && endpoints.iter().all(|endpoint| broker.endpoints.contains(endpoint));
@@ -129,12 +129,12 @@ mod tests {
     use crate::image::BrokerState;
     use crate::records::BrokerRecord;
 
-    fn newcomer(directory: u8, node_id: Option<i32>) -> Newcomer {
-        Newcomer { directory: uuid(directory), node_id, endpoints: vec![], metadata_level_max: 1 }
+    fn joining_node(directory: u8, node_id: Option<i32>) -> JoiningNode {
+        JoiningNode { directory: uuid(directory), node_id, endpoints: vec![], metadata_level_max: 1 }
     }
 
-    fn admit(image: &mut MetadataImage, newcomer: &Newcomer) -> Membership {
-        let (records, membership) = join(image, newcomer).unwrap();
+    fn admit(image: &mut MetadataImage, joining_node: &JoiningNode) -> Membership {
+        let (records, membership) = join(image, joining_node).unwrap();
         replay(image, &records);
         membership
     }
@@ -147,7 +147,7 @@ mod tests {
             vec![Endpoint { name: "PLAINTEXT".into(), host: format!("host-{node_id}"), port: 9092 }]
         };
         for node_id in [1, 2] {
-            let (records, member) = join(&image, &newcomer(node_id as u8, None)).unwrap();
+            let (records, member) = join(&image, &joining_node(node_id as u8, None)).unwrap();
             replay(&mut image, &records);
             let fenced = BrokerRecord {
                 state: BrokerState::Fenced,
@@ -156,29 +156,30 @@ mod tests {
             };
             replay(&mut image, &[MetadataRecord::Broker(fenced)]);
         }
-        let (records, first) = join(&image, &Newcomer { endpoints: at(1), ..newcomer(11, None) }).unwrap();
+        let (records, first) =
+            join(&image, &JoiningNode { endpoints: at(1), ..joining_node(11, None) }).unwrap();
         assert_eq!(first.node_id, 1);
         replay(&mut image, &records);
-        let second = join(&image, &Newcomer { endpoints: at(2), ..newcomer(12, None) });
+        let second = join(&image, &JoiningNode { endpoints: at(2), ..joining_node(12, None) });
         assert!(matches!(second, Err(JoinError::OnlyCopy { node_id: 2, .. })), "{second:?}");
     }
 
     #[test]
     fn a_wiped_directory_gets_a_new_raft_id() {
         let mut image = MetadataImage::empty(Uuid::ZERO);
-        let first = admit(&mut image, &newcomer(1, Some(7)));
+        let first = admit(&mut image, &joining_node(1, Some(7)));
         assert_eq!((first.node_id, first.raft_id), (7, FIRST_RAFT_ID));
-        assert_eq!(join(&image, &newcomer(1, Some(7))), Ok((vec![], first)), "asked again");
-        let wiped = admit(&mut image, &newcomer(2, Some(7)));
+        assert_eq!(join(&image, &joining_node(1, Some(7))), Ok((vec![], first)), "asked again");
+        let wiped = admit(&mut image, &joining_node(2, Some(7)));
         assert_eq!((wiped.node_id, wiped.raft_id), (7, first.raft_id + 1));
-        let other = admit(&mut image, &newcomer(3, None));
+        let other = admit(&mut image, &joining_node(3, None));
         assert_eq!((other.node_id, other.raft_id), (8, wiped.raft_id + 1));
     }
 
     #[test]
     fn a_running_nodes_id_is_not_given_away() {
         let image = cluster(2, &[]);
-        assert!(matches!(join(&image, &newcomer(9, Some(2))), Err(JoinError::Taken { node_id: 2, .. })));
-        assert_eq!(join(&image, &newcomer(9, None)).unwrap().1.node_id, 3);
+        assert!(matches!(join(&image, &joining_node(9, Some(2))), Err(JoinError::Taken { node_id: 2, .. })));
+        assert_eq!(join(&image, &joining_node(9, None)).unwrap().1.node_id, 3);
     }
 }

@@ -16,7 +16,7 @@
 //! | task | started by | ends | waits for |
 //! |---|---|---|---|
 //! | `metadata-decider` | `Controller::open` | shutdown, or the last controller dropped | a bounded queue of commands |
-//! | `metadata-steward` | `Controller::open` | shutdown, or the last controller dropped | leadership, sessions, images |
+//! | `metadata-monitor` | `Controller::open` | shutdown, or the last controller dropped | leadership, sessions, images |
 //! | `metadata-flusher` | `Quorum::open` | shutdown, or the quorum dropped | `Wal::write` |
 //! | `metadata-snapshots` | `Quorum::open` | shutdown, or the quorum dropped | a commit that found the log long |
 //! | `metadata-raft`: openraft's core, state machine, tick, one per member | openraft | `Raft::shutdown`, or the last `Raft` dropped | openraft's channels |

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_controller::{
-    Answer, BrokerError, BrokerRegistration, BrokerState, Controller, ControllerOptions, Endpoint, Lane,
-    MetadataImage, NewTopic, Newcomer, Owner, Peer, ProposeError, TopicError, Transport, TransportError,
+    Answer, BrokerError, BrokerRegistration, BrokerState, Controller, ControllerOptions, Endpoint,
+    JoiningNode, Lane, MetadataImage, NewTopic, Owner, Peer, ProposeError, TopicError, Transport,
+    TransportError,
 };
 use headwater_env::Env;
 use headwater_env::net::{Connection, Listener};
@@ -180,13 +181,13 @@ impl Cluster {
     async fn join(&mut self, index: usize) {
         let node = &self.nodes[index];
         let directory_id = Uuid::random(|bytes| node.env.fill_random(bytes));
-        let newcomer = Newcomer {
+        let joining_node = JoiningNode {
             directory: directory_id,
             node_id: Some(node.id),
             endpoints: node.endpoints(),
             metadata_level_max: headwater_controller::METADATA_LEVEL_MAX,
         };
-        let joined = self.running().controller().join(newcomer).await.unwrap();
+        let joined = self.running().controller().join(joining_node).await.unwrap();
         Owner::join(&node.env, &directory(), directory_id, joined).unwrap();
         self.nodes[index].start().await;
     }

@@ -17,11 +17,11 @@ pub enum TransactionRequest {
     Change(ChangeRequest),
     /// Is this partition in the open transaction? Answered with [`TransactionReply::Verified`].
     Verify(VerifyRequest),
-    /// The markers of an [`Ending`] are written. Answered with [`TransactionReply::Ended`].
+    /// The markers of an [`EndingTransaction`] are written. Answered with [`TransactionReply::Ended`].
     Ended {
         /// The transactional id.
         id: Name,
-        /// The revision from the [`Ending`].
+        /// The revision from the [`EndingTransaction`].
         revision: u64,
     },
     /// DescribeTransactions, one id. Answered with [`TransactionReply::Described`].
@@ -125,7 +125,7 @@ pub struct VerifyRequest {
 /// A transaction whose outcome is decided. The runtime must write its markers, retrying until all are written, and then
 /// send [`TransactionRequest::Ended`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ending {
+pub struct EndingTransaction {
     /// The transactional id.
     pub id: Name,
     /// The producer that the markers name. In version 2, its epoch is higher than that of the transaction's records.

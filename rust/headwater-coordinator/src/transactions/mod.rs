@@ -11,7 +11,7 @@
 //!                                    └───────────────────────┴─▶ PrepareAbort ─▶ CompleteAbort ───┘
 //! ```
 //!
-//! The outcome is final once the Prepare record is committed. The shard then emits an [`Ending`] as an effect: the
+//! The outcome is final once the Prepare record is committed. The shard then emits an [`EndingTransaction`] as an effect: the
 //! runtime writes the markers to the partitions and sends [`TransactionRequest::Ended`].
 //!
 //! Different from Kafka: an EndTxn, and any request that arrives while a transaction is ending, waits in the shard
@@ -308,7 +308,7 @@ impl TransactionShard {
 impl Shard for TransactionShard {
     type Request = TransactionRequest;
     type Reply = TransactionReply;
-    type Effect = Ending;
+    type Effect = EndingTransaction;
     type Then = Infallible;
     type Cursor = Name;
 

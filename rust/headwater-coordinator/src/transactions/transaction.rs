@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use headwater_record::TopicPartition;
 
 use super::error::TransactionError;
-use super::message::{Ending, TransactionVersion};
+use super::message::{EndingTransaction, TransactionVersion};
 use super::state::TransactionState;
 use crate::shard::{Name, Producer};
 
@@ -249,8 +249,8 @@ impl Transaction {
     }
 
     /// Returns the markers to write, if the outcome is decided.
-    pub(super) fn ending(&self, id: &Name, revision: u64) -> Option<Ending> {
-        self.state.is_ending().then(|| Ending {
+    pub(super) fn ending(&self, id: &Name, revision: u64) -> Option<EndingTransaction> {
+        self.state.is_ending().then(|| EndingTransaction {
             id: id.clone(),
             producer: self.producer,
             version: self.version,

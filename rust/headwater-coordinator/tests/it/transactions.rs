@@ -76,7 +76,7 @@ impl Driver {
         self.advance(0);
     }
 
-    fn send_ended(&mut self, ending: &Ending) -> ReplyToken {
+    fn send_ended(&mut self, ending: &EndingTransaction) -> ReplyToken {
         self.send(TransactionRequest::Ended { id: ending.id.clone(), revision: ending.revision })
     }
 
@@ -98,7 +98,7 @@ impl Driver {
         producer: Producer,
         commit: bool,
         version: TransactionVersion,
-    ) -> (ReplyToken, Ending) {
+    ) -> (ReplyToken, EndingTransaction) {
         let fresh_id = Some(9_000 + self.log.len() as i64);
         let change = Change::End { producer, commit, version };
         let token =
@@ -144,7 +144,7 @@ fn markers_are_written_after_the_decision_and_complete_the_transaction() {
     assert!(driver.is_waiting(ending) && driver.effects.is_empty(), "the decision must be committed first");
     driver.commit();
     driver.hold = false;
-    let expected = Ending {
+    let expected = EndingTransaction {
         id: "tx".into(),
         producer,
         version: V1,
@@ -498,7 +498,7 @@ fn run(events: Vec<Event>, version: TransactionVersion) {
     let mut driver = Driver::new();
     let mut producers = [Producer { id: -1, epoch: -1 }; 2];
     let mut waiting: Vec<(usize, ReplyToken)> = Vec::new();
-    let mut decided: Vec<Ending> = Vec::new();
+    let mut decided: Vec<EndingTransaction> = Vec::new();
     for (step, event) in events.into_iter().enumerate() {
         let (who, change) = match event {
             Event::Init { who, keeps } => {
@@ -542,7 +542,7 @@ fn run(events: Vec<Event>, version: TransactionVersion) {
     for (index, ending) in decided.iter().enumerate() {
         let same = decided[..index].iter().filter(|before| before.producer == ending.producer);
         // A version 1 producer has many transactions with the same epoch.
-        let contradicts = |before: &Ending| version == V2 && before.commit != ending.commit;
+        let contradicts = |before: &EndingTransaction| version == V2 && before.commit != ending.commit;
         assert!(!same.clone().any(contradicts), "{ending:?} was decided otherwise before");
     }
     driver.refuse = None;

@@ -14,8 +14,8 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::task::coop::consume_budget;
 
+use super::descriptor_reserve;
 use super::fork::Own;
-use super::reserve;
 use super::sendfile::{is_cached, read_ahead};
 use super::stream::Stream;
 
@@ -60,7 +60,7 @@ impl LocalListener {
     /// user), or means that there are no descriptors left. The listener remains usable.
     pub async fn accept(&self) -> io::Result<LocalStream> {
         let (stream, _) = self.0.accept().await?;
-        reserve::check(&stream)?;
+        descriptor_reserve::check(&stream)?;
         LocalStream::new(stream)
     }
 }

@@ -5,6 +5,7 @@
 //! ports and connections open. Deliberately absent: TLS, framing, and timeouts (use `tokio::time::timeout`).
 
 mod connection;
+mod descriptor_reserve;
 mod fork;
 mod local;
 #[cfg_attr(
@@ -12,7 +13,6 @@ mod local;
     expect(dead_code, reason = "only simulated machines have addresses and break connections")
 )]
 mod memory;
-mod reserve;
 mod sendfile;
 mod staggered;
 mod stream;

@@ -13,8 +13,8 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::{ToSocketAddrs, lookup_host};
 
+use super::descriptor_reserve;
 use super::fork::Own;
-use super::reserve;
 use super::staggered::first_success;
 use super::stream::Stream;
 
@@ -74,7 +74,7 @@ impl TcpListener {
     /// reserved for files are left. The listener remains usable.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
-        reserve::check(&stream)?;
+        descriptor_reserve::check(&stream)?;
         Ok((TcpStream::new(stream)?, peer))
     }
 

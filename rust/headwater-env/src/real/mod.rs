@@ -1,7 +1,7 @@
 //! The real environment: system clock, randomness, a tokio runtime, the file system and TCP.
 
 mod disk;
-mod life;
+mod liveness_mark;
 mod lock;
 
 use std::io;
@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 pub use disk::{RealDisk, RealFile};
-pub use life::LifeMark;
+pub use liveness_mark::LivenessMark;
 use rand::TryRngCore;
 use rand::rngs::OsRng;
 use tokio::runtime::Handle;
@@ -105,7 +105,7 @@ impl Env for RealEnv {
     }
 
     fn boot_id(&self) -> Option<String> {
-        let text = life::boot_id().ok().and_then(|bytes| String::from_utf8(bytes).ok())?;
+        let text = liveness_mark::boot_id().ok().and_then(|bytes| String::from_utf8(bytes).ok())?;
         Some(text.trim_end().to_owned())
     }
 

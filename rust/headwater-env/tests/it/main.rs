@@ -6,7 +6,7 @@ mod crash;
 mod disks;
 mod faults;
 mod fork;
-mod life;
+mod liveness_mark;
 #[cfg(target_os = "linux")]
 mod local;
 mod lock;

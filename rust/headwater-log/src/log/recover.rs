@@ -247,7 +247,7 @@ impl<E: Env> Recovery<'_, E> {
         let aborted_lost = self.open_aborted(base, &mut indexes, self.hints.clean_shutdown)?;
         let segment = Segment::new(self.folder, base, size, size, None, indexes);
         if let Some(from) = scan.checked_from {
-            segment.trust().add(from, size);
+            segment.checked_ranges().add(from, size);
             report.scanned_bytes += size - from;
         }
         Ok(OpenedSegment {

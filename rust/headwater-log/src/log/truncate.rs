@@ -279,7 +279,7 @@ impl<E: Env> Log<E> {
         self.0.reloaded_to.store(end, Ordering::Relaxed);
         active.set_size(position);
         active.set_durable(active.durable().min(position));
-        active.trust().truncate(position);
+        active.checked_ranges().truncate(position);
         let mut published = self.0.published_mut();
         published.generation += 1;
         published.log_end = end;

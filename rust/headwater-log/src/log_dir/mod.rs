@@ -30,7 +30,7 @@ pub(crate) use metadata::Metadata;
 pub(crate) use offsets::{CLEAN_MARKER, read as read_offsets};
 use offsets::{Offsets, Written};
 pub use read_only::{ReadOnlyDir, ReadOnlyLog};
-pub use temporary::{LIFE_MARK, LOCK_FILE, lock_to_keep};
+pub use temporary::{LIVENESS_MARK, LOCK_FILE, lock_to_keep};
 use tokio::sync::watch;
 
 use crate::config::{LogConfig, LogIdentity, OpenHints};

@@ -1,6 +1,6 @@
 //! Temporary data directories, which are created for brokers without a configured directory.
 //!
-//! Such a directory contains a file that its process keeps locked ([`LIFE_MARK`]). If a broker was killed, another
+//! Such a directory contains a file that its process keeps locked ([`LIVENESS_MARK`]). If a broker was killed, another
 //! process may delete its directory: it checks that the process is dead, locks the directory, and checks that the file
 //! still exists. Opening the directory by name removes the file, so that the data is kept.
 
@@ -12,7 +12,7 @@ use headwater_env::{DirLock, Disk, LockError};
 /// The file that every user of a data directory keeps locked, including Kafka.
 pub const LOCK_FILE: &str = ".lock";
 /// The file that marks a data directory as temporary: it may be deleted once its process is dead.
-pub const LIFE_MARK: &str = ".temporary";
+pub const LIVENESS_MARK: &str = ".temporary";
 
 /// Locks a data directory and removes the mark of a temporary one, so that it is kept.
 ///
@@ -20,7 +20,7 @@ pub const LIFE_MARK: &str = ".temporary";
 /// [`LockError::Held`] names the process that holds the lock.
 pub fn lock_to_keep(disk: &impl Disk, directory: &Path) -> Result<DirLock, LockError> {
     let lock = disk.lock(&directory.join(LOCK_FILE))?;
-    let path = directory.join(LIFE_MARK);
+    let path = directory.join(LIVENESS_MARK);
     match disk.remove_file(&path) {
         Err(source) if source.kind() != io::ErrorKind::NotFound => Err(LockError::Io { path, source }),
         _ => Ok(lock),

@@ -13,7 +13,7 @@ use std::process::Command;
 use serde_json::Value;
 use xtask::schema::{Declaration, Default, Field, Kind, Struct, Type, Versions};
 
-use crate::specimen::declarations;
+use crate::sample_messages::declarations;
 
 const JAR: &str = "HEADWATER_KAFKA_CLIENTS_JAR";
 

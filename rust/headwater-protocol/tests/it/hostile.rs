@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use crate::allocations::peak;
 use crate::cases;
 use crate::entry::Entry;
-use crate::specimen::{Dice, Style, declaration, specimen, unsigned_varint};
+use crate::sample_messages::{Dice, Style, declaration, sample_message, unsigned_varint};
 use crate::table::MESSAGES;
 
 /// Decodes a message, and fails if that used more memory than allowed for the frame.
@@ -59,7 +59,7 @@ proptest! {
         for entry in MESSAGES {
             let declaration = declaration(entry.name);
             for version in entry.versions.0..=entry.versions.1 {
-                let mut bytes = specimen(declaration, version, seed, Style::UnknownTags);
+                let mut bytes = sample_message(declaration, version, seed, Style::UnknownTags);
                 mutate(&mut bytes, &mut dice);
                 decode_within_limits(entry, version, bytes)?;
             }
@@ -102,7 +102,7 @@ proptest! {
 fn truncated_messages_are_errors() {
     for entry in MESSAGES {
         let version = entry.versions.1;
-        let bytes = Bytes::from(specimen(declaration(entry.name), version, 5, Style::Canonical));
+        let bytes = Bytes::from(sample_message(declaration(entry.name), version, 5, Style::Canonical));
         for length in 0..bytes.len() {
             let result = (entry.decode)(bytes.slice(..length), version);
             assert!(result.is_err(), "{} of {} bytes of {}: {result:?}", length, bytes.len(), entry.name);

@@ -1,6 +1,6 @@
 //! Tests that cover every message in every version.
 //!
-//! `specimen` builds valid messages from the schema, independently of the generated code. The other modules use
+//! `sample_messages` builds valid messages from the schema, independently of the generated code. The other modules use
 //! them to check the generated code, and compare it with the crate `kafka-protocol` and with Apache Kafka's
 //! definitions. Set `PROPTEST_CASES` to run more cases.
 
@@ -13,8 +13,8 @@ mod golden;
 mod hostile;
 mod oracle;
 mod round_trip;
+mod sample_messages;
 mod semantics;
-mod specimen;
 mod table;
 
 use proptest::test_runner::Config;

@@ -7,7 +7,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, Message};
 use proptest::prelude::*;
 
 use crate::cases;
-use crate::specimen::{Style, declaration, specimen};
+use crate::sample_messages::{Style, declaration, sample_message};
 use crate::table::MESSAGES;
 
 struct Oracle {
@@ -249,7 +249,7 @@ proptest! {
             let Some(oracle) = oracles.get(entry.name) else { continue };
             let declaration = declaration(entry.name);
             for version in entry.versions.0..=entry.versions.1.min(oracle.versions.1) {
-                let bytes = Bytes::from(specimen(declaration, version, seed, Style::Canonical));
+                let bytes = Bytes::from(sample_message(declaration, version, seed, Style::Canonical));
                 let at = format!("{} {version}", entry.name);
                 let ours = (entry.round_trip)(bytes.clone(), version);
                 let ours = ours.map_err(|e| TestCaseError::fail(format!("{at}: {e}")))?;

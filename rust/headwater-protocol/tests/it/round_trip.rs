@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::cases;
-use crate::specimen::{Style, declaration, declarations, specimen};
+use crate::sample_messages::{Style, declaration, declarations, sample_message};
 use crate::table::MESSAGES;
 
 #[test]
@@ -25,7 +25,7 @@ proptest! {
         for entry in MESSAGES {
             let declaration = declaration(entry.name);
             for version in entry.versions.0..=entry.versions.1 {
-                let bytes = Bytes::from(specimen(declaration, version, seed, Style::Canonical));
+                let bytes = Bytes::from(sample_message(declaration, version, seed, Style::Canonical));
                 let outcome = (entry.round_trip)(bytes.clone(), version);
                 let outcome = outcome.map_err(|e| TestCaseError::fail(format!("{} {version}: {e}", entry.name)))?;
                 prop_assert_eq!(outcome.left, 0, "{} {}", entry.name, version);
@@ -39,8 +39,8 @@ proptest! {
         for entry in MESSAGES {
             let declaration = declaration(entry.name);
             for version in entry.versions.0..=entry.versions.1 {
-                let plain = Bytes::from(specimen(declaration, version, seed, Style::Canonical));
-                let tagged = Bytes::from(specimen(declaration, version, seed, Style::UnknownTags));
+                let plain = Bytes::from(sample_message(declaration, version, seed, Style::Canonical));
+                let tagged = Bytes::from(sample_message(declaration, version, seed, Style::UnknownTags));
                 let outcome = (entry.round_trip)(tagged, version);
                 let outcome = outcome.map_err(|e| TestCaseError::fail(format!("{} {version}: {e}", entry.name)))?;
                 prop_assert_eq!(outcome.left, 0, "{} {}", entry.name, version);

@@ -13,14 +13,14 @@ use tokio::time::Instant;
 
 use super::session::{Kind, TopicKey, Wanted};
 use super::{Bounds, Found, is_enough, read_all};
-use crate::partition::{FollowerPosition, FollowerReport, Marked};
+use crate::partition::{FollowerPosition, FollowerReport, PendingPartitions};
 use crate::server::Call;
 
 /// The follower that sent a request.
 pub(super) struct Follower {
     pub(super) report: FollowerReport,
     /// Where partitions mark that they have changed since they were read.
-    pub(super) changed: Arc<Marked>,
+    pub(super) changed: Arc<PendingPartitions>,
 }
 
 /// Returns the follower that sent the request, if it is one. Before version 15 followers do not send their broker

@@ -23,7 +23,7 @@ use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
 use tokio::time::Instant;
 
-use crate::partition::Marked;
+use crate::partition::PendingPartitions;
 
 /// A session that was unused for this long can be replaced by a new one.
 const STALE_AFTER_MS: i64 = 120_000;
@@ -108,7 +108,7 @@ pub(crate) struct Session {
     /// The positions of the partitions to read. For consumers, these are all.
     unread: BTreeSet<u64>,
     /// Where the other partitions mark that they have changed.
-    changed: Arc<Marked>,
+    changed: Arc<PendingPartitions>,
     /// When the other partitions were last checked.
     checked_at: Option<Instant>,
 }
@@ -125,7 +125,7 @@ pub(crate) enum Kind {
         /// The node id of a follower.
         follower: Option<i32>,
         /// Where partitions mark that they have changed.
-        changed: Arc<Marked>,
+        changed: Arc<PendingPartitions>,
     },
     /// It continues this session.
     Incremental(Arc<Mutex<Session>>),
@@ -133,7 +133,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// Returns the set in which partitions mark that they have changed. Only used for followers.
-    pub(crate) fn changed(&self) -> Arc<Marked> {
+    pub(crate) fn changed(&self) -> Arc<PendingPartitions> {
         match self {
             Kind::Sessionless => Arc::default(),
             Kind::Full { changed, .. } => changed.clone(),
@@ -375,7 +375,7 @@ fn deduplicate(all: Vec<Wanted>) -> Vec<Wanted> {
 }
 
 impl Session {
-    fn new(uses_ids: bool, follower: Option<i32>, changed: Arc<Marked>) -> Session {
+    fn new(uses_ids: bool, follower: Option<i32>, changed: Arc<PendingPartitions>) -> Session {
         Session {
             id: 0,
             epoch: 1,

@@ -4,7 +4,7 @@
 //! offsets are committed only after their records have been written to stdout, so records lost in a broken pipe are
 //! read again.
 
-mod reading;
+mod poll_loop;
 mod start;
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::Args;
 use headwater_client::{Consumer, ConsumerConfig};
 use headwater_record::TopicPartition;
-use reading::Reading;
+use poll_loop::Reading;
 use start::From;
 
 use crate::arguments::examples;

@@ -1,7 +1,7 @@
 //! The group task of one consumer.
 
+mod heartbeat;
 mod join;
-mod steady;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

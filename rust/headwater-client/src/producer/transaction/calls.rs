@@ -16,7 +16,7 @@ use crate::coordinators::Kind;
 use crate::error::ClientError;
 use crate::offsets::{GroupMetadata, OffsetAndMetadata};
 use crate::producer::accumulator::Accumulator;
-use crate::producer::sealed::Identity;
+use crate::producer::sealed_batches::Identity;
 use crate::runtime::Backoff;
 
 /// The first pause before a retry. Usually the coordinator is still writing the markers of the last transaction.

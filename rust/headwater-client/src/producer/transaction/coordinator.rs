@@ -26,7 +26,7 @@ use crate::client::{Client, Destination};
 use crate::error::ClientError;
 use crate::net::Lane;
 use crate::offsets::{GroupMetadata, OffsetAndMetadata, by_topic};
-use crate::producer::sealed::Identity;
+use crate::producer::sealed_batches::Identity;
 
 const INIT_PRODUCER_ID_VERSION_MAX: i16 = 5;
 /// Later ones are for brokers.

@@ -7,7 +7,7 @@ use headwater_record::TopicPartition;
 
 use crate::error::ClientError;
 use crate::producer::gate::Stamp;
-use crate::producer::sealed::Identity;
+use crate::producer::sealed_batches::Identity;
 
 /// The phases of a transactional producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use crate::config::ProducerConfig;
 use crate::error::ClientError;
 use crate::fake::{FakeBroker, Fault, Script};
 use crate::net::Bootstrap;
-use crate::producer::sealed::Identity;
+use crate::producer::sealed_batches::Identity;
 use crate::producer::{ProduceRecord, Producer};
 use crate::runtime::Runtime;
 

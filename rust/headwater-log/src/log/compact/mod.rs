@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A pass first reads the keys of records that arrived since the last pass ([`keys`]). Then it filters all segments
-//! from the log start ([`sift`]). It drops replaced records, records of aborted transactions, and tombstones and
+//! from the log start ([`filter`]). It drops replaced records, records of aborted transactions, and tombstones and
 //! markers that are older than `delete.retention.ms`. Offsets never change. The new file replaces the old one in a
 //! single rename ([`replace`]), so a crash leaves either the old or the new version.
 //!
@@ -15,18 +15,18 @@
 //! index would have to be removed in the same atomic step.
 
 mod files;
+mod filter;
 mod keys;
 mod replace;
-mod sift;
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
+use filter::SegmentFilter;
 use headwater_env::Env;
-use headwater_record::{BatchError, BatchHeader, BatchView, DecompressBuffer, SiftError};
+use headwater_record::{BatchError, BatchHeader, BatchView, DecompressBuffer, FilterError};
 use keys::Newest;
-use sift::Sieve;
 
 use super::Log;
 use crate::context::read_failed;
@@ -116,13 +116,13 @@ impl<E: Env> Log<E> {
     fn compact_alone(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
         let Some(scope) = self.compactable(now_ms)? else { return Ok(Compacted::default()) };
         let newest = Newest::read(self, &scope, keys_max)?;
-        let mut sieve = Sieve::new(self, &scope, &newest, now_ms)?;
+        let mut filter = SegmentFilter::new(self, &scope, &newest, now_ms)?;
         let mut compacted = Compacted::default();
         let is_known = |segment: &&Arc<Segment<E>>| segment.base_offset() < newest.mapped_to();
         for segment in scope.segments.iter().take_while(is_known) {
-            let Some(sifted) = sieve.sift_segment(self, segment)? else { continue };
-            let size = sifted.size();
-            if !self.replace(segment, sifted, scope.generation)? {
+            let Some(filtered) = filter.filter_segment(self, segment)? else { continue };
+            let size = filtered.size();
+            if !self.replace(segment, filtered, scope.generation)? {
                 // The log was truncated or the segment deleted meanwhile. The next pass handles the rest.
                 return Ok(compacted);
             }
@@ -257,8 +257,8 @@ impl From<BatchError> for Failure {
     }
 }
 
-impl From<SiftError> for Failure {
-    fn from(error: SiftError) -> Failure {
+impl From<FilterError> for Failure {
+    fn from(error: FilterError) -> Failure {
         Failure::Damaged(error.to_string())
     }
 }

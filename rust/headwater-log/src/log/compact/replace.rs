@@ -14,7 +14,7 @@ use std::sync::Arc;
 use headwater_env::{Disk, Env};
 
 use super::files::KINDS;
-use super::sift::SiftedSegment;
+use super::filter::FilteredSegment;
 use crate::descriptors::FileKind;
 use crate::error::StorageError;
 use crate::log::Log;
@@ -27,12 +27,12 @@ impl<E: Env> Log<E> {
     pub(super) fn replace(
         &self,
         old: &Arc<Segment<E>>,
-        new: SiftedSegment<'_, E>,
+        new: FilteredSegment<'_, E>,
         generation: u64,
     ) -> Result<bool, StorageError> {
         let context = &self.0.context;
         let disk = context.env.disk();
-        let SiftedSegment { files, size, mut indexes } = new;
+        let FilteredSegment { files, size, mut indexes } = new;
         files.write_index(FileKind::OffsetIndex, &mut indexes.offsets)?;
         files.write_index(FileKind::TimeIndex, &mut indexes.times)?;
 

@@ -20,7 +20,7 @@ use crate::peers::{Hello, Kind, PEER_VERSION, decode, encode};
 use crate::reply::{HandlerError, Reply};
 
 /// Answers other nodes on all `listeners` until the future is dropped.
-pub(crate) async fn answer_newcomers<E: Env>(
+pub(crate) async fn answer_hellos<E: Env>(
     env: &E,
     listeners: &[&net::Listener],
     limits: &Limits,
@@ -46,7 +46,7 @@ async fn accept<E: Env>(
             continue;
         };
         let (env, limits, hello, ended) = (env.clone(), limits.clone(), hello.clone(), ended.clone());
-        env.clone().spawn("answer-newcomer", async move {
+        env.clone().spawn("answer-hello", async move {
             let metrics = Metrics::new();
             let answering = async {
                 match connection {

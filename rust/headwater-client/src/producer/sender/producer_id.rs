@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::{Earliest, Event, Sender};
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::producer::sealed::Identity;
+use crate::producer::sealed_batches::Identity;
 
 impl Sender {
     // Idempotence (KIP-98, KIP-360).

@@ -52,7 +52,7 @@ pub(crate) enum Style {
 }
 
 /// Generates a message of `declaration` in `version`. The same seed yields the same values in both styles.
-pub(crate) fn specimen(declaration: &Declaration, version: i16, seed: u64, style: Style) -> Vec<u8> {
+pub(crate) fn sample_message(declaration: &Declaration, version: i16, seed: u64, style: Style) -> Vec<u8> {
     let mut maker = Maker {
         message: declaration,
         version,

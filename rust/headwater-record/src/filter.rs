@@ -15,7 +15,7 @@ use crate::{
 
 /// The result of filtering a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Sifted {
+pub enum Filtered {
     /// The batch does not change.
     Whole,
     /// A batch with fewer records, or with a delete horizon.
@@ -26,7 +26,7 @@ pub enum Sifted {
 
 /// Why a batch could not be filtered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SiftError {
+pub enum FilterError {
     /// The batch cannot be read.
     #[error(transparent)]
     Read(#[from] BatchError),
@@ -40,14 +40,14 @@ pub enum SiftError {
 /// in bytes.
 ///
 /// # Errors
-/// [`SiftError`]. The CRC is not checked, so verify it before.
-pub fn sift(
+/// [`FilterError`]. The CRC is not checked, so verify it before.
+pub fn filter_records(
     view: &BatchView<'_>,
     buffer: &mut DecompressBuffer,
     limit: usize,
     horizon_ms: i64,
     mut keep: impl FnMut(&RecordView<'_>) -> bool,
-) -> Result<Sifted, SiftError> {
+) -> Result<Filtered, FilterError> {
     let header = view.header();
     let mut kept = Vec::new();
     let mut is_whole = true;
@@ -56,12 +56,12 @@ pub fn sift(
         if keep(&record) { kept.push(record) } else { is_whole = false }
     }
     if kept.is_empty() {
-        return Ok(Sifted::Nothing);
+        return Ok(Filtered::Nothing);
     }
     let has_deletions = header.is_control() || kept.iter().any(|record| record.value.is_none());
     let horizon = (has_deletions && header.delete_horizon_ms().is_none()).then_some(horizon_ms);
     if is_whole && horizon.is_none() {
-        return Ok(Sifted::Whole);
+        return Ok(Filtered::Whole);
     }
     let mut header = BatchHeader { record_count: kept.len() as i32, ..*header };
     if let Some(horizon_ms) = horizon {
@@ -78,7 +78,7 @@ pub fn sift(
         Compression::None => batch.append(&mut records),
         codec => compress_into(codec, None, &records, &mut batch).map_err(BuildError::from)?,
     }
-    Ok(Sifted::Part(finish(header, batch)?))
+    Ok(Filtered::Part(finish(header, batch)?))
 }
 
 /// Returns an empty batch with the offset range, sequence numbers and producer of `header`.
@@ -182,7 +182,9 @@ mod tests {
             let view = BatchView::new(&bytes).expect("a batch");
             let mut buffer = DecompressBuffer::new();
             let odd = |record: &RecordView<'_>| record.offset % 2 == 1;
-            let Sifted::Part(part) = sift(&view, &mut buffer, 1 << 20, HORIZON, odd).expect("sifted") else {
+            let Filtered::Part(part) =
+                filter_records(&view, &mut buffer, 1 << 20, HORIZON, odd).expect("filtered")
+            else {
                 panic!("half of the records are removed")
             };
             let expected: Vec<_> =
@@ -199,7 +201,7 @@ mod tests {
 
             // The second time, the horizon is already set and nothing changes.
             let view = BatchView::new(&part).expect("a batch");
-            assert_eq!(sift(&view, &mut buffer, 1 << 20, 1, |_| true), Ok(Sifted::Whole));
+            assert_eq!(filter_records(&view, &mut buffer, 1 << 20, 1, |_| true), Ok(Filtered::Whole));
         }
     }
 
@@ -208,14 +210,18 @@ mod tests {
         let bytes = batch(Compression::None);
         let view = BatchView::new(&bytes).expect("a batch");
         let mut buffer = DecompressBuffer::new();
-        let mut sifted = |keep: fn(&RecordView<'_>) -> bool| sift(&view, &mut buffer, 1 << 20, HORIZON, keep);
-        let Ok(Sifted::Part(values)) = sifted(|record| record.value.is_some()) else {
+        let mut filtered =
+            |keep: fn(&RecordView<'_>) -> bool| filter_records(&view, &mut buffer, 1 << 20, HORIZON, keep);
+        let Ok(Filtered::Part(values)) = filtered(|record| record.value.is_some()) else {
             panic!("some records are removed")
         };
         assert_eq!(BatchView::new(&values).expect("a batch").header().delete_horizon_ms(), None);
-        assert_eq!(sifted(|_| false), Ok(Sifted::Nothing));
+        assert_eq!(filtered(|_| false), Ok(Filtered::Nothing));
         let view = BatchView::new(&values).expect("a batch");
-        assert_eq!(sift(&view, &mut DecompressBuffer::new(), 1 << 20, HORIZON, |_| true), Ok(Sifted::Whole));
+        assert_eq!(
+            filter_records(&view, &mut DecompressBuffer::new(), 1 << 20, HORIZON, |_| true),
+            Ok(Filtered::Whole)
+        );
     }
 
     #[test]

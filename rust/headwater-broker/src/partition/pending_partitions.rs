@@ -8,12 +8,12 @@ use tokio::sync::Notify;
 
 /// A set of partitions, by topic id and index. A single task waits for entries and takes them.
 #[derive(Debug, Default)]
-pub(crate) struct Marked {
+pub(crate) struct PendingPartitions {
     partitions: Mutex<BTreeSet<(Uuid, i32)>>,
     changed: Notify,
 }
 
-impl Marked {
+impl PendingPartitions {
     /// Adds a partition.
     pub(crate) fn mark(&self, topic_id: Uuid, partition: i32) {
         if self.lock().insert((topic_id, partition)) {
@@ -46,11 +46,11 @@ impl Marked {
 /// The sets in which a partition marks its next change. It then forgets them, so a set that is no longer used costs
 /// nothing.
 #[derive(Debug, Default)]
-pub(super) struct Watchers(Mutex<Vec<Weak<Marked>>>);
+pub(super) struct Watchers(Mutex<Vec<Weak<PendingPartitions>>>);
 
 impl Watchers {
     /// Adds a set, unless it was already added.
-    pub(super) fn add(&self, marked: &Arc<Marked>) {
+    pub(super) fn add(&self, marked: &Arc<PendingPartitions>) {
         let mut watchers = self.lock();
         watchers.retain(|watcher| watcher.strong_count() > 0);
         if !watchers.iter().any(|watcher| watcher.as_ptr() == Arc::as_ptr(marked)) {
@@ -64,7 +64,7 @@ impl Watchers {
         watchers.iter().filter_map(Weak::upgrade).for_each(|marked| marked.mark(topic_id, partition));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Weak<Marked>>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<Weak<PendingPartitions>>> {
         // Every step leaves the list consistent, so a panic elsewhere does no harm.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_change_is_marked_once_in_each_set() {
-        let (watchers, marked) = (Watchers::default(), Arc::new(Marked::default()));
+        let (watchers, marked) = (Watchers::default(), Arc::new(PendingPartitions::default()));
         watchers.add(&Arc::default());
         watchers.add(&marked);
         watchers.add(&marked);

@@ -8,16 +8,16 @@ const RANGES_MAX: usize = 64;
 
 /// The checked ranges `from..to`, sorted and disjoint. Each begins and ends at a batch border.
 #[derive(Debug, Default)]
-pub(crate) struct Trust {
+pub(crate) struct CheckedRanges {
     /// Bytes from here on were appended by this process.
     own_from: u64,
     checked: Vec<(u64, u64)>,
 }
 
-impl Trust {
+impl CheckedRanges {
     /// Creates the state of a segment in which nothing below `own_from` was checked yet.
-    pub(crate) fn new(own_from: u64) -> Trust {
-        Trust { own_from, checked: Vec::new() }
+    pub(crate) fn new(own_from: u64) -> CheckedRanges {
+        CheckedRanges { own_from, checked: Vec::new() }
     }
 
     /// Returns the end of the checked range that contains `position`; `None` if it must be checked.
@@ -68,26 +68,26 @@ mod tests {
 
     #[test]
     fn ranges_merge_and_are_cut() {
-        let mut trust = Trust::new(1000);
-        assert_eq!(trust.checked_until(0), None);
-        trust.add(100, 200);
-        trust.add(300, 400);
-        assert_eq!(trust.checked_until(150), Some(200));
-        assert_eq!(trust.checked_until(200), None);
-        trust.add(200, 300);
-        assert_eq!(trust.checked_until(100), Some(400));
-        assert_eq!(trust.checked_until(1000), Some(u64::MAX));
-        trust.truncate(350);
-        assert_eq!(trust.checked_until(349), Some(350));
-        assert_eq!(trust.checked_until(350), Some(u64::MAX));
+        let mut checked_ranges = CheckedRanges::new(1000);
+        assert_eq!(checked_ranges.checked_until(0), None);
+        checked_ranges.add(100, 200);
+        checked_ranges.add(300, 400);
+        assert_eq!(checked_ranges.checked_until(150), Some(200));
+        assert_eq!(checked_ranges.checked_until(200), None);
+        checked_ranges.add(200, 300);
+        assert_eq!(checked_ranges.checked_until(100), Some(400));
+        assert_eq!(checked_ranges.checked_until(1000), Some(u64::MAX));
+        checked_ranges.truncate(350);
+        assert_eq!(checked_ranges.checked_until(349), Some(350));
+        assert_eq!(checked_ranges.checked_until(350), Some(u64::MAX));
     }
 
     #[test]
     fn the_number_of_ranges_is_bounded() {
-        let mut trust = Trust::new(u64::MAX);
+        let mut checked_ranges = CheckedRanges::new(u64::MAX);
         for index in 0..1000 {
-            trust.add(index * 10, index * 10 + 5);
+            checked_ranges.add(index * 10, index * 10 + 5);
         }
-        assert_eq!(trust.checked.len(), RANGES_MAX);
+        assert_eq!(checked_ranges.checked.len(), RANGES_MAX);
     }
 }

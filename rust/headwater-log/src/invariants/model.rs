@@ -178,7 +178,7 @@ impl Model {
         (self.start_min, self.start_max) = (log_start, log_start);
     }
 
-    /// Checks the content of a compacted log by law 7 and adopts it.
+    /// Checks the content of a compacted log by invariant 7 and adopts it.
     pub(super) fn compacted(&mut self, found: &[u8], may_forget_tombstones: bool) {
         let mut left: BTreeMap<i64, ModelBatch> = BTreeMap::new();
         for view in batches(found) {

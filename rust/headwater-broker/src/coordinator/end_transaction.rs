@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_controller::MetadataImage;
-use headwater_coordinator::transactions::{Ending, TransactionRequest};
+use headwater_coordinator::transactions::{EndingTransaction, TransactionRequest};
 use headwater_coordinator::{EndTransaction, Refusal};
 use headwater_env::Env;
 use headwater_log::AppendError;
@@ -188,7 +188,7 @@ pub(super) async fn end<E: Env>(
     groups: Arc<GroupCoordinator<E>>,
     transactions: Arc<TransactionCoordinator<E>>,
     (partition, term): (i32, Term),
-    ending: Ending,
+    ending: EndingTransaction,
     unloaded: CancellationToken,
 ) {
     let end = if ending.commit { EndTransaction::Commit } else { EndTransaction::Abort };

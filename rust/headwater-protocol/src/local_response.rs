@@ -12,10 +12,10 @@
 //! Numbers are big-endian.
 
 /// Marks a part whose bytes follow.
-pub const WRITTEN: u8 = 0;
+pub const BYTES_PART: u8 = 0;
 
 /// Marks a part that is a range of a file, whose descriptor is sent along.
-pub const LENT: u8 = 1;
+pub const FILE_RANGE_PART: u8 = 1;
 
 /// Prefix of the names of brokers' local sockets.
 pub const LOCAL_NAME_PREFIX: &str = "headwater-";

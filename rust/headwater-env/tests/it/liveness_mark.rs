@@ -1,15 +1,15 @@
-//! Life marks of directories. `tests/python/test_temporary_data.py` tests them with killed brokers.
+//! Liveness marks of directories. `tests/python/test_temporary_data.py` tests them with killed brokers.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use headwater_env::real::LifeMark;
+use headwater_env::real::LivenessMark;
 
 const NAME: &str = ".alive";
 
 fn is_dead(directory: &Path) -> bool {
-    LifeMark::of_dead(directory, NAME).is_ok_and(|mark| mark.is_some())
+    LivenessMark::of_dead(directory, NAME).is_ok_and(|mark| mark.is_some())
 }
 
 #[test]
@@ -18,13 +18,13 @@ fn a_mark_lives_as_long_as_it_is_held() {
     let directory = place.path().join("one");
     fs::create_dir(&directory).unwrap();
     assert!(!is_dead(&directory), "there is no mark");
-    let mark = LifeMark::make(&directory, NAME).unwrap();
+    let mark = LivenessMark::make(&directory, NAME).unwrap();
     assert!(!is_dead(&directory));
     fs::read(directory.join(NAME)).unwrap();
     assert!(!is_dead(&directory), "closing another descriptor does not release the lock");
     drop(mark);
 
-    let dead = LifeMark::of_dead(&directory, NAME).unwrap().expect("the mark is not locked");
+    let dead = LivenessMark::of_dead(&directory, NAME).unwrap().expect("the mark is not locked");
     assert!(!is_dead(&directory), "only one process can take it over");
     assert!(dead.is_in_place().unwrap());
     fs::remove_file(directory.join(NAME)).unwrap();
@@ -38,7 +38,7 @@ fn a_mark_is_only_valid_for_its_directory() {
     let place = tempfile::tempdir().unwrap();
     let [one, copy, renamed, link] = ["one", "copy", "renamed", "link"].map(|name| place.path().join(name));
     fs::create_dir(&one).unwrap();
-    drop(LifeMark::make(&one, NAME).unwrap());
+    drop(LivenessMark::make(&one, NAME).unwrap());
     assert!(is_dead(&one));
 
     symlink(&one, &link).unwrap();

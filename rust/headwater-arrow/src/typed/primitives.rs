@@ -31,8 +31,8 @@ use super::columns::{Column, Offsets, Values, mismatch, nullable, shown};
 use super::json::{Json, Text, Value};
 use super::numbers::{integer, is_number, is_whole, not_finite};
 use super::row::Problems;
+use super::time_zone::Zone;
 use super::type_names;
-use super::zone::Zone;
 
 /// The supported types, for error messages.
 pub(super) const EXPECTED: &str = "expected boolean, integers, floats, decimal, string, binary, date, timestamp \

@@ -4,7 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use headwater_env::{DiskFile, Env};
-use headwater_record::{BatchHeader, BatchView, DecompressBuffer, RecordView, Sifted, sift, without_records};
+use headwater_record::{
+    BatchHeader, BatchView, DecompressBuffer, Filtered, RecordView, filter_records, without_records,
+};
 
 use super::files::CleanedFiles;
 use super::keys::Newest;
@@ -21,7 +23,7 @@ use crate::types::DiskFileOf;
 const WRITE_SIZE: usize = 256 << 10;
 
 /// Filters the batches of a log in order, from the log start.
-pub(super) struct Sieve<'a, E: Env> {
+pub(super) struct SegmentFilter<'a, E: Env> {
     scope: &'a Scope<E>,
     newest: &'a Newest,
     now_ms: i64,
@@ -36,14 +38,14 @@ pub(super) struct Sieve<'a, E: Env> {
     leader_epoch: Option<i32>,
 }
 
-impl<'a, E: Env> Sieve<'a, E> {
+impl<'a, E: Env> SegmentFilter<'a, E> {
     pub(super) fn new(
         log: &Log<E>,
         scope: &'a Scope<E>,
         newest: &'a Newest,
         now_ms: i64,
     ) -> Result<Self, StorageError> {
-        Ok(Sieve {
+        Ok(SegmentFilter {
             scope,
             newest,
             now_ms,
@@ -55,42 +57,42 @@ impl<'a, E: Env> Sieve<'a, E> {
     }
 
     /// Writes a filtered copy of the segment to temporary files. Returns `None` if no record can be removed.
-    pub(super) fn sift_segment<'s>(
+    pub(super) fn filter_segment<'s>(
         &mut self,
         log: &'s Log<E>,
         segment: &'s Segment<E>,
-    ) -> Result<Option<SiftedSegment<'s, E>>, StorageError> {
+    ) -> Result<Option<FilteredSegment<'s, E>>, StorageError> {
         let context = &log.0.context;
         let mut target = Target::new(segment, context, log.config().index_interval_bytes);
         for_each_batch(log, segment, segment.base_offset(), |found, view, buffer| {
             let is_last = found.end() == segment.size();
-            match self.sift_batch(view, buffer, is_last)? {
-                Sifted::Whole => target.add(view.bytes())?,
-                Sifted::Part(batch) => {
+            match self.filter_batch(view, buffer, is_last)? {
+                Filtered::Whole => target.add(view.bytes())?,
+                Filtered::Part(batch) => {
                     // A batch that was already empty does not change.
                     if batch != view.bytes() {
                         target.begin(found.position)?;
                     }
                     target.add(&batch)?;
                 }
-                Sifted::Nothing => target.begin(found.position)?,
+                Filtered::Nothing => target.begin(found.position)?,
             }
             Ok(true)
         })?;
         target.finish()
     }
 
-    fn sift_batch(
+    fn filter_batch(
         &mut self,
         view: &BatchView<'_>,
         buffer: &mut DecompressBuffer,
         is_last: bool,
-    ) -> Result<Sifted, Failure> {
+    ) -> Result<Filtered, Failure> {
         let header = view.header();
         // Batches beyond the known keys are left to the next pass. Their delete horizon is not set yet either, because
         // the records that their tombstones delete are still in the log.
         if header.base_offset >= self.newest.mapped_to() {
-            return Ok(Sifted::Whole);
+            return Ok(Filtered::Whole);
         }
         let epoch = header.partition_leader_epoch;
         let begins_epoch = self.leader_epoch.replace(epoch) != Some(epoch);
@@ -98,41 +100,41 @@ impl<'a, E: Env> Sieve<'a, E> {
         // epoch stays, so that a new replica learns from the copied log where the epochs begin.
         let must_stay = is_last || begins_epoch || self.last_of_producers.contains(&header.base_offset);
         if header.is_control() {
-            return self.sift_marker(view, buffer, must_stay);
+            return self.filter_marker(view, buffer, must_stay);
         }
-        let sifted = match self.scope.aborted.contains(header) {
-            true => Sifted::Nothing,
+        let filtered = match self.scope.aborted.contains(header) {
+            true => Filtered::Nothing,
             false => {
                 let keep = |record: &RecordView<'_>| self.keeps(header, record);
-                sift(view, buffer, BATCH_SIZE_MAX, self.horizon_ms, keep)?
+                filter_records(view, buffer, BATCH_SIZE_MAX, self.horizon_ms, keep)?
             }
         };
-        let sifted = match sifted {
-            Sifted::Nothing if must_stay => Sifted::Part(without_records(header)),
-            sifted => sifted,
+        let filtered = match filtered {
+            Filtered::Nothing if must_stay => Filtered::Part(without_records(header)),
+            filtered => filtered,
         };
-        if header.is_transactional() && sifted != Sifted::Nothing {
+        if header.is_transactional() && filtered != Filtered::Nothing {
             self.in_transaction.insert(header.producer_id);
         }
-        Ok(sifted)
+        Ok(filtered)
     }
 
-    fn sift_marker(
+    fn filter_marker(
         &mut self,
         view: &BatchView<'_>,
         buffer: &mut DecompressBuffer,
         must_stay: bool,
-    ) -> Result<Sifted, Failure> {
+    ) -> Result<Filtered, Failure> {
         let header = view.header();
         let ends_something = self.in_transaction.remove(&header.producer_id);
         let is_commit = marker_of(view)?.is_some_and(|marker| marker.commit);
         if !is_commit || ends_something || must_stay {
-            return Ok(Sifted::Whole);
+            return Ok(Filtered::Whole);
         }
         if self.is_horizon_past(header) {
-            return Ok(Sifted::Nothing);
+            return Ok(Filtered::Nothing);
         }
-        Ok(sift(view, buffer, BATCH_SIZE_MAX, self.horizon_ms, |_| true)?)
+        Ok(filter_records(view, buffer, BATCH_SIZE_MAX, self.horizon_ms, |_| true)?)
     }
 
     fn keeps(&self, header: &BatchHeader, record: &RecordView<'_>) -> bool {
@@ -181,13 +183,13 @@ struct Target<'a, E: Env> {
 }
 
 /// A filtered segment, written and synced under a temporary name.
-pub(super) struct SiftedSegment<'a, E: Env> {
+pub(super) struct FilteredSegment<'a, E: Env> {
     pub(super) files: CleanedFiles<'a, E>,
     pub(super) size: u64,
     pub(super) indexes: Indexes,
 }
 
-impl<E: Env> SiftedSegment<'_, E> {
+impl<E: Env> FilteredSegment<'_, E> {
     pub(super) fn size(&self) -> u64 {
         self.size
     }
@@ -248,11 +250,11 @@ impl<'a, E: Env> Target<'a, E> {
         file.write_all_at(bytes, position).map_err(|error| files.failed(FileKind::Log, error))
     }
 
-    fn finish(mut self) -> Result<Option<SiftedSegment<'a, E>>, StorageError> {
+    fn finish(mut self) -> Result<Option<FilteredSegment<'a, E>>, StorageError> {
         self.write_pending()?;
         self.indexes.add_time_entry(self.segment.base_offset());
         let Some((files, file)) = self.file else { return Ok(None) };
         file.sync().map_err(|error| files.failed(FileKind::Log, error))?;
-        Ok(Some(SiftedSegment { files, size: self.size, indexes: self.indexes }))
+        Ok(Some(FilteredSegment { files, size: self.size, indexes: self.indexes }))
     }
 }

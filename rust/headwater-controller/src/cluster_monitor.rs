@@ -191,7 +191,7 @@ async fn probe(transport: &dyn Transport, broker: &BrokerImage) -> Result<bool, 
 }
 
 /// The task.
-pub(crate) struct Steward<E: Env> {
+pub(crate) struct ClusterMonitor<E: Env> {
     pub(crate) env: E,
     pub(crate) quorum: Arc<Quorum<E>>,
     /// The decider's queue; closed once the last controller was dropped.
@@ -201,7 +201,7 @@ pub(crate) struct Steward<E: Env> {
     pub(crate) session_timeout: Duration,
 }
 
-/// The steward's state while this node leads.
+/// The monitor's state while this node leads.
 struct Watch {
     began: Instant,
     balance_at: Instant,
@@ -209,7 +209,7 @@ struct Watch {
     fenced_since: BTreeMap<i32, Instant>,
 }
 
-impl<E: Env> Steward<E> {
+impl<E: Env> ClusterMonitor<E> {
     /// Runs until the controller stops.
     pub(crate) async fn run(self, stop: CancellationToken) {
         tokio::select! {

@@ -1,4 +1,4 @@
-//! The invariants ("laws") of a log, as a test suite that runs on a real disk ([`RealWorld`]) or a simulated one
+//! The invariants of a log, as a test suite that runs on a real disk ([`RealWorld`]) or a simulated one
 //! ([`SimWorld`]).
 //!
 //! ```text
@@ -39,7 +39,7 @@ const TOPIC_ID: Uuid = Uuid::from_bytes([3; 16]);
 
 /// Statistics of a run, to check that it did real work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LawsReport {
+pub struct InvariantsReport {
     /// Batches appended.
     pub appended: u64,
     /// Crashes survived.
@@ -54,9 +54,9 @@ pub struct LawsReport {
     pub compacted: u64,
 }
 
-impl LawsReport {
+impl InvariantsReport {
     /// Adds up the reports of several seeds.
-    pub fn add(&mut self, other: LawsReport) {
+    pub fn add(&mut self, other: InvariantsReport) {
         self.appended += other.appended;
         self.crashes += other.crashes;
         self.restarts += other.restarts;
@@ -70,7 +70,7 @@ impl LawsReport {
 ///
 /// # Panics
 /// If an invariant is violated. On the simulated disk the same seed reproduces the failure.
-pub async fn run<W: World>(world: W, directory: &Path, seed: u64, steps: u64) -> LawsReport {
+pub async fn run<W: World>(world: W, directory: &Path, seed: u64, steps: u64) -> InvariantsReport {
     let mut random = Random::new(seed);
     let config = random_config(&mut random);
     let mut run = Run::start(world, directory, random, config).await;
@@ -110,7 +110,7 @@ struct Run<'a, W: World> {
     opened: Option<Opened<W::Env>>,
     model: Model,
     generator: Generator,
-    report: LawsReport,
+    report: InvariantsReport,
 }
 
 impl<'a, W: World> Run<'a, W> {
@@ -126,7 +126,7 @@ impl<'a, W: World> Run<'a, W> {
             opened: None,
             model: Model::default(),
             generator: Generator::default(),
-            report: LawsReport::default(),
+            report: InvariantsReport::default(),
         };
         let directory = run.open_directory().await;
         let log = directory.create_log(identity(), run.config.clone()).expect("a new log");

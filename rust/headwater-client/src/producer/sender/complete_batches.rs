@@ -12,7 +12,7 @@ use crate::error::ClientError;
 use crate::producer::accumulator::Batch;
 use crate::producer::delivery::{BatchReport, Completion, Delivered, DeliveryResult, Token};
 use crate::producer::response::{Action, evaluate};
-use crate::producer::sealed::Sealed;
+use crate::producer::sealed_batches::Sealed;
 
 impl Sender {
     pub(super) fn handle(&mut self, event: Event) {

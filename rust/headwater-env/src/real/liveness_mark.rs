@@ -1,4 +1,4 @@
-//! [`LifeMark`]: a locked file that shows whether the process that owns a directory is still alive.
+//! [`LivenessMark`]: a locked file that shows whether the process that owns a directory is still alive.
 //!
 //! It uses `flock` instead of the `fcntl` lock of [`super::lock`], because closing another descriptor of the file does
 //! not release it. A forked child that inherits the lock only makes a dead process look alive for longer. The file is
@@ -18,31 +18,31 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-/// Changes with each boot of Linux. Other systems do not support life marks.
+/// Changes with each boot of Linux. Other systems do not support liveness marks.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 /// A locked mark. The lock ends when this is dropped or the process ends, even if it is killed.
 #[derive(Debug)]
-pub struct LifeMark {
+pub struct LivenessMark {
     path: PathBuf,
     file: File,
 }
 
-impl LifeMark {
+impl LivenessMark {
     /// Marks a directory of the current user as used by this process.
-    pub fn make(directory: &Path, name: &str) -> io::Result<LifeMark> {
+    pub fn make(directory: &Path, name: &str) -> io::Result<LivenessMark> {
         let path = directory.join(name);
         let unnamed = directory.join(format!("{name}.new"));
         let file = OpenOptions::new().write(true).create_new(true).open(&unnamed)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         file.write_all_at(&identity(directory)?, 0)?;
         fs::rename(&unnamed, &path)?;
-        Ok(LifeMark { path, file })
+        Ok(LivenessMark { path, file })
     }
 
     /// Takes over the mark of a directory whose process has died. Returns `None` if the process is alive, or if the
     /// mark was created for another directory.
-    pub fn of_dead(directory: &Path, name: &str) -> io::Result<Option<LifeMark>> {
+    pub fn of_dead(directory: &Path, name: &str) -> io::Result<Option<LivenessMark>> {
         let identity = identity(directory)?;
         let path = directory.join(name);
         let careful = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits();
@@ -55,7 +55,7 @@ impl LifeMark {
         let mut stored = vec![0; identity.len()];
         let is_whole = file.metadata()?.len() == identity.len() as u64;
         Ok((is_whole && file.read_exact_at(&mut stored, 0).is_ok() && stored == identity)
-            .then_some(LifeMark { path, file }))
+            .then_some(LivenessMark { path, file }))
     }
 
     /// Returns whether the mark still exists under its name. Removing the file invalidates it.
