@@ -16,8 +16,20 @@ use super::clients::{Clients, EVENTS};
 use super::nodes::{DATA, DISK_DELAY_MS_MAX, Node, Nodes};
 use super::{Plan, millis_below, pick};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fault {
+/// Defines `Fault` and `ALL` from one list, so that every fault can be chosen.
+macro_rules! faults {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        enum Fault {
+            $($(#[$doc])* $name,)*
+        }
+
+        const ALL: &[Fault] = &[$(Fault::$name),*];
+    };
+}
+
+// Seeds choose faults by position, so changing this list changes what each seed does.
+faults! {
     Kill,
     KillAll,
     Stop,
@@ -42,26 +54,6 @@ enum Fault {
 }
 
 use Fault::*;
-
-const ALL: [Fault; 17] = [
-    Kill,
-    KillAll,
-    Stop,
-    Pause,
-    PowerCut,
-    PowerCutOfAll,
-    PowerCutWhileWriting,
-    CutOneWay,
-    CutBothWays,
-    Isolation,
-    BrokenConnections,
-    ClockJump,
-    SlowDisk,
-    FullDisk,
-    FailedSync,
-    LostDisk,
-    LostLog,
-];
 
 /// A fault that has not been repaired yet.
 struct Injected {
@@ -92,7 +84,7 @@ impl Faults {
             env: env.clone(),
             clients: clients.ip(),
             flushes: plan.flushes,
-            kinds: (0..2 + env.random_below(8)).map(|_| pick(env, &ALL)).collect(),
+            kinds: (0..2 + env.random_below(8)).map(|_| pick(env, ALL)).collect(),
             remaining: 3 + env.random_below(12),
             next_at: env.now() + millis_below(env, 4000),
             may_lose_data: plan.loses_data,
