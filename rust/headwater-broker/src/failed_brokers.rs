@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_controller::{MetadataImage, TransportError};
+use headwater_controller::{MetadataImage, TransportError, probe_until_certain};
 use headwater_env::Env;
 use headwater_record::Uuid;
 use tokio::sync::watch;
@@ -93,22 +93,18 @@ async fn check<E: Env>(node: Arc<Node<E>>, node_id: i32, failed: Failed) {
             all.insert(node_id, Failed { until, ..failed });
         });
     };
-    let probe = async {
-        let Some(peer) = node.peer(node_id) else { return Ok(()) };
-        loop {
-            match node.peers.probe(&peer).await {
-                // A process that is ending may close its listener last, and resets new connections until then.
-                Err(TransportError::Unreachable { .. }) => tokio::time::sleep(PROBE_PAUSE).await,
-                certain => return certain,
-            }
+    let probed = match node.peer(node_id) {
+        Some(peer) => {
+            probe_until_certain(node_id, PROBE_PAUSE, PROBE_TIMEOUT, || node.peers.probe(&peer)).await
         }
+        None => Ok(()),
     };
-    let outcome = match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
+    let outcome = match probed {
         // The connection was closed for another reason.
-        Ok(Ok(())) => None,
-        Ok(Err(TransportError::Refused { .. })) => Some(NEW_LEADERS_TIMEOUT),
+        Ok(()) => None,
+        Err(TransportError::Refused { .. }) => Some(NEW_LEADERS_TIMEOUT),
         // The machine may be down or cut off. The controller waits until the session expires, which is too long here.
-        Ok(Err(_)) | Err(_) => Some(Duration::ZERO),
+        Err(TransportError::Unreachable { .. }) => Some(Duration::ZERO),
     };
     if let Some(wait) = outcome {
         set_until(node.env.now() + wait);

@@ -30,7 +30,7 @@ use crate::error::ProposeError;
 use crate::image::{BrokerImage, BrokerState, MetadataImage};
 use crate::peer::{PROBE_MESSAGE, REGISTERED};
 use crate::quorum::{Lead, MemberStatus, Quorum};
-use crate::transport::{Lane, Peer, Transport, TransportError};
+use crate::transport::{Lane, Peer, Transport, TransportError, probe_until_certain};
 
 /// How long a process may take to answer a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -172,22 +172,10 @@ impl Suspects {
 }
 
 /// Returns whether the process of a broker has registered. A process that was restarted first opens its logs.
-///
-/// The first message may use a connection to a process that has just ended. Only a new connection shows whether the address
-/// is free, so this tries again until the answer is certain or the time is over.
 async fn probe(transport: &dyn Transport, broker: &BrokerImage) -> Result<bool, TransportError> {
     let peer = Peer { node_id: broker.node_id, endpoints: broker.endpoints.clone() };
-    let certain = async {
-        loop {
-            match transport.call(&peer, Lane::Command, PROBE_MESSAGE, PROBE_TIMEOUT).await {
-                Err(TransportError::Unreachable { .. }) => tokio::time::sleep(PROBE_PAUSE).await,
-                answer => return answer.map(|answer| answer == REGISTERED),
-            }
-        }
-    };
-    let uncertain =
-        |_| Err(TransportError::Unreachable { node_id: peer.node_id, reason: "no answer in time".into() });
-    tokio::time::timeout(PROBE_TIMEOUT, certain).await.unwrap_or_else(uncertain)
+    let attempt = || transport.call(&peer, Lane::Command, PROBE_MESSAGE, PROBE_TIMEOUT);
+    Ok(probe_until_certain(peer.node_id, PROBE_PAUSE, PROBE_TIMEOUT, attempt).await? == REGISTERED)
 }
 
 /// The task.

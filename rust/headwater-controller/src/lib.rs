@@ -62,4 +62,4 @@ pub use image::{
     FeaturesImage, MetadataImage, NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage,
 };
 pub use peer::{MemberProgress, PeerError, QuorumView};
-pub use transport::{Answer, Lane, NoTransport, Peer, Transport, TransportError};
+pub use transport::{Answer, Lane, NoTransport, Peer, Transport, TransportError, probe_until_certain};

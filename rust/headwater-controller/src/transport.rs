@@ -61,6 +61,32 @@ pub trait Transport: Send + Sync + 'static {
     fn call(&self, peer: &Peer, lane: Lane, message: Bytes, timeout: Duration) -> Answer;
 }
 
+/// Repeats `probe`, with a `pause` in between, until the node answers or its address refuses the connection.
+///
+/// Other failures prove nothing. An attempt may use an old connection to a process that has just ended, and a process
+/// that is ending resets new connections until it has closed its listener.
+///
+/// # Errors
+/// Returns [`TransportError::Refused`] if no process listens, and [`TransportError::Unreachable`] if the result is
+/// still uncertain after `timeout`.
+pub async fn probe_until_certain<T, F: Future<Output = Result<T, TransportError>>>(
+    node_id: i32,
+    pause: Duration,
+    timeout: Duration,
+    mut probe: impl FnMut() -> F,
+) -> Result<T, TransportError> {
+    let attempts = async {
+        loop {
+            match probe().await {
+                Err(TransportError::Unreachable { .. }) => tokio::time::sleep(pause).await,
+                certain => return certain,
+            }
+        }
+    };
+    let uncertain = |_| Err(TransportError::Unreachable { node_id, reason: "no answer in time".into() });
+    tokio::time::timeout(timeout, attempts).await.unwrap_or_else(uncertain)
+}
+
 /// For a cluster of one, which has no other controllers.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoTransport;
