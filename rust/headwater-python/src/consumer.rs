@@ -1,7 +1,7 @@
 //! `Consumer`: returns lists of records, one call into Rust per list.
 //!
-//! Iteration reads such a list ahead and returns its records one at a time. Commits, positions and `close` only count
-//! the records that the program has received. `headwater.kafka` iterates with `_read_ahead` and `_take_ahead`.
+//! Iteration reads such a list ahead and returns its records one at a time. The client's [`ReadAhead`] tracks which
+//! of them the program has received. `headwater.kafka` iterates with `_read_ahead` and `_take_ahead`.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use headwater_arrow::ValueSchema;
 use headwater_client::{
-    ClientError, ConsumerConfig, FetchedPartition, GroupMetadata, PollLimits, Polled, Runtime,
+    ClientError, ConsumerConfig, DecodeStop, FetchedPartition, GroupMetadata, PollLimits, Polled, ReadAhead,
+    Runtime,
 };
 use headwater_record::TopicPartition;
 use pyo3::exceptions::PyException;
@@ -22,7 +23,6 @@ use crate::errors::{IntoPyErr, misuse};
 use crate::listener::Listener;
 use crate::offset_spec::read_timestamp;
 use crate::poll_warning::{CHECK_INTERVAL, PollWarning};
-use crate::received::{Ahead, FirstOffsets, starts};
 use crate::record::{Deserializers, Record, decode};
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::scan::ArrowBatch;
@@ -45,6 +45,7 @@ const DROP_TIMEOUT: Duration = Duration::from_secs(1);
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Consumer {
     pub(crate) inner: headwater_client::Consumer,
+    pub(crate) ahead: ReadAhead<Record>,
     with: Deserializers,
     state: Mutex<State>,
     warning: PollWarning,
@@ -53,16 +54,9 @@ pub(crate) struct Consumer {
 }
 
 #[derive(Default)]
-pub(crate) struct State {
+struct State {
     topics: HashMap<Arc<str>, Py<PyString>>,
     listener: Listener,
-    pub(crate) ahead: Ahead,
-    /// Where the records begin that the last call returned, unless they are in `ahead`.
-    pub(crate) last_returned: FirstOffsets,
-    /// The offsets that the program has committed.
-    pub(crate) committed: FirstOffsets,
-    /// Why the last poll ended before a bad record; the next one raises it.
-    pub(crate) failed: Option<PyErr>,
     /// The schema that `poll_arrow` inferred from earlier values.
     value_schema: Option<ValueSchema>,
 }
@@ -97,6 +91,7 @@ impl Consumer {
             headwater_client::Consumer::new(Runtime::new(env()?), target::bootstrap(target)?, settings)
                 .map_err(|error| error.into_py_err(py))?;
         let consumer = Self {
+            ahead: ReadAhead::new(inner.clone()),
             inner,
             with,
             state: Mutex::default(),
@@ -123,7 +118,7 @@ impl Consumer {
         on_lost: Option<Py<PyAny>>,
     ) -> PyResult<()> {
         self.check_open(py)?;
-        self.rewind_ahead(py)?;
+        self.rewind_unread(py)?;
         let listener = Listener::new(on_assign, on_revoke, on_lost);
         let grouped = self.has_group();
         if pattern.is_some() && !grouped {
@@ -145,13 +140,13 @@ impl Consumer {
 
     fn unsubscribe(&self, py: Python<'_>) -> PyResult<()> {
         self.check_open(py)?;
-        self.rewind_ahead(py)?;
+        self.rewind_unread(py)?;
         wait(py, self.inner.unsubscribe())
     }
 
     fn assign(&self, py: Python<'_>, partitions: &Bound<'_, PyAny>) -> PyResult<()> {
         self.check_open(py)?;
-        self.rewind_ahead(py)?;
+        self.rewind_unread(py)?;
         self.inner.assign(&read_partitions(partitions)?).map_err(|error| error.into_py_err(py))
     }
 
@@ -174,7 +169,7 @@ impl Consumer {
         if max_records == 0 {
             return Err(misuse(py, "max_records expects a number ≥ 1"));
         }
-        let mut records = self.state().ahead.take(py, max_records);
+        let mut records = self.ahead.take(max_records, |record| record.clone_ref(py));
         if records.is_empty() {
             records = self.poll_records(py, max_records, seconds(py, timeout)?)?;
         }
@@ -220,64 +215,47 @@ impl Consumer {
     #[pyo3(name = "_read_ahead")]
     fn read_ahead(&self, py: Python<'_>, max_records: usize, timeout: Option<f64>) -> PyResult<()> {
         self.check_open(py)?;
-        if self.state().ahead.unread().is_empty() {
-            let records = self.poll_records(py, max_records, seconds(py, timeout)?)?;
-            let mut state = self.state();
-            if state.ahead.unread().is_empty() {
-                let read = std::mem::replace(&mut state.ahead, Ahead::new(records));
-                // Dropping Python objects can run other code, so do it without the lock.
-                drop(state);
-                drop(read);
-            } else {
-                // Another thread has read ahead during the poll.
-                state.ahead.records.extend(records);
-            }
-        }
-        Ok(())
+        self.ahead.fill(|| self.poll_records(py, max_records, seconds(py, timeout)?))
     }
 
     #[pyo3(name = "_take_ahead")]
     fn take_ahead(&self, py: Python<'_>) -> Option<Py<Record>> {
-        self.state().ahead.next(py)
+        self.ahead.take_one(|record| record.clone_ref(py))
     }
 
     #[pyo3(signature = (partition, *, timeout=None))]
     fn position(&self, py: Python<'_>, partition: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<i64> {
         self.find_partitions(py, timeout)?;
         let partition = read_partition(partition)?;
-        match self.unread(py).get(&partition) {
-            Some(&offset) => Ok(offset),
+        match self.ahead.unread_position(&partition) {
+            Some(offset) => Ok(offset),
             None => wait(py, self.within(py, timeout)?.position(&partition)),
         }
     }
 
     fn positions<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         self.check_open(py)?;
-        by_partition(py, self.returned_positions(py), |position| tuples::offset_and_metadata(py, &position))
+        by_partition(py, self.ahead.positions(), |position| tuples::offset_and_metadata(py, &position))
     }
 
     fn seek(&self, py: Python<'_>, partition: &Bound<'_, PyAny>, offset: i64) -> PyResult<()> {
         self.find_partitions(py, None)?;
-        self.rewind_ahead(py)?;
-        let partition = read_partition(partition)?;
-        self.inner.seek(&partition, offset).map_err(|error| error.into_py_err(py))?;
-        self.state().last_returned.remove(&partition);
-        Ok(())
+        self.ahead.seek(&read_partition(partition)?, offset).map_err(|error| error.into_py_err(py))
     }
 
     #[pyo3(signature = (partitions=None))]
     fn seek_to_beginning(&self, py: Python<'_>, partitions: Option<&Bound<'_, PyAny>>) -> PyResult<()> {
-        self.seek_to(py, partitions, |partitions| self.inner.seek_to_beginning(partitions))
+        self.seek_to(py, partitions, headwater_client::Consumer::seek_to_beginning)
     }
 
     #[pyo3(signature = (partitions=None))]
     fn seek_to_end(&self, py: Python<'_>, partitions: Option<&Bound<'_, PyAny>>) -> PyResult<()> {
-        self.seek_to(py, partitions, |partitions| self.inner.seek_to_end(partitions))
+        self.seek_to(py, partitions, headwater_client::Consumer::seek_to_end)
     }
 
     fn pause(&self, py: Python<'_>, partitions: &Bound<'_, PyAny>) -> PyResult<()> {
         self.find_partitions(py, None)?;
-        self.rewind_ahead(py)?;
+        self.rewind_unread(py)?;
         self.inner.pause(&read_partitions(partitions)?).map_err(|error| error.into_py_err(py))
     }
 
@@ -301,11 +279,10 @@ impl Consumer {
         self.require_group(py, "commit()")?;
         let committed = match offsets {
             Some(offsets) => read_offsets(offsets)?,
-            None => self.returned_positions(py),
+            None => self.ahead.positions(),
         };
         wait(py, self.within(py, timeout)?.commit_offsets(&committed))?;
-        let offsets = committed.iter().map(|(partition, committed)| (partition.clone(), committed.offset));
-        self.state().committed.extend(offsets);
+        self.ahead.mark_committed(&committed);
         by_partition(py, committed, |offset| tuples::offset_and_metadata(py, &offset))
     }
 
@@ -410,7 +387,7 @@ impl Consumer {
         if self.closed.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
-        self.rewind_ahead(py)?;
+        self.rewind_unread(py)?;
         let timeout = seconds(py, timeout)?.unwrap_or(Duration::from_secs_f64(CLOSE_SECONDS));
         wait(py, self.inner.close(timeout))
     }
@@ -432,7 +409,7 @@ impl Consumer {
         }
         // An error here must not hide the original exception.
         if !self.closed.load(Ordering::Relaxed) {
-            self.rewind_last_returned(py).ok();
+            self.ahead.rewind_last_returned().ok();
             self.close(py, Some(CLOSE_SECONDS)).ok();
         }
         Ok(())
@@ -457,7 +434,7 @@ impl Consumer {
         Err(misuse(py, &format!("{call} needs a group: create the Consumer with group=\"…\"")))
     }
 
-    pub(crate) fn has_group(&self) -> bool {
+    fn has_group(&self) -> bool {
         self.inner.config().group_id.as_deref().is_some_and(|group| !group.is_empty())
     }
 
@@ -472,16 +449,12 @@ impl Consumer {
     }
 
     /// Returns the consumer, with `timeout` seconds as the limit of its calls if given.
-    pub(crate) fn within(
-        &self,
-        py: Python<'_>,
-        timeout: Option<f64>,
-    ) -> PyResult<headwater_client::Consumer> {
+    fn within(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<headwater_client::Consumer> {
         let limit = seconds(py, timeout)?;
         Ok(limit.map_or_else(|| self.inner.clone(), |limit| self.inner.within(limit)))
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -507,56 +480,53 @@ impl Consumer {
         records: usize,
         timeout: Option<Duration>,
     ) -> PyResult<Vec<Py<Record>>> {
-        // Free the old records before waiting. Not under the lock, because that may run Python code.
-        let (returned, failed) = {
-            let mut state = self.state();
-            state.last_returned.clear();
-            (std::mem::take(&mut state.ahead), state.failed.take())
-        };
-        drop(returned);
-        if let Some(failed) = failed {
-            return Err(failed);
-        }
+        self.ahead.begin_poll()?;
         let fetched = self.poll_fetched(py, PollLimits { records, bytes: BYTES_MAX }, timeout)?;
-        let (made, failed) = self.decode(py, &fetched, records)?;
-        match failed {
-            Some(failed) if made.is_empty() => Err(failed),
-            failed => {
-                self.state().failed = failed;
-                Ok(made)
-            }
-        }
+        let decoded = self.ahead.decode(&fetched, records.min(1024), |piece, into| {
+            let topic = self.topic_name(py, &piece.topic);
+            decode(py, piece, &topic, &self.with, into).map_err(|error| {
+                match error.is_instance_of::<PyException>(py) {
+                    true => DecodeStop::BadRecord(error),
+                    false => DecodeStop::Interrupted(error),
+                }
+            })
+        });
+        decoded.map_err(|error| error.into_py_err(py))?
     }
 
-    /// Creates the records of one poll. If one is bad, seeks back to it, skips the rest of its partition, and returns the
-    /// exception next to the other records.
-    fn decode(
+    pub(crate) fn rewind_unread(&self, py: Python<'_>) -> PyResult<()> {
+        self.ahead.rewind_unread().map_err(|error| error.into_py_err(py))
+    }
+
+    /// Waits until the partitions of a consumer without a group are known, which otherwise happens in the background.
+    fn find_partitions(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
+        self.check_open(py)?;
+        wait(py, self.within(py, timeout)?.partitions_found())
+    }
+
+    /// Seeks in these partitions, by default in all assigned ones.
+    fn seek_to(
         &self,
         py: Python<'_>,
-        fetched: &[FetchedPartition],
-        limit: usize,
-    ) -> PyResult<(Vec<Py<Record>>, Option<PyErr>)> {
-        let mut made = Vec::with_capacity(limit.min(1024));
-        let mut bad = FirstOffsets::new();
-        let mut failed = None;
-        for piece in fetched {
-            let partition = TopicPartition { topic: Arc::clone(&piece.topic), partition: piece.partition };
-            if bad.contains_key(&partition) {
-                continue;
-            }
-            let (topic, before) = (self.topic_name(py, &piece.topic), made.len());
-            let Err(error) = decode(py, piece, &topic, &self.with, &mut made) else { continue };
-            if !error.is_instance_of::<PyException>(py) {
-                // Ctrl-C must end the call now.
-                self.rewind(py, &starts(fetched))?;
-                return Err(error);
-            }
-            let last: Option<&Py<Record>> = made[before..].last();
-            bad.insert(partition, last.map_or(piece.start_offset, |record| record.get().offset + 1));
-            failed.get_or_insert(error);
+        partitions: Option<&Bound<'_, PyAny>>,
+        seek: impl FnOnce(&headwater_client::Consumer, &[TopicPartition]) -> Result<(), ClientError>,
+    ) -> PyResult<()> {
+        self.find_partitions(py, None)?;
+        let chosen = match partitions {
+            Some(partitions) => read_partitions(partitions)?,
+            None => self.inner.assignment(),
+        };
+        self.ahead.seek_with(&chosen, seek).map_err(|error| error.into_py_err(py))?;
+        if !chosen.is_empty() {
+            return Ok(());
         }
-        self.rewind(py, &bad)?;
-        Ok((made, failed))
+        // All records of a topic that does not exist yet will be new.
+        let waits_for_topics = !self.has_group() && !self.inner.subscription().is_empty();
+        if partitions.is_some() || waits_for_topics {
+            return Ok(());
+        }
+        let message = "no partitions are assigned to this consumer: poll until its group assigns some, or call assign()";
+        Err(misuse(py, message))
     }
 
     /// Waits for records of any partition. Calls the rebalance listener on the way; polling again afterwards also
@@ -575,7 +545,7 @@ impl Consumer {
         #[expect(clippy::disallowed_methods, reason = "a deadline on the caller's own thread")]
         let began = Instant::now();
         let deadline = began + timeout.unwrap_or(FOREVER);
-        self.state().last_returned.clear();
+        self.ahead.set_polled(&[]);
         let mut polled = self.inner.try_poll(limits).map_err(|error| error.into_py_err(py))?;
         loop {
             let Polled { partitions, events } = polled;
@@ -585,7 +555,7 @@ impl Consumer {
             }
             if !partitions.is_empty() {
                 self.warning.end();
-                self.state().last_returned = starts(&partitions);
+                self.ahead.set_polled(&partitions);
                 return Ok(partitions);
             }
             #[expect(clippy::disallowed_methods, reason = "a deadline on the caller's own thread")]

@@ -28,7 +28,6 @@ mod open_producers;
 mod poll_warning;
 mod producer;
 mod progress;
-mod received;
 mod record;
 mod runtime;
 mod scan;

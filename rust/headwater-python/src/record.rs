@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_client::FetchedPartition;
+use headwater_client::{FetchedPartition, RecordFormat};
 use headwater_record::{BatchHeader, Compression, RecordView, TopicPartition};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyString};
@@ -33,8 +33,9 @@ pub(crate) struct Record {
 /// Data shared by the records of a batch.
 struct Batch {
     data: Bytes,
+    source: TopicPartition,
+    /// The topic of `source`, converted once.
     topic: Py<PyString>,
-    partition: i32,
     leader_epoch: Option<i32>,
     timestamp_type: i32,
 }
@@ -53,7 +54,7 @@ struct Header {
 impl Batch {
     fn new(
         py: Python<'_>,
-        partition: i32,
+        source: TopicPartition,
         topic: &Py<PyString>,
         header: &BatchHeader,
         block: &Bytes,
@@ -66,7 +67,7 @@ impl Batch {
         Self {
             data,
             topic: topic.clone_ref(py),
-            partition,
+            source,
             leader_epoch: header.leader_epoch(),
             timestamp_type: header.timestamp_type() as i32,
         }
@@ -99,11 +100,11 @@ impl Record {
 
     #[getter]
     fn partition(&self) -> i32 {
-        self.batch.partition
+        self.batch.source.partition
     }
 
     #[getter]
-    pub(crate) fn leader_epoch(&self) -> Option<i32> {
+    fn leader_epoch(&self) -> Option<i32> {
         self.batch.leader_epoch
     }
 
@@ -143,7 +144,7 @@ impl Record {
         Ok(format!(
             "Record(topic={}, partition={}, offset={}, timestamp={}, key={}, value={})",
             self.batch.topic.bind(py).repr()?,
-            self.batch.partition,
+            self.batch.source.partition,
             self.offset,
             self.timestamp,
             show(&self.key)?,
@@ -160,15 +161,20 @@ fn shortened(text: &str) -> String {
     text.chars().take(SHOWN).chain("…".chars()).collect()
 }
 
-impl Record {
-    pub(crate) fn shares_batch(&self, other: &Record) -> bool {
-        Arc::ptr_eq(&self.batch, &other.batch)
+impl RecordFormat for Record {
+    type Record = Py<Record>;
+    type Error = PyErr;
+
+    fn partition(record: &Py<Record>) -> &TopicPartition {
+        &record.get().batch.source
     }
 
-    /// Returns the partition and offset.
-    pub(crate) fn place(&self, py: Python<'_>) -> (TopicPartition, i64) {
-        let topic = self.batch.topic.bind(py).to_string_lossy().into_owned();
-        (TopicPartition { topic: topic.into(), partition: self.batch.partition }, self.offset)
+    fn offset(record: &Py<Record>) -> i64 {
+        record.get().offset
+    }
+
+    fn leader_epoch(record: &Py<Record>) -> Option<i32> {
+        record.get().batch.leader_epoch
     }
 }
 
@@ -200,7 +206,7 @@ impl Deserializers {
 
 /// Adds a note that names the record to the exception of a deserializer.
 fn noted(py: Python<'_>, error: PyErr, batch: &Batch, (part, offset): (&str, i64)) -> PyErr {
-    let (topic, partition, next) = (batch.topic.bind(py), batch.partition, offset + 1);
+    let (topic, partition, next) = (batch.topic.bind(py), batch.source.partition, offset + 1);
     let note = format!(
         "the {part}_deserializer failed on the record at offset {offset} of {topic}-{partition}; call \
          seek((\"{topic}\", {partition}), {next}) to skip it, or read without the deserializer"
@@ -228,7 +234,7 @@ pub(crate) fn decode(
         let batch = match &current {
             Some((base_offset, batch)) if *base_offset == header.base_offset => Arc::clone(batch),
             _ => {
-                let batch = Arc::new(Batch::new(py, fetched.partition, topic, header, block));
+                let batch = Arc::new(Batch::new(py, fetched.topic_partition(), topic, header, block));
                 current = Some((header.base_offset, Arc::clone(&batch)));
                 batch
             }

@@ -9,7 +9,7 @@ use headwater_arrow::{
     BatchLimits, BytesLayout, Column, DecodeError, Interrupt, Projection, ScanBound, ScanError, ScanPlan,
     ValueSchema, as_requested, cast_batch, decode_fetched, infer_fetched,
 };
-use headwater_client::{FetchedPartition, PollLimits};
+use headwater_client::{FetchedPartition, FirstOffsets, PollLimits};
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple};
 
@@ -17,7 +17,6 @@ use crate::capsule;
 use crate::consumer::Consumer;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
-use crate::received::starts;
 use crate::runtime::OwnerProcess;
 use crate::sources::{self, ReadConfig, bound, python_interrupt};
 use crate::values::{self, InferredSchema, ValueOptions};
@@ -356,10 +355,10 @@ pub(crate) fn poll_arrow(
             None => None,
         },
     };
-    consumer.rewind_ahead(py)?;
+    consumer.rewind_unread(py)?;
     let limits = PollLimits { records: max_records, bytes: POLL_BYTES };
     let fetched = consumer.poll_fetched(py, limits, seconds(py, timeout)?)?;
-    let starts = starts(&fetched);
+    let starts = FirstOffsets::of_poll(&fetched);
     let made = || -> PyResult<ArrowBatch> {
         let projection = match (known, &values) {
             (Some(known), _) => known,
@@ -372,7 +371,7 @@ pub(crate) fn poll_arrow(
         Ok(ArrowBatch { schema: projection.schema().clone(), batches })
     }();
     if made.is_err() {
-        consumer.rewind(py, &starts)?;
+        consumer.ahead.rewind(&starts).map_err(|error| error.into_py_err(py))?;
     }
     made
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use headwater_record::varint::read_varint;
 use headwater_record::{
     AbortedFilter, AbortedTransaction, BatchError, BatchHeader, BatchView, Compression, DecompressBuffer,
-    RecordIter, RecordView, batches,
+    RecordIter, RecordView, TopicPartition, batches,
 };
 
 use crate::error::ClientError;
@@ -102,6 +102,11 @@ impl FetchedPartition {
             log_start_offset: -1,
             decoded: Arc::default(),
         }
+    }
+
+    /// Returns the topic and the partition.
+    pub fn topic_partition(&self) -> TopicPartition {
+        TopicPartition { topic: Arc::clone(&self.topic), partition: self.partition }
     }
 
     /// Returns a cursor over the records.

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! Checksums, decompression and decoding run on the polling thread; records never pass between tasks one by one.
+//! Applications that receive a poll one record at a time add a [`ReadAhead`].
 
 mod buffer;
 mod fetched;
@@ -14,6 +15,7 @@ mod fetcher;
 mod group;
 mod polled;
 mod queries;
+mod read_ahead;
 mod session;
 mod shared;
 mod state;
@@ -32,6 +34,7 @@ pub(crate) use group::read_group_bytes;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 pub use polled::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
+pub use read_ahead::{DecodeStop, FirstOffsets, ReadAhead, RecordFormat};
 use shared::Shared;
 use state::{Pattern, Position, Subscription, View};
 use tokio::sync::Notify;

@@ -1,0 +1,327 @@
+//! Tracks which polled records the application has received, and seeks back to the others.
+//!
+//! ```text
+//!  records of the last poll   | processed | returned by the last call | unread |
+//!                                                                     ▲        ▲
+//!                                           position of the application        position of the `Consumer`
+//! ```
+//!
+//! Commits and positions only count returned records. After the application has failed, those of the last call do not
+//! count either.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use headwater_record::TopicPartition;
+
+use super::{Consumer, FetchedPartition};
+use crate::error::ClientError;
+use crate::offsets::OffsetAndMetadata;
+
+/// The form in which an application receives records, such as the objects of another language.
+pub trait RecordFormat {
+    /// A decoded record.
+    type Record;
+    /// Why a record cannot be decoded.
+    type Error;
+
+    /// Returns the partition of a record.
+    fn partition(record: &Self::Record) -> &TopicPartition;
+    /// Returns the offset of a record.
+    fn offset(record: &Self::Record) -> i64;
+    /// Returns the leader epoch of a record's batch.
+    fn leader_epoch(record: &Self::Record) -> Option<i32>;
+}
+
+/// Why decoding stopped before the end of a [`FetchedPartition`].
+#[derive(Debug)]
+pub enum DecodeStop<E> {
+    /// The next record is bad. Earlier records and those of other partitions are still returned.
+    BadRecord(E),
+    /// The call must end now, for example after Ctrl-C. No records are returned.
+    Interrupted(E),
+}
+
+/// The decoded records of a poll, or the error that the application receives instead.
+type DecodeResult<F> = Result<Vec<<F as RecordFormat>::Record>, <F as RecordFormat>::Error>;
+
+/// The first offset of some records, per partition.
+#[derive(Debug, Default)]
+pub struct FirstOffsets(HashMap<TopicPartition, i64>);
+
+impl FirstOffsets {
+    /// Returns where the records of one poll begin. A partition may have several pieces, in order.
+    pub fn of_poll(fetched: &[FetchedPartition]) -> Self {
+        let mut first = HashMap::new();
+        for piece in fetched {
+            first.entry(piece.topic_partition()).or_insert(piece.start_offset);
+        }
+        Self(first)
+    }
+
+    fn of_records<F: RecordFormat>(records: &[F::Record]) -> Self {
+        let mut first = HashMap::new();
+        // The records of a batch usually share one `TopicPartition`, which saves a lookup per record.
+        for batch in records.chunk_by(|one, next| std::ptr::eq(F::partition(one), F::partition(next))) {
+            first.entry(F::partition(&batch[0]).clone()).or_insert(F::offset(&batch[0]));
+        }
+        Self(first)
+    }
+}
+
+/// The decoded records of a [`Consumer`], for applications that receive a poll in parts.
+pub struct ReadAhead<F: RecordFormat> {
+    consumer: Consumer,
+    /// Dropping a record or an error can run code of the application, so it must happen outside this lock.
+    state: Mutex<State<F>>,
+}
+
+struct State<F: RecordFormat> {
+    buffer: Buffer<F::Record>,
+    /// Where the records begin that the last call returned, unless they are in `buffer`.
+    last_returned: FirstOffsets,
+    /// The offsets that the application has committed.
+    committed: HashMap<TopicPartition, i64>,
+    /// Why the last poll ended before a bad record; the next one returns it.
+    deferred_error: Option<F::Error>,
+}
+
+/// The records that were read ahead: `processed <= returned <= records.len()`.
+struct Buffer<R> {
+    records: Vec<R>,
+    processed: usize,
+    returned: usize,
+}
+
+impl<R> Default for Buffer<R> {
+    fn default() -> Self {
+        Self { records: Vec::new(), processed: 0, returned: 0 }
+    }
+}
+
+impl<R> Buffer<R> {
+    fn unread(&self) -> &[R] {
+        &self.records[self.returned..]
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.processed = self.returned;
+        self.returned += count;
+    }
+}
+
+impl<F: RecordFormat> ReadAhead<F> {
+    /// Starts without records.
+    pub fn new(consumer: Consumer) -> Self {
+        let state = State {
+            buffer: Buffer::default(),
+            last_returned: FirstOffsets::default(),
+            committed: HashMap::new(),
+            deferred_error: None,
+        };
+        Self { consumer, state: Mutex::new(state) }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<F>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the next unread record. `clone` runs under a lock and must not use `self`.
+    #[inline]
+    pub fn take_one(&self, clone: impl FnOnce(&F::Record) -> F::Record) -> Option<F::Record> {
+        let buffer = &mut self.state().buffer;
+        let record = clone(buffer.unread().first()?);
+        buffer.advance(1);
+        Some(record)
+    }
+
+    /// Returns at most `count` unread records. `clone` runs under a lock and must not use `self`.
+    pub fn take(&self, count: usize, clone: impl FnMut(&F::Record) -> F::Record) -> Vec<F::Record> {
+        let buffer = &mut self.state().buffer;
+        let taken: Vec<_> = buffer.unread().iter().take(count).map(clone).collect();
+        buffer.advance(taken.len());
+        taken
+    }
+
+    /// Reads the records of `poll` ahead, unless there are still unread ones.
+    pub fn fill(&self, poll: impl FnOnce() -> DecodeResult<F>) -> Result<(), F::Error> {
+        if !self.state().buffer.unread().is_empty() {
+            return Ok(());
+        }
+        let records = poll()?;
+        let mut state = self.state();
+        if state.buffer.unread().is_empty() {
+            let old = std::mem::replace(&mut state.buffer, Buffer { records, processed: 0, returned: 0 });
+            drop(state);
+            drop(old);
+        } else {
+            // Another thread has read ahead during the poll.
+            state.buffer.records.extend(records);
+        }
+        Ok(())
+    }
+
+    /// Frees the records of the last poll, which must all have been returned and now count as processed.
+    ///
+    /// # Errors
+    /// Returns the error that [`decode`](Self::decode) has deferred.
+    pub fn begin_poll(&self) -> Result<(), F::Error> {
+        let (returned, error) = {
+            let mut state = self.state();
+            state.last_returned.0.clear();
+            (std::mem::take(&mut state.buffer), state.deferred_error.take())
+        };
+        drop(returned);
+        error.map_or(Ok(()), Err)
+    }
+
+    /// Records what the current call has polled. The records of earlier calls count as processed.
+    pub fn set_polled(&self, fetched: &[FetchedPartition]) {
+        self.state().last_returned = FirstOffsets::of_poll(fetched);
+    }
+
+    /// Decodes the records of one poll into a list with an initial `capacity`. If one is bad, seeks back to it and
+    /// skips the rest of its partition. Its error is deferred to the next poll, unless there are no other records.
+    ///
+    /// # Errors
+    /// The outer error means that the consumer cannot seek back. The inner one is that of `decode`.
+    pub fn decode(
+        &self,
+        fetched: &[FetchedPartition],
+        capacity: usize,
+        mut decode: impl FnMut(&FetchedPartition, &mut Vec<F::Record>) -> Result<(), DecodeStop<F::Error>>,
+    ) -> Result<DecodeResult<F>, ClientError> {
+        let mut records = Vec::with_capacity(capacity);
+        let mut bad = FirstOffsets::default();
+        let mut first_error = None;
+        for piece in fetched {
+            let partition = piece.topic_partition();
+            if bad.0.contains_key(&partition) {
+                continue;
+            }
+            let before = records.len();
+            match decode(piece, &mut records) {
+                Ok(()) => {}
+                Err(DecodeStop::BadRecord(error)) => {
+                    let last = records[before..].last();
+                    bad.0.insert(partition, last.map_or(piece.start_offset, |last| F::offset(last) + 1));
+                    first_error.get_or_insert(error);
+                }
+                Err(DecodeStop::Interrupted(error)) => {
+                    self.rewind(&FirstOffsets::of_poll(fetched))?;
+                    return Ok(Err(error));
+                }
+            }
+        }
+        self.rewind(&bad)?;
+        match first_error {
+            Some(error) if records.is_empty() => Ok(Err(error)),
+            error => {
+                let _old = std::mem::replace(&mut self.state().deferred_error, error);
+                Ok(Ok(records))
+            }
+        }
+    }
+
+    /// Returns the position of a partition that has unread records. For others, use [`Consumer::position`].
+    pub fn unread_position(&self, partition: &TopicPartition) -> Option<i64> {
+        FirstOffsets::of_records::<F>(self.state().buffer.unread()).0.remove(partition)
+    }
+
+    /// Returns the positions after the records that the application has received.
+    ///
+    /// The leader epoch of a position belongs to the last record before it. That record is only known for the
+    /// partition of the last returned record, so other partitions with unread records get no epoch.
+    pub fn positions(&self) -> BTreeMap<TopicPartition, OffsetAndMetadata> {
+        let mut positions = self.consumer.positions();
+        let buffer = &self.state().buffer;
+        let last = buffer.records[..buffer.returned].last();
+        for (partition, offset) in FirstOffsets::of_records::<F>(buffer.unread()).0 {
+            if let Some(position) = positions.get_mut(&partition).filter(|position| offset < position.offset)
+            {
+                let leader_epoch =
+                    last.filter(|last| *F::partition(last) == partition).and_then(F::leader_epoch);
+                *position = OffsetAndMetadata { leader_epoch, ..offset.into() };
+            }
+        }
+        positions
+    }
+
+    /// Records that the application has committed these offsets.
+    pub fn mark_committed(&self, offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>) {
+        let offsets = offsets.iter().map(|(partition, committed)| (partition.clone(), committed.offset));
+        self.state().committed.extend(offsets);
+    }
+
+    /// Drops the unread records, and calls `seek` unless `partitions` is empty.
+    /// [`rewind_last_returned`](Self::rewind_last_returned) does not undo such a seek.
+    pub fn seek_with(
+        &self,
+        partitions: &[TopicPartition],
+        seek: impl FnOnce(&Consumer, &[TopicPartition]) -> Result<(), ClientError>,
+    ) -> Result<(), ClientError> {
+        self.rewind_unread()?;
+        if !partitions.is_empty() {
+            seek(&self.consumer, partitions)?;
+            self.state().last_returned.0.retain(|partition, _| !partitions.contains(partition));
+        }
+        Ok(())
+    }
+
+    /// Continues reading at `offset`; see [`seek_with`](Self::seek_with).
+    pub fn seek(&self, partition: &TopicPartition, offset: i64) -> Result<(), ClientError> {
+        self.seek_with(std::slice::from_ref(partition), |consumer, _| consumer.seek(partition, offset))
+    }
+
+    /// Seeks back to records that were not returned, so that a later commit does not skip them. Ignores partitions that
+    /// have been revoked in the meantime, or that have moved to an earlier position because their topic was recreated.
+    pub fn rewind(&self, to: &FirstOffsets) -> Result<(), ClientError> {
+        for (partition, position) in self.consumer.positions() {
+            if let Some(offset) = to.0.get(&partition).filter(|offset| **offset < position.offset) {
+                self.consumer.seek(&partition, *offset)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the unread records and seeks back, so that they are fetched again. Call this before the consumer is
+    /// paused or closed, and before its subscription or assignment changes.
+    pub fn rewind_unread(&self) -> Result<(), ClientError> {
+        let (buffer, error) = {
+            let mut state = self.state();
+            let buffer = std::mem::take(&mut state.buffer);
+            if !buffer.records.is_empty() {
+                state.last_returned =
+                    FirstOffsets::of_records::<F>(&buffer.records[buffer.processed..buffer.returned]);
+            }
+            (buffer, state.deferred_error.take())
+        };
+        let unread = FirstOffsets::of_records::<F>(buffer.unread());
+        drop((buffer, error));
+        self.rewind(&unread)
+    }
+
+    /// Seeks back to the records of the last call, which may be unprocessed. Those that the application has committed
+    /// itself count as processed.
+    pub fn rewind_last_returned(&self) -> Result<(), ClientError> {
+        self.rewind_unread()?;
+        let positions = self.consumer.positions();
+        let unprocessed = {
+            let mut state = self.state();
+            let mut unprocessed = std::mem::take(&mut state.last_returned);
+            for (partition, offset) in &mut unprocessed.0 {
+                // After a seek back, the commit was about earlier reads of these records.
+                let is_current =
+                    |committed: &&i64| positions.get(partition).is_some_and(|at| **committed <= at.offset);
+                let committed = state.committed.get(partition).filter(is_current);
+                *offset = committed.map_or(*offset, |committed| (*offset).max(*committed));
+            }
+            unprocessed
+        };
+        self.rewind(&unprocessed)
+    }
+}
+
+#[cfg(test)]
+#[path = "read_ahead_tests.rs"]
+mod tests;
