@@ -10,14 +10,17 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_controller::{BrokerError, BrokerRegistration, Endpoint};
-use headwater_env::Env;
+use headwater_env::{Env, net};
 
+use crate::cluster::Cluster;
 use crate::config::{BrokerConfig, Listener, elements, is_loopback};
-use crate::joining::JoinFailure;
-use crate::node::Node;
+use crate::start_error::JoinFailure;
 
 /// How long to wait for a connection. A machine that is down does not answer at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A configured listener with its socket and the address that it is bound to.
+pub(crate) type Bound = (Listener, net::Listener, SocketAddr);
 
 /// `host:port`. Sorted by host, as text, and then by port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,12 +60,12 @@ pub(crate) fn configured(config: &BrokerConfig) -> Result<Vec<Address>, JoinFail
 }
 
 /// Returns the addresses at which other nodes may listen: the configured ones, and those in the metadata.
-pub(crate) fn of_others<E: Env>(node: &Node<E>) -> Vec<Address> {
+pub(crate) fn of_others<E: Env>(config: &BrokerConfig, cluster: &Cluster<E>) -> Vec<Address> {
     // The configured addresses were checked at the start.
-    let mut addresses = configured(&node.config).unwrap_or_default();
-    let image = node.controller.image();
-    for broker in image.brokers.iter().filter(|broker| broker.node_id != node.node_id) {
-        let endpoints = node.peers.endpoints(&broker.endpoints).into_iter();
+    let mut addresses = configured(config).unwrap_or_default();
+    let image = cluster.controller.image();
+    for broker in image.brokers.iter().filter(|broker| broker.node_id != cluster.node_id) {
+        let endpoints = cluster.peers.endpoints(&broker.endpoints).into_iter();
         addresses
             .extend(endpoints.map(|Endpoint { host, port, .. }| Address { host: host.clone(), port: *port }));
     }
@@ -93,14 +96,19 @@ fn configured_host<'a>(config: &'a BrokerConfig, listener: &'a Listener) -> Opti
 
 /// Returns the endpoints to register. A host that is not configured is the local address of a connection to another
 /// node. If there is none, the address has probably not changed since the last start.
-pub(crate) async fn to_register<E: Env>(node: &Node<E>, bound: &[(Listener, SocketAddr)]) -> Vec<Endpoint> {
-    let mut endpoints = endpoints(&node.config, bound);
+pub(crate) async fn to_register<E: Env>(
+    env: &E,
+    config: &BrokerConfig,
+    cluster: &Cluster<E>,
+    bound: &[(Listener, SocketAddr)],
+) -> Vec<Endpoint> {
+    let mut endpoints = endpoints(config, bound);
     if endpoints.iter().all(|endpoint| !endpoint.host.is_empty()) {
         return endpoints;
     }
-    let own = own_address(&node.env, &of_others(node)).await;
-    let image = node.controller.image();
-    let last = image.brokers.get(node.node_id);
+    let own = own_address(env, &of_others(config, cluster)).await;
+    let image = cluster.controller.image();
+    let last = image.brokers.get(cluster.node_id);
     for endpoint in endpoints.iter_mut().filter(|endpoint| endpoint.host.is_empty()) {
         let last =
             last.and_then(|broker| broker.endpoint(&endpoint.name)).map(|endpoint| endpoint.host.clone());
@@ -130,17 +138,22 @@ pub(crate) async fn own_address<E: Env>(env: &E, others: &[Address]) -> Option<I
 }
 
 /// Registers the address at which a new node has reached this one, if this node has none that the new node can use.
-pub(crate) async fn register_reached<E: Env>(node: &Node<E>, reached: IpAddr) -> Result<(), BrokerError> {
-    let image = node.controller.image();
-    let registered = image.brokers.get(node.node_id).filter(|broker| broker.incarnation == node.incarnation);
-    let broker = registered.ok_or(BrokerError::NotRegistered(node.node_id))?;
+pub(crate) async fn register_reached<E: Env>(
+    config: &BrokerConfig,
+    cluster: &Cluster<E>,
+    reached: IpAddr,
+) -> Result<(), BrokerError> {
+    let image = cluster.controller.image();
+    let registered =
+        image.brokers.get(cluster.node_id).filter(|broker| broker.incarnation == cluster.incarnation);
+    let broker = registered.ok_or(BrokerError::NotRegistered(cluster.node_id))?;
     let reached = reached.to_canonical();
     let is_usable = |host: &str| !host.is_empty() && (reached.is_loopback() || !is_loopback(host));
     let mut listeners = broker.endpoints.clone();
-    for listener in node.config.listeners() {
+    for listener in config.listeners() {
         let endpoint = listeners.iter_mut().find(|endpoint| endpoint.name == listener.name);
         if let Some(endpoint) = endpoint.filter(|endpoint| !is_usable(&endpoint.host))
-            && configured_host(&node.config, listener).is_none()
+            && configured_host(config, listener).is_none()
         {
             endpoint.host = reached.to_string();
         }
@@ -150,14 +163,14 @@ pub(crate) async fn register_reached<E: Env>(node: &Node<E>, reached: IpAddr) ->
     }
     tracing::info!(address = %reached, "registering the address at which a new node has reached this one");
     let registration = BrokerRegistration {
-        node_id: node.node_id,
-        raft_id: node.controller.raft_id(),
-        incarnation: node.incarnation,
+        node_id: cluster.node_id,
+        raft_id: cluster.controller.raft_id(),
+        incarnation: cluster.incarnation,
         listeners,
         rack: broker.rack.clone(),
         directories: broker.directories.clone(),
         lost_page_cache: false,
         metadata_level_max: broker.metadata_level_max,
     };
-    node.controller.register_broker(registration).await.map(drop)
+    cluster.controller.register_broker(registration).await.map(drop)
 }

@@ -13,7 +13,7 @@
 //! | `accept-local` | [`Broker::start`], with a TCP listener | the broker stops | starts connections |
 //! | `accept-memory` | [`Broker::start`] | the broker stops, or another one takes the node id | starts connections |
 //! | `connection`, one each | the accepting tasks | the connection closes, is idle or fails; the broker stops | none |
-//! | `reconcile-partitions` | [`Broker::start`] | the broker stops | metadata images in, [`Node::applied`] out |
+//! | `reconcile-partitions` | [`Broker::start`] | the broker stops | metadata images in, the applied index out |
 //! | `change-roles` | [`Broker::start`] | the broker stops | metadata images in |
 //! | `change-role` | a new leader epoch, while the log is truncated | the replica has its new role | none |
 //! | `keep-session` | [`Broker::start`] | the broker stops | metadata images in |
@@ -21,95 +21,37 @@
 //! | coordinators | see [`coordinator`](crate::coordinator) | | |
 //! | replication | see [`replication`](crate::replication) | | |
 //!
-//! [`Node::stop`] cancels all of them, and a stop waits until they have ended. The data directory and the controller
+//! A stop cancels all of them and waits until they have ended. The data directory and the controller
 //! run their own tasks. An idle single-node broker has no periodic tasks.
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use headwater_controller::{
-    BrokerError, BrokerRegistration, BrokerState, Controller, ControllerOptions, Endpoint,
-    METADATA_DIRECTORY, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
+    BrokerError, BrokerRegistration, BrokerState, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
 };
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
-use headwater_log::{COMPACTION_KEY_BYTES, Log, LogDir, LogDirOptions, OpenDirError, StorageError};
+use headwater_log::{COMPACTION_KEY_BYTES, Log, LogDir, LogDirOptions, StorageError};
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Uuid;
-use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use crate::addresses;
-use crate::config::{BrokerConfig, ConfigError, Listener, PLAINTEXT, broker_keys, without_effect};
-use crate::config_policy::TablePolicy;
-use crate::coordinator::{GroupCoordinator, Leadership, TransactionCoordinator};
-use crate::failed_brokers::FailedBrokers;
-use crate::handlers::FetchSessions;
-use crate::heartbeats::{self, BrokerFailure};
-use crate::isolation::SessionExpiry;
-use crate::joining::JoinFailure;
-use crate::limits::Limits;
+use crate::addresses::{self, Bound};
+use crate::config::{BrokerConfig, Listener, PLAINTEXT, broker_keys, without_effect};
+use crate::coordinator::Leadership;
 use crate::membership::{self, Place};
 use crate::metrics::Metrics;
 use crate::network::{accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::node::Node;
-use crate::partition::{CreatedPartitions, LocalReplica, PartitionTable, change_roles, open_partitions};
-use crate::peers::{Peers, Sender};
-use crate::producer_ids::ProducerIds;
-use crate::replication::{self, Replication};
+use crate::partition::LocalReplica;
+use crate::reconcile::{CreatedPartitions, open_partitions};
+use crate::replication;
 use crate::server::Server;
-
-/// An error that prevents a broker from starting. The data directory is unlocked again.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The configuration is invalid.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// The data directory is in use, belongs to another node, or is damaged.
-    #[error("cannot open the data directory: {0}")]
-    Directory(#[from] OpenDirError),
-    /// The metadata in the data directory cannot be opened.
-    #[error("cannot open the metadata: {0}")]
-    Metadata(#[from] headwater_controller::OpenError),
-    /// The metadata was deleted, or Apache Kafka wrote the data directory.
-    #[error(
-        "{} contains partitions, but no metadata in `{METADATA_DIRECTORY}`: restore that folder, or start with an empty data directory",
-        path.display()
-    )]
-    NoMetadata {
-        /// The data directory.
-        path: PathBuf,
-    },
-    /// The node found no cluster that it can join.
-    #[error("cannot join a cluster: {0}")]
-    Join(#[from] JoinFailure),
-    /// The address is in use or does not exist.
-    #[error("cannot listen on {address}: {source}")]
-    Listen {
-        /// The address.
-        address: String,
-        /// The error of the operating system.
-        source: io::Error,
-    },
-    /// The controller rejected the registration of this broker.
-    #[error("cannot register: {0}")]
-    Register(#[from] BrokerError),
-    /// A file in the data directory cannot be read or written.
-    #[error("cannot read or write {}: {source}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The error of the operating system.
-        source: io::Error,
-    },
-}
+use crate::start_error::StartError;
+use crate::tasks::BrokerFailure;
 
 /// How many logs are opened at the same time for each recovery thread of Kafka. They mostly wait for the disk.
 const LOGS_PER_RECOVERY_THREAD: usize = 8;
@@ -182,50 +124,8 @@ async fn start_in<E: Env>(
     // Simulated machines have no local sockets.
     let has_tcp = sockets.iter().any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_)));
     let local = if has_tcp { bind_local(&env, &config) } else { None };
-    let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-    let sender = Sender { cluster_id: log_dir.cluster_id(), node_id, incarnation };
-    let peers = Peers::new(env.clone(), sender, membership::listener_between_nodes(&config), stop.clone());
-    let options = ControllerOptions {
-        cluster_id: Some(log_dir.cluster_id()),
-        config_policy: Arc::new(TablePolicy::new(config.clone())),
-        transport: Arc::new(peers.clone()),
-        session_timeout: Duration::from_millis(config.count("broker.session.timeout.ms") as u64),
-        snapshot_bytes: config.count("metadata.log.max.record.bytes.between.snapshots") as u64,
-        ..ControllerOptions::new(node_id)
-    };
-    let directory = config.data_dir().join(METADATA_DIRECTORY);
-    let controller = Controller::open(env.clone(), directory, options).await?;
-    let node = Arc::new(Node {
-        node_id,
-        config,
-        controller,
-        log_dir,
-        partitions: ArcSwap::from_pointee(PartitionTable::default()),
-        applied: watch::Sender::new(0),
-        metrics: Metrics::new(),
-        producer_ids: ProducerIds::default(),
-        broker_epoch: AtomicI64::new(-1),
-        incarnation,
-        peers,
-        replication: Replication::new(),
-        session_expiry: SessionExpiry::default(),
-        failed_brokers: FailedBrokers::new(),
-        stop,
-        failure: OnceLock::new(),
-        tasks,
-        env,
-    });
-    let server = Arc::new(Server {
-        groups: Arc::new(GroupCoordinator::of_groups(&node)),
-        transactions: Arc::new(TransactionCoordinator::of_transactions(&node)),
-        fetch_sessions: FetchSessions::new(node.config.count("max.incremental.fetch.session.cache.slots")),
-        limits: Limits::new(&node.config),
-        computations: Arc::new(Semaphore::new(Handle::current().metrics().num_workers())),
-        local_name: local.as_ref().map(|(name, _)| name.clone()),
-        connected: ArcSwap::from_pointee(node.stop.child_token()),
-        is_ready: AtomicBool::new(false),
-        node: node.clone(),
-    });
+    let node = Arc::new(Node::open(env, config, incarnation, log_dir).await?);
+    let server = Arc::new(node.server(local.as_ref().map(|(name, _)| name.clone())));
     let addresses: Vec<(Listener, SocketAddr)> =
         sockets.iter().map(|(listener, _, address)| (listener.clone(), *address)).collect();
     let inner = Inner {
@@ -238,22 +138,22 @@ async fn start_in<E: Env>(
     for (listener, socket, address) in sockets {
         tracing::info!(node_id, listener = listener.name, %address, "listening");
         // Accept before registering: other nodes must reach this one first. Clients are rejected until it is ready.
-        node.spawn("accept-tcp", accept_tcp(server.clone(), listener.name.into(), socket));
+        node.tasks.spawn("accept-tcp", accept_tcp(server.clone(), listener.name.into(), socket));
     }
-    let endpoints = addresses::to_register(&node, &handle.inner.addresses).await;
-    if let Err(error) = bring_up(&server, endpoints, is_new).await {
-        node.stop.cancel();
-        node.tasks.close();
-        node.tasks.wait().await;
-        node.controller.shutdown().await;
+    let endpoints =
+        addresses::to_register(&node.env, &node.config, &node.cluster, &handle.inner.addresses).await;
+    if let Err(error) = bring_up(&node, &server, endpoints, is_new).await {
+        node.tasks.stop.cancel();
+        node.tasks.join().await;
+        node.cluster.controller.shutdown().await;
         return Err(error);
     }
     if let Some((_, listener)) = local {
-        node.spawn("accept-local", accept_local(server.clone(), PLAINTEXT.into(), listener));
+        node.tasks.spawn("accept-local", accept_local(server.clone(), PLAINTEXT.into(), listener));
     }
     if let Some(memory) = memory {
         let listener = memory.listen(node_id);
-        node.spawn("accept-memory", accept_memory(server.clone(), PLAINTEXT.into(), listener));
+        node.tasks.spawn("accept-memory", accept_memory(server.clone(), PLAINTEXT.into(), listener));
     }
     Ok(handle)
 }
@@ -261,43 +161,44 @@ async fn start_in<E: Env>(
 /// Registers the broker, opens the logs and sets the broker active. Until then it is fenced, because it must not lead
 /// partitions whose logs it has not opened.
 async fn bring_up<E: Env>(
+    node: &Node<E>,
     server: &Arc<Server<E>>,
     endpoints: Vec<Endpoint>,
     is_new: bool,
 ) -> Result<(), StartError> {
-    let node = &server.node;
+    let Node { env, tasks, config, cluster, partitions, .. } = node;
     let registration = BrokerRegistration {
-        node_id: node.node_id,
-        raft_id: node.controller.raft_id(),
-        incarnation: node.incarnation,
+        node_id: cluster.node_id,
+        raft_id: cluster.controller.raft_id(),
+        incarnation: cluster.incarnation,
         listeners: endpoints,
-        rack: node.config.text("broker.rack").filter(|rack| !rack.is_empty()),
-        directories: vec![node.log_dir.directory_id()],
-        lost_page_cache: membership::has_lost_page_cache(node).await?,
+        rack: config.text("broker.rack").filter(|rack| !rack.is_empty()),
+        directories: vec![partitions.log_dir.directory_id()],
+        lost_page_cache: membership::has_lost_page_cache(env, config, &partitions.log_dir).await?,
         metadata_level_max: METADATA_LEVEL_MAX,
     };
     let epoch = tokio::select! { biased;
-        epoch = with_quorum(|| node.controller.register_broker(registration.clone())) => epoch?,
-        error = membership::keep_introducing(node, &registration) => return Err(error.into()),
+        epoch = with_quorum(|| cluster.controller.register_broker(registration.clone())) => epoch?,
+        error = membership::keep_introducing(config, cluster, &registration) => return Err(error.into()),
     };
-    node.broker_epoch.store(epoch, Ordering::Release);
+    cluster.set_broker_epoch(epoch);
     // Only after the registration: if it fails, the next start must detect the lost page cache again.
-    membership::remember_boot(node).await?;
+    membership::remember_boot(env, config).await?;
     let created = {
-        let (env, path) = (node.env.clone(), node.config.data_dir().to_owned());
+        let (env, path) = (node.env.clone(), config.data_dir().to_owned());
         let loaded = node.env.blocking(move || CreatedPartitions::load(env.disk(), &path)).await;
-        loaded.map_err(|source| StartError::File { path: node.config.data_dir().to_owned(), source })?
+        loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
     };
-    let reconciler = open_partitions(node.clone(), created).await?;
-    with_quorum(|| node.controller.set_broker_state(node.node_id, epoch, BrokerState::Active)).await?;
-    node.spawn("reconcile-partitions", reconciler.run());
-    node.spawn("change-roles", change_roles(node.clone()));
-    replication::start(node);
-    node.spawn("keep-session", heartbeats::keep(node.clone()));
-    node.spawn("disconnect-clients", disconnect_clients(server.clone()));
-    node.caught_up().await;
+    let reconciler = open_partitions(node.reconcile_context(), created).await?;
+    with_quorum(|| cluster.controller.set_broker_state(cluster.node_id, epoch, BrokerState::Active)).await?;
+    tasks.spawn("reconcile-partitions", reconciler.run());
+    tasks.spawn("change-roles", node.roles.clone().run());
+    replication::start(node.replication_context(), &node.replication);
+    tasks.spawn_until_stop("keep-session", node.heartbeats().run());
+    tasks.spawn("disconnect-clients", disconnect_clients(server.clone()));
+    partitions.caught_up().await;
     if is_new {
-        membership::wait_for_voters(node).await;
+        membership::wait_for_voters(config, cluster).await;
     }
     Leadership::start(server.groups.clone(), server.transactions.clone());
     server.is_ready.store(true, Ordering::Release);
@@ -321,8 +222,6 @@ async fn with_quorum<T, F: Future<Output = Result<T, BrokerError>>>(
         }
     }
 }
-
-pub(crate) type Bound = (Listener, net::Listener, SocketAddr);
 
 async fn bind<E: Env>(env: &E, listeners: &[Listener]) -> Result<Vec<Bound>, StartError> {
     let mut bound = Vec::with_capacity(listeners.len());
@@ -378,7 +277,7 @@ impl<E: Env> Clone for BrokerHandle<E> {
 
 impl<E: Env> Drop for Inner<E> {
     fn drop(&mut self) {
-        self.node.stop.cancel();
+        self.node.tasks.stop.cancel();
     }
 }
 
@@ -400,7 +299,7 @@ impl<E: Env> BrokerHandle<E> {
 
     /// Returns the node id.
     pub fn node_id(&self) -> i32 {
-        self.inner.node.node_id
+        self.inner.node.cluster.node_id
     }
 
     /// Returns the cluster id.
@@ -420,36 +319,36 @@ impl<E: Env> BrokerHandle<E> {
 
     /// Returns the log of a partition that this broker leads, to read it directly.
     pub fn local_log(&self, topic: &str, partition: i32) -> Option<Log<E>> {
-        self.inner.node.partition(topic, partition).ok().map(|partition| partition.log().clone())
+        self.inner.node.partitions.led(topic, partition).ok().map(|partition| partition.log().clone())
     }
 
     /// Returns the metadata of the cluster, as far as this node has applied it.
     pub fn metadata(&self) -> Arc<MetadataImage> {
-        self.inner.node.controller.image()
+        self.inner.node.cluster.controller.image()
     }
 
     /// Returns the working replicas of this broker, ordered by topic and partition.
     pub fn replicas(&self) -> Vec<LocalReplica<E>> {
-        let table = self.inner.node.table();
+        let table = self.inner.node.partitions.table();
         let working = table.topics().flat_map(|topic| topic.online()).filter(|replica| !replica.is_gone());
         working.map(|replica| replica.describe()).collect()
     }
 
     /// Returns the metrics, with up-to-date fsync counters.
     pub fn metrics(&self) -> Metrics {
-        let counters = self.inner.node.log_dir.flush_counters();
+        let counters = self.inner.node.partitions.log_dir.flush_counters();
         self.inner.node.metrics.set_flushes(counters.fsyncs, counters.rounds);
         self.inner.node.metrics.clone()
     }
 
     /// Returns why the broker has stopped by itself, if so. Call [`stop`](Self::stop) to close its data directory.
     pub fn failure(&self) -> Option<BrokerFailure> {
-        self.inner.node.failure.get().cloned()
+        self.inner.node.tasks.failure()
     }
 
     /// Waits until the broker stops by itself, and returns the reason. Never returns if [`stop`](Self::stop) stops it.
     pub async fn failed(&self) -> BrokerFailure {
-        self.inner.node.stop.cancelled().await;
+        self.inner.node.tasks.stop.cancelled().await;
         match self.failure() {
             Some(failure) => failure,
             None => std::future::pending().await,
@@ -467,14 +366,20 @@ impl<E: Env> BrokerHandle<E> {
             return Ok(());
         }
         let node = &self.inner.node;
-        membership::hand_over(node).await;
-        node.stop.cancel();
-        node.table().topics().flat_map(|topic| topic.online()).for_each(|partition| partition.leave());
-        node.tasks.close();
-        node.tasks.wait().await;
-        node.controller.shutdown().await;
+        let has_failed = node.tasks.stop.is_cancelled();
+        if !has_failed {
+            membership::hand_over(&node.cluster, &node.partitions).await;
+        }
+        node.tasks.stop.cancel();
+        node.partitions
+            .table()
+            .topics()
+            .flat_map(|topic| topic.online())
+            .for_each(|partition| partition.leave());
+        node.tasks.join().await;
+        node.cluster.controller.shutdown().await;
         node.replication.stop();
         *stopped = true;
-        node.log_dir.close().await
+        node.partitions.log_dir.close().await
     }
 }

@@ -20,7 +20,8 @@ use headwater_record::Uuid;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::cluster::Cluster;
+use crate::tasks::Tasks;
 
 /// How long responses wait in any case. The connections of a failed broker to its clients and to other brokers close at
 /// the same time, so a client's request can arrive before this broker has processed the closed connection.
@@ -50,99 +51,99 @@ impl Failed {
     }
 }
 
-/// The brokers whose connections were lost, by node id.
-pub(crate) struct FailedBrokers(watch::Sender<BTreeMap<i32, Failed>>);
-
-impl FailedBrokers {
-    /// Creates an empty list.
-    pub(crate) fn new() -> FailedBrokers {
-        FailedBrokers(watch::Sender::default())
-    }
+/// The brokers whose connections were lost.
+pub(crate) struct FailedBrokers<E: Env> {
+    env: E,
+    tasks: Arc<Tasks<E>>,
+    cluster: Arc<Cluster<E>>,
+    by_node_id: watch::Sender<BTreeMap<i32, Failed>>,
 }
 
-/// Finds out whether a broker has failed, after a connection to or from it was lost.
-pub(crate) fn connection_lost<E: Env>(node: &Arc<Node<E>>, node_id: i32) {
-    let image = node.controller.image();
-    let Some(broker) = image.brokers.get(node_id).filter(|broker| !broker.is_fenced()) else { return };
-    if node_id == node.node_id || node.stop.is_cancelled() {
-        return;
+impl<E: Env> FailedBrokers<E> {
+    /// Creates an empty list.
+    pub(crate) fn new(env: E, tasks: Arc<Tasks<E>>, cluster: Arc<Cluster<E>>) -> Self {
+        FailedBrokers { env, tasks, cluster, by_node_id: watch::Sender::default() }
     }
-    let failed = Failed { incarnation: broker.incarnation, until: node.env.now() + PROBE_TIMEOUT };
-    let is_new = node.failed_brokers.0.send_if_modified(|all| {
-        let is_new = all.get(&node_id).is_none_or(|known| known.incarnation != failed.incarnation);
-        if is_new {
-            all.insert(node_id, failed);
+
+    /// Finds out whether a broker has failed, after a connection to or from it was lost.
+    pub(crate) fn connection_lost(self: &Arc<Self>, node_id: i32) {
+        let image = self.cluster.controller.image();
+        let Some(broker) = image.brokers.get(node_id).filter(|broker| !broker.is_fenced()) else { return };
+        if node_id == self.cluster.node_id || self.tasks.stop.is_cancelled() {
+            return;
         }
-        is_new
-    });
-    if is_new {
-        let checking = check(node.clone(), node_id, failed);
-        let stop = node.stop.clone();
-        node.spawn("check-broker", async move {
-            tokio::select! { biased;
-                () = stop.cancelled() => {}
-                () = checking => {}
+        let failed = Failed { incarnation: broker.incarnation, until: self.env.now() + PROBE_TIMEOUT };
+        let is_new = self.by_node_id.send_if_modified(|all| {
+            let is_new = all.get(&node_id).is_none_or(|known| known.incarnation != failed.incarnation);
+            if is_new {
+                all.insert(node_id, failed);
+            }
+            is_new
+        });
+        if is_new {
+            self.tasks.spawn_until_stop("check-broker", self.clone().check(node_id, failed));
+        }
+    }
+
+    async fn check(self: Arc<Self>, node_id: i32, failed: Failed) {
+        let set_until = |until: Instant| {
+            self.by_node_id.send_modify(|all| {
+                all.insert(node_id, Failed { until, ..failed });
+            });
+        };
+        let probed = match self.cluster.peer(node_id) {
+            Some(peer) => {
+                probe_until_certain(node_id, PROBE_PAUSE, PROBE_TIMEOUT, || self.cluster.peers.probe(&peer))
+                    .await
+            }
+            None => Ok(()),
+        };
+        let outcome = match probed {
+            // The connection was closed for another reason.
+            Ok(()) => None,
+            Err(TransportError::Refused { .. }) => Some(NEW_LEADERS_TIMEOUT),
+            // The machine may be down or cut off. The controller waits until the session expires, which is too long here.
+            Err(TransportError::Unreachable { .. }) => Some(Duration::ZERO),
+        };
+        if let Some(wait) = outcome {
+            set_until(self.env.now() + wait);
+            let mut images = self.cluster.controller.watch();
+            let reflected = images.wait_for(|image| !failed.is_pending(node_id, image));
+            // Both outcomes mean that there is nothing left to wait for.
+            let _ = tokio::time::timeout(FORGET_AFTER, reflected).await;
+        }
+        self.by_node_id.send_modify(|all| {
+            if all.get(&node_id).is_some_and(|known| known.incarnation == failed.incarnation) {
+                all.remove(&node_id);
             }
         });
     }
-}
 
-async fn check<E: Env>(node: Arc<Node<E>>, node_id: i32, failed: Failed) {
-    let set_until = |until: Instant| {
-        node.failed_brokers.0.send_modify(|all| {
-            all.insert(node_id, Failed { until, ..failed });
-        });
-    };
-    let probed = match node.peer(node_id) {
-        Some(peer) => {
-            probe_until_certain(node_id, PROBE_PAUSE, PROBE_TIMEOUT, || node.peers.probe(&peer)).await
+    /// Waits until the metadata reflects the failures that this broker knows about, for a limited time. Returns immediately
+    /// if there are no other brokers.
+    pub(crate) async fn wait_for_new_leaders(&self) {
+        if self.cluster.controller.image().brokers.len() <= 1 {
+            return;
         }
-        None => Ok(()),
-    };
-    let outcome = match probed {
-        // The connection was closed for another reason.
-        Ok(()) => None,
-        Err(TransportError::Refused { .. }) => Some(NEW_LEADERS_TIMEOUT),
-        // The machine may be down or cut off. The controller waits until the session expires, which is too long here.
-        Err(TransportError::Unreachable { .. }) => Some(Duration::ZERO),
-    };
-    if let Some(wait) = outcome {
-        set_until(node.env.now() + wait);
-        let mut images = node.controller.watch();
-        let reflected = images.wait_for(|image| !failed.is_pending(node_id, image));
-        // Both outcomes mean that there is nothing left to wait for.
-        let _ = tokio::time::timeout(FORGET_AFTER, reflected).await;
-    }
-    node.failed_brokers.0.send_modify(|all| {
-        if all.get(&node_id).is_some_and(|known| known.incarnation == failed.incarnation) {
-            all.remove(&node_id);
+        tokio::time::sleep(DETECTION_TIME).await;
+        if self.by_node_id.borrow().is_empty() {
+            return;
         }
-    });
-}
-
-/// Waits until the metadata reflects the failures that this broker knows about, for a limited time. Returns immediately
-/// if there are no other brokers.
-pub(crate) async fn wait_for_new_leaders<E: Env>(node: &Node<E>) {
-    if node.controller.image().brokers.len() <= 1 {
-        return;
-    }
-    tokio::time::sleep(DETECTION_TIME).await;
-    if node.failed_brokers.0.borrow().is_empty() {
-        return;
-    }
-    let mut changes = node.failed_brokers.0.subscribe();
-    let mut images = node.controller.watch();
-    loop {
-        let image = images.borrow_and_update().clone();
-        let pending =
-            |(node_id, failed): (&i32, &Failed)| failed.is_pending(*node_id, &image).then_some(failed.until);
-        let until = changes.borrow_and_update().iter().filter_map(pending).max();
-        let Some(until) = until.filter(|until| *until > node.env.now()) else { return };
-        tokio::select! { biased;
-            changed = images.changed() => if changed.is_err() { return },
-            changed = changes.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep_until(until) => {}
-            () = node.stop.cancelled() => return,
+        let mut changes = self.by_node_id.subscribe();
+        let mut images = self.cluster.controller.watch();
+        loop {
+            let image = images.borrow_and_update().clone();
+            let pending = |(node_id, failed): (&i32, &Failed)| {
+                failed.is_pending(*node_id, &image).then_some(failed.until)
+            };
+            let until = changes.borrow_and_update().iter().filter_map(pending).max();
+            let Some(until) = until.filter(|until| *until > self.env.now()) else { return };
+            tokio::select! { biased;
+                changed = images.changed() => if changed.is_err() { return },
+                changed = changes.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep_until(until) => {}
+                () = self.tasks.stop.cancelled() => return,
+            }
         }
     }
 }

@@ -8,34 +8,38 @@
 //! * A group coordinator could still answer heartbeats, and two consumers would process the same partitions. So
 //!   coordinators stop as soon as the session may have expired.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::Env;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::cluster::Cluster;
 
-/// When the session of this broker expires, as far as it knows; `None` in a cluster of one, which needs no sessions.
-#[derive(Default)]
-pub(crate) struct SessionExpiry(watch::Sender<Option<Instant>>);
+/// When the session of this broker expires, as far as it knows.
+pub(crate) struct SessionExpiry<E: Env> {
+    env: E,
+    cluster: Arc<Cluster<E>>,
+    timeout: Duration,
+    /// `None` in a cluster of one, which needs no sessions.
+    expires_at: watch::Sender<Option<Instant>>,
+}
 
-impl<E: Env> Node<E> {
-    /// Returns whether other brokers may have taken over the partitions of this broker.
-    pub(crate) fn is_isolated(&self) -> bool {
-        self.session_expiry.0.borrow().is_some_and(|expires_at| expires_at <= self.env.now())
+impl<E: Env> SessionExpiry<E> {
+    /// Starts without a session. Each heartbeat keeps the session for `timeout`.
+    pub(crate) fn new(env: E, cluster: Arc<Cluster<E>>, timeout: Duration) -> Self {
+        SessionExpiry { env, cluster, timeout, expires_at: watch::Sender::default() }
     }
 
-    /// Returns whether this broker leads partitions that others could lead.
-    pub(crate) fn shares_led_partitions(&self) -> bool {
-        let image = self.controller.image();
-        let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
-        partitions.any(|partition| partition.leader == self.node_id && partition.isr.len() > 1)
+    /// Returns whether other brokers may have taken over the partitions of this broker.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.expires_at.borrow().is_some_and(|expires_at| expires_at <= self.env.now())
     }
 
     /// Waits until [`is_isolated`](Self::is_isolated) no longer returns `known`.
     pub(crate) async fn isolation_changed(&self, known: bool) {
-        let mut expiry = self.session_expiry.0.subscribe();
+        let mut expiry = self.expires_at.subscribe();
         loop {
             let expires_at = *expiry.borrow_and_update();
             if self.is_isolated() != known {
@@ -51,25 +55,29 @@ impl<E: Env> Node<E> {
     }
 
     /// Records that the leader of the metadata quorum has answered a heartbeat that was sent at `sent_at`.
-    pub(crate) async fn session_renewed(&self, sent_at: Instant) {
+    pub(crate) async fn renew(&self, sent_at: Instant) {
         if self.is_isolated() && !self.has_current_metadata().await {
             return;
         }
-        let timeout_ms = self.config.count("broker.session.timeout.ms") as u64;
-        self.session_expiry.0.send_replace(Some(sent_at + Duration::from_millis(timeout_ms)));
+        self.expires_at.send_replace(Some(sent_at + self.timeout));
     }
 
     /// Records that this is the only broker of the cluster.
-    pub(crate) fn session_not_needed(&self) {
-        self.session_expiry.0.send_replace(None);
+    pub(crate) fn disable(&self) {
+        self.expires_at.send_replace(None);
     }
 
     /// Brings the metadata up to date after an interruption, so that no coordinator is loaded again that another broker
     /// has taken over. Returns false if the quorum cannot be reached.
     async fn has_current_metadata(&self) -> bool {
-        let image = self.controller.image();
-        let Some(broker) = image.brokers.get(self.node_id) else { return false };
+        let cluster = &self.cluster;
+        let image = cluster.controller.image();
+        let Some(broker) = image.brokers.get(cluster.node_id) else { return false };
         // Every operation waits for the metadata on which it was decided, even if it changes nothing.
-        self.controller.set_broker_state(self.node_id, self.broker_epoch(), broker.state).await.is_ok()
+        cluster
+            .controller
+            .set_broker_state(cluster.node_id, cluster.broker_epoch(), broker.state)
+            .await
+            .is_ok()
     }
 }

@@ -22,10 +22,10 @@ use headwater_env::{Disk, Env, crashsafe, net};
 use headwater_record::Uuid;
 
 use crate::addresses::{Address, own_address};
-use crate::broker::StartError;
 use crate::limits::Limits;
 use crate::network::answer_hellos;
 use crate::peers::{Hello, Kind, Peers, decode, encode};
+use crate::start_error::{JoinFailure, StartError};
 
 /// How long to wait for the `Hello` of a node.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,46 +47,6 @@ pub(crate) enum Way {
     Founder,
     /// The node joined, with this id for its metadata directory.
     Joined { directory: Uuid, membership: Membership },
-}
-
-/// An error that prevents a node from joining a cluster.
-#[derive(Debug, thiserror::Error)]
-pub enum JoinFailure {
-    /// The cluster rejected the node.
-    #[error(transparent)]
-    Refused(#[from] JoinError),
-    /// Two nodes of a new cluster have different lists of addresses.
-    #[error(
-        "the nodes of a new cluster need the same list of addresses, but this one has {own} and {address} has {other}"
-    )]
-    ListsDiffer {
-        /// The list of this node.
-        own: String,
-        /// The address of the other node.
-        address: String,
-        /// Its list.
-        other: String,
-    },
-    /// The data directory belongs to another cluster than the nodes at the addresses.
-    #[error(
-        "the data directory belongs to cluster {own}, but the node at {address} belongs to cluster {other}: if that node has lost its data, restart it with an empty data directory and `--join`; to join that cluster, start with an empty data directory"
-    )]
-    OtherCluster {
-        /// The cluster of the directory.
-        own: Uuid,
-        /// The address of the other node.
-        address: String,
-        /// Its cluster.
-        other: Uuid,
-    },
-    /// An entry of the list is the address of a controller listener, as in the configuration of Apache Kafka.
-    #[error(
-        "`controller.quorum.bootstrap.servers` contains {0}, the port of a controller listener: list the addresses that clients use, because nodes have no separate controller listener"
-    )]
-    ControllerPort(String),
-    /// An entry of the list is not a valid address.
-    #[error("invalid address `{0}`: expected HOST:PORT")]
-    Address(String),
 }
 
 /// The search of a node for its cluster.

@@ -1,17 +1,22 @@
 //! One Headwater node: the Kafka protocol, partition replicas, and the group and transaction coordinators.
 //!
 //! ```text
+//!   broker.rs     start and stop
+//!   node.rs       creates the parts below and connects them
 //!   network/      frames, request order, limits             independent of the APIs
 //!   handlers/     one file per API, and the table of them   independent of sockets
+//!   server.rs     what connections share, and the parts that a handler can ask for
 //!   coordinator/  runs the group and transaction coordinators
-//!   partition/    logs, high watermark, waiting requests    independent of requests
+//!   reconcile/    creates and deletes replicas, and changes their roles, to match the metadata
 //!   replication/  fetches from leaders, maintains ISRs
+//!   partition/    logs, high watermark, waiting requests    independent of requests
+//!   cluster.rs    the identity of this broker, the metadata, the other nodes
 //!   peers/        connections to the other nodes
-//!   config/       the table of config keys
-//!   node.rs       state shared by all tasks: metadata, partitions, other nodes
-//!   server.rs     state shared by all handlers: the node, the coordinators, fetch sessions
-//!   broker.rs     start and stop
+//!   config/       the table of config keys, and the settings in effect
+//!   tasks.rs      spawns and stops background tasks
 //! ```
+//!
+//! No module imports one that is listed above it. `cargo xtask layers` rejects import cycles.
 //!
 //! [`Broker::start`] runs a broker in the caller's runtime. There is no global state: one process can run several
 //! brokers. Deliberately absent: TLS and SASL.
@@ -20,12 +25,14 @@ mod addresses;
 mod authorize;
 mod broker;
 mod clock_check;
+mod cluster;
 pub mod config;
 mod config_policy;
 mod context;
 mod coordinator;
 mod errors;
 mod failed_brokers;
+mod fetch_sessions;
 mod handlers;
 mod heartbeats;
 mod isolation;
@@ -39,14 +46,17 @@ mod partition;
 mod peers;
 mod producer_ids;
 mod real;
+mod reconcile;
 mod replication;
 mod reply;
 mod request_memory;
 mod server;
+mod start_error;
+mod tasks;
 
-pub use broker::{Broker, BrokerHandle, StartError};
+pub use broker::{Broker, BrokerHandle};
 pub use config::{BrokerConfig, ConfigError, Listener};
-pub use heartbeats::BrokerFailure;
-pub use joining::JoinFailure;
 pub use metrics::Metrics;
 pub use partition::LocalReplica;
+pub use start_error::{JoinFailure, StartError};
+pub use tasks::BrokerFailure;

@@ -14,13 +14,14 @@ use headwater_log::LogDir;
 use headwater_record::{TopicPartition, Uuid};
 use tokio_util::sync::CancellationToken;
 
-use crate::addresses;
-use crate::broker::{Bound, StartError};
+use crate::addresses::{self, Bound};
+use crate::cluster::Cluster;
 use crate::config::{BrokerConfig, Listener, PLAINTEXT};
 use crate::joining::{Search, Way, check_cluster};
 use crate::limits::Limits;
-use crate::node::Node;
+use crate::partition::LocalPartitions;
 use crate::peers::{Kind, Peers, Sender, decode, encode};
+use crate::start_error::StartError;
 
 /// Contains the boot id of the machine when the broker last started.
 const BOOT_FILE: &str = ".headwater-boot-id";
@@ -139,16 +140,17 @@ pub(crate) fn listener_between_nodes(config: &BrokerConfig) -> String {
 /// the leader of the metadata quorum cannot reach it, so it does not know the leader. Returns an error if another machine
 /// has replaced this one.
 pub(crate) async fn keep_introducing<E: Env>(
-    node: &Node<E>,
+    config: &BrokerConfig,
+    cluster: &Cluster<E>,
     registration: &BrokerRegistration,
 ) -> BrokerError {
     let mut reported = BTreeSet::new();
     loop {
         tokio::time::sleep(INTRODUCTION_INTERVAL).await;
-        let addresses = addresses::of_others(node);
+        let addresses = addresses::of_others(config, cluster);
         let asked = addresses.iter().map(|address| {
             let message = (Kind::Register, encode(registration));
-            node.peers.ask((&address.host, address.port), message, CONTROLLER_TIMEOUT)
+            cluster.peers.ask((&address.host, address.port), message, CONTROLLER_TIMEOUT)
         });
         for answer in join_all(asked).await.into_iter().flatten() {
             match decode::<Result<i64, BrokerError>>(&answer) {
@@ -164,10 +166,10 @@ pub(crate) async fn keep_introducing<E: Env>(
 
 /// Waits until a new cluster survives the loss of its first node. At first that node is the only voter; the others
 /// become voters once they have copied its log.
-pub(crate) async fn wait_for_voters<E: Env>(node: &Node<E>) {
-    let addresses = addresses::configured(&node.config).unwrap_or_default();
+pub(crate) async fn wait_for_voters<E: Env>(config: &BrokerConfig, cluster: &Cluster<E>) {
+    let addresses = addresses::configured(config).unwrap_or_default();
     let wanted = if addresses.len() >= VOTERS { VOTERS } else { 1 };
-    let voters = || node.controller.members().iter().filter(|member| member.is_voter).count();
+    let voters = || cluster.controller.members().iter().filter(|member| member.is_voter).count();
     let complete = async {
         while voters() < wanted {
             tokio::time::sleep(VOTERS_PAUSE).await;
@@ -181,58 +183,61 @@ pub(crate) async fn wait_for_voters<E: Env>(node: &Node<E>) {
 }
 
 /// Returns whether unflushed records may be lost, because the machine restarted while the broker was running.
-pub(crate) async fn has_lost_page_cache<E: Env>(node: &Node<E>) -> Result<bool, StartError> {
-    if node.log_dir.was_closed() {
+pub(crate) async fn has_lost_page_cache<E: Env>(
+    env: &E,
+    config: &BrokerConfig,
+    log_dir: &LogDir<E>,
+) -> Result<bool, StartError> {
+    if log_dir.was_closed() {
         return Ok(false);
     }
-    let (env, path) = (node.env.clone(), node.config.data_dir().join(BOOT_FILE));
-    let read = move || match env.disk().exists(&path)? {
-        true => crashsafe::read_file(env.disk(), &path, BOOT_ID_BYTES_MAX).map(Some),
+    let (owned_env, path) = (env.clone(), config.data_dir().join(BOOT_FILE));
+    let read = move || match owned_env.disk().exists(&path)? {
+        true => crashsafe::read_file(owned_env.disk(), &path, BOOT_ID_BYTES_MAX).map(Some),
         false => Ok(None),
     };
-    let before = node.env.blocking(read).await.map_err(|source| file_error(node, source))?;
+    let before = env.blocking(read).await.map_err(|source| file_error(config, source))?;
     // Assume the worst if the system has no boot id.
-    Ok(before.is_some_and(|before| node.env.boot_id().is_none_or(|now| now.as_bytes() != before)))
+    Ok(before.is_some_and(|before| env.boot_id().is_none_or(|now| now.as_bytes() != before)))
 }
 
 /// Stores the boot id of the machine.
-pub(crate) async fn remember_boot<E: Env>(node: &Node<E>) -> Result<(), StartError> {
-    let (env, path) = (node.env.clone(), node.config.data_dir().join(BOOT_FILE));
-    let boot_id = node.env.boot_id().unwrap_or_default();
+pub(crate) async fn remember_boot<E: Env>(env: &E, config: &BrokerConfig) -> Result<(), StartError> {
+    let (owned_env, path) = (env.clone(), config.data_dir().join(BOOT_FILE));
+    let boot_id = env.boot_id().unwrap_or_default();
     let write = move || {
-        let is_known = env.disk().exists(&path)?
-            && crashsafe::read_file(env.disk(), &path, BOOT_ID_BYTES_MAX)? == boot_id.as_bytes();
-        if is_known { Ok(()) } else { crashsafe::write_file(env.disk(), &path, boot_id.as_bytes()) }
+        let is_known = owned_env.disk().exists(&path)?
+            && crashsafe::read_file(owned_env.disk(), &path, BOOT_ID_BYTES_MAX)? == boot_id.as_bytes();
+        if is_known { Ok(()) } else { crashsafe::write_file(owned_env.disk(), &path, boot_id.as_bytes()) }
     };
-    node.env.blocking(write).await.map_err(|source| file_error(node, source))
+    env.blocking(write).await.map_err(|source| file_error(config, source))
 }
 
-fn file_error<E: Env>(node: &Node<E>, source: std::io::Error) -> StartError {
-    StartError::File { path: node.config.data_dir().join(BOOT_FILE), source }
+fn file_error(config: &BrokerConfig, source: std::io::Error) -> StartError {
+    StartError::File { path: config.data_dir().join(BOOT_FILE), source }
 }
 
 /// Transfers leadership to other brokers before a stop, where possible. A single broker skips this.
-pub(crate) async fn hand_over<E: Env>(node: &Node<E>) {
+pub(crate) async fn hand_over<E: Env>(cluster: &Cluster<E>, partitions: &LocalPartitions<E>) {
     let leads_any = |image: &MetadataImage| {
         let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
-        partitions.any(|partition| partition.leader == node.node_id && partition.isr.len() > 1)
+        partitions.any(|partition| partition.leader == cluster.node_id && partition.isr.len() > 1)
     };
-    let image = node.controller.image();
-    let has_failed = node.stop.is_cancelled();
-    if has_failed || image.brokers.unfenced().count() <= 1 || !image.brokers.is_unfenced(node.node_id) {
+    let image = cluster.controller.image();
+    if image.brokers.unfenced().count() <= 1 || !image.brokers.is_unfenced(cluster.node_id) {
         return;
     }
-    let epoch = node.broker_epoch();
+    let epoch = cluster.broker_epoch();
     let handing_over = async {
-        let stopping = node.controller.set_broker_state(node.node_id, epoch, BrokerState::Stopping);
+        let stopping = cluster.controller.set_broker_state(cluster.node_id, epoch, BrokerState::Stopping);
         tokio::time::timeout(CONTROLLER_TIMEOUT, stopping)
             .await
             .unwrap_or(Err(ProposeError::NoQuorum.into()))?;
-        let mut images = node.controller.watch();
+        let mut images = cluster.controller.watch();
         // The image already reflects the controller's answer. This only waits if a follower was just joining the ISR.
         let _ = images.wait_for(|image| !leads_any(image)).await;
-        node.caught_up().await;
-        let fenced = node.controller.set_broker_state(node.node_id, epoch, BrokerState::Fenced);
+        partitions.caught_up().await;
+        let fenced = cluster.controller.set_broker_state(cluster.node_id, epoch, BrokerState::Fenced);
         tokio::time::timeout(CONTROLLER_TIMEOUT, fenced).await.unwrap_or(Err(ProposeError::NoQuorum.into()))
     };
     match tokio::time::timeout(HAND_OVER_TIMEOUT, handing_over).await {

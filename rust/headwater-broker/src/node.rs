@@ -1,183 +1,170 @@
-//! The state that all tasks of a broker share: its metadata, its partitions and its connections to other nodes.
+//! Creates the parts of a broker, and gives each task the parts that it uses.
 //!
-//! Coordinators, handlers and connections build on it; see [`server`](crate::server).
+//! Only [`broker`](crate::broker) imports this file: no part, task or handler knows the whole node.
 
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use arc_swap::{ArcSwap, Guard};
-use headwater_controller::{ConfigResourceKind, Controller, MetadataImage, Peer};
+use arc_swap::ArcSwap;
+use headwater_controller::{Controller, ControllerOptions, METADATA_DIRECTORY, OpenError};
 use headwater_env::Env;
 use headwater_log::LogDir;
-use headwater_protocol::ErrorCode;
 use headwater_record::Uuid;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use crate::config::{BrokerConfig, Layers, TopicSettings};
+use crate::cluster::Cluster;
+use crate::config::BrokerConfig;
+use crate::config_policy::TablePolicy;
+use crate::coordinator::{CoordinatorContext, GroupCoordinator, TransactionCoordinator};
 use crate::failed_brokers::FailedBrokers;
-use crate::heartbeats::BrokerFailure;
+use crate::fetch_sessions::FetchSessions;
+use crate::heartbeats::Heartbeats;
 use crate::isolation::SessionExpiry;
+use crate::limits::Limits;
+use crate::membership;
 use crate::metrics::Metrics;
-use crate::partition::{Partition, PartitionTable, TopicEntry, Unavailable};
-use crate::peers::Peers;
+use crate::partition::LocalPartitions;
+use crate::peers::{Peers, Sender};
 use crate::producer_ids::ProducerIds;
-use crate::replication::Replication;
+use crate::reconcile::{ReconcileContext, RoleChanges};
+use crate::replication::{Replication, ReplicationContext};
+use crate::server::{ComputePool, Server};
+use crate::tasks::Tasks;
 
-/// The state of a running broker, without that of the requests it serves.
+/// The parts of a running broker.
 pub(crate) struct Node<E: Env> {
-    /// Disk, network, clock and randomness.
     pub(crate) env: E,
-    /// The configuration that the broker was started with.
-    pub(crate) config: BrokerConfig,
-    /// The broker's node id.
-    pub(crate) node_id: i32,
-    /// The cluster's metadata.
-    pub(crate) controller: Controller<E>,
-    /// The data directory.
-    pub(crate) log_dir: LogDir<E>,
-    /// The partitions of this broker.
-    pub(crate) partitions: ArcSwap<PartitionTable<E>>,
-    /// The index of the last metadata image that was applied to `partitions`. Also notified when existing partitions
-    /// have changed their roles.
-    pub(crate) applied: watch::Sender<u64>,
+    pub(crate) tasks: Arc<Tasks<E>>,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) cluster: Arc<Cluster<E>>,
+    pub(crate) partitions: Arc<LocalPartitions<E>>,
+    pub(crate) replication: Arc<Replication<E>>,
+    pub(crate) roles: Arc<RoleChanges<E>>,
     pub(crate) metrics: Metrics,
-    /// The producer ids that are left in the current block.
-    pub(crate) producer_ids: ProducerIds,
-    /// The epoch of the broker's registration, -1 before it has registered.
-    pub(crate) broker_epoch: AtomicI64,
-    /// A random id of this process.
-    pub(crate) incarnation: Uuid,
-    /// Connections to the other nodes.
-    pub(crate) peers: Peers<E>,
-    /// The leaders that this broker follows.
-    pub(crate) replication: Replication<E>,
-    /// Tells whether this broker is cut off from the metadata quorum.
-    pub(crate) session_expiry: SessionExpiry,
-    /// Brokers that have probably failed, before the controller has fenced them.
-    pub(crate) failed_brokers: FailedBrokers,
-    /// Cancelled when the broker stops.
-    pub(crate) stop: CancellationToken,
-    /// Why the broker has stopped by itself, if so. Set before `stop` is cancelled.
-    pub(crate) failure: OnceLock<BrokerFailure>,
-    /// All tasks of the broker. A stop waits for them.
-    pub(crate) tasks: TaskTracker,
+    session_expiry: Arc<SessionExpiry<E>>,
+    failed_brokers: Arc<FailedBrokers<E>>,
 }
 
 impl<E: Env> Node<E> {
-    /// Spawns a task that the broker waits for when it stops. The task must end when [`stop`](Self::stop) is
-    /// cancelled.
-    pub(crate) fn spawn<F>(&self, name: &'static str, future: F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        drop(self.env.spawn(name, self.tasks.track_future(future)));
-    }
-
-    /// Stops the tasks of the broker because it cannot continue.
-    pub(crate) fn fail(&self, failure: BrokerFailure) {
-        tracing::error!(%failure, "stopping");
-        self.failure.get_or_init(|| failure);
-        self.stop.cancel();
-    }
-
-    /// Returns the current partition table. Load it once per request to get a consistent view.
-    pub(crate) fn table(&self) -> Guard<Arc<PartitionTable<E>>> {
-        self.partitions.load()
-    }
-
-    /// Returns a partition by topic name and index.
-    pub(crate) fn partition(&self, topic: &str, index: i32) -> Result<Arc<Partition<E>>, Unavailable> {
-        self.find(&self.table(), topic, index)
-    }
-
-    /// Returns a partition of `table` by topic name and index. A partition that exists in the metadata but not yet in
-    /// `table` counts as `NotLeader`, which clients retry.
-    pub(crate) fn find(
-        &self,
-        table: &PartitionTable<E>,
-        topic: &str,
-        index: i32,
-    ) -> Result<Arc<Partition<E>>, Unavailable> {
-        table.partition(topic, index).cloned().map_err(|error| match error {
-            Unavailable::Unknown if self.is_known(topic, index) => Unavailable::NotLeader,
-            other => other,
+    /// Opens the metadata and creates the parts. The broker is not registered yet, and has no partitions.
+    pub(crate) async fn open(
+        env: E,
+        config: BrokerConfig,
+        incarnation: Uuid,
+        log_dir: LogDir<E>,
+    ) -> Result<Self, OpenError> {
+        let node_id = config.node_id();
+        let tasks = Arc::new(Tasks::new(env.clone()));
+        let sender = Sender { cluster_id: log_dir.cluster_id(), node_id, incarnation };
+        let peers =
+            Peers::new(env.clone(), sender, membership::listener_between_nodes(&config), tasks.stop.clone());
+        let session_timeout = Duration::from_millis(config.count("broker.session.timeout.ms") as u64);
+        let options = ControllerOptions {
+            cluster_id: Some(log_dir.cluster_id()),
+            config_policy: Arc::new(TablePolicy::new(config.clone())),
+            transport: Arc::new(peers.clone()),
+            session_timeout,
+            snapshot_bytes: config.count("metadata.log.max.record.bytes.between.snapshots") as u64,
+            ..ControllerOptions::new(node_id)
+        };
+        let directory = config.data_dir().join(METADATA_DIRECTORY);
+        let controller = Controller::open(env.clone(), directory, options).await?;
+        let cluster = Arc::new(Cluster::new(sender, controller.clone(), peers));
+        let partitions = Arc::new(LocalPartitions::new(log_dir, controller.clone(), tasks.stop.clone()));
+        let replication = Arc::new(Replication::new());
+        let roles = Arc::new(RoleChanges {
+            env: env.clone(),
+            tasks: tasks.clone(),
+            partitions: partitions.clone(),
+            replication: replication.clone(),
+            controller,
+        });
+        Ok(Node {
+            session_expiry: Arc::new(SessionExpiry::new(env.clone(), cluster.clone(), session_timeout)),
+            failed_brokers: Arc::new(FailedBrokers::new(env.clone(), tasks.clone(), cluster.clone())),
+            config: Arc::new(config),
+            metrics: Metrics::new(),
+            env,
+            tasks,
+            cluster,
+            partitions,
+            replication,
+            roles,
         })
     }
 
-    /// Returns a topic of `table` by id. A topic that is not in `table` yet counts as unknown: clients then refresh
-    /// their metadata and retry.
-    pub(crate) fn find_id<'a>(
-        &self,
-        table: &'a PartitionTable<E>,
-        id: Uuid,
-    ) -> Result<&'a Arc<TopicEntry<E>>, Unavailable> {
-        table.topic_by_id(id).ok_or(Unavailable::UnknownId)
-    }
-
-    fn is_known(&self, topic: &str, index: i32) -> bool {
-        self.controller.image().topics.partition(topic, index).is_some()
-    }
-
-    /// Returns how long a follower may lag before it leaves the ISR.
-    pub(crate) fn replica_lag_max(&self) -> Duration {
-        Duration::from_millis(u64::try_from(self.config.long("replica.lag.time.max.ms")).unwrap_or(0))
-    }
-
-    /// Applies the settings of the data directory that can change at run time.
-    pub(crate) fn apply_log_dir_settings(&self, image: &MetadataImage) {
-        let interval_ms = self.layers(image).broker_number("log.cleaner.backoff.ms");
-        let interval = Duration::from_millis(u64::try_from(interval_ms).unwrap_or(1).max(1));
-        self.log_dir.set_compaction_check_interval(interval);
-    }
-
-    /// Returns the effective settings of a topic in `image`.
-    pub(crate) fn topic_settings(&self, image: &MetadataImage, topic: &str) -> TopicSettings {
-        let set = image.configs.of(ConfigResourceKind::Topic, topic);
-        TopicSettings::resolve(&self.config, &self.layers(image), set.map(AsRef::as_ref))
-    }
-
-    /// Returns the layers in which the configs of this broker are looked up.
-    pub(crate) fn layers<'a>(&'a self, image: &'a MetadataImage) -> Layers<'a> {
-        let broker = image.configs.of(ConfigResourceKind::Broker, &self.node_id.to_string());
-        let cluster = image.configs.of(ConfigResourceKind::Broker, "");
-        Layers {
-            broker: broker.map(AsRef::as_ref),
-            cluster: cluster.map(AsRef::as_ref),
-            fixed: self.config.values(),
+    /// Creates the state that serves requests, including the coordinators.
+    pub(crate) fn server(&self, local_name: Option<Arc<str>>) -> Server<E> {
+        let producer_ids = Arc::new(ProducerIds::new(self.cluster.clone()));
+        let context = Arc::new(CoordinatorContext {
+            env: self.env.clone(),
+            tasks: self.tasks.clone(),
+            config: self.config.clone(),
+            cluster: self.cluster.clone(),
+            partitions: self.partitions.clone(),
+            session_expiry: self.session_expiry.clone(),
+            producer_ids: producer_ids.clone(),
+        });
+        let groups = GroupCoordinator::of_groups(&context, &self.metrics.group_coordinator);
+        let transactions =
+            TransactionCoordinator::of_transactions(&context, &self.metrics.transaction_coordinator);
+        Server {
+            env: self.env.clone(),
+            tasks: self.tasks.clone(),
+            config: self.config.clone(),
+            cluster: self.cluster.clone(),
+            partitions: self.partitions.clone(),
+            session_expiry: self.session_expiry.clone(),
+            failed_brokers: self.failed_brokers.clone(),
+            producer_ids,
+            metrics: self.metrics.clone(),
+            groups: Arc::new(groups),
+            transactions: Arc::new(transactions),
+            fetch_sessions: FetchSessions::new(
+                self.config.count("max.incremental.fetch.session.cache.slots"),
+            ),
+            limits: Limits::new(&self.config),
+            compute_pool: ComputePool::new(self.env.clone()),
+            local_name,
+            connected: ArcSwap::from_pointee(self.tasks.stop.child_token()),
+            is_ready: AtomicBool::new(false),
         }
     }
 
-    /// Waits until the partition table reflects all metadata that is committed now, or the broker stops.
-    pub(crate) async fn caught_up(&self) {
-        let index = self.controller.image().index;
-        let mut applied = self.applied.subscribe();
-        tokio::select! {
-            // Cannot fail: `self` owns the sender.
-            _ = applied.wait_for(|applied| *applied >= index) => {}
-            () = self.stop.cancelled() => {}
+    /// Returns the parts that creating and deleting replicas needs.
+    pub(crate) fn reconcile_context(&self) -> ReconcileContext<E> {
+        ReconcileContext {
+            env: self.env.clone(),
+            config: self.config.clone(),
+            cluster: self.cluster.clone(),
+            partitions: self.partitions.clone(),
+            replication: self.replication.clone(),
+            roles: self.roles.clone(),
+            stop: self.tasks.stop.clone(),
         }
     }
 
-    /// Returns another node, if it is registered.
-    pub(crate) fn peer(&self, node_id: i32) -> Option<Peer> {
-        let image = self.controller.image();
-        Some(Peer { node_id, endpoints: image.brokers.get(node_id)?.endpoints.clone() })
+    /// Returns the parts that replication needs.
+    pub(crate) fn replication_context(&self) -> ReplicationContext<E> {
+        ReplicationContext {
+            env: self.env.clone(),
+            tasks: self.tasks.clone(),
+            config: self.config.clone(),
+            cluster: self.cluster.clone(),
+            partitions: self.partitions.clone(),
+            failed_brokers: self.failed_brokers.clone(),
+        }
     }
 
-    /// Returns a new producer id.
-    pub(crate) async fn next_producer_id(&self) -> Result<i64, ErrorCode> {
-        let id = self.producer_ids.next(&self.controller, self.node_id, self.broker_epoch()).await;
-        id.map_err(|error| {
-            tracing::warn!(%error, "cannot allocate a producer id");
-            ErrorCode::CoordinatorLoadInProgress
-        })
-    }
-
-    /// Returns the epoch of the broker's registration.
-    pub(crate) fn broker_epoch(&self) -> i64 {
-        self.broker_epoch.load(Ordering::Acquire)
+    /// Returns the task that keeps the session of the broker.
+    pub(crate) fn heartbeats(&self) -> Heartbeats<E> {
+        Heartbeats {
+            env: self.env.clone(),
+            tasks: self.tasks.clone(),
+            config: self.config.clone(),
+            cluster: self.cluster.clone(),
+            session_expiry: self.session_expiry.clone(),
+            log_dir: self.partitions.log_dir.clone(),
+        }
     }
 }

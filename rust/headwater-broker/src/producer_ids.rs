@@ -4,31 +4,43 @@
 //! of the current block.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use headwater_controller::{Controller, ProducerIdError};
+use headwater_controller::ProducerIdError;
 use headwater_env::Env;
+use headwater_protocol::ErrorCode;
 use tokio::sync::Mutex;
 
+use crate::cluster::Cluster;
+
 /// The ids that are left in the current block.
-#[derive(Debug, Default)]
-pub(crate) struct ProducerIds {
+pub(crate) struct ProducerIds<E: Env> {
+    cluster: Arc<Cluster<E>>,
     block: Mutex<Range<i64>>,
 }
 
-impl ProducerIds {
+impl<E: Env> ProducerIds<E> {
+    /// Starts without a block.
+    pub(crate) fn new(cluster: Arc<Cluster<E>>) -> Self {
+        ProducerIds { cluster, block: Mutex::default() }
+    }
+
     /// Returns a new id. Requests another block from the controller when the current one is used up.
-    pub(crate) async fn next<E: Env>(
-        &self,
-        controller: &Controller<E>,
-        node_id: i32,
-        broker_epoch: i64,
-    ) -> Result<i64, ProducerIdError> {
+    pub(crate) async fn next(&self) -> Result<i64, ErrorCode> {
+        self.allocate().await.map_err(|error| {
+            tracing::warn!(%error, "cannot allocate a producer id");
+            ErrorCode::CoordinatorLoadInProgress
+        })
+    }
+
+    async fn allocate(&self) -> Result<i64, ProducerIdError> {
+        let (node_id, broker_epoch) = (self.cluster.node_id, self.cluster.broker_epoch());
         // Held across the await, so concurrent callers share one new block.
         let mut block = self.block.lock().await;
         if let Some(id) = block.next() {
             return Ok(id);
         }
-        *block = controller.allocate_producer_ids(node_id, broker_epoch).await?;
+        *block = self.cluster.controller.allocate_producer_ids(node_id, broker_epoch).await?;
         block.next().ok_or(ProducerIdError::Exhausted)
     }
 }

@@ -9,8 +9,9 @@ use headwater_env::net::MemoryNetwork;
 use headwater_env::real::RealEnv;
 use headwater_log::StorageError;
 
-use crate::broker::{Broker, BrokerHandle, StartError};
+use crate::broker::{Broker, BrokerHandle};
 use crate::config::BrokerConfig;
+use crate::start_error::StartError;
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 

@@ -4,23 +4,39 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use arc_swap::ArcSwap;
-use headwater_controller::BrokerImage;
+use headwater_controller::{BrokerImage, Controller};
 use headwater_env::Env;
 use headwater_protocol::Message;
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
+use crate::cluster::Cluster;
+use crate::config::BrokerConfig;
 use crate::context::{Order, RequestContext};
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
-use crate::handlers::FetchSessions;
+use crate::failed_brokers::FailedBrokers;
+use crate::fetch_sessions::FetchSessions;
+use crate::isolation::SessionExpiry;
 use crate::limits::Limits;
-use crate::node::Node;
+use crate::metrics::Metrics;
+use crate::partition::LocalPartitions;
+use crate::producer_ids::ProducerIds;
 use crate::reply::{HandlerError, Reply};
 use crate::request_memory::Reservation;
+use crate::tasks::Tasks;
 
 /// Serves the requests of clients and of other nodes.
 pub(crate) struct Server<E: Env> {
-    pub(crate) node: Arc<Node<E>>,
+    pub(crate) env: E,
+    pub(crate) tasks: Arc<Tasks<E>>,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) cluster: Arc<Cluster<E>>,
+    pub(crate) partitions: Arc<LocalPartitions<E>>,
+    pub(crate) session_expiry: Arc<SessionExpiry<E>>,
+    pub(crate) failed_brokers: Arc<FailedBrokers<E>>,
+    pub(crate) producer_ids: Arc<ProducerIds<E>>,
+    pub(crate) metrics: Metrics,
     /// The groups that this broker coordinates.
     pub(crate) groups: Arc<GroupCoordinator<E>>,
     /// The transactional ids that this broker coordinates.
@@ -28,8 +44,7 @@ pub(crate) struct Server<E: Env> {
     /// The fetch sessions of all connections.
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) limits: Limits,
-    /// One permit for each [`compute`](Self::compute) that can run at the same time.
-    pub(crate) computations: Arc<Semaphore>,
+    pub(crate) compute_pool: ComputePool<E>,
     /// The name of the socket for clients on the same machine, if there is one.
     pub(crate) local_name: Option<Arc<str>>,
     /// Closes all current TCP connections when it is cancelled.
@@ -39,29 +54,42 @@ pub(crate) struct Server<E: Env> {
 }
 
 impl<E: Env> Server<E> {
+    /// Closes all TCP connections. Clients can connect again at once.
+    pub(crate) fn disconnect_clients(&self) {
+        self.connected.swap(Arc::new(self.tasks.stop.child_token())).cancel();
+    }
+}
+
+/// Limits how much work with a high processor cost runs at the same time. Clones share the limit.
+#[derive(Clone)]
+pub(crate) struct ComputePool<E: Env> {
+    env: E,
+    permits: Arc<Semaphore>,
+}
+
+impl<E: Env> ComputePool<E> {
+    /// Creates a pool for the current runtime.
+    pub(crate) fn new(env: E) -> Self {
+        ComputePool { env, permits: Arc::new(Semaphore::new(Handle::current().metrics().num_workers())) }
+    }
+
     /// Runs work on the blocking pool that may need much processor time, such as decompression. At most as many run at the
     /// same time as there are worker threads, so that the processors are not overloaded.
-    pub(crate) async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let turn = self.computations.clone().acquire_owned().await;
+    pub(crate) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let turn = self.permits.clone().acquire_owned().await;
         let work = move || {
             let _turn = turn;
             work()
         };
-        self.node.env.blocking(work).await
-    }
-
-    /// Closes all TCP connections. Clients can connect again at once.
-    pub(crate) fn disconnect_clients(&self) {
-        self.connected.swap(Arc::new(self.node.stop.child_token())).cancel();
+        self.env.blocking(work).await
     }
 }
 
 /// The arguments of a handler, besides the request body. It contains no socket: handlers behave the same over TCP and in
 /// memory.
 pub(crate) struct Call<E: Env> {
-    pub(crate) server: Arc<Server<E>>,
-    /// The node of `server`.
-    pub(crate) node: Arc<Node<E>>,
+    /// Private, so that handlers cannot reach other connections or stop the broker.
+    server: Arc<Server<E>>,
     /// The request's header and its connection.
     pub(crate) context: RequestContext,
     /// Decides when the connection's next request may start.
@@ -71,6 +99,91 @@ pub(crate) struct Call<E: Env> {
 }
 
 impl<E: Env> Call<E> {
+    /// Creates the arguments for one request.
+    pub(crate) fn new(
+        server: Arc<Server<E>>,
+        context: RequestContext,
+        order: Order,
+        memory: Reservation,
+    ) -> Self {
+        Call { server, context, order, memory: Some(memory) }
+    }
+
+    /// Returns the clock, disk and randomness.
+    pub(crate) fn env(&self) -> &E {
+        &self.server.env
+    }
+
+    /// Returns the configuration of the broker.
+    pub(crate) fn config(&self) -> &BrokerConfig {
+        &self.server.config
+    }
+
+    /// Returns the identity of this broker and its connections to other nodes.
+    pub(crate) fn cluster(&self) -> &Cluster<E> {
+        &self.server.cluster
+    }
+
+    /// Returns the cluster's metadata.
+    pub(crate) fn controller(&self) -> &Controller<E> {
+        &self.server.cluster.controller
+    }
+
+    /// Returns the partitions of this broker.
+    pub(crate) fn partitions(&self) -> &LocalPartitions<E> {
+        &self.server.partitions
+    }
+
+    /// Returns the group coordinator.
+    pub(crate) fn groups(&self) -> &GroupCoordinator<E> {
+        &self.server.groups
+    }
+
+    /// Returns the transaction coordinator.
+    pub(crate) fn transactions(&self) -> &TransactionCoordinator<E> {
+        &self.server.transactions
+    }
+
+    /// Returns the source of new producer ids.
+    pub(crate) fn producer_ids(&self) -> &ProducerIds<E> {
+        &self.server.producer_ids
+    }
+
+    /// Returns the fetch sessions of all connections.
+    pub(crate) fn fetch_sessions(&self) -> &FetchSessions {
+        &self.server.fetch_sessions
+    }
+
+    /// Returns the brokers that have probably just failed.
+    pub(crate) fn failed_brokers(&self) -> &FailedBrokers<E> {
+        &self.server.failed_brokers
+    }
+
+    /// Returns the pool for work that needs much processor time.
+    pub(crate) fn compute_pool(&self) -> &ComputePool<E> {
+        &self.server.compute_pool
+    }
+
+    /// Returns the metrics of the broker.
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.server.metrics
+    }
+
+    /// Returns the name of the socket for clients on the same machine, if there is one.
+    pub(crate) fn local_name(&self) -> Option<&str> {
+        self.server.local_name.as_deref()
+    }
+
+    /// Returns whether this broker is cut off from the metadata quorum.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.server.session_expiry.is_isolated()
+    }
+
+    /// Waits until the broker stops.
+    pub(crate) fn stopped(&self) -> WaitForCancellationFuture<'_> {
+        self.server.tasks.stop.cancelled()
+    }
+
     /// Returns the API version of the request.
     pub(crate) fn version(&self) -> i16 {
         self.context.api_version

@@ -10,6 +10,7 @@
 //! ```
 
 mod broker;
+mod effective;
 mod key;
 mod layers;
 mod listener;

@@ -87,13 +87,13 @@ impl Marker {
         if *partition.topic == *TRANSACTIONS.name {
             return Err(MarkerError::Internal);
         }
-        let node = &groups.node;
-        let log = node.partition(&partition.topic, partition.partition)?;
+        let context = &groups.context;
+        let log = context.partitions.led(&partition.topic, partition.partition)?;
         if *partition.topic == *OFFSETS.name {
             // Only the group coordinator may write to its log, and it must apply or drop the transaction's offsets.
             return Ok(groups.write_marker(partition.partition, self).await?);
         }
-        let now_ms = node.env.wall_ms();
+        let now_ms = context.env.wall_ms();
         let batch = self.to_batch(now_ms).map_err(|_| MarkerError::Internal)?;
         let epoch = log.leader_epoch();
         let appended = log.append_in(epoch, batch, self.origin(), Acks::All, now_ms)?;
@@ -107,12 +107,12 @@ impl Marker {
         partition: &TopicPartition,
         leader: Option<i32>,
     ) -> Result<(), MarkerError> {
-        let node = &groups.node;
+        let context = &groups.context;
         let leader = leader.ok_or(Unavailable::Unknown)?;
-        if leader == node.node_id {
+        if leader == context.cluster.node_id {
             return self.write(groups, partition).await;
         }
-        let peer = node.peer(leader).ok_or(Unavailable::NotLeader)?;
+        let peer = context.cluster.peer(leader).ok_or(Unavailable::NotLeader)?;
         let topic = WritableTxnMarkerTopic {
             name: Str::from(&*partition.topic),
             partition_indexes: vec![partition.partition],
@@ -126,7 +126,8 @@ impl Marker {
             transaction_version: self.version.number(),
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
-        let call = node.peers.call(&peer, Purpose::Markers, (&request, MARKERS_VERSION), ANSWER_TIMEOUT);
+        let call =
+            context.cluster.peers.call(&peer, Purpose::Markers, (&request, MARKERS_VERSION), ANSWER_TIMEOUT);
         let response = call.await.map_err(|error| MarkerError::Remote(error.to_string()))?;
         let results = response.markers.first().and_then(|marker| marker.topics.first());
         let code = results.and_then(|topic| topic.partitions.first()).map(|partition| partition.error_code);
@@ -142,7 +143,7 @@ impl Marker {
 
     /// Writes the marker, retrying until it is committed or no longer needed.
     async fn write_with_retries<E: Env>(self, groups: &GroupCoordinator<E>, partition: &TopicPartition) {
-        let mut images = groups.node.controller.watch();
+        let mut images = groups.context.cluster.controller.watch();
         loop {
             let leader = leader_of(&images.borrow_and_update(), partition);
             let is_over = tokio::select! { biased;

@@ -6,16 +6,16 @@ use std::time::Duration;
 use headwater_coordinator::groups::{GroupConfig, GroupShard};
 use headwater_env::Env;
 
-use super::{Coordinator, OFFSETS, RuntimeSettings};
-use crate::node::Node;
+use super::{Coordinator, CoordinatorContext, OFFSETS, RuntimeSettings};
+use crate::metrics::CoordinatorMetrics;
 
 /// Coordinates all groups whose partitions this broker leads.
 pub(crate) type GroupCoordinator<E> = Coordinator<E, GroupShard>;
 
 impl<E: Env> GroupCoordinator<E> {
     /// Creates a coordinator without partitions; [`Leadership`](super::Leadership) loads them.
-    pub(crate) fn of_groups(node: &Arc<Node<E>>) -> Self {
-        let config = &node.config;
+    pub(crate) fn of_groups(context: &Arc<CoordinatorContext<E>>, metrics: &CoordinatorMetrics) -> Self {
+        let config = &context.config;
         let settings = RuntimeSettings {
             commit_timeout: Duration::from_millis(config.count("offsets.commit.timeout.ms") as u64),
             load_buffer_bytes: config.count("offsets.load.buffer.size"),
@@ -29,7 +29,6 @@ impl<E: Env> GroupCoordinator<E> {
             offsets_retention_ms: config.long("offsets.retention.minutes").saturating_mul(60_000),
             offsets_retention_check_interval_ms: config.long("offsets.retention.check.interval.ms"),
         };
-        let metrics = &node.metrics.group_coordinator;
-        Coordinator::new(node, metrics, settings, &OFFSETS, move || GroupShard::new(group_config.clone()))
+        Coordinator::new(context, metrics, settings, &OFFSETS, move || GroupShard::new(group_config.clone()))
     }
 }

@@ -27,24 +27,24 @@ pub(crate) struct Leadership<E: Env> {
 impl<E: Env> Leadership<E> {
     /// Loads the partitions that this broker leads and starts the task. The partition table must be filled before.
     pub(crate) fn start(groups: Arc<GroupCoordinator<E>>, transactions: Arc<TransactionCoordinator<E>>) {
-        let node = groups.node.clone();
-        let leadership = Leadership { groups, transactions, image: node.controller.image() };
+        let context = groups.context.clone();
+        let leadership = Leadership { groups, transactions, image: context.cluster.controller.image() };
         leadership.follow(false);
-        node.spawn("follow-coordinator-leadership", leadership.run());
+        context.tasks.spawn("follow-coordinator-leadership", leadership.run());
     }
 
     async fn run(mut self) {
-        let node = self.groups.node.clone();
-        let mut applied = node.applied.subscribe();
+        let context = self.groups.context.clone();
+        let mut applied = context.partitions.watch_applied();
         loop {
             applied.borrow_and_update();
-            let is_isolated = node.is_isolated();
+            let is_isolated = context.session_expiry.is_isolated();
             self.follow(is_isolated);
-            self.forget_deleted_topics(node.controller.image()).await;
+            self.forget_deleted_topics(context.cluster.controller.image()).await;
             tokio::select! { biased;
-                () = node.stop.cancelled() => return,
+                () = context.tasks.stop.cancelled() => return,
                 changed = applied.changed() => if changed.is_err() { return },
-                () = node.isolation_changed(is_isolated) => {}
+                () = context.session_expiry.isolation_changed(is_isolated) => {}
             }
         }
     }
@@ -57,7 +57,7 @@ impl<E: Env> Leadership<E> {
             move |ending, unloaded| {
                 let (groups, coordinator) = (groups.clone(), transactions.clone());
                 let ended = end_transaction::end(groups, coordinator, (partition, term), ending, unloaded);
-                transactions.node.spawn("end-transaction", ended);
+                transactions.context.tasks.spawn("end-transaction", ended);
             }
         });
     }
@@ -85,7 +85,7 @@ fn load_led_partitions<E: Env, S: Shard, C>(
     C: Fn(S::Effect, CancellationToken) + Send + Sync + 'static,
 {
     let mut present = coordinator.runtime.terms();
-    let table = coordinator.node.table();
+    let table = coordinator.context.partitions.table();
     let topic = table.topic(coordinator.topic.name).filter(|_| !is_isolated);
     let led = topic.into_iter().flat_map(|topic| topic.online());
     for partition in led.filter(|partition| partition.is_leader() && !partition.is_gone()) {

@@ -40,17 +40,32 @@ use topic::StateTopic;
 pub(crate) use topic::{OFFSETS, TRANSACTIONS};
 pub(crate) use transactions::{TransactionCoordinator, failure as transaction_failure};
 
+use crate::cluster::Cluster;
+use crate::config::BrokerConfig;
 use crate::context::Order;
+use crate::isolation::SessionExpiry;
 use crate::metrics::CoordinatorMetrics;
-use crate::node::Node;
-use crate::partition::Unavailable;
+use crate::partition::{LocalPartitions, Unavailable};
+use crate::producer_ids::ProducerIds;
+use crate::tasks::Tasks;
 
 /// How long a request waits for a partition to load. After that the client gets a retriable error.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// The parts of the broker that coordinators use.
+pub(crate) struct CoordinatorContext<E: Env> {
+    pub(crate) env: E,
+    pub(crate) tasks: Arc<Tasks<E>>,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) cluster: Arc<Cluster<E>>,
+    pub(crate) partitions: Arc<LocalPartitions<E>>,
+    pub(crate) session_expiry: Arc<SessionExpiry<E>>,
+    pub(crate) producer_ids: Arc<ProducerIds<E>>,
+}
+
 /// All coordinators of one kind on this broker.
 pub(crate) struct Coordinator<E: Env, S: Shard> {
-    node: Arc<Node<E>>,
+    context: Arc<CoordinatorContext<E>>,
     runtime: CoordinatorRuntime<E, S>,
     topic: &'static StateTopic,
     empty: Arc<dyn Fn() -> S + Send + Sync>,
@@ -58,15 +73,21 @@ pub(crate) struct Coordinator<E: Env, S: Shard> {
 
 impl<E: Env, S: Shard> Coordinator<E, S> {
     fn new(
-        node: &Arc<Node<E>>,
+        context: &Arc<CoordinatorContext<E>>,
         metrics: &CoordinatorMetrics,
         settings: RuntimeSettings,
         topic: &'static StateTopic,
         empty: impl Fn() -> S + Send + Sync + 'static,
     ) -> Self {
-        let (env, metrics) = (node.env.clone(), metrics.clone());
-        let runtime = CoordinatorRuntime::new(env, settings, metrics, node.tasks.clone(), node.stop.clone());
-        Coordinator { node: node.clone(), runtime, topic, empty: Arc::new(empty) }
+        let (env, metrics) = (context.env.clone(), metrics.clone());
+        let runtime = CoordinatorRuntime::new(
+            env,
+            settings,
+            metrics,
+            context.tasks.tracker.clone(),
+            context.tasks.stop.clone(),
+        );
+        Coordinator { context: context.clone(), runtime, topic, empty: Arc::new(empty) }
     }
 
     /// Sends a request to the coordinator of `name`; see [`CoordinatorRuntime::ask`].
@@ -76,8 +97,9 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
         request: S::Request,
         order: &Order,
     ) -> Result<S::Reply, Refusal> {
-        let partition =
-            self.partition_of(&self.node.controller.image(), name).ok_or(Refusal::NotCoordinator)?;
+        let partition = self
+            .partition_of(&self.context.cluster.controller.image(), name)
+            .ok_or(Refusal::NotCoordinator)?;
         if !self.runtime.is_assigned(partition) && self.may_be_assigned(partition) {
             // Another broker may already name this one as the coordinator, although it has not created its replica yet.
             let _hold = order.hold();
@@ -88,8 +110,8 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
 
     /// Whether this broker may still create its replica of `partition`. An isolated broker has given up its coordinators.
     fn may_be_assigned(&self, partition: i32) -> bool {
-        let replica = self.node.partition(self.topic.name, partition);
-        !self.node.is_isolated() && !matches!(replica, Err(Unavailable::Offline))
+        let replica = self.context.partitions.led(self.topic.name, partition);
+        !self.context.session_expiry.is_isolated() && !matches!(replica, Err(Unavailable::Offline))
     }
 
     /// Sends a request to the coordinator of one partition.
@@ -114,7 +136,7 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
 
     /// Returns the internal topic; creates it if it does not exist.
     pub(crate) async fn ensure_topic(&self) -> Result<Arc<TopicImage>, TopicError> {
-        self.topic.ensure(&self.node).await
+        self.topic.ensure(&self.context.config, &self.context.cluster.controller).await
     }
 
     /// Returns the partitions that are loaded.
@@ -130,9 +152,9 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
     /// Waits until `partition` is loaded, but at most [`LOAD_WAIT_MAX`]. Otherwise the first request after the
     /// internal topic was created would fail. Returns at once if another broker leads the partition.
     pub(crate) async fn wait_briefly_until_loaded(&self, partition: i32) {
-        let image = self.node.controller.image();
+        let image = self.context.cluster.controller.image();
         let found = image.topics.partition(self.topic.name, partition);
-        if found.is_none_or(|found| found.leader != self.node.node_id) {
+        if found.is_none_or(|found| found.leader != self.context.cluster.node_id) {
             return;
         }
         // After a timeout, the coordinator rejects the request.

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use headwater_controller::{MetadataImage, NewTopic, TopicError, TopicImage};
+use headwater_controller::{Controller, MetadataImage, NewTopic, TopicError, TopicImage};
 use headwater_coordinator::partition_for;
 use headwater_env::Env;
 
-use crate::node::Node;
+use crate::config::BrokerConfig;
 
 /// An internal topic, with the broker configs that define its settings.
 #[derive(Debug)]
@@ -45,26 +45,30 @@ impl StateTopic {
     }
 
     /// Returns the topic; creates it if it does not exist.
-    pub(crate) async fn ensure<E: Env>(&self, node: &Node<E>) -> Result<Arc<TopicImage>, TopicError> {
-        if let Some(topic) = node.controller.image().topics.by_name(self.name) {
+    pub(crate) async fn ensure<E: Env>(
+        &self,
+        config: &BrokerConfig,
+        controller: &Controller<E>,
+    ) -> Result<Arc<TopicImage>, TopicError> {
+        if let Some(topic) = controller.image().topics.by_name(self.name) {
             return Ok(topic.clone());
         }
-        let created = node.controller.create_topics(vec![self.definition(node)], false).await;
+        let created = controller.create_topics(vec![self.definition(config, controller)], false).await;
         match created.into_iter().next() {
             // Another request may have created it in the meantime.
             Some(Ok(_) | Err(TopicError::AlreadyExists(_))) | None => {}
             Some(Err(error)) => return Err(error),
         }
-        let image = node.controller.image();
+        let image = controller.image();
         image.topics.by_name(self.name).cloned().ok_or_else(|| TopicError::UnknownName(self.name.to_owned()))
     }
 
     /// Returns the definition of the topic. It matches Kafka's, except that there are never more replicas than
     /// brokers, so that a single node works without configuration.
-    fn definition<E: Env>(&self, node: &Node<E>) -> NewTopic {
-        let brokers = node.controller.image().brokers.len().max(1);
-        let replicas = node.config.count(self.replicas).min(brokers);
-        let number = |key| node.config.int(key).to_string();
+    fn definition<E: Env>(&self, config: &BrokerConfig, controller: &Controller<E>) -> NewTopic {
+        let brokers = controller.image().brokers.len().max(1);
+        let replicas = config.count(self.replicas).min(brokers);
+        let number = |key| config.int(key).to_string();
         let mut configs = vec![
             ("cleanup.policy", "compact".to_owned()),
             ("compression.type", "producer".to_owned()),
@@ -75,7 +79,7 @@ impl StateTopic {
             configs: configs.into_iter().map(|(name, value)| (name.to_owned(), Some(value))).collect(),
             ..NewTopic::new(
                 self.name,
-                node.config.int(self.partitions),
+                config.int(self.partitions),
                 i16::try_from(replicas).unwrap_or(i16::MAX),
             )
         }

@@ -5,23 +5,31 @@ use std::time::Duration;
 
 use headwater_coordinator::transactions::{
     Change, ChangeRequest, TransactionConfig, TransactionError, TransactionReply, TransactionRequest,
-    TransactionShard,
+    TransactionShard, TransactionVersion, VerifyRequest,
 };
 use headwater_coordinator::{Name, Producer, Refusal};
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
+use headwater_record::TopicPartition;
 
-use super::{Coordinator, RuntimeSettings, TRANSACTIONS};
+use super::{Coordinator, CoordinatorContext, RuntimeSettings, TRANSACTIONS};
 use crate::context::Order;
-use crate::node::Node;
+use crate::metrics::CoordinatorMetrics;
+use crate::peers::{Kind, Purpose, TransactionQuestion, decode, encode};
+
+/// How long a coordinator on another node may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Coordinates all transactional ids whose partitions this broker leads.
 pub(crate) type TransactionCoordinator<E> = Coordinator<E, TransactionShard>;
 
 impl<E: Env> TransactionCoordinator<E> {
     /// Creates a coordinator without partitions; [`Leadership`](super::Leadership) loads them.
-    pub(crate) fn of_transactions(node: &Arc<Node<E>>) -> Self {
-        let config = &node.config;
+    pub(crate) fn of_transactions(
+        context: &Arc<CoordinatorContext<E>>,
+        metrics: &CoordinatorMetrics,
+    ) -> Self {
+        let config = &context.config;
         let settings = RuntimeSettings {
             commit_timeout: Duration::from_millis(config.count("request.timeout.ms") as u64),
             load_buffer_bytes: config.count("transaction.state.log.load.buffer.size"),
@@ -33,8 +41,7 @@ impl<E: Env> TransactionCoordinator<E> {
                 .int("transaction.remove.expired.transaction.cleanup.interval.ms")
                 .into(),
         };
-        let metrics = &node.metrics.transaction_coordinator;
-        Coordinator::new(node, metrics, settings, &TRANSACTIONS, move || {
+        Coordinator::new(context, metrics, settings, &TRANSACTIONS, move || {
             TransactionShard::new(transaction_config.clone())
         })
     }
@@ -56,12 +63,66 @@ impl<E: Env> TransactionCoordinator<E> {
                 {
                     // Hold back the connection's next request: it must not overtake the second attempt.
                     let _hold = order.hold();
-                    fresh_id = Some(self.node.next_producer_id().await?);
+                    fresh_id = Some(self.context.producer_ids.next().await?);
                 }
                 Ok(TransactionReply::Changed(changed)) => return changed.map_err(TransactionError::code),
                 other => return Err(failure(other)),
             }
         }
+    }
+
+    /// Sends the question to the transaction coordinator, on this node or another one.
+    pub(crate) async fn route_question(&self, question: TransactionQuestion) -> Result<(), ErrorCode> {
+        let cluster = &self.context.cluster;
+        let image = cluster.controller.image();
+        let partition = self.partition_of(&image, &question.transactional_id);
+        let found = partition.and_then(|partition| image.topics.partition(TRANSACTIONS.name, partition));
+        let coordinator = found.ok_or(ErrorCode::CoordinatorNotAvailable)?.leader;
+        if coordinator == cluster.node_id {
+            return self.answer_question(question).await;
+        }
+        let peer = cluster.peer(coordinator).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let message = (Kind::Transaction, encode(&question));
+        let answer = cluster.peers.tell(&peer, Purpose::Transaction, message, ANSWER_TIMEOUT).await;
+        let answer = answer.map_err(|error| {
+            tracing::debug!(%error, "no answer from the transaction coordinator");
+            ErrorCode::CoordinatorNotAvailable
+        })?;
+        let answer: Result<(), i16> = decode(&answer).ok_or(ErrorCode::UnknownServerError)?;
+        answer.map_err(ErrorCode::from_wire)
+    }
+
+    /// Answers the question as the transaction coordinator.
+    pub(crate) async fn answer_question(&self, question: TransactionQuestion) -> Result<(), ErrorCode> {
+        let id = Name::from(question.transactional_id);
+        let producer = Producer { id: question.producer_id, epoch: question.producer_epoch };
+        let partition = |(topic, index): (String, i32)| TopicPartition::new(Name::from(topic), index);
+        let partitions: Vec<TopicPartition> = question.partitions.into_iter().map(partition).collect();
+        let image = self.context.cluster.controller.image();
+        let is_known = |one: &TopicPartition| image.topics.partition(&one.topic, one.partition).is_some();
+        if !partitions.iter().all(is_known) {
+            // When a transaction ends, a missing partition is assumed to be deleted and gets no marker. So a partition
+            // can only join once it is in this node's metadata; the client retries until then.
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+        // Callers hold back the producer's connection themselves if the order of requests matters.
+        let order = Order::default();
+        if question.joins {
+            let add = Change::AddPartitions {
+                producer,
+                partitions: partitions.into_iter().collect(),
+                version: TransactionVersion::V2,
+            };
+            return self.change(&id, add, &order).await.map(drop);
+        }
+        for partition in partitions {
+            let request = VerifyRequest { id: id.clone(), producer, partition };
+            match self.ask(&id, TransactionRequest::Verify(request), &order).await {
+                Ok(TransactionReply::Verified(verified)) => verified.map_err(|error| error.code())?,
+                other => return Err(failure(other)),
+            }
+        }
+        Ok(())
     }
 }
 

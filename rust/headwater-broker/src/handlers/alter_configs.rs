@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_controller::{ConfigChange, ConfigOperation, ConfigOperationKind};
+use headwater_controller::{ConfigChange, ConfigOperation, ConfigOperationKind, Controller};
 use headwater_env::Env;
 use headwater_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
@@ -14,12 +14,14 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::incremental_alter_configs::{Refusal, apply, config_resource};
+use crate::context::RequestContext;
 use crate::server::Call;
 
 /// Handles an AlterConfigs request.
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: AlterConfigsRequest) -> HandlerResult<E> {
-    let changes = request.resources.iter().map(|resource| change(&call, resource)).collect();
-    let outcomes = apply(&call, changes, request.validate_only).await;
+    let changes =
+        request.resources.iter().map(|resource| change(&call.context, call.controller(), resource)).collect();
+    let outcomes = apply(call.controller(), call.partitions(), changes, request.validate_only).await;
     let responses = request
         .resources
         .iter()
@@ -34,8 +36,12 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: AlterConfigsRequest) 
     call.reply(&AlterConfigsResponse { throttle_time_ms: call.throttle_ms(), responses })
 }
 
-fn change<E: Env>(call: &Call<E>, requested: &AlterConfigsResource) -> Result<ConfigChange, Refusal> {
-    let resource = config_resource(&call.context, requested.resource_type, &requested.resource_name)?;
+fn change<E: Env>(
+    context: &RequestContext,
+    controller: &Controller<E>,
+    requested: &AlterConfigsResource,
+) -> Result<ConfigChange, Refusal> {
+    let resource = config_resource(context, requested.resource_type, &requested.resource_name)?;
     let mut operations = Vec::new();
     let mut named = BTreeSet::new();
     for config in &requested.configs {
@@ -50,7 +56,7 @@ fn change<E: Env>(call: &Call<E>, requested: &AlterConfigsResource) -> Result<Co
             value: Some(value.to_string()),
         });
     }
-    let image = call.node.controller.image();
+    let image = controller.image();
     if let Some(set) = image.configs.of(resource.kind, &resource.name) {
         operations.extend(set.keys().filter(|key| !named.contains(*key)).map(|key| ConfigOperation {
             key: key.clone(),

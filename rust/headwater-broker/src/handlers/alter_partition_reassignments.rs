@@ -61,7 +61,7 @@ pub(crate) async fn handle<E: Env>(
         response.responses.push(ReassignableTopicResponse { name: topic.name, partitions });
     }
     let (positions, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().unzip();
-    let outcomes = call.node.controller.reassign(wanted).await;
+    let outcomes = call.controller().reassign(wanted).await;
     for ((topic, partition), outcome) in positions.into_iter().zip(outcomes) {
         let answer = response.responses.get_mut(topic).and_then(|topic| topic.partitions.get_mut(partition));
         if let (Some(answer), Err(error)) = (answer, outcome) {

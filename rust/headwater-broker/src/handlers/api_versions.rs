@@ -44,7 +44,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ApiVersionsRequest) -
     let api_keys = advertised::<E>().map(|(key, min, max)| api(key, min, max)).collect();
     let is_ours = &*request.client_software_name == OWN_SOFTWARE_NAME;
     let may_read_locally = is_ours && call.context.connection.is_from_this_machine();
-    let local_name = call.server.local_name.as_deref().filter(|_| may_read_locally).map(Str::from);
+    let local_name = call.local_name().filter(|_| may_read_locally).map(Str::from);
     let (feature, level) = TRANSACTION_VERSION;
     let name = Str::from_static(feature);
     let supported = SupportedFeatureKey { name: name.clone(), min_version: 0, max_version: level };
@@ -52,7 +52,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ApiVersionsRequest) -
     call.reply(&ApiVersionsResponse {
         api_keys,
         supported_features: is_understood.then_some(supported).into_iter().collect(),
-        finalized_features_epoch: i64::try_from(call.node.controller.image().index).unwrap_or(i64::MAX),
+        finalized_features_epoch: i64::try_from(call.controller().image().index).unwrap_or(i64::MAX),
         finalized_features: vec![FinalizedFeatureKey {
             name,
             max_version_level: level,

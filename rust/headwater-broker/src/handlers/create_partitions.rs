@@ -30,9 +30,9 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: CreatePartitionsReque
         results.push(result(topic.name, code, Some(code.message().to_owned())));
     }
     let names: Vec<String> = wanted.iter().map(|topic| topic.topic.clone()).collect();
-    let outcomes = call.node.controller.create_partitions(wanted, request.validate_only).await;
+    let outcomes = call.controller().create_partitions(wanted, request.validate_only).await;
     if !request.validate_only {
-        call.node.caught_up().await;
+        call.partitions().caught_up().await;
     }
     for (name, outcome) in names.into_iter().zip(outcomes) {
         results.push(match outcome {

@@ -24,7 +24,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: CreateTopicsRequest) 
     for topic in &request.topics {
         match occurrences.next(&&topic.name) {
             Occurrence::Only if authorize(&call.context, Operation::Create, Resource::Topic(&topic.name)) => {
-                wanted.push(new_topic(&call.node.config, topic));
+                wanted.push(new_topic(call.config(), topic));
             }
             Occurrence::Only => {
                 results.push(rejected(&topic.name, ErrorCode::TopicAuthorizationFailed, None))
@@ -38,14 +38,14 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: CreateTopicsRequest) 
     }
     let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
     let requested = wanted.clone();
-    let created = call.node.controller.create_topics(wanted, request.validate_only).await;
+    let created = call.controller().create_topics(wanted, request.validate_only).await;
     if !request.validate_only {
-        call.node.caught_up().await;
+        call.partitions().caught_up().await;
     }
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     for ((name, requested), outcome) in names.iter().zip(&requested).zip(created) {
         results.push(match outcome {
-            Ok(topic) => created_result(&call, &image, &topic, requested, request.validate_only),
+            Ok(topic) => created_result(call.config(), &image, &topic, requested, request.validate_only),
             Err(error) => failed(name, &error),
         });
     }
@@ -101,8 +101,8 @@ fn failed(name: &str, error: &TopicError) -> CreatableTopicResult {
     rejected(name, ErrorCode::from_wire(error.kafka_code()), Some(error.to_string()))
 }
 
-fn created_result<E: Env>(
-    call: &Call<E>,
+fn created_result(
+    config: &BrokerConfig,
     image: &MetadataImage,
     topic: &TopicSummary,
     requested: &NewTopic,
@@ -114,21 +114,21 @@ fn created_result<E: Env>(
         topic_id: if validate_only { headwater_record::Uuid::ZERO } else { topic.id },
         num_partitions: i32::try_from(topic.partitions).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(topic.replication_factor).unwrap_or(i16::MAX),
-        configs: Some(configs(call, image, requested, topic.min_insync_replicas)),
+        configs: Some(configs(config, image, requested, topic.min_insync_replicas)),
         ..CreatableTopicResult::default()
     }
 }
 
 /// Returns all configs of the new topic, including the defaults.
-fn configs<E: Env>(
-    call: &Call<E>,
+fn configs(
+    config: &BrokerConfig,
     image: &MetadataImage,
     requested: &NewTopic,
     min_insync_replicas: i32,
 ) -> Vec<CreatableTopicConfigs> {
     let set: BTreeMap<String, String> =
         requested.configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
-    let layers = call.node.layers(image);
+    let layers = config.layers_in(image);
     topic_keys()
         .iter()
         .map(|key| {

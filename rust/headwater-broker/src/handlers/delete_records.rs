@@ -37,7 +37,7 @@ struct Deleted<E: Env> {
 /// Handles a DeleteRecords request.
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteRecordsRequest) -> HandlerResult<E> {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let deadline = call.node.env.now() + timeout;
+    let deadline = call.env().now() + timeout;
     let mut deleted = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -88,7 +88,7 @@ async fn delete<E: Env>(
     if is_internal(topic) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let partition = call.node.partition(topic, requested.partition_index).map_err(errors::unavailable)?;
+    let partition = call.partitions().led(topic, requested.partition_index).map_err(errors::unavailable)?;
     // A compacted log must keep the newest record of each key, even if it is at the start of the log.
     if !partition.settings().log.cleanup_policy.delete {
         return Err(ErrorCode::PolicyViolation);
@@ -99,7 +99,7 @@ async fn delete<E: Env>(
         offset => offset,
     };
     let log = partition.log().clone();
-    let deleted = call.node.env.blocking(move || log.delete_records_before(offset)).await;
+    let deleted = call.env().blocking(move || log.delete_records_before(offset)).await;
     let log_start = deleted.map_err(|error| errors::delete_records(&error))?;
     partition.notify_followers();
     Ok(Deleted { partition, epoch, log_start })

@@ -24,7 +24,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteTopicsRequest) 
     } else {
         request.topics
     };
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let mut responses: Vec<DeletableTopicResult> = Vec::with_capacity(requested.len());
     let mut wanted = Vec::new();
     for topic in requested {
@@ -43,8 +43,8 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteTopicsRequest) 
         occurrence == Occurrence::Only
     });
     let references = wanted.iter().map(|(_, _, reference)| reference.clone()).collect();
-    let deleted = call.node.controller.delete_topics(references).await;
-    call.node.caught_up().await;
+    let deleted = call.controller().delete_topics(references).await;
+    call.partitions().caught_up().await;
     for ((_, requested, _), outcome) in wanted.into_iter().zip(deleted) {
         responses.push(match outcome {
             Ok(topic) => {
@@ -61,10 +61,10 @@ fn reference<E: Env>(
     call: &Call<E>,
     topic: &DeleteTopicState,
 ) -> Result<TopicRef, (ErrorCode, &'static str)> {
-    if !call.node.config.flag("delete.topic.enable") {
+    if !call.config().flag("delete.topic.enable") {
         return Err((ErrorCode::TopicDeletionDisabled, "`delete.topic.enable` is false"));
     }
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let (reference, name) = match &topic.name {
         Some(_) if topic.topic_id != Uuid::ZERO => {
             return Err((ErrorCode::InvalidRequest, "a topic must be given by name or by id, not both"));

@@ -17,12 +17,12 @@ const CONTROLLERS: i8 = 2;
 
 /// Handles a DescribeCluster request.
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeClusterRequest) -> HandlerResult<E> {
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let mut response = DescribeClusterResponse {
         throttle_time_ms: call.throttle_ms(),
         endpoint_type: request.endpoint_type,
         cluster_id: Str::from(image.cluster_id.to_string()),
-        controller_id: controller_id(&call, &image),
+        controller_id: controller_id(call.cluster(), &image),
         ..DescribeClusterResponse::default()
     };
     let refusal = match request.endpoint_type {

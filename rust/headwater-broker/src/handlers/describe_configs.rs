@@ -13,6 +13,7 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::cluster::Cluster;
 use crate::config::{Key, Layers, Resolved, Update, broker_keys, topic_keys};
 use crate::server::Call;
 
@@ -20,7 +21,7 @@ type Refusal = (ErrorCode, String);
 
 /// Handles a DescribeConfigs request.
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeConfigsRequest) -> HandlerResult<E> {
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let mut occurrences = Occurrences::of(
         request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
     );
@@ -54,7 +55,7 @@ fn describe<E: Env>(
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
     let name = &*resource.resource_name;
-    let layers = call.node.layers(image);
+    let layers = call.config().layers_in(image);
     let lines = match kind(resource.resource_type)? {
         ConfigResourceKind::Topic => {
             if !authorize(&call.context, Operation::DescribeConfigs, Resource::Topic(name)) {
@@ -72,7 +73,7 @@ fn describe<E: Env>(
             if !authorize(&call.context, Operation::DescribeConfigs, Resource::Cluster) {
                 return Err(plain(ErrorCode::ClusterAuthorizationFailed));
             }
-            broker_lines(call, &layers, name)?
+            broker_lines(call.cluster(), &layers, name)?
         }
     };
     // Both an empty list and null request all configs.
@@ -108,19 +109,19 @@ fn lines(keys: &'static [Key], value: impl Fn(&'static Key) -> Option<(Resolved,
 }
 
 /// Returns the configs of this broker or, if `name` is empty, those set for all brokers.
-fn broker_lines<E: Env>(call: &Call<E>, layers: &Layers<'_>, name: &str) -> Result<Vec<Line>, Refusal> {
+fn broker_lines<E: Env>(cluster: &Cluster<E>, layers: &Layers<'_>, name: &str) -> Result<Vec<Line>, Refusal> {
     if name.is_empty() {
         let set = |key: &Key| layers.cluster.is_some_and(|cluster| cluster.contains_key(key.name));
         let alone = Layers { broker: None, ..*layers };
         return Ok(lines(broker_keys(), |key| set(key).then(|| (alone.broker_value(key), false))));
     }
     match name.parse::<i32>() {
-        Ok(id) if id == call.node.node_id => {
+        Ok(id) if id == cluster.node_id => {
             Ok(lines(broker_keys(), |key| Some((layers.broker_value(key), key.update == Update::ReadOnly))))
         }
         _ => Err((
             ErrorCode::InvalidRequest,
-            format!("this broker has the id {}, not `{name}`", call.node.node_id),
+            format!("this broker has the id {}, not `{name}`", cluster.node_id),
         )),
     }
 }

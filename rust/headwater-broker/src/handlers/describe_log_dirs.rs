@@ -12,7 +12,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use crate::authorize::{Operation, Resource, authorize};
-use crate::partition::Partition;
+use crate::partition::{LocalPartitions, Partition};
 use crate::server::Call;
 
 /// Handles a DescribeLogDirs request.
@@ -25,17 +25,17 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeLogDirsReques
         response.error_code = ErrorCode::ClusterAuthorizationFailed.code();
         return call.reply(&response);
     }
-    let code = match call.node.log_dir.failure() {
+    let code = match call.partitions().log_dir.failure() {
         Some(_) => ErrorCode::KafkaStorageError,
         None => ErrorCode::None,
     };
-    let path = call.node.log_dir.path();
-    let space = call.node.env.disk().space(path).ok();
+    let path = call.partitions().log_dir.path();
+    let space = call.env().disk().space(path).ok();
     let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     response.results.push(DescribeLogDirsResult {
         error_code: code.code(),
         log_dir: Str::from(path.to_string_lossy().into_owned()),
-        topics: topics(&call, &request),
+        topics: topics(call.partitions(), &request),
         total_bytes: space.map_or(-1, |space| bytes(space.total)),
         usable_bytes: space.map_or(-1, |space| bytes(space.usable)),
         ..DescribeLogDirsResult::default()
@@ -43,7 +43,10 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeLogDirsReques
     call.reply(&response)
 }
 
-fn topics<E: Env>(call: &Call<E>, request: &DescribeLogDirsRequest) -> Vec<DescribeLogDirsTopic> {
+fn topics<E: Env>(
+    partitions: &LocalPartitions<E>,
+    request: &DescribeLogDirsRequest,
+) -> Vec<DescribeLogDirsTopic> {
     let wanted: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
         topics
             .iter()
@@ -54,7 +57,7 @@ fn topics<E: Env>(call: &Call<E>, request: &DescribeLogDirsRequest) -> Vec<Descr
         let id = partition.id();
         wanted.as_ref().is_none_or(|wanted| wanted.contains(&(&*id.topic, id.partition)))
     };
-    let table = call.node.table();
+    let table = partitions.table();
     let mut topics: BTreeMap<Arc<str>, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for partition in table.topics().flat_map(|topic| topic.online()).filter(|partition| requested(partition))
     {

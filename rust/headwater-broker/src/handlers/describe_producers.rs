@@ -11,7 +11,9 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::errors;
+use crate::partition::LocalPartitions;
 use crate::server::Call;
 
 /// Handles a DescribeProducers request.
@@ -23,7 +25,8 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeProducersRequ
     };
     let mut occurrences = Occurrences::of(request.topics.iter().flat_map(all));
     for topic in request.topics {
-        let answer = |index: &i32| partition(*index, producers(&call, &topic.name, *index));
+        let answer =
+            |index: &i32| partition(*index, producers(&call.context, call.partitions(), &topic.name, *index));
         let is_new = |index: &&i32| occurrences.next(&(topic.name.clone(), **index)) != Occurrence::Repeated;
         let partitions = topic.partition_indexes.iter().filter(is_new).map(answer).collect();
         topics.push(TopicResponse { name: topic.name, partitions });
@@ -31,11 +34,16 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeProducersRequ
     call.reply(&DescribeProducersResponse { throttle_time_ms: call.throttle_ms(), topics })
 }
 
-fn producers<E: Env>(call: &Call<E>, topic: &str, index: i32) -> Result<Vec<ProducerView>, ErrorCode> {
-    if !authorize(&call.context, Operation::Read, Resource::Topic(topic)) {
+fn producers<E: Env>(
+    context: &RequestContext,
+    partitions: &LocalPartitions<E>,
+    topic: &str,
+    index: i32,
+) -> Result<Vec<ProducerView>, ErrorCode> {
+    if !authorize(context, Operation::Read, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    Ok(call.node.partition(topic, index).map_err(errors::unavailable)?.log().producers())
+    Ok(partitions.led(topic, index).map_err(errors::unavailable)?.log().producers())
 }
 
 fn partition(partition_index: i32, producers: Result<Vec<ProducerView>, ErrorCode>) -> PartitionResponse {

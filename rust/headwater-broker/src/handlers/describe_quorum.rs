@@ -42,7 +42,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeQuorumRequest
             ..DescribeQuorumResponse::default()
         });
     }
-    match call.node.controller.describe_quorum().await {
+    match call.controller().describe_quorum().await {
         Ok(view) => call.reply(&describe(&call, &view)),
         Err(error) => reject(&call, error.kafka_code(), error.to_string()),
     }
@@ -68,7 +68,7 @@ fn unknown_partition(index: i32) -> ResponsePartitionData {
 
 fn describe<E: Env>(call: &Call<E>, view: &QuorumView) -> DescribeQuorumResponse {
     let has_addresses = call.version() >= ADDRESSES_SINCE;
-    let now_ms = call.node.env.wall_ms();
+    let now_ms = call.env().wall_ms();
     let members = |is_voter: bool| view.members.iter().filter(move |member| member.is_voter == is_voter);
     let state = |member: &MemberProgress| ReplicaState {
         replica_directory_id: if has_addresses { member.directory_id } else { Uuid::ZERO },
@@ -117,7 +117,7 @@ fn replica(member: &MemberProgress, committed_end: u64, now_ms: i64) -> ReplicaS
 
 /// Returns the address of a voter for this client.
 fn node<E: Env>(call: &Call<E>, node_id: i32) -> Node {
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let listener = image.brokers.get(node_id).map(|broker| {
         let (host, port) = call.address_of(broker);
         Listener {

@@ -13,6 +13,9 @@ use headwater_protocol::{ErrorCode, Str};
 use super::metadata::offline_replicas;
 use super::{HandlerResult, is_internal};
 use crate::authorize::{Operation, Resource, authorize, authorized_operations};
+use crate::cluster::Cluster;
+use crate::context::RequestContext;
+use crate::partition::LocalPartitions;
 use crate::reply::HandlerError;
 use crate::server::Call;
 
@@ -21,18 +24,17 @@ pub(crate) async fn handle<E: Env>(
     call: Call<E>,
     request: DescribeTopicPartitionsRequest,
 ) -> HandlerResult<E> {
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     if request.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
         return Err(HandlerError::Disconnect("negative partition in the cursor"));
     }
-    let limit =
-        request.response_partition_limit.min(call.node.config.int("max.request.partition.size.limit"));
+    let limit = request.response_partition_limit.min(call.config().int("max.request.partition.size.limit"));
     let mut left = usize::try_from(limit).unwrap_or(0).max(1);
     let mut response = DescribeTopicPartitionsResponse {
         throttle_time_ms: call.throttle_ms(),
         ..DescribeTopicPartitionsResponse::default()
     };
-    for name in names(&call, &image, &request) {
+    for name in names(&call.context, &image, &request) {
         let first = match &request.cursor {
             Some(cursor) if *cursor.topic_name == *name => cursor.partition_index,
             _ => 0,
@@ -52,15 +54,14 @@ pub(crate) async fn handle<E: Env>(
 }
 
 /// Returns the names of the requested topics (or of all topics), sorted and starting at the cursor.
-fn names<E: Env>(
-    call: &Call<E>,
+fn names(
+    context: &RequestContext,
     image: &MetadataImage,
     request: &DescribeTopicPartitionsRequest,
 ) -> Vec<Str> {
     let mut names: Vec<Str> = if request.topics.is_empty() {
-        let visible = |topic: &&Arc<TopicImage>| {
-            authorize(&call.context, Operation::Describe, Resource::Topic(&topic.name))
-        };
+        let visible =
+            |topic: &&Arc<TopicImage>| authorize(context, Operation::Describe, Resource::Topic(&topic.name));
         image.topics.iter().filter(visible).map(|topic| Str::from(&*topic.name)).collect()
     } else {
         request.topics.iter().map(|topic| topic.name.clone()).collect()
@@ -107,18 +108,25 @@ fn describe<E: Env>(
             break;
         }
         *left -= 1;
-        described.partitions.push(partition(call, topic, index, partition_image));
+        described.partitions.push(partition(
+            call.cluster(),
+            call.partitions(),
+            topic,
+            index,
+            partition_image,
+        ));
     }
     (described, next)
 }
 
 fn partition<E: Env>(
-    call: &Call<E>,
+    cluster: &Cluster<E>,
+    partitions: &LocalPartitions<E>,
     topic: &TopicImage,
     index: i32,
     image: &PartitionImage,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let offline_replicas = offline_replicas(call, topic, index, image);
+    let offline_replicas = offline_replicas(cluster, partitions, topic, index, image);
     let leader_id = if offline_replicas.contains(&image.leader) { -1 } else { image.leader };
     let code = if leader_id < 0 { ErrorCode::LeaderNotAvailable } else { ErrorCode::None };
     DescribeTopicPartitionsResponsePartition {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_controller::{Election, ElectionError};
+use headwater_controller::{Controller, Election, ElectionError};
 use headwater_env::Env;
 use headwater_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -31,11 +31,11 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ElectLeadersRequest) 
         _ => return reject(&call, named, ErrorCode::InvalidRequest),
     };
     let includes_all = named.is_none();
-    let partitions = named.unwrap_or_else(|| all_partitions(&call));
+    let partitions = named.unwrap_or_else(|| all_partitions(call.controller()));
     let wanted = partitions
         .iter()
         .flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic.to_string(), *index)));
-    let mut outcomes = call.node.controller.elect_leaders(election, wanted.collect()).await.into_iter();
+    let mut outcomes = call.controller().elect_leaders(election, wanted.collect()).await.into_iter();
     let result = |(index, outcome): (i32, Result<(), ElectionError>)| PartitionResult {
         partition_id: index,
         error_code: outcome.as_ref().err().map_or(ErrorCode::None.code(), ElectionError::kafka_code),
@@ -56,8 +56,8 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ElectLeadersRequest) 
     })
 }
 
-fn all_partitions<E: Env>(call: &Call<E>) -> Partitions {
-    let image = call.node.controller.image();
+fn all_partitions<E: Env>(controller: &Controller<E>) -> Partitions {
+    let image = controller.image();
     let topics = image.topics.iter();
     topics.map(|topic| (Str::from(&*topic.name), (0..).take(topic.partitions.len()).collect())).collect()
 }

@@ -12,7 +12,6 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use crate::authorize::{Operation, Resource, authorize};
 use crate::coordinator::Coordinator as Coordinators;
-use crate::failed_brokers::wait_for_new_leaders;
 use crate::server::Call;
 
 const GROUP: i8 = 0;
@@ -23,7 +22,7 @@ const BATCHED_FROM: i16 = 4;
 /// Handles a FindCoordinator request.
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: FindCoordinatorRequest) -> HandlerResult<E> {
     let throttle_time_ms = call.throttle_ms();
-    wait_for_new_leaders(&call.node).await;
+    call.failed_brokers().wait_for_new_leaders().await;
     if call.version() >= BATCHED_FROM {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in &request.coordinator_keys {
@@ -49,11 +48,11 @@ async fn find<E: Env>(call: &Call<E>, key_type: i8, key: &Str) -> Coordinator {
     let is_allowed = |resource| authorize(&call.context, Operation::Describe, resource);
     match key_type {
         GROUP if !is_allowed(Resource::Group(key)) => none(key, ErrorCode::GroupAuthorizationFailed, None),
-        GROUP => find_among(call, &call.server.groups, key).await,
+        GROUP => find_among(call, call.groups(), key).await,
         TRANSACTION if !is_allowed(Resource::TransactionalId(key)) => {
             none(key, ErrorCode::TransactionalIdAuthorizationFailed, None)
         }
-        TRANSACTION => find_among(call, &call.server.transactions, key).await,
+        TRANSACTION => find_among(call, call.transactions(), key).await,
         _ => none(
             key,
             ErrorCode::InvalidRequest,
@@ -63,7 +62,7 @@ async fn find<E: Env>(call: &Call<E>, key_type: i8, key: &Str) -> Coordinator {
 }
 
 async fn find_among<E: Env, S: Shard>(call: &Call<E>, among: &Coordinators<E, S>, key: &Str) -> Coordinator {
-    if call.node.is_isolated() {
+    if call.is_isolated() {
         // The metadata here may be outdated. The client asks another broker.
         return none(key, ErrorCode::CoordinatorNotAvailable, None);
     }
@@ -81,7 +80,7 @@ async fn find_among<E: Env, S: Shard>(call: &Call<E>, among: &Coordinators<E, S>
             return none(key, code, None);
         }
     };
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let leader_of = |partition| image.brokers.get(image.topics.partition(&topic.name, partition)?.leader);
     let found =
         among.partition_of(&image, key).and_then(|partition| Some((partition, leader_of(partition)?)));

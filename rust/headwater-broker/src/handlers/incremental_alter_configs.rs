@@ -2,7 +2,7 @@
 
 use headwater_controller::{
     ConfigChange, ConfigError, ConfigOperation, ConfigOperationKind, ConfigResource, ConfigResourceKind,
-    check_topic_name,
+    Controller, check_topic_name,
 };
 use headwater_env::Env;
 use headwater_protocol::messages::incremental_alter_configs::{
@@ -16,6 +16,7 @@ use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
 use crate::config::{broker_keys, topic_keys, without_effect};
 use crate::context::RequestContext;
+use crate::partition::LocalPartitions;
 use crate::server::Call;
 
 pub(super) type Refusal = (ErrorCode, String);
@@ -25,8 +26,8 @@ pub(crate) async fn handle<E: Env>(
     call: Call<E>,
     request: IncrementalAlterConfigsRequest,
 ) -> HandlerResult<E> {
-    let changes = request.resources.iter().map(|resource| change(&call, resource)).collect();
-    let outcomes = apply(&call, changes, request.validate_only).await;
+    let changes = request.resources.iter().map(|resource| change(&call.context, resource)).collect();
+    let outcomes = apply(call.controller(), call.partitions(), changes, request.validate_only).await;
     let responses = request
         .resources
         .iter()
@@ -41,7 +42,7 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&IncrementalAlterConfigsResponse { throttle_time_ms: call.throttle_ms(), responses })
 }
 
-fn change<E: Env>(call: &Call<E>, resource: &AlterConfigsResource) -> Result<ConfigChange, Refusal> {
+fn change(context: &RequestContext, resource: &AlterConfigsResource) -> Result<ConfigChange, Refusal> {
     let mut operations = Vec::with_capacity(resource.configs.len());
     for config in &resource.configs {
         let kind = ConfigOperationKind::from_code(config.config_operation).ok_or_else(|| {
@@ -53,7 +54,7 @@ fn change<E: Env>(call: &Call<E>, resource: &AlterConfigsResource) -> Result<Con
             value: config.value.as_ref().map(ToString::to_string),
         });
     }
-    let resource = config_resource(&call.context, resource.resource_type, &resource.resource_name)?;
+    let resource = config_resource(context, resource.resource_type, &resource.resource_name)?;
     Ok(ConfigChange { resource, operations })
 }
 
@@ -104,7 +105,8 @@ fn code(kind: ConfigResourceKind, error: &ConfigError) -> ErrorCode {
 /// Applies the changes and returns one outcome for each, in order. Changes to a duplicate resource are rejected,
 /// because their order would be ambiguous.
 pub(super) async fn apply<E: Env>(
-    call: &Call<E>,
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
     mut changes: Vec<Result<ConfigChange, Refusal>>,
     validate_only: bool,
 ) -> Vec<(ErrorCode, Option<String>)> {
@@ -116,9 +118,9 @@ pub(super) async fn apply<E: Env>(
         }
     }
     let valid: Vec<ConfigChange> = changes.iter().filter_map(|change| change.clone().ok()).collect();
-    let mut outcomes = call.node.controller.alter_configs(valid, validate_only).await.into_iter();
+    let mut outcomes = controller.alter_configs(valid, validate_only).await.into_iter();
     // Wait until the partitions of this broker use the new configs.
-    call.node.caught_up().await;
+    partitions.caught_up().await;
     changes
         .into_iter()
         .map(|change| match change {

@@ -25,7 +25,7 @@ pub(super) struct LeaderEndpoint {
 impl<'a, E: Env> LeaderHints<'a, E> {
     /// Starts without leaders.
     pub(super) fn new(call: &'a Call<E>) -> LeaderHints<'a, E> {
-        LeaderHints { call, image: call.node.controller.image(), leaders: Vec::new() }
+        LeaderHints { call, image: call.controller().image(), leaders: Vec::new() }
     }
 
     /// Returns the id and the epoch of the partition's leader if the error means that the client needs to know it, and if
@@ -43,7 +43,9 @@ impl<'a, E: Env> LeaderHints<'a, E> {
         let topics = &self.image.topics;
         let topic = if id == Uuid::ZERO { topics.by_name(name) } else { topics.by_id(id) };
         let partition = topic.and_then(|topic: &std::sync::Arc<TopicImage>| topic.partition(partition))?;
-        if partition.leader == self.call.node.node_id || !self.image.brokers.is_unfenced(partition.leader) {
+        if partition.leader == self.call.cluster().node_id
+            || !self.image.brokers.is_unfenced(partition.leader)
+        {
             return None;
         }
         if !self.leaders.contains(&partition.leader) {

@@ -37,7 +37,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListConfigResourcesRe
         response.error_code = ErrorCode::UnsupportedVersion.code();
         return call.reply(&response);
     };
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     // An empty list requests all kinds.
     for kind in supported.iter().filter(|kind| requested.is_empty() || requested.contains(kind)) {
         let resource = |name: Str| ConfigResource { resource_name: name, resource_type: *kind as i8 };

@@ -14,8 +14,9 @@ use headwater_record::{BATCH_OVERHEAD, BatchHeader};
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, check_leader_epoch};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::errors;
-use crate::partition::Partition;
+use crate::partition::{LocalPartitions, Partition};
 use crate::server::Call;
 
 const LATEST: i64 = -1;
@@ -50,12 +51,12 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListOffsetsRequest) -
     if !requested.any(|partition| reads_records(partition.timestamp)) {
         return call.reply(&respond(&call, request));
     }
-    let server = call.server.clone();
+    let pool = call.compute_pool().clone();
     let find = move || {
         let response = respond(&call, request);
         (call, response)
     };
-    let (call, response) = server.compute(find).await;
+    let (call, response) = pool.run(find).await;
     call.reply(&response)
 }
 
@@ -83,7 +84,13 @@ fn respond<E: Env>(call: &Call<E>, request: ListOffsetsRequest) -> ListOffsetsRe
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
             match occurrences.next(&(topic.name.clone(), requested.partition_index)) {
-                Occurrence::Only => partitions.push(partition(call, &topic.name, requested, isolation)),
+                Occurrence::Only => partitions.push(partition(
+                    &call.context,
+                    call.partitions(),
+                    &topic.name,
+                    requested,
+                    isolation,
+                )),
                 Occurrence::First => partitions.push(ListOffsetsPartitionResponse {
                     partition_index: requested.partition_index,
                     error_code: ErrorCode::InvalidRequest.code(),
@@ -98,7 +105,8 @@ fn respond<E: Env>(call: &Call<E>, request: ListOffsetsRequest) -> ListOffsetsRe
 }
 
 fn partition<E: Env>(
-    call: &Call<E>,
+    context: &RequestContext,
+    partitions: &LocalPartitions<E>,
     topic: &str,
     requested: &ListOffsetsPartition,
     isolation: Isolation,
@@ -107,11 +115,11 @@ fn partition<E: Env>(
         partition_index: requested.partition_index,
         ..ListOffsetsPartitionResponse::default()
     };
-    match look_up(call, topic, requested, isolation) {
+    match look_up(context, partitions, topic, requested, isolation) {
         Ok(Some(found)) => ListOffsetsPartitionResponse {
             timestamp: found.timestamp,
             offset: found.offset,
-            leader_epoch: if call.version() < LEADER_EPOCH_SINCE { -1 } else { found.leader_epoch },
+            leader_epoch: if context.api_version < LEADER_EPOCH_SINCE { -1 } else { found.leader_epoch },
             ..nothing
         },
         Ok(None) => nothing,
@@ -120,24 +128,25 @@ fn partition<E: Env>(
 }
 
 fn look_up<E: Env>(
-    call: &Call<E>,
+    context: &RequestContext,
+    partitions: &LocalPartitions<E>,
     topic: &str,
     requested: &ListOffsetsPartition,
     isolation: Isolation,
 ) -> Result<Option<TimestampOffset>, ErrorCode> {
-    if !authorize(&call.context, Operation::Describe, Resource::Topic(topic)) {
+    if !authorize(context, Operation::Describe, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    if call.version() < known_since(requested.timestamp) {
+    if context.api_version < known_since(requested.timestamp) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let partition = call.node.partition(topic, requested.partition_index).map_err(errors::unavailable)?;
+    let partition = partitions.led(topic, requested.partition_index).map_err(errors::unavailable)?;
     check_leader_epoch(requested.current_leader_epoch, partition.leader_epoch())?;
     let progress = partition.log().progress();
     // A new leader does not know the committed offsets of its predecessor until its followers have fetched from it.
     // Until then, the latest offset would appear to go backwards (KIP-207).
     if requested.timestamp != EARLIEST && progress.high_watermark < partition.epoch_start() {
-        let is_known = call.version() >= OFFSET_NOT_AVAILABLE_SINCE;
+        let is_known = context.api_version >= OFFSET_NOT_AVAILABLE_SINCE;
         return Err(if is_known { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable });
     }
     let end = match isolation {

@@ -30,7 +30,7 @@ pub(crate) async fn handle<E: Env>(
         response.error_message = Some(Str::from(ErrorCode::ClusterAuthorizationFailed.message()));
         return call.reply(&response);
     }
-    let topics = &call.node.controller.image().topics;
+    let topics = &call.controller().image().topics;
     response.topics = match request.topics {
         None => topics.iter().filter_map(|topic| ongoing(topic, None)).collect(),
         Some(requested) => {

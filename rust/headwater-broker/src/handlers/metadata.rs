@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use headwater_controller::{MetadataImage, NewTopic, PartitionImage, TopicError, TopicImage};
+use headwater_controller::{Controller, MetadataImage, NewTopic, PartitionImage, TopicError, TopicImage};
 use headwater_env::Env;
 use headwater_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
@@ -16,8 +16,9 @@ use headwater_record::Uuid;
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, controller_id, is_internal};
 use crate::authorize::{Operation, Resource, authorize, authorized_operations};
-use crate::failed_brokers::wait_for_new_leaders;
-use crate::partition::Unavailable;
+use crate::cluster::Cluster;
+use crate::context::RequestContext;
+use crate::partition::{LocalPartitions, Unavailable};
 use crate::server::Call;
 
 /// From this version on topics can be requested by id.
@@ -34,13 +35,13 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, mut request: MetadataRequest) 
         Some(topics) if !(topics.is_empty() && call.version() == 0) => Some(topics.as_slice()),
         _ => None,
     };
-    let create = request.allow_auto_topic_creation && call.node.config.flag("auto.create.topics.enable");
+    let create = request.allow_auto_topic_creation && call.config().flag("auto.create.topics.enable");
     let illegal = create_missing(&call, requested.unwrap_or_default(), create).await;
-    if is_ahead(&call, requested) {
-        call.node.caught_up().await;
+    if is_ahead(call.controller(), call.partitions(), requested) {
+        call.partitions().caught_up().await;
     }
-    wait_for_new_leaders(&call.node).await;
-    let image = call.node.controller.image();
+    call.failed_brokers().wait_for_new_leaders().await;
+    let image = call.controller().image();
     let describe = |topic: &Arc<TopicImage>| describe(&call, topic, &request);
     let mut occurrences = Occurrences::of(
         requested.unwrap_or_default().iter().map(|requested| (&requested.name, requested.topic_id)),
@@ -57,7 +58,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, mut request: MetadataRequest) 
             .filter(|requested| {
                 occurrences.next(&(&requested.name, requested.topic_id)) != Occurrence::Repeated
             })
-            .map(|topic| match find(&call, &image, &request, topic, &illegal) {
+            .map(|topic| match find(&call.context, &image, &request, topic, &illegal) {
                 Ok(topic) => describe(&topic),
                 Err(missing) => missing,
             })
@@ -67,7 +68,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, mut request: MetadataRequest) 
         throttle_time_ms: call.throttle_ms(),
         brokers: brokers(&call, &image),
         cluster_id: Some(Str::from(image.cluster_id.to_string())),
-        controller_id: controller_id(&call, &image),
+        controller_id: controller_id(call.cluster(), &image),
         topics,
         ..MetadataResponse::default()
     };
@@ -84,7 +85,7 @@ async fn create_missing<E: Env>(
     requested: &[MetadataRequestTopic],
     create: bool,
 ) -> BTreeSet<String> {
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let missing: BTreeSet<&str> = requested
         .iter()
         .filter_map(|topic| topic.name.as_deref())
@@ -94,11 +95,11 @@ async fn create_missing<E: Env>(
     if missing.is_empty() {
         return BTreeSet::new();
     }
-    let config = &call.node.config;
+    let config = call.config();
     let replication_factor = i16::try_from(config.int("default.replication.factor")).unwrap_or(i16::MAX);
     let new = |name: &str| NewTopic::new(name, config.int("num.partitions"), replication_factor);
     let wanted = missing.iter().map(|name| new(name)).collect();
-    let created = call.node.controller.create_topics(wanted, !create).await;
+    let created = call.controller().create_topics(wanted, !create).await;
     let mut illegal = BTreeSet::new();
     for (name, outcome) in missing.into_iter().zip(created) {
         match outcome {
@@ -110,19 +111,23 @@ async fn create_missing<E: Env>(
         }
     }
     if create {
-        call.node.caught_up().await;
+        call.partitions().caught_up().await;
     }
     illegal
 }
 
 /// Whether the metadata contains a requested topic that this broker does not serve yet. A client that learned about
 /// the topic now would get an error from its next request.
-fn is_ahead<E: Env>(call: &Call<E>, requested: Option<&[MetadataRequestTopic]>) -> bool {
-    let image = call.node.controller.image();
-    if *call.node.applied.borrow() >= image.index {
+fn is_ahead<E: Env>(
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
+    requested: Option<&[MetadataRequestTopic]>,
+) -> bool {
+    let image = controller.image();
+    if partitions.applied() >= image.index {
         return false;
     }
-    let table = call.node.table();
+    let table = partitions.table();
     match requested {
         None => image.topics.iter().any(|topic| table.topic_by_id(topic.id).is_none()),
         Some(requested) => requested.iter().any(|requested| match requested.name.as_deref() {
@@ -150,8 +155,8 @@ fn brokers<E: Env>(call: &Call<E>, image: &MetadataImage) -> Vec<MetadataRespons
 }
 
 /// Returns the requested topic, or the error response for it.
-fn find<E: Env>(
-    call: &Call<E>,
+fn find(
+    context: &RequestContext,
     image: &MetadataImage,
     request: &MetadataRequest,
     requested: &MetadataRequestTopic,
@@ -161,15 +166,18 @@ fn find<E: Env>(
         let mut missing = MetadataResponseTopic {
             error_code: code.code(),
             // In older versions the name cannot be null.
-            name: requested.name.clone().or_else(|| (call.version() < TOPIC_IDS_SINCE).then(Str::default)),
+            name: requested
+                .name
+                .clone()
+                .or_else(|| (context.api_version < TOPIC_IDS_SINCE).then(Str::default)),
             topic_id: requested.topic_id,
             ..MetadataResponseTopic::default()
         };
         if request.include_topic_authorized_operations
             && let Some(topic) = requested.name.as_deref().map(Resource::Topic)
-            && authorize(&call.context, Operation::Describe, topic)
+            && authorize(context, Operation::Describe, topic)
         {
-            missing.topic_authorized_operations = authorized_operations(&call.context, topic);
+            missing.topic_authorized_operations = authorized_operations(context, topic);
         }
         missing
     };
@@ -178,13 +186,13 @@ fn find<E: Env>(
             return Err(missing(ErrorCode::InvalidTopicException));
         }
         Some(name) => image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition),
-        None if requested.topic_id == Uuid::ZERO || call.version() < TOPIC_IDS_SINCE => {
+        None if requested.topic_id == Uuid::ZERO || context.api_version < TOPIC_IDS_SINCE => {
             Err(ErrorCode::InvalidRequest)
         }
         None => image.topics.by_id(requested.topic_id).ok_or(ErrorCode::UnknownTopicId),
     };
     let topic = found.map_err(missing)?;
-    if !authorize(&call.context, Operation::Describe, Resource::Topic(&topic.name)) {
+    if !authorize(context, Operation::Describe, Resource::Topic(&topic.name)) {
         return Err(missing(ErrorCode::TopicAuthorizationFailed));
     }
     Ok(topic.clone())
@@ -197,7 +205,7 @@ fn describe<E: Env>(call: &Call<E>, topic: &TopicImage, request: &MetadataReques
         is_internal: is_internal(&topic.name),
         partitions: (0..)
             .zip(&topic.partitions)
-            .map(|(index, image)| partition(call, topic, index, image))
+            .map(|(index, image)| partition(call.cluster(), call.partitions(), topic, index, image))
             .collect(),
         ..MetadataResponseTopic::default()
     };
@@ -209,12 +217,13 @@ fn describe<E: Env>(call: &Call<E>, topic: &TopicImage, request: &MetadataReques
 }
 
 fn partition<E: Env>(
-    call: &Call<E>,
+    cluster: &Cluster<E>,
+    partitions: &LocalPartitions<E>,
     topic: &TopicImage,
     index: i32,
     image: &PartitionImage,
 ) -> MetadataResponsePartition {
-    let offline_replicas = offline_replicas(call, topic, index, image);
+    let offline_replicas = offline_replicas(cluster, partitions, topic, index, image);
     let leader_id = if offline_replicas.contains(&image.leader) { -1 } else { image.leader };
     let code = if leader_id < 0 { ErrorCode::LeaderNotAvailable } else { ErrorCode::None };
     MetadataResponsePartition {
@@ -230,17 +239,18 @@ fn partition<E: Env>(
 
 /// Returns the replicas that are offline: those on unavailable brokers, and our own if its log failed.
 pub(super) fn offline_replicas<E: Env>(
-    call: &Call<E>,
+    cluster: &Cluster<E>,
+    partitions: &LocalPartitions<E>,
     topic: &TopicImage,
     index: i32,
     image: &PartitionImage,
 ) -> Vec<i32> {
-    let brokers = &call.node.controller.image().brokers;
+    let brokers = &cluster.controller.image().brokers;
     let ours_is_offline = || {
-        let table = call.node.table();
+        let table = partitions.table();
         let found = table.topic_by_id(topic.id).map(|entry| entry.partition(index).map(|_| ()));
         found == Some(Err(Unavailable::Offline))
     };
-    let is_offline = |id: &i32| !brokers.is_unfenced(*id) || (*id == call.node.node_id && ours_is_offline());
+    let is_offline = |id: &i32| !brokers.is_unfenced(*id) || (*id == cluster.node_id && ours_is_offline());
     image.replicas.iter().copied().filter(|id| is_offline(id)).collect()
 }

@@ -7,6 +7,9 @@
 //! - calls [`authorize`](crate::authorize) before it reads any state;
 //! - reports errors inside the response, with the codes of [`errors`](crate::errors); an `Err` closes the connection;
 //! - is dropped when the client disconnects, so work that must finish is spawned and not awaited.
+//!
+//! A handler gets the parts of the broker from its [`Call`](crate::server::Call). Prefer passing single parts to helper
+//! functions.
 
 mod alter_configs;
 mod alter_partition_reassignments;
@@ -43,15 +46,14 @@ mod transactions;
 mod unregister_broker;
 
 pub(crate) use api_versions::unsupported_version;
-pub(crate) use fetch::FetchSessions;
 use headwater_controller::MetadataImage;
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 pub(crate) use produce::reject as reject_produce;
 pub(crate) use table::{advertised, is_rejected_produce, row};
 
+use crate::cluster::Cluster;
 pub(crate) use crate::reply::HandlerResult;
-use crate::server::Call;
 
 /// Whether the topic is an internal topic that only coordinators write to.
 pub(crate) fn is_internal(topic: &str) -> bool {
@@ -60,8 +62,8 @@ pub(crate) fn is_internal(topic: &str) -> bool {
 
 /// Returns the broker that clients use as the controller: the leader of the metadata quorum if clients can use it,
 /// otherwise another broker. All brokers forward requests for the controller.
-fn controller_id<E: Env>(call: &Call<E>, image: &MetadataImage) -> i32 {
-    let preferred = call.node.controller.leader().into_iter().chain([call.node.node_id]);
+fn controller_id<E: Env>(cluster: &Cluster<E>, image: &MetadataImage) -> i32 {
+    let preferred = cluster.controller.leader().into_iter().chain([cluster.node_id]);
     let mut candidates = preferred.chain(image.brokers.unfenced().map(|broker| broker.node_id));
     candidates.find(|node_id| image.brokers.is_unfenced(*node_id)).unwrap_or(-1)
 }

@@ -11,7 +11,9 @@ use headwater_protocol::messages::offset_for_leader_epoch::{
 
 use super::{HandlerResult, check_leader_epoch};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::errors;
+use crate::partition::LocalPartitions;
 use crate::server::Call;
 
 /// Handles an OffsetForLeaderEpoch request.
@@ -23,7 +25,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetForLeaderEpochR
             .iter()
             .map(|requested| {
                 let nothing = EpochEndOffset { partition: requested.partition, ..EpochEndOffset::default() };
-                match end_of(&call, &topic.topic, requested) {
+                match end_of(&call.context, call.partitions(), &topic.topic, requested) {
                     Ok(end) => {
                         EpochEndOffset { leader_epoch: end.epoch, end_offset: end.end_offset, ..nothing }
                     }
@@ -37,14 +39,15 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetForLeaderEpochR
 }
 
 fn end_of<E: Env>(
-    call: &Call<E>,
+    context: &RequestContext,
+    partitions: &LocalPartitions<E>,
     topic: &str,
     requested: &OffsetForLeaderPartition,
 ) -> Result<EpochEnd, ErrorCode> {
-    if !authorize(&call.context, Operation::Describe, Resource::Topic(topic)) {
+    if !authorize(context, Operation::Describe, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    let partition = call.node.partition(topic, requested.partition).map_err(errors::unavailable)?;
+    let partition = partitions.led(topic, requested.partition).map_err(errors::unavailable)?;
     let current = partition.leader_epoch();
     check_leader_epoch(requested.current_leader_epoch, current)?;
     if requested.leader_epoch == current {

@@ -13,8 +13,9 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_record::Uuid;
 
-use super::{HandlerResult, transactions};
+use super::HandlerResult;
 use crate::addresses;
+use crate::cluster::Cluster;
 use crate::peers::{Hello, Kind, decode, encode};
 use crate::reply::HandlerError;
 use crate::server::Call;
@@ -24,7 +25,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles a message from another node.
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> HandlerResult<E> {
-    let own_cluster = call.node.log_dir.cluster_id();
+    let own_cluster = call.cluster().cluster_id;
     let kind =
         Kind::from_code(request.kind).ok_or(HandlerError::Disconnect("unknown kind of peer message"))?;
     // A node that is looking for a cluster sends no cluster id.
@@ -34,7 +35,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
     }
     call.context.connection.set_peer_node(request.node_id, request.incarnation);
     let body = match kind {
-        Kind::Controller => match call.node.controller.handle(request.body).await {
+        Kind::Controller => match call.controller().handle(request.body).await {
             Ok(answer) => answer,
             Err(PeerError::Stopped(_)) => return Err(HandlerError::NotRunning),
             // Normal while a new disk replaces the old one in the quorum. The connection must stay open, because it also carries
@@ -45,11 +46,11 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
                 return Err(HandlerError::Disconnect("malformed controller message"));
             }
         },
-        Kind::Hello => encode(&hello(&call)),
+        Kind::Hello => encode(&hello(call.cluster())),
         Kind::Transaction => {
             let question =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed transaction request"))?;
-            let answer = transactions::answer(&call.server, question).await;
+            let answer = call.transactions().answer_question(question).await;
             encode(&answer.map_err(ErrorCode::code))
         }
         Kind::Join => {
@@ -60,7 +61,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
         Kind::Register => {
             let registration =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed registration"))?;
-            encode(&register(&call, registration).await)
+            encode(&register(call.cluster(), registration).await)
         }
     };
     call.reply(&PeerResponse { error_code: ErrorCode::None.code(), body })
@@ -70,10 +71,10 @@ fn reject<E: Env>(call: &Call<E>, code: ErrorCode) -> HandlerResult<E> {
     call.reply(&PeerResponse { error_code: code.code(), body: Bytes::new() })
 }
 
-fn hello<E: Env>(call: &Call<E>) -> Hello {
-    let cluster_id = Some(call.node.log_dir.cluster_id());
-    let node_id = Some(call.node.node_id);
-    Hello { incarnation: call.node.incarnation, cluster_id, node_id, addresses: Vec::new() }
+fn hello<E: Env>(cluster: &Cluster<E>) -> Hello {
+    let cluster_id = Some(cluster.cluster_id);
+    let node_id = Some(cluster.node_id);
+    Hello { incarnation: cluster.incarnation, cluster_id, node_id, addresses: Vec::new() }
 }
 
 /// Adds a node to the cluster, if both nodes can reach each other.
@@ -82,26 +83,26 @@ async fn admit<E: Env>(
     joining_node: JoiningNode,
     incarnation: Uuid,
 ) -> Result<Membership, JoinError> {
-    check_endpoints(call, &joining_node.endpoints, incarnation).await?;
+    check_endpoints(call.cluster(), &joining_node.endpoints, incarnation).await?;
     if let Some(node_id) = joining_node.node_id {
-        check_not_running(call, node_id).await?;
+        check_not_running(call.cluster(), node_id).await?;
     }
     if let Some(reached) = call.context.connection.local
-        && let Err(error) = addresses::register_reached(&call.node, reached).await
+        && let Err(error) = addresses::register_reached(call.config(), call.cluster(), reached).await
     {
         tracing::debug!(%error, "cannot add a node to the cluster yet");
         return Err(ProposeError::NoQuorum.into());
     }
-    call.node.controller.join(joining_node).await
+    call.controller().join(joining_node).await
 }
 
 /// Checks that no running node has this id. A node that is still starting is fenced, like one that has failed, but must not
 /// be replaced.
-async fn check_not_running<E: Env>(call: &Call<E>, node_id: i32) -> Result<(), JoinError> {
-    let image = call.node.controller.image();
+async fn check_not_running<E: Env>(cluster: &Cluster<E>, node_id: i32) -> Result<(), JoinError> {
+    let image = cluster.controller.image();
     let Some(holder) = image.brokers.get(node_id) else { return Ok(()) };
-    for endpoint in call.node.peers.endpoints(&holder.endpoints) {
-        let found = greet(call, endpoint).await.ok().flatten();
+    for endpoint in cluster.peers.endpoints(&holder.endpoints) {
+        let found = greet(cluster, endpoint).await.ok().flatten();
         if found.is_some_and(|found| found.node_id == Some(node_id)) {
             return Err(JoinError::Taken {
                 node_id,
@@ -113,35 +114,38 @@ async fn check_not_running<E: Env>(call: &Call<E>, node_id: i32) -> Result<(), J
 }
 
 /// Asks which node listens at an endpoint; `None` if it sends another answer.
-async fn greet<E: Env>(call: &Call<E>, endpoint: &Endpoint) -> io::Result<Option<Hello>> {
-    let message = (Kind::Hello, encode(&hello(call)));
-    let answer = call.node.peers.ask((&endpoint.host, endpoint.port), message, HELLO_TIMEOUT).await?;
+async fn greet<E: Env>(cluster: &Cluster<E>, endpoint: &Endpoint) -> io::Result<Option<Hello>> {
+    let message = (Kind::Hello, encode(&hello(cluster)));
+    let answer = cluster.peers.ask((&endpoint.host, endpoint.port), message, HELLO_TIMEOUT).await?;
     Ok(decode(&answer))
 }
 
 /// Registers a member of the cluster that does not know the leader, because its address has changed. It must be
 /// running: an old request that arrives late must not replace the registration of its successor.
-async fn register<E: Env>(call: &Call<E>, registration: BrokerRegistration) -> Result<i64, BrokerError> {
-    let checked = check_endpoints(call, &registration.listeners, registration.incarnation).await;
+async fn register<E: Env>(
+    cluster: &Cluster<E>,
+    registration: BrokerRegistration,
+) -> Result<i64, BrokerError> {
+    let checked = check_endpoints(cluster, &registration.listeners, registration.incarnation).await;
     checked.map_err(|error| BrokerError::Invalid(error.to_string()))?;
-    call.node.controller.register_broker(registration).await
+    cluster.controller.register_broker(registration).await
 }
 
 /// Checks that a node answers at the addresses that it advertises to other nodes. Its replicas could never get in sync
 /// otherwise.
 async fn check_endpoints<E: Env>(
-    call: &Call<E>,
+    cluster: &Cluster<E>,
     endpoints: &[Endpoint],
     incarnation: Uuid,
 ) -> Result<(), JoinError> {
     let unreachable =
-        |address: String, reason| Err(JoinError::Unreachable { address, node_id: call.node.node_id, reason });
-    let endpoints = call.node.peers.endpoints(endpoints);
+        |address: String, reason| Err(JoinError::Unreachable { address, node_id: cluster.node_id, reason });
+    let endpoints = cluster.peers.endpoints(endpoints);
     if endpoints.is_empty() {
         return unreachable("an unknown address".to_owned(), "it has no host".to_owned());
     }
     for endpoint in endpoints {
-        let reason = match greet(call, endpoint).await {
+        let reason = match greet(cluster, endpoint).await {
             Ok(Some(found)) if found.incarnation == incarnation => continue,
             Ok(_) => "another node listens there".to_owned(),
             Err(error) => error.to_string(),

@@ -14,7 +14,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: UnregisterBrokerReque
         let code = ErrorCode::ClusterAuthorizationFailed;
         (code.code(), Some(Str::from(code.message())))
     } else {
-        match call.node.controller.unregister_broker(request.broker_id).await {
+        match call.controller().unregister_broker(request.broker_id).await {
             Ok(()) => (ErrorCode::None.code(), None),
             Err(error) => (error.kafka_code(), Some(Str::from(error.to_string()))),
         }

@@ -190,7 +190,7 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
     fn post(&mut self, outcome: Outcome<E>) -> Result<(), ConnectionError> {
         let reply = outcome?;
         if let Ok(hold @ 1..) = u64::try_from(reply.throttle_ms) {
-            self.muted_until = Some(self.server.node.env.now() + Duration::from_millis(hold));
+            self.muted_until = Some(self.server.env.now() + Duration::from_millis(hold));
         }
         self.outbox_bytes += bytes_in_memory(&reply);
         self.outbox.extend(reply.chunks);
@@ -200,7 +200,7 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
     async fn wait(&mut self) -> Result<Wake<E>, ConnectionError> {
         let has_room = self.has_room();
         if !has_room {
-            self.server.node.metrics.connection_limit_waits.inc();
+            self.server.metrics.connection_limit_waits.inc();
         }
         // A connection with pending requests is not idle.
         let idle = self.limits.idle_max.filter(|_| self.pending.is_empty() && has_room);

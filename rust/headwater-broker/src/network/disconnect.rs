@@ -20,23 +20,22 @@ const DISCONNECTIONS: [Duration; 5] = [
 /// Disconnects clients when this broker is isolated, so that they look for the leaders on other brokers. If these have no new
 /// leaders yet, clients return here and are disconnected again, but only a few times: all other brokers may have failed.
 pub(crate) async fn disconnect_clients<E: Env>(server: Arc<Server<E>>) {
-    let node = &server.node;
     let work = async {
         loop {
-            node.isolation_changed(false).await;
+            server.session_expiry.isolation_changed(false).await;
             for pause in DISCONNECTIONS {
-                if tokio::time::timeout(pause, node.isolation_changed(true)).await.is_err()
-                    && node.shares_led_partitions()
+                if tokio::time::timeout(pause, server.session_expiry.isolation_changed(true)).await.is_err()
+                    && server.cluster.shares_led_partitions()
                 {
                     tracing::warn!("disconnecting clients, because this broker is cut off from the cluster");
                     server.disconnect_clients();
                 }
             }
-            node.isolation_changed(true).await;
+            server.session_expiry.isolation_changed(true).await;
         }
     };
     tokio::select! { biased;
-        () = node.stop.cancelled() => {}
+        () = server.tasks.stop.cancelled() => {}
         () = work => {}
     }
 }

@@ -76,7 +76,7 @@ fn open<E: Env>(
 ) -> Result<(Call<E>, Reader), HandlerError> {
     let mut reader = Reader::new(frame.bytes);
     let header = RequestHeader::decode(&mut reader)?;
-    server.node.metrics.count_request(api_key.name(), version);
+    server.metrics.count_request(api_key.name(), version);
     let context = RequestContext {
         connection,
         api_key,
@@ -85,7 +85,7 @@ fn open<E: Env>(
         // Copied, because a slice would keep the whole frame in memory.
         client_id: header.client_id.as_ref().map(Str::detach),
     };
-    Ok((Call { node: server.node.clone(), server, context, order, memory: Some(frame.memory) }, reader))
+    Ok((Call::new(server, context, order, frame.memory), reader))
 }
 
 /// Returns whether the frame is a Produce request.

@@ -15,8 +15,7 @@ use super::memory::MemoryTransport;
 use super::tcp::TcpTransport;
 use super::{ConnectionError, Transport};
 use crate::context::{ConnectionContext, PeerAddress, Principal};
-use crate::failed_brokers;
-use crate::node::Node;
+use crate::metrics::Metrics;
 use crate::reply::HandlerError;
 use crate::server::Server;
 
@@ -25,10 +24,9 @@ pub(super) const REST_AFTER_FAILURE: Duration = Duration::from_millis(100);
 
 /// Accepts TCP or simulated network connections until the broker stops.
 pub(crate) async fn accept_tcp<E: Env>(server: Arc<Server<E>>, name: Arc<str>, listener: net::Listener) {
-    let node = &server.node;
     loop {
         let accepted = tokio::select! { biased;
-            () = node.stop.cancelled() => return,
+            () = server.tasks.stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
         match accepted {
@@ -37,7 +35,8 @@ pub(crate) async fn accept_tcp<E: Env>(server: Arc<Server<E>>, name: Arc<str>, l
                 let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
                 let local = connection.local_addr().map(|address| address.ip().to_canonical());
                 let context = context(&name, PeerAddress::Tcp(peer), local);
-                let (env, limits, metrics) = (node.env.clone(), server.limits.clone(), node.metrics.clone());
+                let (env, limits, metrics) =
+                    (server.env.clone(), server.limits.clone(), server.metrics.clone());
                 match connection {
                     net::Connection::Tcp(stream) => {
                         serve(&server, context, TcpTransport::new(env, stream, limits, metrics));
@@ -57,16 +56,16 @@ pub(crate) async fn accept_tcp<E: Env>(server: Arc<Server<E>>, name: Arc<str>, l
 
 /// Accepts connections of the same user's processes on this machine until the broker stops.
 pub(crate) async fn accept_local<E: Env>(server: Arc<Server<E>>, name: Arc<str>, listener: LocalListener) {
-    let node = &server.node;
     loop {
         let accepted = tokio::select! { biased;
-            () = node.stop.cancelled() => return,
+            () = server.tasks.stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
         match accepted {
             Ok(stream) => {
                 let context = context(&name, PeerAddress::Local, None);
-                let (env, limits, metrics) = (node.env.clone(), server.limits.clone(), node.metrics.clone());
+                let (env, limits, metrics) =
+                    (server.env.clone(), server.limits.clone(), server.metrics.clone());
                 serve(&server, context, LocalTransport::new(env, stream, limits, metrics));
             }
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -86,16 +85,15 @@ pub(crate) async fn accept_memory<E: Env>(
     name: Arc<str>,
     mut listener: MemoryListener,
 ) {
-    let node = &server.node;
     loop {
         let accepted: Option<MemoryConnection> = tokio::select! { biased;
-            () = node.stop.cancelled() => return,
+            () = server.tasks.stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
         // Another broker in this process has taken over the node id. TCP listeners are not affected.
         let Some(connection) = accepted else { return };
         let context = context(&name, PeerAddress::Memory, None);
-        let (env, limits, metrics) = (node.env.clone(), server.limits.clone(), node.metrics.clone());
+        let (env, limits, metrics) = (server.env.clone(), server.limits.clone(), server.metrics.clone());
         serve(&server, context, MemoryTransport::new(env, connection, limits, metrics));
     }
 }
@@ -116,36 +114,35 @@ fn serve<E: Env, T: Transport<E> + 'static>(
     context: Arc<ConnectionContext>,
     transport: T,
 ) {
-    let node = &server.node;
-    let open = node.metrics.connections.inc();
+    let open = server.metrics.connections.inc();
     if usize::try_from(open).unwrap_or(0) >= server.limits.connections_max {
-        node.metrics.connections.dec();
-        node.metrics.connections_refused.inc();
+        server.metrics.connections.dec();
+        server.metrics.connections_refused.inc();
         return;
     }
     let peer = context.peer;
     let ended = context.clone();
     let stop = match peer {
         PeerAddress::Tcp(_) => CancellationToken::clone(&server.connected.load()),
-        PeerAddress::Local | PeerAddress::Memory => node.stop.clone(),
+        PeerAddress::Local | PeerAddress::Memory => server.tasks.stop.clone(),
     };
     let connection = Connection::new(server.clone(), context, transport, stop);
-    let node_at_end = node.clone();
-    node.spawn("connection", async move {
+    let server_at_end = server.clone();
+    server.tasks.spawn("connection", async move {
         if let Err(error) = connection.run().await {
-            report(&node_at_end, peer, &error);
+            report(&server_at_end.metrics, peer, &error);
         }
-        node_at_end.metrics.connections.dec();
+        server_at_end.metrics.connections.dec();
         if let Some((node_id, incarnation)) = ended.peer_node.get() {
             // The other node may be down: let the controller check.
-            node_at_end.controller.connection_lost(*node_id, *incarnation);
-            failed_brokers::connection_lost(&node_at_end, *node_id);
+            server_at_end.cluster.controller.connection_lost(*node_id, *incarnation);
+            server_at_end.failed_brokers.connection_lost(*node_id);
         }
     });
 }
 
 /// Logs why a connection failed.
-fn report<E: Env>(node: &Node<E>, peer: PeerAddress, error: &ConnectionError) {
+fn report(metrics: &Metrics, peer: PeerAddress, error: &ConnectionError) {
     match error {
         // Normal: clients disconnect at any time.
         ConnectionError::Io(error) => tracing::debug!(%peer, %error, "connection lost"),
@@ -154,11 +151,11 @@ fn report<E: Env>(node: &Node<E>, peer: PeerAddress, error: &ConnectionError) {
             tracing::debug!(%peer, %error, "connection closed")
         }
         ConnectionError::Panic(_) => {
-            node.metrics.connections_failed.inc();
+            metrics.connections_failed.inc();
             tracing::error!(%peer, %error, "connection closed");
         }
         _ => {
-            node.metrics.connections_failed.inc();
+            metrics.connections_failed.inc();
             tracing::warn!(%peer, %error, "connection closed");
         }
     }

@@ -14,13 +14,11 @@
 //! lock on `gate`, so none is in progress while the role changes. A wait for an acknowledgement belongs to one epoch,
 //! because the same offset may contain another record in the next one.
 
-mod created_partitions;
 mod follower;
+mod local_partitions;
 mod pending_partitions;
-mod reconcile;
 mod replica;
 mod role;
-mod role_changes;
 mod table;
 mod waiters;
 
@@ -29,23 +27,21 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub(crate) use created_partitions::CreatedPartitions;
 pub(crate) use follower::{FollowError, Position};
 use headwater_env::Env;
 use headwater_log::{
     AppendError, Appended, Isolation, Log, LogListener, Origin, ReadError, Slice, StorageError,
 };
 use headwater_record::{TopicPartition, Uuid};
+pub(crate) use local_partitions::LocalPartitions;
 pub(crate) use pending_partitions::PendingPartitions;
 use pending_partitions::Watchers;
-pub(crate) use reconcile::open_partitions;
 use replica::Durability;
 pub(crate) use replica::{Event, FollowerPosition, FollowerReport, IsrProposal, Members};
 pub(crate) use role::Assignment;
 pub use role::LocalReplica;
 use role::Role;
-pub(crate) use role_changes::change_roles;
-pub(crate) use table::{PartitionTable, TopicEntry, Unavailable};
+pub(crate) use table::{PartitionTable, Slot, TopicEntry, Unavailable};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use waiters::Waiters;

@@ -187,7 +187,7 @@ impl<E: Env> Partition<E> {
 
     /// Ends all waits because the replica is removed, and rejects everything from now on. Returns `false` if the replica has a
     /// role in a later epoch than `epoch`. Its leader may then count the records of this log, so it must be kept.
-    pub(super) fn leave_in(&self, epoch: i32) -> bool {
+    pub(crate) fn leave_in(&self, epoch: i32) -> bool {
         {
             let _alone = self.gate.write().unwrap_or_else(PoisonError::into_inner);
             if self.leader_epoch() > epoch {

@@ -55,7 +55,7 @@ pub(crate) struct TopicEntry<E: Env> {
     pub(crate) name: Arc<str>,
     /// Its id.
     pub(crate) id: Uuid,
-    pub(super) slots: Vec<Slot<E>>,
+    pub(crate) slots: Vec<Slot<E>>,
 }
 
 impl<E: Env> TopicEntry<E> {
@@ -101,7 +101,7 @@ impl<E: Env> Default for PartitionTable<E> {
 
 impl<E: Env> PartitionTable<E> {
     /// A table of these topics.
-    pub(super) fn new(topics: impl IntoIterator<Item = Arc<TopicEntry<E>>>) -> PartitionTable<E> {
+    pub(crate) fn new(topics: impl IntoIterator<Item = Arc<TopicEntry<E>>>) -> PartitionTable<E> {
         let mut table = PartitionTable::default();
         for topic in topics {
             table.by_id.insert(topic.id, topic.clone());
@@ -118,6 +118,12 @@ impl<E: Env> PartitionTable<E> {
     /// A topic by id.
     pub(crate) fn topic_by_id(&self, id: Uuid) -> Option<&Arc<TopicEntry<E>>> {
         self.by_id.get(&id)
+    }
+
+    /// Returns the topic that a request names by id. A topic that is not in the table yet counts as unknown: clients
+    /// then refresh their metadata and retry.
+    pub(crate) fn find_id(&self, id: Uuid) -> Result<&Arc<TopicEntry<E>>, Unavailable> {
+        self.topic_by_id(id).ok_or(Unavailable::UnknownId)
     }
 
     /// A partition by name and index.

@@ -20,10 +20,8 @@ use headwater_protocol::messages::fetch::{FetchRequest, FetchResponse, Partition
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::Followed;
 use super::session::{FetchSession, Key, SessionRequest, Wanted};
-use crate::failed_brokers;
-use crate::node::Node;
+use super::{Followed, ReplicationContext};
 use crate::partition::{FollowError, Partition, Position};
 use crate::peers::Purpose;
 
@@ -42,7 +40,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The task's state.
 pub(super) struct Fetcher<E: Env> {
-    node: Arc<Node<E>>,
+    context: Arc<ReplicationContext<E>>,
     leader: i32,
     followed: watch::Receiver<Followed<E>>,
     session: FetchSession,
@@ -60,19 +58,19 @@ pub(super) struct Fetcher<E: Env> {
 
 impl<E: Env> Fetcher<E> {
     pub(super) fn new(
-        node: Arc<Node<E>>,
+        context: Arc<ReplicationContext<E>>,
         leader: i32,
         followed: watch::Receiver<Followed<E>>,
         flushed: Arc<Notify>,
     ) -> Self {
-        let (session, check_at) = (FetchSession::default(), node.env.now());
+        let (session, check_at) = (FetchSession::default(), context.env.now());
         let (unsettled, resting, full) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        Fetcher { node, leader, followed, session, check_at, unsettled, resting, full, flushed }
+        Fetcher { context, leader, followed, session, check_at, unsettled, resting, full, flushed }
     }
 
     /// Follows until the broker stops.
     pub(super) async fn run(mut self) {
-        let stop = self.node.stop.clone();
+        let stop = self.context.tasks.stop.clone();
         tokio::select! { biased;
             () = stop.cancelled() => {}
             () = self.follow() => {}
@@ -86,7 +84,7 @@ impl<E: Env> Fetcher<E> {
                 let wake_at = self.resting.values().min().copied();
                 tokio::select! { biased;
                     changed = self.followed.changed() => match changed {
-                        Ok(()) => self.check_at = self.node.env.now(),
+                        Ok(()) => self.check_at = self.context.env.now(),
                         Err(_) => return,
                     },
                     () = sleep_until(wake_at) => {}
@@ -98,7 +96,7 @@ impl<E: Env> Fetcher<E> {
                 Outcome::Answered(response) => self.take_over(response).await,
                 Outcome::Unreachable => {
                     self.session.restart();
-                    failed_brokers::connection_lost(&self.node, self.leader);
+                    self.context.failed_brokers.connection_lost(self.leader);
                     tokio::time::sleep(PAUSE).await;
                 }
                 Outcome::Interrupted => self.session.restart(),
@@ -108,12 +106,12 @@ impl<E: Env> Fetcher<E> {
 
     /// Passes the positions of the partitions to the session.
     fn update_session(&mut self) {
-        let now = self.node.env.now();
+        let now = self.context.env.now();
         // Those that can be written again have to be checked as well.
         self.unsettled.extend(self.full.keys());
         self.resting.retain(|_, until| *until > now);
         self.full.retain(|_, until| *until > now);
-        let bytes_max = self.node.config.int("replica.fetch.max.bytes");
+        let bytes_max = self.context.config.int("replica.fetch.max.bytes");
         let unsettled = std::mem::take(&mut self.unsettled);
         let mut check = |key: &Key, partition: &Partition<E>| {
             let position = partition.position(self.leader).filter(|_| !self.resting.contains_key(key));
@@ -141,11 +139,15 @@ impl<E: Env> Fetcher<E> {
     /// Sends the request and waits for the response. Stops waiting when there are more partitions to fetch, because a
     /// long poll would delay them.
     async fn fetch(&mut self) -> Outcome {
-        let Some(peer) = self.node.peer(self.leader) else { return Outcome::Unreachable };
+        let Some(peer) = self.context.cluster.peer(self.leader) else { return Outcome::Unreachable };
         let request = self.request();
         let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
-        let call =
-            self.node.peers.call(&peer, Purpose::Fetch, (&request, FETCH_VERSION), wait + ANSWER_TIMEOUT);
+        let call = self.context.cluster.peers.call(
+            &peer,
+            Purpose::Fetch,
+            (&request, FETCH_VERSION),
+            wait + ANSWER_TIMEOUT,
+        );
         tokio::pin!(call);
         loop {
             tokio::select! { biased;
@@ -157,10 +159,10 @@ impl<E: Env> Fetcher<E> {
                     }
                 },
                 changed = self.followed.changed() => {
-                    self.check_at = self.node.env.now();
+                    self.check_at = self.context.env.now();
                     if changed.is_err() || self.can_fetch_more() {
                         // Responses arrive in order, so the next request needs a new connection.
-                        self.node.peers.disconnect(self.leader, Purpose::Fetch);
+                        self.context.cluster.peers.disconnect(self.leader, Purpose::Fetch);
                         return Outcome::Interrupted;
                     }
                 }
@@ -179,14 +181,14 @@ impl<E: Env> Fetcher<E> {
     }
 
     fn request(&mut self) -> FetchRequest {
-        let config = &self.node.config;
+        let config = &self.context.config;
         let wait_max = config.int("replica.fetch.wait.max.ms");
         let SessionRequest { session_id, session_epoch, topics, forgotten } =
-            self.session.next_request(self.node.log_dir.directory_id());
+            self.session.next_request(self.context.partitions.log_dir.directory_id());
         FetchRequest {
             replica_state: ReplicaState {
-                replica_id: self.node.node_id,
-                replica_epoch: self.node.broker_epoch(),
+                replica_id: self.context.cluster.node_id,
+                replica_epoch: self.context.cluster.broker_epoch(),
             },
             // A partition that cannot be fetched right now must not wait until a long poll ends.
             max_wait_ms: match self.unsettled.is_empty() {
@@ -214,11 +216,11 @@ impl<E: Env> Fetcher<E> {
                 self.unsettled.insert(key);
                 match self.take_over_partition(partition.clone(), position, data).await {
                     Applied::Done => written.push(partition),
-                    Applied::Failed => drop(self.resting.insert(key, self.node.env.now() + PAUSE)),
+                    Applied::Failed => drop(self.resting.insert(key, self.context.env.now() + PAUSE)),
                     Applied::DiskFull => {
-                        self.full.insert(key, self.node.env.now() + FULL_RETRY);
+                        self.full.insert(key, self.context.env.now() + FULL_RETRY);
                         // If the logs diverge, the leader answers the next request at once.
-                        self.resting.insert(key, self.node.env.now() + PAUSE);
+                        self.resting.insert(key, self.context.env.now() + PAUSE);
                     }
                 }
             }
@@ -248,14 +250,14 @@ impl<E: Env> Fetcher<E> {
         let id = partition.id().clone();
         let outcome = match ErrorCode::from_wire(data.error_code) {
             ErrorCode::None if diverging.1 >= 0 => {
-                self.node.env.blocking(move || partition.truncate(&position, diverging)).await
+                self.context.env.blocking(move || partition.truncate(&position, diverging)).await
             }
             ErrorCode::None => {
                 let records = data.records.unwrap_or_default();
                 partition.take_over(&position, &records, (data.high_watermark, data.log_start_offset))
             }
             ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
-                self.node.env.blocking(move || partition.restart(&position, data.log_start_offset)).await
+                self.context.env.blocking(move || partition.restart(&position, data.log_start_offset)).await
             }
             code => {
                 tracing::debug!(partition = %id, leader = self.leader, ?code, "cannot follow the partition yet");

@@ -6,8 +6,9 @@ use std::time::Duration;
 use headwater_controller::{AlterPartition, IsrMember, PartitionError};
 use headwater_env::Env;
 
-use crate::node::Node;
-use crate::partition::{IsrProposal, Partition};
+use super::ReplicationContext;
+use crate::cluster::Cluster;
+use crate::partition::{IsrProposal, Partition, PendingPartitions};
 
 /// The pause before a proposal is retried, or a new one is made after a rejection.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -19,24 +20,23 @@ struct Proposal<E: Env> {
     wanted: IsrProposal,
 }
 
-/// Maintains the ISRs until the broker stops.
-pub(super) async fn keep<E: Env>(node: Arc<Node<E>>) {
-    let lag_max = node.replica_lag_max();
-    let caught_up = node.replication.caught_up();
-    let mut applied = node.applied.subscribe();
+/// Maintains the ISRs until the broker stops. `caught_up` receives the partitions whose ISR a follower could join.
+pub(super) async fn keep<E: Env>(context: Arc<ReplicationContext<E>>, caught_up: Arc<PendingPartitions>) {
+    let lag_max = context.config.replica_lag_max();
+    let mut applied = context.partitions.watch_applied();
     // Outside the loop, because a busy cluster would otherwise postpone the check forever.
-    let mut look_at = node.env.now() + lag_max / 2;
+    let mut look_at = context.env.now() + lag_max / 2;
     loop {
         applied.borrow_and_update();
-        let has_others = node.controller.image().brokers.len() > 1;
+        let has_others = context.cluster.controller.image().brokers.len() > 1;
         let candidates: Vec<Arc<Partition<E>>> = tokio::select! { biased;
-            () = node.stop.cancelled() => return,
+            () = context.tasks.stop.cancelled() => return,
             () = tokio::time::sleep_until(look_at), if has_others => {
-                look_at = node.env.now() + lag_max / 2;
-                node.table().topics().flat_map(|topic| topic.online()).cloned().collect()
+                look_at = context.env.now() + lag_max / 2;
+                context.partitions.table().topics().flat_map(|topic| topic.online()).cloned().collect()
             }
             marked = caught_up.take() => {
-                let table = node.table();
+                let table = context.partitions.table();
                 marked.iter().filter_map(|(id, index)| table.replica(*id, *index).cloned()).collect()
             }
             changed = applied.changed() => if changed.is_err() { return } else { continue },
@@ -47,24 +47,17 @@ pub(super) async fn keep<E: Env>(node: Arc<Node<E>>) {
         };
         let proposals: Vec<Proposal<E>> = candidates.into_iter().filter_map(propose).collect();
         if !proposals.is_empty() {
-            let asking = ask(node.clone(), proposals);
-            let stop = node.stop.clone();
-            node.spawn("ask-for-in-sync-replicas", async move {
-                tokio::select! { biased;
-                    () = stop.cancelled() => {}
-                    () = asking => {}
-                }
-            });
+            context.tasks.spawn_until_stop("ask-for-in-sync-replicas", ask(context.clone(), proposals));
         }
     }
 }
 
 /// Sends proposals until each is answered. If an answer is lost, the change may have been applied, so the same proposal
 /// is sent again.
-async fn ask<E: Env>(node: Arc<Node<E>>, mut proposals: Vec<Proposal<E>>) {
+async fn ask<E: Env>(context: Arc<ReplicationContext<E>>, mut proposals: Vec<Proposal<E>>) {
     while !proposals.is_empty() {
-        let requests = proposals.iter().map(|proposal| proposal.request(&node)).collect();
-        let answers = node.controller.alter_partitions(requests).await;
+        let requests = proposals.iter().map(|proposal| proposal.request(&context.cluster)).collect();
+        let answers = context.cluster.controller.alter_partitions(requests).await;
         let mut open = Vec::new();
         let mut refused = Vec::new();
         for (proposal, answer) in proposals.into_iter().zip(answers) {
@@ -85,7 +78,7 @@ async fn ask<E: Env>(node: Arc<Node<E>>, mut proposals: Vec<Proposal<E>>) {
         if !refused.is_empty() {
             // An earlier attempt may have succeeded although its answer was lost. The partition must then apply the
             // new ISR from the metadata before it drops the proposal.
-            node.caught_up().await;
+            context.partitions.caught_up().await;
         }
         for Proposal { partition, epoch, wanted } in refused {
             partition.isr_refused(epoch, wanted.partition_epoch);
@@ -95,14 +88,14 @@ async fn ask<E: Env>(node: Arc<Node<E>>, mut proposals: Vec<Proposal<E>>) {
 }
 
 impl<E: Env> Proposal<E> {
-    fn request(&self, node: &Node<E>) -> AlterPartition {
-        let own_epoch = node.broker_epoch();
+    fn request(&self, cluster: &Cluster<E>) -> AlterPartition {
+        let own_epoch = cluster.broker_epoch();
         let member = |(node_id, epoch): &(i32, i64)| IsrMember {
             node_id: *node_id,
-            broker_epoch: if *node_id == node.node_id { own_epoch } else { *epoch },
+            broker_epoch: if *node_id == cluster.node_id { own_epoch } else { *epoch },
         };
         AlterPartition {
-            node_id: node.node_id,
+            node_id: cluster.node_id,
             broker_epoch: own_epoch,
             topic_id: self.partition.topic_id(),
             partition: self.partition.id().partition,

@@ -27,8 +27,11 @@ use headwater_env::Env;
 use session::Key;
 use tokio::sync::{Notify, watch};
 
-use crate::node::Node;
-use crate::partition::{Partition, PendingPartitions};
+use crate::cluster::Cluster;
+use crate::config::BrokerConfig;
+use crate::failed_brokers::FailedBrokers;
+use crate::partition::{LocalPartitions, Partition, PendingPartitions};
+use crate::tasks::Tasks;
 
 /// The partitions that are followed from one node, by topic id and index.
 type Followed<E> = BTreeMap<Key, Arc<Partition<E>>>;
@@ -100,26 +103,37 @@ impl<E: Env> Replication<E> {
     }
 }
 
-/// Starts the tasks.
-pub(crate) fn start<E: Env>(node: &Arc<Node<E>>) {
-    node.spawn("keep-in-sync-replicas", in_sync::keep(node.clone()));
-    node.spawn("replication", follow_leaders(node.clone()));
+/// The parts of the broker that the replication tasks use.
+pub(crate) struct ReplicationContext<E: Env> {
+    pub(crate) env: E,
+    pub(crate) tasks: Arc<Tasks<E>>,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) cluster: Arc<Cluster<E>>,
+    pub(crate) partitions: Arc<LocalPartitions<E>>,
+    pub(crate) failed_brokers: Arc<FailedBrokers<E>>,
 }
 
-async fn follow_leaders<E: Env>(node: Arc<Node<E>>) {
+/// Starts the tasks.
+pub(crate) fn start<E: Env>(context: ReplicationContext<E>, replication: &Arc<Replication<E>>) {
+    let context = Arc::new(context);
+    context.tasks.spawn("keep-in-sync-replicas", in_sync::keep(context.clone(), replication.caught_up()));
+    context.tasks.spawn("replication", follow_leaders(context.clone(), replication.clone()));
+}
+
+async fn follow_leaders<E: Env>(context: Arc<ReplicationContext<E>>, replication: Arc<Replication<E>>) {
     loop {
         {
-            let mut leaders = node.replication.lock();
+            let mut leaders = replication.lock();
             for (node_id, leader) in leaders.iter_mut().filter(|(_, leader)| !leader.has_task) {
                 leader.has_task = true;
                 let (followed, flushed) = (leader.followed.subscribe(), leader.flushed.clone());
-                let fetcher = fetcher::Fetcher::new(node.clone(), *node_id, followed, flushed);
-                node.spawn("fetch-from-leader", fetcher.run());
+                let fetcher = fetcher::Fetcher::new(context.clone(), *node_id, followed, flushed);
+                context.tasks.spawn("fetch-from-leader", fetcher.run());
             }
         }
         tokio::select! { biased;
-            () = node.stop.cancelled() => return,
-            () = node.replication.added.notified() => {}
+            () = context.tasks.stop.cancelled() => return,
+            () = replication.added.notified() => {}
         }
     }
 }

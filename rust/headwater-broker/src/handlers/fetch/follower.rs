@@ -11,9 +11,9 @@ use headwater_log::Progress;
 use headwater_protocol::messages::fetch::{FetchRequest, ReplicaState};
 use tokio::time::Instant;
 
-use super::session::{Kind, TopicKey, Wanted};
 use super::{Bounds, Found, is_enough, read_all};
-use crate::partition::{FollowerPosition, FollowerReport, PendingPartitions};
+use crate::fetch_sessions::{Kind, TopicKey, Wanted};
+use crate::partition::{FollowerPosition, FollowerReport, LocalPartitions, PendingPartitions};
 use crate::server::Call;
 
 /// The follower that sent a request.
@@ -54,11 +54,11 @@ pub(super) async fn read_or_wait<E: Env>(
     (follower, bounds): (&Follower, &Bounds),
     wait: Duration,
 ) -> Vec<Found<E>> {
-    let deadline = call.node.env.now() + wait;
-    wanted.extend(confirm_others(call, kind, follower.report));
+    let deadline = call.env().now() + wait;
+    wanted.extend(confirm_others(call.partitions(), kind, follower.report));
     let mut has_changed = false;
     loop {
-        let found = read_all(call, wanted, bounds);
+        let found = read_all(&call.context, call.partitions(), wanted, bounds);
         // A new log start is only reported at once when it changes: a follower cannot apply it before its high watermark
         // has reached it, and would repeat its request without a pause.
         if wait.is_zero() || is_enough(&found, bounds) || (has_changed && found.iter().any(has_new_start)) {
@@ -67,7 +67,7 @@ pub(super) async fn read_or_wait<E: Env>(
         has_changed = true;
         let changed = tokio::select! { biased;
             () = tokio::time::sleep_until(deadline) => return found,
-            () = call.node.stop.cancelled() => return found,
+            () = call.stopped() => return found,
             changed = follower.changed.take() => changed,
         };
         wanted = kind.read_again(found.into_iter().map(|found| found.wanted), &changed);
@@ -80,8 +80,12 @@ fn has_new_start<E: Env>(found: &Found<E>) -> bool {
 
 /// Records that the follower still has the partitions of its session that the request does not read. Returns those with a
 /// new log start offset, which the follower has to apply.
-fn confirm_others<E: Env>(call: &Call<E>, kind: &Kind, report: FollowerReport) -> Vec<Wanted> {
-    let table = call.node.table();
+fn confirm_others<E: Env>(
+    partitions: &LocalPartitions<E>,
+    kind: &Kind,
+    report: FollowerReport,
+) -> Vec<Wanted> {
+    let table = partitions.table();
     kind.check_unchanged(report.at, |wanted, log_start| {
         let TopicKey::Id(topic_id) = wanted.topic else { return true };
         let Some(partition) = table.replica(topic_id, wanted.partition) else { return true };

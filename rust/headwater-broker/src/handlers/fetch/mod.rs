@@ -9,7 +9,6 @@
 //! offset at which the two logs diverge (KIP-595).
 
 mod follower;
-mod session;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,16 +22,16 @@ use headwater_protocol::messages::fetch::{
 };
 use headwater_protocol::{ErrorCode, Message, Piece, Str};
 use headwater_record::Uuid;
-pub(crate) use session::FetchSessions;
-use session::{Answer, TopicKey, Wanted};
 use tokio::sync::Notify;
 
 use super::HandlerResult;
 use super::leader_hints::{LeaderEndpoint, LeaderHints};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::errors;
+use crate::fetch_sessions::{Answer, Kind, TopicKey, Wanted};
 use crate::handlers::check_leader_epoch;
-use crate::partition::{Partition, Waiting};
+use crate::partition::{LocalPartitions, Partition, Waiting};
 use crate::reply::{Chunk, FileRange, HandlerError, Reply};
 use crate::server::Call;
 
@@ -80,10 +79,10 @@ struct Bounds {
 /// Handles a Fetch request.
 pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> HandlerResult<E> {
     let uses_ids = call.version() >= TOPIC_IDS_SINCE;
-    let report = follower::report(&request, call.node.env.now());
+    let report = follower::report(&request, call.env().now());
     let follower_id = report.map(|report| report.node_id);
-    let now_ms = call.node.env.wall_ms();
-    let (kind, wanted) = match call.server.fetch_sessions.begin(&request, uses_ids, follower_id, now_ms) {
+    let now_ms = call.env().wall_ms();
+    let (kind, wanted) = match call.fetch_sessions().begin(&request, uses_ids, follower_id, now_ms) {
         Ok(begun) => begun,
         Err(code) => {
             let response = FetchResponse {
@@ -95,8 +94,7 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> 
         }
     };
     let follower = report.map(|report| Follower { report, changed: kind.changed() });
-    let bytes_max =
-        u64::try_from(request.max_bytes.min(call.node.config.int("fetch.max.bytes"))).unwrap_or(0);
+    let bytes_max = u64::try_from(request.max_bytes.min(call.config().int("fetch.max.bytes"))).unwrap_or(0);
     let bounds = Bounds {
         isolation: match request.isolation_level {
             _ if follower.is_some() => Isolation::LogEnd,
@@ -117,15 +115,14 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> 
     };
     let answers: Vec<(Wanted, Answer)> =
         found.iter().map(|found| (found.wanted.clone(), answer(found, &bounds))).collect();
-    let sessions = &call.server.fetch_sessions;
-    let wants_session = matches!(kind, session::Kind::Full { .. });
-    let (session_id, sent) = sessions.finish(kind, &answers, call.node.env.wall_ms(), || {
-        (call.node.env.random_u64() & 0x7fff_ffff) as i32
-    });
+    let sessions = call.fetch_sessions();
+    let wants_session = matches!(kind, Kind::Full { .. });
+    let (session_id, sent) = sessions
+        .finish(kind, &answers, call.env().wall_ms(), || (call.env().random_u64() & 0x7fff_ffff) as i32);
     if wants_session && session_id == 0 {
-        call.node.metrics.fetch_sessions_refused.inc();
+        call.metrics().fetch_sessions_refused.inc();
     }
-    call.node.metrics.fetch_sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
+    call.metrics().fetch_sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
     let found = found.into_iter().zip(sent).filter_map(|(found, sent)| sent.then_some(found)).collect();
     respond(&call, session_id, found, bounds.isolation)
 }
@@ -137,24 +134,25 @@ async fn read_or_wait<E: Env>(
     bounds: &Bounds,
     wait: Duration,
 ) -> Vec<Found<E>> {
-    let mut found = read_all(call, wanted, bounds);
+    let mut found = read_all(&call.context, call.partitions(), wanted, bounds);
     if wait.is_zero() || found.is_empty() || is_enough(&found, bounds) {
         return found;
     }
-    let deadline = call.node.env.now() + wait;
+    let deadline = call.env().now() + wait;
     let notify = Arc::new(Notify::new());
     loop {
         // Register the waiters before reading, so that no change in between is missed.
         let waiters: Vec<Waiting> =
             found.iter().filter_map(|found| register_waiter(found, &notify)).collect();
-        found = read_all(call, found.into_iter().map(|found| found.wanted).collect(), bounds);
+        let wanted = found.into_iter().map(|found| found.wanted).collect();
+        found = read_all(&call.context, call.partitions(), wanted, bounds);
         if is_enough(&found, bounds) {
             return found;
         }
         tokio::select! { biased;
             () = notify.notified() => {}
             () = tokio::time::sleep_until(deadline) => return found,
-            () = call.node.stop.cancelled() => return found,
+            () = call.stopped() => return found,
         }
         drop(waiters);
     }
@@ -180,20 +178,25 @@ fn is_enough<E: Env>(found: &[Found<E>], bounds: &Bounds) -> bool {
     bytes >= bounds.bytes_min
 }
 
-fn read_all<E: Env>(call: &Call<E>, wanted: Vec<Wanted>, bounds: &Bounds) -> Vec<Found<E>> {
-    let table = call.node.table();
+fn read_all<E: Env>(
+    context: &RequestContext,
+    partitions: &LocalPartitions<E>,
+    wanted: Vec<Wanted>,
+    bounds: &Bounds,
+) -> Vec<Found<E>> {
+    let table = partitions.table();
     let mut left = bounds.bytes_max;
     let mut is_first = true;
     let mut found = Vec::with_capacity(wanted.len());
     for wanted in wanted {
         let partition = match &wanted.topic {
-            TopicKey::Name(name) => call.node.find(&table, name, wanted.partition),
+            TopicKey::Name(name) => partitions.led_in(&table, name, wanted.partition),
             TopicKey::Id(id) => {
-                call.node.find_id(&table, *id).and_then(|topic| topic.partition(wanted.partition).cloned())
+                table.find_id(*id).and_then(|topic| topic.partition(wanted.partition).cloned())
             }
         };
         let outcome = match &partition {
-            Ok(partition) => read(call, partition, &wanted, bounds, left, is_first),
+            Ok(partition) => read(context, partition, &wanted, bounds, left, is_first),
             Err(error) => Err(errors::unavailable(*error).into()),
         };
         if let Ok(slice) = &outcome {
@@ -206,14 +209,14 @@ fn read_all<E: Env>(call: &Call<E>, wanted: Vec<Wanted>, bounds: &Bounds) -> Vec
 }
 
 fn read<E: Env>(
-    call: &Call<E>,
+    context: &RequestContext,
     partition: &Partition<E>,
     wanted: &Wanted,
     bounds: &Bounds,
     left: u64,
     is_first: bool,
 ) -> Result<Slice<E>, Refusal> {
-    if !authorize(&call.context, Operation::Read, Resource::Topic(&partition.id().topic)) {
+    if !authorize(context, Operation::Read, Resource::Topic(&partition.id().topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }
     let epoch = partition.leader_epoch();
@@ -298,7 +301,7 @@ fn respond<E: Env>(
         if let Ok(slice) = outcome
             && length > 0
         {
-            call.node.metrics.fetched_bytes.inc_by(slice.length);
+            call.metrics().fetched_bytes.inc_by(slice.length);
             ranges.push(FileRange { file: slice.file, position: slice.position, length });
         }
         push(&mut response.responses, wanted.topic, data);

@@ -22,7 +22,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteGroupsRequest) 
     requested.dedup();
     let allowed = requested
         .iter()
-        .filter(|group_id| is_authorized(&call, Operation::Delete, group_id))
+        .filter(|group_id| is_authorized(&call.context, Operation::Delete, group_id))
         .map(|id| name(id));
     let mut results: HashMap<Name, ErrorCode> = HashMap::new();
     for (group_ids, outcome) in ask_by_partition(&call, allowed, GroupRequest::Delete).await {

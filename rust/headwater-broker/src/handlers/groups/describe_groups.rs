@@ -13,6 +13,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::{ask_by_partition, failure, is_authorized, name, text};
 use crate::authorize::{Operation, Resource, authorized_operations};
+use crate::context::RequestContext;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
 use crate::server::Call;
@@ -25,14 +26,15 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeGroupsRequest
     let mut occurrences = Occurrences::of(&request.groups);
     let groups: Vec<&Str> =
         request.groups.iter().filter(|group_id| occurrences.next(group_id) != Occurrence::Repeated).collect();
-    let visible = |group_id: &&&Str| is_authorized(&call, Operation::Describe, group_id);
+    let visible = |group_id: &&&Str| is_authorized(&call.context, Operation::Describe, group_id);
     let group_ids = groups.iter().filter(visible).map(|group_id| name(group_id));
     let mut described: HashMap<Name, DescribedGroup> = HashMap::new();
     for (group_ids, outcome) in ask_by_partition(&call, group_ids, GroupRequest::Describe).await {
         match outcome {
             Ok(GroupReply::Describe(groups)) => {
-                let converted =
-                    groups.into_iter().map(|group| (group.group_id.clone(), to_wire(&call, &request, group)));
+                let converted = groups
+                    .into_iter()
+                    .map(|group| (group.group_id.clone(), to_wire(&call.context, &request, group)));
                 described.extend(converted);
             }
             other => {
@@ -52,8 +54,8 @@ fn rejected(group_id: &Str, code: ErrorCode) -> DescribedGroup {
     DescribedGroup { group_id: group_id.clone(), error_code: code.code(), ..DescribedGroup::default() }
 }
 
-fn to_wire<E: Env>(call: &Call<E>, request: &DescribeGroupsRequest, group: Described) -> DescribedGroup {
-    let error = group.error.filter(|_| call.version() >= GROUP_ID_NOT_FOUND_FROM);
+fn to_wire(context: &RequestContext, request: &DescribeGroupsRequest, group: Described) -> DescribedGroup {
+    let error = group.error.filter(|_| context.api_version >= GROUP_ID_NOT_FOUND_FROM);
     let mut described = DescribedGroup {
         error_code: super::code(error),
         error_message: error.map(|error| explain(&group.group_id, error)),
@@ -65,8 +67,7 @@ fn to_wire<E: Env>(call: &Call<E>, request: &DescribeGroupsRequest, group: Descr
         ..DescribedGroup::default()
     };
     if request.include_authorized_operations {
-        described.authorized_operations =
-            authorized_operations(&call.context, Resource::Group(&group.group_id));
+        described.authorized_operations = authorized_operations(context, Resource::Group(&group.group_id));
     }
     described
 }

@@ -13,7 +13,7 @@ use crate::server::Call;
 
 /// Handles a Heartbeat request.
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: HeartbeatRequest) -> HandlerResult<E> {
-    let code = if is_authorized(&call, Operation::Read, &request.group_id) {
+    let code = if is_authorized(&call.context, Operation::Read, &request.group_id) {
         let question = Question {
             group_id: name(&request.group_id),
             member_id: name(&request.member_id),

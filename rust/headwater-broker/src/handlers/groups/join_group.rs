@@ -24,7 +24,7 @@ const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
 /// Handles a JoinGroup request.
 pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: JoinGroupRequest) -> HandlerResult<E> {
-    if !is_authorized(&call, Operation::Read, &request.group_id) {
+    if !is_authorized(&call.context, Operation::Read, &request.group_id) {
         let response = JoinGroupResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),
             protocol_name: protocol_name(call.version(), None),
@@ -62,7 +62,7 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: JoinGroupRequest)
 
 fn question<E: Env>(call: &Call<E>, request: &JoinGroupRequest) -> JoinRequest {
     let mut fresh_id = [0; 16];
-    call.node.env.fill_random(&mut fresh_id);
+    call.env().fill_random(&mut fresh_id);
     let version = call.version();
     JoinRequest {
         group_id: name(&request.group_id),

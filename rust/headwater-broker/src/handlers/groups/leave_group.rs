@@ -17,7 +17,7 @@ const BATCHED_FROM: i16 = 3;
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: LeaveGroupRequest) -> HandlerResult<E> {
     let mut response =
         LeaveGroupResponse { throttle_time_ms: call.throttle_ms(), ..LeaveGroupResponse::default() };
-    if !is_authorized(&call, Operation::Read, &request.group_id) {
+    if !is_authorized(&call.context, Operation::Read, &request.group_id) {
         response.error_code = ErrorCode::GroupAuthorizationFailed.code();
         return call.reply(&response);
     }

@@ -19,7 +19,7 @@ use crate::server::Call;
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListGroupsRequest) -> HandlerResult<E> {
     let mut response =
         ListGroupsResponse { throttle_time_ms: call.throttle_ms(), ..ListGroupsResponse::default() };
-    if call.server.groups.is_loading() {
+    if call.groups().is_loading() {
         response.error_code = ErrorCode::CoordinatorLoadInProgress.code();
         return call.reply(&response);
     }
@@ -27,17 +27,17 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListGroupsRequest) ->
         states: request.states_filter.iter().map(name).collect(),
         types: request.types_filter.iter().map(name).collect(),
     });
-    let questions = call.server.groups.active().into_iter().map(|partition| {
+    let questions = call.groups().active().into_iter().map(|partition| {
         let question = GroupRequest::List(Arc::clone(&question));
-        call.server.groups.ask_partition(partition, question, &call.order)
+        call.groups().ask_partition(partition, question, &call.order)
     });
     let sees_all = authorize(&call.context, Operation::Describe, Resource::Cluster);
     for outcome in futures_util::future::join_all(questions).await {
         match outcome {
             Ok(GroupReply::List(groups)) => {
-                let visible = groups
-                    .iter()
-                    .filter(|group| sees_all || is_authorized(&call, Operation::Describe, &group.group_id));
+                let visible = groups.iter().filter(|group| {
+                    sees_all || is_authorized(&call.context, Operation::Describe, &group.group_id)
+                });
                 response.groups.extend(visible.map(to_wire));
             }
             // Another broker coordinates these groups now.

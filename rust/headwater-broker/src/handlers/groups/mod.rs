@@ -22,11 +22,12 @@ use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::server::Call;
 
 /// Sends a request to the coordinator of a group.
 async fn ask<E: Env>(call: &Call<E>, group_id: &str, request: GroupRequest) -> Result<GroupReply, Refusal> {
-    call.server.groups.ask(group_id, request, &call.order).await
+    call.groups().ask(group_id, request, &call.order).await
 }
 
 /// Sends one request to each coordinator of the groups, with the groups that it coordinates. Returns each reply
@@ -36,16 +37,16 @@ async fn ask_by_partition<E: Env>(
     group_ids: impl Iterator<Item = Name>,
     request: impl Fn(Vec<Name>) -> GroupRequest,
 ) -> Vec<(Vec<Name>, Result<GroupReply, Refusal>)> {
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let mut by_partition: BTreeMap<Option<i32>, Vec<Name>> = BTreeMap::new();
     for group_id in group_ids {
-        by_partition.entry(call.server.groups.partition_of(&image, &group_id)).or_default().push(group_id);
+        by_partition.entry(call.groups().partition_of(&image, &group_id)).or_default().push(group_id);
     }
     let questions = by_partition.into_iter().map(|(partition, group_ids)| {
         let question = request(group_ids.clone());
         async move {
             let outcome = match partition {
-                Some(partition) => call.server.groups.ask_partition(partition, question, &call.order).await,
+                Some(partition) => call.groups().ask_partition(partition, question, &call.order).await,
                 None => Err(Refusal::NotCoordinator),
             };
             (group_ids, outcome)
@@ -72,8 +73,8 @@ fn code(error: Option<GroupError>) -> i16 {
 }
 
 /// Whether the client is authorized for the operation.
-fn is_authorized<E: Env>(call: &Call<E>, operation: Operation, group_id: &str) -> bool {
-    authorize(&call.context, operation, Resource::Group(group_id))
+fn is_authorized(context: &RequestContext, operation: Operation, group_id: &str) -> bool {
+    authorize(context, operation, Resource::Group(group_id))
 }
 
 /// Copies text for the coordinator, which must not keep the buffer of the request alive.

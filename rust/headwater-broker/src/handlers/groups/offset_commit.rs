@@ -16,6 +16,7 @@ use headwater_protocol::messages::offset_commit::{
 
 use super::{ask, code, failure, is_authorized, name};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::handlers::HandlerResult;
 use crate::server::Call;
 
@@ -36,12 +37,12 @@ pub(in crate::handlers) async fn commit_in<E: Env>(
     request: &OffsetCommitRequest,
     transaction: Option<OpenTransaction>,
 ) -> OffsetCommitResponse {
-    if !is_authorized(call, Operation::Read, &request.group_id) {
+    if !is_authorized(&call.context, Operation::Read, &request.group_id) {
         return respond(call, request, |_| Err(ErrorCode::GroupAuthorizationFailed));
     }
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let topics: Vec<Result<CommitTopic, ErrorCode>> =
-        request.topics.iter().map(|topic| accept(call, &image, topic)).collect();
+        request.topics.iter().map(|topic| accept(&call.context, &image, topic)).collect();
     let accepted: Vec<CommitTopic> = topics.iter().filter_map(|topic| topic.as_ref().ok()).cloned().collect();
     let outcome = match accepted.is_empty() {
         true => Ok(Vec::new()),
@@ -58,19 +59,19 @@ pub(in crate::handlers) async fn commit_in<E: Env>(
 }
 
 /// Returns the topic with its existing partitions, or the error if it cannot be committed.
-fn accept<E: Env>(
-    call: &Call<E>,
+fn accept(
+    context: &RequestContext,
     image: &MetadataImage,
     topic: &OffsetCommitRequestTopic,
 ) -> Result<CommitTopic, ErrorCode> {
-    let known: Option<&TopicImage> = match call.version() {
+    let known: Option<&TopicImage> = match context.api_version {
         TOPIC_IDS_FROM.. => image.topics.by_id(topic.topic_id).map(AsRef::as_ref),
         _ => image.topics.by_name(&topic.name).map(AsRef::as_ref),
     };
     let topic_name = known.map_or(topic.name.as_str(), |known| &known.name);
-    let by_id = call.version() >= TOPIC_IDS_FROM;
+    let by_id = context.api_version >= TOPIC_IDS_FROM;
     let may_know = !by_id || known.is_some();
-    if may_know && !authorize(&call.context, Operation::Read, Resource::Topic(topic_name)) {
+    if may_know && !authorize(context, Operation::Read, Resource::Topic(topic_name)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     let Some(known) = known else {

@@ -18,11 +18,11 @@ use crate::server::Call;
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetDeleteRequest) -> HandlerResult<E> {
     let mut response =
         OffsetDeleteResponse { throttle_time_ms: call.throttle_ms(), ..OffsetDeleteResponse::default() };
-    if !is_authorized(&call, Operation::Delete, &request.group_id) {
+    if !is_authorized(&call.context, Operation::Delete, &request.group_id) {
         response.error_code = ErrorCode::GroupAuthorizationFailed.code();
         return call.reply(&response);
     }
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let mut requested = Vec::new();
     for topic in &request.topics {
         if !authorize(&call.context, Operation::Read, Resource::Topic(&topic.name)) {

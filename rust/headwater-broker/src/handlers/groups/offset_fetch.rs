@@ -18,6 +18,7 @@ use headwater_protocol::{ErrorCode, Str, Uuid};
 
 use super::{ask, code, failure, is_authorized, name, text};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
 use crate::server::Call;
@@ -115,17 +116,17 @@ async fn fetch_group<E: Env>(
 ) -> OffsetFetchResponseGroup {
     let mut response =
         OffsetFetchResponseGroup { group_id: group.group_id.clone(), ..OffsetFetchResponseGroup::default() };
-    if !is_authorized(call, Operation::Describe, &group.group_id) {
+    if !is_authorized(&call.context, Operation::Describe, &group.group_id) {
         response.error_code = ErrorCode::GroupAuthorizationFailed.code();
         return response;
     }
-    let image = call.node.controller.image();
+    let image = call.controller().image();
     let mut requested = Vec::new();
     // Repeated partitions are answered once, for the same reason.
     let mut seen = BTreeSet::new();
     for topic in group.topics.iter().flatten() {
         let is_new = |index: &i32| seen.insert((&topic.name, topic.topic_id, *index));
-        match coordinator_topic_name(call, &image, topic) {
+        match coordinator_topic_name(&call.context, &image, topic) {
             Ok(topic_name) => {
                 requested
                     .push((topic_name, topic.partition_indexes.iter().copied().filter(is_new).collect()));
@@ -140,7 +141,8 @@ async fn fetch_group<E: Env>(
     });
     match ask(call, &group.group_id, question).await {
         Ok(GroupReply::FetchOffsets(fetched)) => {
-            let topics = fetched.into_iter().filter_map(|topic| topic_to_wire(call, &image, group, topic));
+            let topics =
+                fetched.into_iter().filter_map(|topic| topic_to_wire(&call.context, &image, group, topic));
             response.topics.extend(topics);
         }
         other => {
@@ -153,16 +155,16 @@ async fn fetch_group<E: Env>(
 
 /// Returns the name under which the coordinator stores the topic's offsets, or an error if the topic is unknown or the
 /// client may not read it.
-fn coordinator_topic_name<E: Env>(
-    call: &Call<E>,
+fn coordinator_topic_name(
+    context: &RequestContext,
     image: &MetadataImage,
     topic: &OffsetFetchRequestTopics,
 ) -> Result<Name, ErrorCode> {
-    let topic_name = match call.version() {
+    let topic_name = match context.api_version {
         TOPIC_IDS_FROM.. => image.topics.by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?.name.clone(),
         _ => name(&topic.name),
     };
-    match authorize(&call.context, Operation::Describe, Resource::Topic(&topic_name)) {
+    match authorize(context, Operation::Describe, Resource::Topic(&topic_name)) {
         true => Ok(topic_name),
         false => Err(ErrorCode::TopicAuthorizationFailed),
     }
@@ -191,16 +193,16 @@ fn no_offset(partition_index: i32, error_code: i16) -> OffsetFetchResponsePartit
 ///
 /// Offsets that were committed for a deleted topic do not apply to a new topic with the same name. Kafka checks this
 /// only from version 10 on, where requests contain the topic id.
-fn topic_to_wire<E: Env>(
-    call: &Call<E>,
+fn topic_to_wire(
+    context: &RequestContext,
     image: &MetadataImage,
     group: &OffsetFetchRequestGroup,
     fetched: FetchedTopic,
 ) -> Option<OffsetFetchResponseTopics> {
     let topic_id = image.topics.by_name(&fetched.topic).map_or(Uuid::ZERO, |topic| topic.id);
-    let is_visible = group.topics.is_some()
-        || authorize(&call.context, Operation::Describe, Resource::Topic(&fetched.topic));
-    if !is_visible || (call.version() >= TOPIC_IDS_FROM && topic_id.is_zero()) {
+    let is_visible =
+        group.topics.is_some() || authorize(context, Operation::Describe, Resource::Topic(&fetched.topic));
+    if !is_visible || (context.api_version >= TOPIC_IDS_FROM && topic_id.is_zero()) {
         return None;
     }
     let to_wire = |offset: FetchedOffset| match topic_ids_match(offset.topic_id, topic_id) {

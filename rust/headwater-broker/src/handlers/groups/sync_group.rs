@@ -17,7 +17,7 @@ const PROTOCOL_FROM: i16 = 5;
 
 /// Handles a SyncGroup request.
 pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: SyncGroupRequest) -> HandlerResult<E> {
-    if !is_authorized(&call, Operation::Read, &request.group_id) {
+    if !is_authorized(&call.context, Operation::Read, &request.group_id) {
         let error_code = ErrorCode::GroupAuthorizationFailed.code();
         return call.reply(&SyncGroupResponse { error_code, ..SyncGroupResponse::default() });
     }

@@ -33,8 +33,9 @@ use tokio::time::Instant;
 use super::transactions::may_write;
 use super::{HandlerResult, is_internal};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::errors;
-use crate::partition::{Acks, Partition, PartitionTable, WriteError};
+use crate::partition::{Acks, LocalPartitions, Partition, PartitionTable, WriteError};
 use crate::reply::{HandlerError, Reply};
 use crate::server::Call;
 
@@ -80,12 +81,12 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: ProduceRequest) -
         ACKS_ALL => (Acks::All, Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0))),
         _ => (Acks::Leader, LEADER_WAIT_MAX),
     };
-    let deadline = call.node.env.now() + timeout;
-    let valid = check_request(&call, &request);
+    let deadline = call.env().now() + timeout;
+    let valid = check_request(&call.context, &request);
     // Names are copied out of the request's buffer, so that its records can be modified in place.
     let transactional_id = request.transactional_id.map(|id| id.detach());
-    let terms = Terms { acks, transactional_id, now_ms: call.node.env.wall_ms() };
-    let mut writes = find_partitions(&call, request.topic_data, &valid);
+    let terms = Terms { acks, transactional_id, now_ms: call.env().wall_ms() };
+    let mut writes = find_partitions(&call.context, call.partitions(), request.topic_data, &valid);
     let _hold = (!has_response).then(|| call.order.hold_readers());
 
     // No waiting before the last append, except to join a transaction or to check a batch on the blocking pool. The
@@ -109,7 +110,7 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: ProduceRequest) -
     let mut outcomes = Vec::with_capacity(written.len());
     for (target, written) in written.into_iter().rev() {
         let outcome = match written {
-            Ok(written) => acknowledged(&call, written, acks, deadline).await,
+            Ok(written) => acknowledged(call.partitions(), written, acks, deadline).await,
             Err(rejection) => Err(rejection),
         };
         outcomes.push((target, outcome));
@@ -126,29 +127,30 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: ProduceRequest) -
 }
 
 /// Returns an error if the whole request is invalid or not authorized.
-fn check_request<E: Env>(call: &Call<E>, request: &ProduceRequest) -> Result<(), Rejection> {
+fn check_request(context: &RequestContext, request: &ProduceRequest) -> Result<(), Rejection> {
     if !(ACKS_ALL..=1).contains(&request.acks) {
         return Err(Rejection::new(ErrorCode::InvalidRequiredAcks, "acks must be -1, 0 or 1"));
     }
     match &request.transactional_id {
-        Some(id) if !may_write(call, id) => Err(ErrorCode::TransactionalIdAuthorizationFailed.into()),
+        Some(id) if !may_write(context, id) => Err(ErrorCode::TransactionalIdAuthorizationFailed.into()),
         _ => Ok(()),
     }
 }
 
 /// Finds the partition of each batch, if the request is `valid`.
 fn find_partitions<E: Env>(
-    call: &Call<E>,
+    context: &RequestContext,
+    partitions: &LocalPartitions<E>,
     topics: Vec<TopicProduceData>,
     valid: &Result<(), Rejection>,
 ) -> Vec<(Target, Result<Write<E>, Rejection>)> {
-    let table = call.node.table();
+    let table = partitions.table();
     let mut writes = Vec::new();
     for topic in topics {
         let name = topic.name.detach();
         for data in topic.partition_data {
             let target = Target { topic: name.clone(), topic_id: topic.topic_id, index: data.index };
-            let found = valid.clone().and_then(|()| find_partition(call, &table, &target));
+            let found = valid.clone().and_then(|()| find_partition(context, partitions, &table, &target));
             let records = data.records.unwrap_or_default();
             writes.push((target, found.map(|partition| Write { partition, records, confirmed: None })));
         }
@@ -157,23 +159,24 @@ fn find_partitions<E: Env>(
 }
 
 fn find_partition<E: Env>(
-    call: &Call<E>,
+    context: &RequestContext,
+    partitions: &LocalPartitions<E>,
     table: &PartitionTable<E>,
     target: &Target,
 ) -> Result<Arc<Partition<E>>, Rejection> {
-    let found = if call.version() >= TOPIC_IDS_SINCE {
-        let topic = call.node.find_id(table, target.topic_id).map_err(errors::unavailable)?;
-        check_topic(call, &topic.name)?;
+    let found = if context.api_version >= TOPIC_IDS_SINCE {
+        let topic = table.find_id(target.topic_id).map_err(errors::unavailable)?;
+        check_topic(context, &topic.name)?;
         topic.partition(target.index).cloned()
     } else {
-        check_topic(call, &target.topic)?;
-        call.node.find(table, &target.topic, target.index)
+        check_topic(context, &target.topic)?;
+        partitions.led_in(table, &target.topic, target.index)
     };
     found.map_err(|error| errors::unavailable(error).into())
 }
 
-fn check_topic<E: Env>(call: &Call<E>, topic: &str) -> Result<(), Rejection> {
-    if !authorize(&call.context, Operation::Write, Resource::Topic(topic)) {
+fn check_topic(context: &RequestContext, topic: &str) -> Result<(), Rejection> {
+    if !authorize(context, Operation::Write, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }
     // Kafka makes an exception for the client id `__admin_client`, which none of its tools uses. An invalid record would
@@ -209,7 +212,7 @@ async fn append<E: Env>(call: &Call<E>, terms: &Terms, write: Write<E>) -> Resul
         Some(valid) => batch::convert(records, &valid?, &settings, version)?,
         None => {
             let _hold = call.order.hold();
-            call.server.compute(move || batch::check(records, &settings, version, now_ms)).await?
+            call.compute_pool().run(move || batch::check(records, &settings, version, now_ms)).await?
         }
     };
     let producer = transaction::producer_of(&batch);
@@ -232,13 +235,13 @@ async fn append<E: Env>(call: &Call<E>, terms: &Terms, write: Write<E>) -> Resul
             (outcome, _) => break outcome?,
         }
     };
-    call.node.metrics.produced_bytes.inc_by(batch.len() as u64);
+    call.metrics().produced_bytes.inc_by(batch.len() as u64);
     Ok(Written { partition, epoch, appended })
 }
 
 /// Waits until enough replicas have the batch, the partition is gone, or the deadline has passed.
 async fn acknowledged<E: Env>(
-    call: &Call<E>,
+    partitions: &LocalPartitions<E>,
     written: Written<E>,
     acks: Acks,
     deadline: Instant,
@@ -247,7 +250,7 @@ async fn acknowledged<E: Env>(
     let acknowledged = partition.acknowledged(epoch, appended.last_offset + 1, acks);
     match tokio::time::timeout_at(deadline, acknowledged).await {
         Ok(Ok(())) => Ok(appended),
-        Ok(Err(_)) if call.node.log_dir.failure().is_some() => Err(ErrorCode::KafkaStorageError.into()),
+        Ok(Err(_)) if partitions.log_dir.failure().is_some() => Err(ErrorCode::KafkaStorageError.into()),
         Ok(Err(_)) => Err(ErrorCode::NotLeaderOrFollower.into()),
         Err(_) => Err(ErrorCode::RequestTimedOut.into()),
     }

@@ -45,7 +45,7 @@ pub(super) async fn join<E: Env>(
     let partitions = joining.iter().map(|(_, _, partition, _)| (*partition).clone()).collect();
     // Hold back the connection's next request: it must not overtake these batches.
     let _hold = call.order.hold();
-    let joined = transactions::join(&call.server, transactional_id.into(), producer, partitions).await;
+    let joined = transactions::join(call.transactions(), transactional_id.into(), producer, partitions).await;
     let answer = |confirmation| joined.map(|()| confirmation).map_err(unconfirmed);
     joining.into_iter().map(|(index, .., confirmation)| (index, answer(confirmation))).collect()
 }
@@ -67,8 +67,9 @@ pub(super) async fn confirm<E: Env>(
         joins: call.version() >= JOINS_FROM,
         knows_abortable: call.version() >= ABORTABLE_FROM,
     };
-    let transaction =
-        transactions::confirm(&call.server, &confirming, partition).await.map_err(unconfirmed)?;
+    let transaction = transactions::confirm(call.transactions(), call.partitions(), &confirming, partition)
+        .await
+        .map_err(unconfirmed)?;
     Ok(Confirmation(transaction.confirmation))
 }
 

@@ -26,7 +26,7 @@ async fn add<E: Env>(call: &Call<E>, request: &AddOffsetsToTxnRequest) -> Result
     }
     let add = Change::AddPartitions {
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
-        partitions: [offsets_partition(call, &request.group_id).await?].into(),
+        partitions: [offsets_partition(call.controller(), call.groups(), &request.group_id).await?].into(),
         version: TransactionVersion::V1,
     };
     change(call, &request.transactional_id, add, FENCED_FROM).await

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use headwater_controller::Controller;
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::{Change, TransactionVersion};
 use headwater_env::Env;
@@ -17,6 +18,7 @@ use headwater_record::TopicPartition;
 
 use super::{change, name};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::handlers::HandlerResult;
 use crate::server::Call;
 
@@ -25,7 +27,7 @@ const FENCED_FROM: i16 = 2;
 /// Adds all partitions to the transaction, or none.
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: AddPartitionsToTxnRequest) -> HandlerResult<E> {
     let topics = request.v3_and_below_topics;
-    let rejected = |topic: &str, index: i32| refusal(&call, topic, index);
+    let rejected = |topic: &str, index: i32| refusal(&call.context, call.controller(), topic, index);
     let is_rejected =
         |topic: &str, indexes: &[i32]| indexes.iter().any(|index| rejected(topic, *index).is_some());
     let outcome = if topics.iter().any(|topic| is_rejected(&topic.name, &topic.partitions)) {
@@ -60,10 +62,15 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: AddPartitionsToTxnReq
 }
 
 /// Returns the error if the client cannot write to the partition.
-fn refusal<E: Env>(call: &Call<E>, topic: &str, index: i32) -> Option<ErrorCode> {
-    if !authorize(&call.context, Operation::Write, Resource::Topic(topic)) {
+fn refusal<E: Env>(
+    context: &RequestContext,
+    controller: &Controller<E>,
+    topic: &str,
+    index: i32,
+) -> Option<ErrorCode> {
+    if !authorize(context, Operation::Write, Resource::Topic(topic)) {
         return Some(ErrorCode::TopicAuthorizationFailed);
     }
-    let is_known = call.node.controller.image().topics.partition(topic, index).is_some();
+    let is_known = controller.image().topics.partition(topic, index).is_some();
     (!is_known).then_some(ErrorCode::UnknownTopicOrPartition)
 }

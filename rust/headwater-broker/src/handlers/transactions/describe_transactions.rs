@@ -39,7 +39,7 @@ async fn describe<E: Env>(call: &Call<E>, transactional_id: &Str) -> Result<Desc
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let question = TransactionRequest::Describe(name(transactional_id));
-    match call.server.transactions.ask(transactional_id, question, &call.order).await {
+    match call.transactions().ask(transactional_id, question, &call.order).await {
         Ok(TransactionReply::Described(described)) => described.ok_or(ErrorCode::TransactionalIdNotFound),
         other => Err(transaction_failure(other)),
     }

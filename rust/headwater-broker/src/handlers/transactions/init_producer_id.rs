@@ -19,7 +19,7 @@ const FENCED_FROM: i16 = 4;
 pub(crate) async fn handle<E: Env>(call: Call<E>, request: InitProducerIdRequest) -> HandlerResult<E> {
     let outcome = match &request.transactional_id {
         // Idempotent producers always get a new id, even if the request contains one.
-        None => call.node.next_producer_id().await.map(|id| Producer { id, epoch: 0 }),
+        None => call.producer_ids().next().await.map(|id| Producer { id, epoch: 0 }),
         Some(transactional_id) => match known(&request) {
             Ok(known) => {
                 let init = Change::Init { timeout_ms: request.transaction_timeout_ms, known };

@@ -54,7 +54,7 @@ async fn list<E: Env>(
     question: ListRequest,
     pattern: Option<&str>,
 ) -> Result<Vec<TransactionState>, ErrorCode> {
-    let coordinator = &call.server.transactions;
+    let coordinator = call.transactions();
     if coordinator.is_loading() {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }

@@ -11,7 +11,7 @@ pub(super) mod list_transactions;
 pub(super) mod txn_offset_commit;
 pub(super) mod write_txn_markers;
 
-pub(super) use confirm::{Confirming, answer, confirm, join};
+pub(super) use confirm::{Confirming, confirm, join};
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::Change;
 use headwater_env::Env;
@@ -19,6 +19,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::groups::{name, text};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::context::RequestContext;
 use crate::server::Call;
 
 /// Changes the state of a transactional id at its coordinator. Clients understand PRODUCER_FENCED from version
@@ -29,13 +30,13 @@ async fn change<E: Env>(
     change: Change,
     fenced_from: i16,
 ) -> Result<Producer, ErrorCode> {
-    if !may_write(call, transactional_id) {
+    if !may_write(&call.context, transactional_id) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     if transactional_id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let changed = call.server.transactions.change(&name(transactional_id), change, &call.order).await;
+    let changed = call.transactions().change(&name(transactional_id), change, &call.order).await;
     changed.map_err(|code| match code {
         ErrorCode::ProducerFenced if call.version() < fenced_from => ErrorCode::InvalidProducerEpoch,
         code => code,
@@ -43,8 +44,8 @@ async fn change<E: Env>(
 }
 
 /// Whether the client may write in transactions with this id.
-pub(super) fn may_write<E: Env>(call: &Call<E>, transactional_id: &str) -> bool {
-    authorize(&call.context, Operation::Write, Resource::TransactionalId(transactional_id))
+pub(super) fn may_write(context: &RequestContext, transactional_id: &str) -> bool {
+    authorize(context, Operation::Write, Resource::TransactionalId(transactional_id))
 }
 
 /// Returns the error code of an outcome; 0 for success.

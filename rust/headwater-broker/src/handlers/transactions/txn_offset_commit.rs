@@ -34,23 +34,25 @@ async fn commit<E: Env>(
     call: &Call<E>,
     request: &TxnOffsetCommitRequest,
 ) -> Result<Vec<OffsetCommitResponseTopic>, ErrorCode> {
-    if !may_write(call, &request.transactional_id) {
+    if !may_write(&call.context, &request.transactional_id) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    let partition = offsets_partition(call, &request.group_id).await?;
+    let partition = offsets_partition(call.controller(), call.groups(), &request.group_id).await?;
     let confirming = Confirming {
         transactional_id: &request.transactional_id,
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         joins: call.version() >= JOINS_FROM,
         knows_abortable: call.version() >= JOINS_FROM - 1,
     };
-    let transaction = confirm(&call.server, &confirming, &partition).await.map_err(|code| match code {
-        // Producers do not expect these errors here. NOT_COORDINATOR makes them look up the group's coordinator again,
-        // COORDINATOR_LOAD_IN_PROGRESS makes them retry at the same broker.
-        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        ErrorCode::ConcurrentTransactions => ErrorCode::CoordinatorLoadInProgress,
-        code => code,
-    })?;
+    let transaction = confirm(call.transactions(), call.partitions(), &confirming, &partition)
+        .await
+        .map_err(|code| match code {
+            // Producers do not expect these errors here. NOT_COORDINATOR makes them look up the group's coordinator again,
+            // COORDINATOR_LOAD_IN_PROGRESS makes them retry at the same broker.
+            ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
+            ErrorCode::ConcurrentTransactions => ErrorCode::CoordinatorLoadInProgress,
+            code => code,
+        })?;
     let plain = OffsetCommitRequest {
         group_id: request.group_id.clone(),
         generation_id_or_member_epoch: request.generation_id,

@@ -14,7 +14,7 @@ use headwater_record::TopicPartition;
 
 use super::name;
 use crate::authorize::{Operation, Resource, authorize};
-use crate::coordinator::{Marker, MarkerError};
+use crate::coordinator::{GroupCoordinator, Marker, MarkerError};
 use crate::errors;
 use crate::handlers::HandlerResult;
 use crate::server::Call;
@@ -27,13 +27,13 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: WriteTxnMarkersReques
     let is_allowed = authorize(&call.context, Operation::Alter, Resource::Cluster);
     let mut markers = Vec::with_capacity(request.markers.len());
     for marker in &request.markers {
-        markers.push(write(&call, marker, is_allowed).await);
+        markers.push(write(call.groups(), marker, is_allowed).await);
     }
     call.reply(&WriteTxnMarkersResponse { markers })
 }
 
 async fn write<E: Env>(
-    call: &Call<E>,
+    groups: &GroupCoordinator<E>,
     marker: &WritableTxnMarker,
     is_allowed: bool,
 ) -> WritableTxnMarkerResult {
@@ -49,7 +49,7 @@ async fn write<E: Env>(
             let code = match is_allowed {
                 true => {
                     let partition = TopicPartition::new(name.clone(), *index);
-                    written(to_write.write(&call.server.groups, &partition).await)
+                    written(to_write.write(groups, &partition).await)
                 }
                 false => ErrorCode::ClusterAuthorizationFailed,
             };

@@ -2,15 +2,19 @@
 //!
 //! One task watches the metadata. It creates new logs durably, deletes those of deleted topics and of partitions that have
 //! moved to other brokers, applies changed configs, and then replaces the partition table. CreateTopics is answered once the table contains the topic. The
-//! roles of existing replicas are changed by [`role_changes`](super::role_changes), which never waits for the disk.
+//! roles of existing replicas are changed by [`role_changes`], which never waits for the disk.
 //!
 //! If a log cannot be created, because the disk is full or the process has too many open files, other replicas take over
 //! and the creation is retried.
+
+mod created_partitions;
+mod role_changes;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use created_partitions::CreatedPartitions;
 use futures_util::stream::{self, StreamExt};
 use headwater_controller::{
     ConfigResourceKind, LostReplica, MetadataImage, PartitionError, PartitionImage, ProposeError, TopicImage,
@@ -20,21 +24,33 @@ use headwater_log::{
     FoundLog, LoadedLogs, Log, LogIdentity, OpenDirError, OpenError, Placement, StorageError,
 };
 use headwater_record::{TopicPartition, Uuid};
+pub(crate) use role_changes::RoleChanges;
+use tokio_util::sync::CancellationToken;
 
-use super::role_changes::{apply_roles, take_role};
-use super::table::{PartitionTable, Slot, TopicEntry};
-use super::{CreatedPartitions, Partition};
-use crate::config::TopicSettings;
-use crate::node::Node;
+use crate::cluster::Cluster;
+use crate::config::{BrokerConfig, TopicSettings};
+use crate::partition::{LocalPartitions, Partition, PartitionTable, Slot, TopicEntry};
+use crate::replication::Replication;
 
 /// The maximum number of logs that are created concurrently.
 const CREATIONS_AT_ONCE: usize = 16;
 /// How often the creation of missing logs is retried.
 const CREATION_RETRY: Duration = Duration::from_secs(5);
 
+/// The parts of the broker that the task uses.
+pub(crate) struct ReconcileContext<E: Env> {
+    pub(crate) env: E,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) cluster: Arc<Cluster<E>>,
+    pub(crate) partitions: Arc<LocalPartitions<E>>,
+    pub(crate) replication: Arc<Replication<E>>,
+    pub(crate) roles: Arc<RoleChanges<E>>,
+    pub(crate) stop: CancellationToken,
+}
+
 /// The task's state.
 pub(crate) struct Reconciler<E: Env> {
-    node: Arc<Node<E>>,
+    context: ReconcileContext<E>,
     created: CreatedPartitions,
     /// The metadata that was last applied to the partition table.
     image: Arc<MetadataImage>,
@@ -46,35 +62,38 @@ pub(crate) struct Reconciler<E: Env> {
 /// Opens the logs on disk and builds the first partition table. The metadata must include the registration of this
 /// broker: older metadata may lack recent topics, and their logs would be treated as stray.
 pub(crate) async fn open_partitions<E: Env>(
-    node: Arc<Node<E>>,
+    context: ReconcileContext<E>,
     created: CreatedPartitions,
 ) -> Result<Reconciler<E>, OpenDirError> {
-    let image = node.controller.image();
-    node.apply_log_dir_settings(&image);
+    let image = context.cluster.controller.image();
+    context
+        .partitions
+        .log_dir
+        .set_compaction_check_interval(context.config.compaction_check_interval(&image));
     let place = {
-        let (node, image) = (node.clone(), image.clone());
+        let (node_id, config, image) = (context.cluster.node_id, context.config.clone(), image.clone());
         move |found: &FoundLog| {
             let topic = image.topics.by_name(&found.topic_partition.topic);
             let topic = topic.filter(|topic| found.topic_id.is_none_or(|id| id == topic.id));
             let index = found.topic_partition.partition;
             match topic.and_then(|topic| Some((topic, topic.partition(index)?))) {
-                Some((topic, partition)) if partition.replicas.contains(&node.node_id) => {
+                Some((topic, partition)) if partition.replicas.contains(&node_id) => {
                     let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
-                    Placement::Open(identity, node.topic_settings(&image, &topic.name).log)
+                    Placement::Open(identity, config.topic_settings(&image, &topic.name).log)
                 }
                 Some(_) if found.topic_id.is_some() => Placement::Delete,
                 _ => Placement::Stray,
             }
         }
     };
-    let mut logs = report(node.log_dir.load(place).await?);
-    let mut reconciler = Reconciler { node, created, image: image.clone(), incomplete: BTreeSet::new() };
+    let mut logs = report(context.partitions.log_dir.load(place).await?);
+    let mut reconciler = Reconciler { context, created, image: image.clone(), incomplete: BTreeSet::new() };
     let mut topics = Vec::new();
     for topic in image.topics.iter() {
         topics.push(reconciler.fill(&image, topic, None, &mut logs).await);
     }
     reconciler.publish(topics).await;
-    reconciler.node.applied.send_replace(image.index);
+    reconciler.context.partitions.set_applied(image.index);
     Ok(reconciler)
 }
 
@@ -119,17 +138,17 @@ fn report<E: Env>(loaded: LoadedLogs<E>) -> Logs<E> {
 impl<E: Env> Reconciler<E> {
     /// Follows the metadata until the broker stops.
     pub(crate) async fn run(mut self) {
-        let mut images = self.node.controller.watch();
+        let mut images = self.context.cluster.controller.watch();
         // Outside the loop, because a busy cluster would otherwise postpone the retry forever.
-        let mut retry_at = self.node.env.now() + CREATION_RETRY;
+        let mut retry_at = self.context.env.now() + CREATION_RETRY;
         let mut retried = BTreeSet::new();
         loop {
             let image = images.borrow_and_update().clone();
             self.apply(image, std::mem::take(&mut retried)).await;
             tokio::select! { biased;
-                () = self.node.stop.cancelled() => return,
+                () = self.context.stop.cancelled() => return,
                 () = tokio::time::sleep_until(retry_at), if !self.incomplete.is_empty() => {
-                    retry_at = self.node.env.now() + CREATION_RETRY;
+                    retry_at = self.context.env.now() + CREATION_RETRY;
                     retried.clone_from(&self.incomplete);
                 }
                 changed = images.changed() => if changed.is_err() { return },
@@ -139,7 +158,7 @@ impl<E: Env> Reconciler<E> {
 
     /// Applies what has changed since the last image, and creates the missing logs of `topics`.
     async fn apply(&mut self, image: Arc<MetadataImage>, mut topics: BTreeSet<Uuid>) {
-        let table = self.node.partitions.load_full();
+        let table = self.context.partitions.table_owned();
         self.change_settings(&image, &table);
         for change in image.topics.changed_since(&self.image.topics) {
             match change {
@@ -152,8 +171,8 @@ impl<E: Env> Reconciler<E> {
             self.change_table(&image, &table, &topics).await;
         }
         // The metadata may have changed again while logs were created.
-        apply_roles(&self.node, Some(&self.image), &self.node.controller.image());
-        self.node.applied.send_replace(image.index);
+        self.context.roles.apply(Some(&self.image), &self.context.cluster.controller.image());
+        self.context.partitions.set_applied(image.index);
         self.image = image;
     }
 
@@ -161,7 +180,7 @@ impl<E: Env> Reconciler<E> {
     fn has_other_replicas(&self, table: &PartitionTable<E>, topic: &TopicImage) -> bool {
         let Some(entry) = table.topic_by_id(topic.id) else { return true };
         let is_changed = |(slot, partition): (&Slot<E>, &Arc<PartitionImage>)| {
-            matches!(slot, Slot::Elsewhere) == partition.replicas.contains(&self.node.node_id)
+            matches!(slot, Slot::Elsewhere) == partition.replicas.contains(&self.context.cluster.node_id)
         };
         entry.slots.len() < topic.partitions.len()
             || entry.slots.iter().zip(&topic.partitions).any(is_changed)
@@ -199,9 +218,9 @@ impl<E: Env> Reconciler<E> {
             entries.push(self.fill(image, topic, table.topic_by_id(topic.id), &mut HashMap::new()).await);
         }
         self.publish(entries).await;
-        let table = self.node.table();
+        let table = self.context.partitions.table();
         let filled = topics.iter().filter_map(|id| table.topic_by_id(*id)).flat_map(|entry| entry.online());
-        self.node.replication.assign(&filled.collect::<Vec<_>>());
+        self.context.replication.assign(&filled.collect::<Vec<_>>());
     }
 
     /// Ends the roles of replicas of `topics` that have moved to other brokers, and returns them.
@@ -216,7 +235,7 @@ impl<E: Env> Reconciler<E> {
             let online = table.topic_by_id(topic.id).into_iter().flat_map(|entry| entry.online());
             leaving.extend(online.filter_map(|partition| {
                 let assigned = topic.partition(partition.id().partition)?;
-                let has_moved = !assigned.replicas.contains(&self.node.node_id);
+                let has_moved = !assigned.replicas.contains(&self.context.cluster.node_id);
                 has_moved.then(|| (partition.clone(), assigned.leader_epoch))
             }));
         }
@@ -225,7 +244,7 @@ impl<E: Env> Reconciler<E> {
             |(partition, epoch): (Arc<Partition<E>>, i32)| partition.leave_in(epoch).then_some(partition);
         match leaving.is_empty() {
             true => Vec::new(),
-            false => self.node.env.blocking(move || leaving.into_iter().filter_map(leave).collect()).await,
+            false => self.context.env.blocking(move || leaving.into_iter().filter_map(leave).collect()).await,
         }
     }
 
@@ -234,17 +253,18 @@ impl<E: Env> Reconciler<E> {
         if Arc::ptr_eq(&image.configs, &self.image.configs) {
             return;
         }
-        let (old, new) = (self.node.layers(&self.image), self.node.layers(image));
+        let (old, new) = (self.context.config.layers_in(&self.image), self.context.config.layers_in(image));
         let is_broker_changed = (old.broker, old.cluster) != (new.broker, new.cluster);
         if is_broker_changed {
-            self.node.apply_log_dir_settings(image);
+            let interval = self.context.config.compaction_check_interval(image);
+            self.context.partitions.log_dir.set_compaction_check_interval(interval);
         }
         for topic in image.topics.iter() {
             let of_topic =
                 |image: &MetadataImage| image.configs.of(ConfigResourceKind::Topic, &topic.name).cloned();
             let Some(entry) = table.topic_by_id(topic.id) else { continue };
             if is_broker_changed || of_topic(&self.image) != of_topic(image) {
-                let settings = Arc::new(self.node.topic_settings(image, &topic.name));
+                let settings = Arc::new(self.context.config.topic_settings(image, &topic.name));
                 entry.online().for_each(|partition| partition.set_settings(settings.clone()));
             }
         }
@@ -255,12 +275,12 @@ impl<E: Env> Reconciler<E> {
         if partitions.is_empty() {
             return;
         }
-        self.node.partitions.store(table.clone());
+        self.context.partitions.replace_table(table.clone());
         partitions.iter().for_each(|partition| partition.leave());
-        self.node.replication.assign(&partitions.iter().collect::<Vec<_>>());
+        self.context.replication.assign(&partitions.iter().collect::<Vec<_>>());
         for partition in partitions {
-            let (log_dir, id) = (self.node.log_dir.clone(), partition.id().clone());
-            if let Err(error) = self.node.env.blocking(move || log_dir.delete_log(&id)).await {
+            let (log_dir, id) = (self.context.partitions.log_dir.clone(), partition.id().clone());
+            if let Err(error) = self.context.env.blocking(move || log_dir.delete_log(&id)).await {
                 tracing::error!(partition = %partition.id(), %error, "cannot delete the log");
             }
         }
@@ -275,15 +295,15 @@ impl<E: Env> Reconciler<E> {
         entry: Option<&Arc<TopicEntry<E>>>,
         logs: &mut Logs<E>,
     ) -> Arc<TopicEntry<E>> {
-        let settings = Arc::new(self.node.topic_settings(image, &topic.name));
+        let settings = Arc::new(self.context.config.topic_settings(image, &topic.name));
         let mut places = Vec::with_capacity(topic.partitions.len());
         for (index, partition) in (0..).zip(&topic.partitions) {
             let mut complete = partition.isr.iter().chain(&partition.elr);
             places.push(Place {
                 index,
-                is_ours: partition.replicas.contains(&self.node.node_id),
-                is_in_sync: complete.clone().any(|id| *id == self.node.node_id),
-                others_have_it: complete.any(|id| *id != self.node.node_id),
+                is_ours: partition.replicas.contains(&self.context.cluster.node_id),
+                is_in_sync: complete.clone().any(|id| *id == self.context.cluster.node_id),
+                others_have_it: complete.any(|id| *id != self.context.cluster.node_id),
                 slot: entry.and_then(|entry| entry.slots.get(index as usize)).cloned(),
                 log: logs.remove(&TopicPartition::new(topic.name.clone(), index)),
             });
@@ -344,29 +364,30 @@ impl<E: Env> Reconciler<E> {
             }
         };
         let Some(log) = log else { return Slot::Offline };
-        let node = &self.node;
+        let context = &self.context;
         let partition = Partition::new(
-            node.env.clone(),
-            node.node_id,
+            context.env.clone(),
+            context.cluster.node_id,
             topic.id,
             log,
             settings.clone(),
-            node.replication.caught_up(),
-            node.replica_lag_max(),
+            context.replication.caught_up(),
+            context.config.replica_lag_max(),
         );
-        take_role(node, image, topic, &partition);
+        context.roles.take_role(image, topic, &partition);
         Slot::Online(partition)
     }
 
     /// Reports to the controller that this replica has no usable log, so that others lead the partition. Returns whether it
     /// was accepted.
     async fn report_lost(&self, topic: &TopicImage, index: i32) -> bool {
-        let node = &self.node;
+        let ReconcileContext { cluster, stop, .. } = &self.context;
         loop {
             let lost = vec![LostReplica { topic_id: topic.id, partition: index }];
-            let reported = node.controller.report_lost(node.node_id, node.broker_epoch(), lost).await;
+            let reported =
+                cluster.controller.report_lost(cluster.node_id, cluster.broker_epoch(), lost).await;
             match reported.into_iter().next() {
-                Some(Err(PartitionError::Propose(ProposeError::NoQuorum))) if !node.stop.is_cancelled() => {}
+                Some(Err(PartitionError::Propose(ProposeError::NoQuorum))) if !stop.is_cancelled() => {}
                 Some(Err(error)) => {
                     tracing::error!(topic = %topic.name, partition = index, %error, "cannot report the lost replica");
                     return false;
@@ -378,7 +399,7 @@ impl<E: Env> Reconciler<E> {
 
     async fn create_log(&self, topic: &TopicImage, index: i32, settings: &TopicSettings) -> Option<Log<E>> {
         let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
-        let (log_dir, config) = (self.node.log_dir.clone(), settings.log.clone());
+        let (log_dir, config) = (self.context.partitions.log_dir.clone(), settings.log.clone());
         let create = move || match log_dir.create_log(identity.clone(), config.clone()) {
             // Left over from an incomplete creation, or damaged.
             Err(OpenError::Exists { .. }) => {
@@ -387,7 +408,7 @@ impl<E: Env> Reconciler<E> {
             }
             other => other,
         };
-        let created: Result<Log<E>, OpenError> = self.node.env.blocking(create).await;
+        let created: Result<Log<E>, OpenError> = self.context.env.blocking(create).await;
         created
             .inspect_err(|error| {
                 tracing::error!(topic = %topic.name, partition = index, %error, "cannot create the log");
@@ -407,8 +428,8 @@ impl<E: Env> Reconciler<E> {
             })
             .map(|(id, index, _)| (id, index))
             .collect();
-        let (env, mut list) = (self.node.env.clone(), self.created.clone());
-        let stored = self.node.env.blocking(move || list.store(env.disk(), created).map(|()| list)).await;
+        let (env, mut list) = (self.context.env.clone(), self.created.clone());
+        let stored = self.context.env.blocking(move || list.store(env.disk(), created).map(|()| list)).await;
         match stored {
             Ok(list) => self.created = list,
             // The partitions work. But if one of them loses its folder, the next start will not notice.
@@ -420,7 +441,7 @@ impl<E: Env> Reconciler<E> {
         let is_incomplete =
             |topic: &&Arc<TopicEntry<E>>| (0..).zip(&topic.slots).any(|place| is_unlisted(topic.id, place));
         self.incomplete = topics.iter().filter(is_incomplete).map(|topic| topic.id).collect();
-        self.node.partitions.store(Arc::new(PartitionTable::new(topics)));
+        self.context.partitions.replace_table(Arc::new(PartitionTable::new(topics)));
     }
 }
 

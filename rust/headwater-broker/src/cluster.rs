@@ -1,0 +1,54 @@
+//! The cluster as this broker sees it: its own registration, the metadata, and the other nodes.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use headwater_controller::{Controller, Peer};
+use headwater_env::Env;
+use headwater_record::Uuid;
+
+use crate::peers::{Peers, Sender};
+
+/// The identity of this broker, and its access to the rest of the cluster.
+pub(crate) struct Cluster<E: Env> {
+    pub(crate) cluster_id: Uuid,
+    /// The node id of this broker.
+    pub(crate) node_id: i32,
+    /// A random id of this process.
+    pub(crate) incarnation: Uuid,
+    broker_epoch: AtomicI64,
+    /// The cluster's metadata.
+    pub(crate) controller: Controller<E>,
+    /// Connections to the other nodes.
+    pub(crate) peers: Peers<E>,
+}
+
+impl<E: Env> Cluster<E> {
+    /// Creates the view of a broker that has not registered yet.
+    pub(crate) fn new(identity: Sender, controller: Controller<E>, peers: Peers<E>) -> Self {
+        let Sender { cluster_id, node_id, incarnation } = identity;
+        Cluster { cluster_id, node_id, incarnation, broker_epoch: AtomicI64::new(-1), controller, peers }
+    }
+
+    /// Returns the epoch of the broker's registration, -1 before it has registered.
+    pub(crate) fn broker_epoch(&self) -> i64 {
+        self.broker_epoch.load(Ordering::Acquire)
+    }
+
+    /// Records that the broker has registered.
+    pub(crate) fn set_broker_epoch(&self, epoch: i64) {
+        self.broker_epoch.store(epoch, Ordering::Release);
+    }
+
+    /// Returns another node, if it is registered.
+    pub(crate) fn peer(&self, node_id: i32) -> Option<Peer> {
+        let image = self.controller.image();
+        Some(Peer { node_id, endpoints: image.brokers.get(node_id)?.endpoints.clone() })
+    }
+
+    /// Returns whether this broker leads partitions that others could lead.
+    pub(crate) fn shares_led_partitions(&self) -> bool {
+        let image = self.controller.image();
+        let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
+        partitions.any(|partition| partition.leader == self.node_id && partition.isr.len() > 1)
+    }
+}

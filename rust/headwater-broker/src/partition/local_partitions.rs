@@ -1,0 +1,104 @@
+//! The partitions of this broker, and how far they reflect the metadata. Only [`reconcile`](crate::reconcile) changes
+//! them.
+
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use headwater_controller::Controller;
+use headwater_env::Env;
+use headwater_log::LogDir;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::{Partition, PartitionTable, Unavailable};
+
+/// The data directory and the current table of its partitions.
+pub(crate) struct LocalPartitions<E: Env> {
+    pub(crate) log_dir: LogDir<E>,
+    table: ArcSwap<PartitionTable<E>>,
+    applied: watch::Sender<u64>,
+    controller: Controller<E>,
+    stop: CancellationToken,
+}
+
+impl<E: Env> LocalPartitions<E> {
+    /// Starts with an empty table.
+    pub(crate) fn new(log_dir: LogDir<E>, controller: Controller<E>, stop: CancellationToken) -> Self {
+        LocalPartitions {
+            log_dir,
+            table: ArcSwap::default(),
+            applied: watch::Sender::new(0),
+            controller,
+            stop,
+        }
+    }
+
+    /// Returns the current partition table. Load it once per request to get a consistent view.
+    pub(crate) fn table(&self) -> Guard<Arc<PartitionTable<E>>> {
+        self.table.load()
+    }
+
+    /// Returns the current partition table, for callers that keep it for long.
+    pub(crate) fn table_owned(&self) -> Arc<PartitionTable<E>> {
+        self.table.load_full()
+    }
+
+    /// Makes `table` the current one.
+    pub(crate) fn replace_table(&self, table: Arc<PartitionTable<E>>) {
+        self.table.store(table);
+    }
+
+    /// Returns a partition that this broker leads.
+    pub(crate) fn led(&self, topic: &str, index: i32) -> Result<Arc<Partition<E>>, Unavailable> {
+        self.led_in(&self.table(), topic, index)
+    }
+
+    /// Returns a partition of `table` that this broker leads. A partition that exists in the metadata but not yet in
+    /// `table` counts as `NotLeader`, which clients retry.
+    pub(crate) fn led_in(
+        &self,
+        table: &PartitionTable<E>,
+        topic: &str,
+        index: i32,
+    ) -> Result<Arc<Partition<E>>, Unavailable> {
+        table.partition(topic, index).cloned().map_err(|error| match error {
+            Unavailable::Unknown if self.is_known(topic, index) => Unavailable::NotLeader,
+            other => other,
+        })
+    }
+
+    fn is_known(&self, topic: &str, index: i32) -> bool {
+        self.controller.image().topics.partition(topic, index).is_some()
+    }
+
+    /// Waits until the partition table reflects all metadata that is committed now, or the broker stops.
+    pub(crate) async fn caught_up(&self) {
+        let index = self.controller.image().index;
+        let mut applied = self.applied.subscribe();
+        tokio::select! {
+            // Cannot fail: `self` owns the sender.
+            _ = applied.wait_for(|applied| *applied >= index) => {}
+            () = self.stop.cancelled() => {}
+        }
+    }
+
+    /// Returns the index of the last metadata image that was applied to the table.
+    pub(crate) fn applied(&self) -> u64 {
+        *self.applied.borrow()
+    }
+
+    /// Returns a receiver that is notified when an image was applied, or existing partitions have changed their roles.
+    pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
+        self.applied.subscribe()
+    }
+
+    /// Records that the table reflects the metadata image with this index.
+    pub(crate) fn set_applied(&self, index: u64) {
+        self.applied.send_replace(index);
+    }
+
+    /// Wakes the receivers of [`watch_applied`](Self::watch_applied).
+    pub(crate) fn notify_roles_changed(&self) {
+        self.applied.send_modify(|_| {});
+    }
+}

@@ -1,0 +1,81 @@
+//! The background tasks of a broker, and the signal that stops them. `docs/tasks.md` lists the tasks.
+
+use std::sync::OnceLock;
+
+use headwater_env::Env;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// Why a broker has stopped without a call of [`stop`](crate::BrokerHandle::stop).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum BrokerFailure {
+    /// Give every node its own data directory and node id.
+    #[error(
+        "node {0} was removed from the cluster or replaced by another machine: start this one with an empty data \
+         directory and another `--node-id`"
+    )]
+    Replaced(i32),
+    /// The metadata contains records of a newer version, or differs from that of the other nodes.
+    #[error("this node can no longer apply the metadata of the cluster: {0}")]
+    Metadata(String),
+}
+
+/// Starts and stops the tasks of one broker.
+pub(crate) struct Tasks<E: Env> {
+    env: E,
+    /// Cancelled when the broker stops.
+    pub(crate) stop: CancellationToken,
+    /// All tasks of the broker. A stop waits for them.
+    pub(crate) tracker: TaskTracker,
+    /// Set before `stop` is cancelled.
+    failure: OnceLock<BrokerFailure>,
+}
+
+impl<E: Env> Tasks<E> {
+    /// Starts without tasks.
+    pub(crate) fn new(env: E) -> Self {
+        Tasks { env, stop: CancellationToken::new(), tracker: TaskTracker::new(), failure: OnceLock::new() }
+    }
+
+    /// Spawns a task that the broker waits for when it stops. The task must end when [`stop`](Self::stop) is
+    /// cancelled.
+    pub(crate) fn spawn<F>(&self, name: &'static str, future: F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        drop(self.env.spawn(name, self.tracker.track_future(future)));
+    }
+
+    /// Spawns a task that is dropped when the broker stops.
+    pub(crate) fn spawn_until_stop(
+        &self,
+        name: &'static str,
+        future: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let stop = self.stop.clone();
+        self.spawn(name, async move {
+            tokio::select! { biased;
+                () = stop.cancelled() => {}
+                () = future => {}
+            }
+        });
+    }
+
+    /// Stops the tasks of the broker because it cannot continue.
+    pub(crate) fn fail(&self, failure: BrokerFailure) {
+        tracing::error!(%failure, "stopping");
+        self.failure.get_or_init(|| failure);
+        self.stop.cancel();
+    }
+
+    /// Returns why the broker has stopped by itself, if so.
+    pub(crate) fn failure(&self) -> Option<BrokerFailure> {
+        self.failure.get().cloned()
+    }
+
+    /// Waits until all tasks have ended, after [`stop`](Self::stop) was cancelled.
+    pub(crate) async fn join(&self) {
+        self.tracker.close();
+        self.tracker.wait().await;
+    }
+}
