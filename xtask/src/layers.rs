@@ -1,5 +1,5 @@
 //! `cargo xtask layers`: checks that each crate imports only from lower layers, and that only one crate imports each
-//! heavy dependency.
+//! heavy dependency. Also checks that the broker's top-level modules form no import cycle.
 //!
 //! Development dependencies are exempt. ARCHITECTURE.md explains the layers.
 
@@ -7,6 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
+
+use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
 const LAYERS: [(&str, u8); 11] = [
@@ -50,9 +52,10 @@ pub fn run(root: &Path) -> Result<(), String> {
     let metadata: Value =
         serde_json::from_slice(&output.stdout).map_err(|e| format!("cargo metadata: {e}"))?;
     let imports = imports(&metadata);
-    let findings: Vec<String> = imports.iter().filter_map(|(from, to)| violation(from, to)).collect();
+    let mut findings: Vec<String> = imports.iter().filter_map(|(from, to)| violation(from, to)).collect();
+    findings.extend(module_cycles::check(&root.join("rust/headwater-broker/src"))?);
     if findings.is_empty() {
-        println!("all {} imports respect the layers", imports.len());
+        println!("all {} imports respect the layers, and the broker's modules form no cycle", imports.len());
         return Ok(());
     }
     Err(findings.join("\n"))

@@ -7,5 +7,6 @@ pub mod codegen;
 mod emit;
 pub mod features;
 pub mod layers;
+mod module_cycles;
 pub mod schema;
 pub mod tidy;
