@@ -243,6 +243,8 @@ class Bench:
         return {"average": average, "median": median, "99th": high}
 
     def run(self, tool: str, arguments: list[object]) -> str:
+        # Otherwise the kernel writes the records of an earlier run during this one, and fsyncs wait for seconds.
+        os.sync()
         return self.tools.run("run", TOOLS + tool, *map(str, arguments))
 
 
