@@ -109,6 +109,7 @@ pub fn writing<D: Disk>(disk: &D, root: &Path) {
     assert_eq!(content(&file), b"abXYeghi\0\0!", "a gap of zeros");
     good(file.write_all_at(b"", 100), "write nothing");
     assert_eq!(good(file.len(), "len"), 11, "no change");
+    good(file.write_back(4, 1 << 20), "write back beyond the end");
     good(file.sync(), "sync");
     assert_eq!(content(&file), b"abXYeghi\0\0!", "sync does not change the content");
 }

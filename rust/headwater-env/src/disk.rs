@@ -153,6 +153,10 @@ pub trait DiskFile: Send + Sync + 'static {
     /// even if a second attempt succeeds. Stop using the file then.
     fn sync(&self) -> io::Result<()>;
 
+    /// Writes a range from the page cache to the disk and waits for it, or does nothing if the system cannot. This makes
+    /// the next [`DiskFile::sync`] shorter, but nothing durable. Treat an error like an error of `sync`.
+    fn write_back(&self, position: u64, length: u64) -> io::Result<()>;
+
     /// Makes writes through this handle bypass the page cache, if the file system supports it. They then wait for the
     /// disk, and still need [`DiskFile::sync`]. Do not read through this handle afterwards.
     ///

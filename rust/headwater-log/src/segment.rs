@@ -38,6 +38,8 @@ pub(crate) struct Segment<E: Env> {
     size: AtomicU64,
     /// Bytes on stable storage, in the file or in the journal. Only maintained while the segment is active.
     durable: AtomicU64,
+    /// The size at the last sync of the file. Only a hint for background writes.
+    synced: AtomicU64,
     /// The open file while the segment is active or not yet synced.
     pinned: Mutex<Option<Arc<DiskFileOf<E>>>>,
     /// Whether the files were closed for good, so that readers must not leave them in the descriptor cache.
@@ -146,6 +148,7 @@ impl<E: Env> Segment<E> {
             folder: Arc::clone(folder),
             size: AtomicU64::new(size),
             durable: AtomicU64::new(0),
+            synced: AtomicU64::new(0),
             pinned: Mutex::new(pinned),
             is_released: AtomicBool::new(false),
             indexes: RwLock::new(indexes),
@@ -220,6 +223,10 @@ impl<E: Env> Segment<E> {
 
     pub(crate) fn set_durable(&self, bytes: u64) {
         self.durable.store(bytes, Ordering::Release);
+    }
+
+    pub(crate) fn synced(&self) -> u64 {
+        self.synced.load(Ordering::Relaxed)
     }
 
     pub(crate) fn path(&self, kind: FileKind) -> PathBuf {
@@ -591,10 +598,11 @@ impl<E: Env> Segment<E> {
         Ok(())
     }
 
-    /// Syncs the log file.
+    /// Syncs the log file. Calls must not overlap, because only one of them would report an error.
     pub(crate) fn sync_log(&self, context: &Context<E>) -> Result<(), StorageError> {
-        let file = self.pin(context)?;
+        let (file, size) = (self.pin(context)?, self.size());
         file.sync().map_err(|error| context.fsync_failed(&self.path(FileKind::Log), error))?;
+        self.synced.store(size, Ordering::Relaxed);
         Counters::add(&context.counters.fsyncs, 1);
         Ok(())
     }

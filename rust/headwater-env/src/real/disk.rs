@@ -1,7 +1,7 @@
 //! The real file system.
 //!
 //! Differences between platforms: `sync` is fdatasync on Linux and F_FULLFSYNC on macOS, where fsync leaves data in
-//! the drive's cache. Only Linux has direct I/O.
+//! the drive's cache. Only Linux has direct I/O and `write_back`.
 
 #![expect(clippy::disallowed_methods, reason = "this module implements file access")]
 
@@ -158,6 +158,28 @@ impl DiskFile for RealFile {
     #[cfg(target_os = "macos")]
     fn sync(&self) -> io::Result<()> {
         Ok(rustix::fs::fcntl_fullfsync(&self.0)?)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn write_back(&self, position: u64, length: u64) -> io::Result<()> {
+        use std::os::fd::AsRawFd;
+        let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+        let (position, length) = (position.cast_signed(), length.cast_signed());
+        // SAFETY: the descriptor is open, and the call takes no pointers.
+        if unsafe { libc::sync_file_range(self.0.as_raw_fd(), position, length, flags) } == 0 {
+            return Ok(());
+        }
+        let error = io::Error::last_os_error();
+        match error.raw_os_error() {
+            // Some sandboxes do not implement the call, or forbid it.
+            Some(libc::ENOSYS | libc::EOPNOTSUPP | libc::EINVAL | libc::EPERM | libc::EINTR) => Ok(()),
+            _ => Err(error),
+        }
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
+        Ok(())
     }
 
     fn enable_direct_io(&self) -> usize {

@@ -267,6 +267,11 @@ impl DiskFile for SimFile {
         self.disk.world()?.sync(&self.path, self.node)
     }
 
+    fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
+        // A power failure already keeps any part of the data that is not synced.
+        self.disk.world().map(drop)
+    }
+
     fn enable_direct_io(&self) -> usize {
         // Small blocks, because tests use small files and disks.
         64

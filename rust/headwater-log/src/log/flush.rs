@@ -124,15 +124,6 @@ impl<E: Env> Log<E> {
         Ok(FlushPlan::Tail(Tail { log: self.clone(), segment, file, range, end }))
     }
 
-    /// Syncs all files, so that the journal is no longer needed. Most of the data is written without the flush lock, so
-    /// that other flushes do not wait for it. Blocking.
-    pub(crate) fn sync_files(&self) -> Result<(), StorageError> {
-        self.0.check_open()?;
-        let active = Arc::clone(&self.0.state().active);
-        active.sync_log(&self.0.context)?;
-        self.flush().map(drop)
-    }
-
     /// Flushes as much as the configuration requires. Without `headwater.flush` these are the sealed segments, which moves
     /// the recovery point to the start of the active one.
     ///

@@ -21,6 +21,7 @@ mod repair;
 mod retain;
 mod search;
 mod truncate;
+mod write_back;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_env::{Disk, Env};
-use headwater_log::{Log, LogDir, LogIdentity, OpenDirError, Origin, StorageError};
+use headwater_log::{
+    Log, LogConfig, LogDir, LogDirOptions, LogIdentity, OpenDirError, Origin, Placement, StorageError,
+};
 use headwater_record::TopicPartition;
 
 use crate::faults::{append, start};
@@ -111,9 +113,8 @@ fn without_space_to_restore_records_the_journal_is_kept() {
             drop((log, directory));
             let env = env.power_cut().await;
             env.disk().fail(Fault::new(Operation::Write, ErrorKind::StorageFull).on(".log"));
-            let directory =
-                LogDir::open(env.clone(), "/data".as_ref(), headwater_log::LogDirOptions::new(1)).unwrap();
-            match directory.load(|_| headwater_log::Placement::Ignore).await {
+            let directory = LogDir::open(env.clone(), "/data".as_ref(), LogDirOptions::new(1)).unwrap();
+            match directory.load(|_| Placement::Ignore).await {
                 Ok(_) => {} // The segment had survived completely.
                 Err(OpenDirError::Storage(StorageError::StorageFull { .. })) => {}
                 Err(error) => panic!("{error}"),
@@ -138,5 +139,48 @@ fn a_log_without_new_records_does_not_keep_waiting_for_space() {
         env.disk().unfill();
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert!(!log.is_waiting_for_space());
+    });
+}
+
+/// Appends until the first file of the journal is full, which starts a background sync of about 1 MiB.
+async fn fill_journal(env: &SimEnv, fault: Option<Fault>) -> (LogDir<SimEnv>, Log<SimEnv>) {
+    let options = LogDirOptions { journal_file_bytes: 1 << 20, ..LogDirOptions::new(1) };
+    let directory = LogDir::open(env.clone(), "/data".as_ref(), options).unwrap();
+    directory.load(|_| Placement::Ignore).await.unwrap();
+    let config = LogConfig { segment_bytes: 1 << 30, ..small() };
+    let log = directory.create_log(LogIdentity::new("flights", TOPIC_ID, 0), config).unwrap();
+    append(&log).unwrap();
+    settle().await;
+    if let Some(fault) = fault {
+        env.disk().fail(fault);
+    }
+    let large = batch(1000, 2000);
+    for _ in 0..=(1 << 20) / large.len() {
+        log.append_as_leader(large.clone(), 0, Origin::Client, 0).unwrap();
+        settle().await;
+    }
+    (directory, log)
+}
+
+#[test]
+fn segments_are_synced_when_a_file_of_the_journal_is_full() {
+    sim::run(1, |env| async move {
+        let (_directory, log) = fill_journal(&env, None).await;
+        assert_eq!(log.recovery_point(), log.log_end());
+    });
+}
+
+#[test]
+fn a_failed_background_sync_stops_writes_and_loses_nothing() {
+    sim::run(1, |env| async move {
+        let fault = Fault::new(Operation::Sync, ErrorKind::Other).on(".log");
+        let (directory, log) = fill_journal(&env, Some(fault)).await;
+        assert!(directory.failure().is_some());
+        let acknowledged = log.flushed();
+        assert!(log.recovery_point() < acknowledged);
+        drop((log, directory));
+        let env = env.power_cut().await;
+        let (_directory, loaded) = start(&env).await;
+        assert_eq!(loaded.logs[0].0.log_end(), acknowledged);
     });
 }

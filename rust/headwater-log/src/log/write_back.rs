@@ -1,0 +1,42 @@
+//! Syncing a log in the background, after its records have become durable through the journal.
+
+use std::sync::Arc;
+
+use headwater_env::{Disk, DiskFile, Env, OpenMode};
+
+use super::Log;
+use crate::context::Counters;
+use crate::descriptors::FileKind;
+use crate::error::StorageError;
+
+/// Bytes that are sent to the disk at once. Writes of the journal, and with them all producers, wait behind each piece.
+const PIECE_BYTES: u64 = 512 << 10;
+
+impl<E: Env> Log<E> {
+    /// Syncs all files, so that the journal is no longer needed. Blocking.
+    pub(crate) fn sync_files(&self) -> Result<(), StorageError> {
+        self.0.check_open()?;
+        self.write_back()?;
+        self.flush().map(drop)
+    }
+
+    /// Writes the active segment to the disk in pieces and without the flush lock, so that the next flush has little to
+    /// do. Durability does not depend on this.
+    fn write_back(&self) -> Result<(), StorageError> {
+        let context = &self.0.context;
+        let active = Arc::clone(&self.0.state().active);
+        let unsynced = active.synced()..active.size();
+        if unsynced.end < unsynced.start + PIECE_BYTES {
+            return Ok(());
+        }
+        // Linux reports a failed write once per open file. With the segment's own handle, this thread could take the
+        // error from a concurrent flush, which would then acknowledge lost records.
+        let path = active.path(FileKind::Log);
+        let Ok(file) = context.env.disk().open(&path, OpenMode::ReadWrite) else { return Ok(()) };
+        let mut pieces = unsynced.step_by(PIECE_BYTES as usize);
+        let written = pieces.try_for_each(|start| file.write_back(start, PIECE_BYTES));
+        written.and_then(|()| file.sync()).map_err(|error| context.fsync_failed(&path, error))?;
+        Counters::add(&context.counters.fsyncs, 1);
+        Ok(())
+    }
+}
