@@ -53,7 +53,7 @@ use crate::server::Server;
 use crate::start_error::StartError;
 use crate::tasks::BrokerFailure;
 
-/// How many logs are opened at the same time for each recovery thread of Kafka. They mostly wait for the disk.
+/// Logs opened concurrently per configured recovery thread. Opening a log mostly waits for the disk.
 const LOGS_PER_RECOVERY_THREAD: usize = 8;
 
 /// Starts brokers.

@@ -23,8 +23,8 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::tasks::Tasks;
 
-/// How long responses wait in any case. The connections of a failed broker to its clients and to other brokers close at
-/// the same time, so a client's request can arrive before this broker has processed the closed connection.
+/// The minimum delay of a response. A failed broker's connections to clients and to other brokers close at the same
+/// time, so a client's request can arrive before this broker has processed the closed connection.
 const DETECTION_TIME: Duration = Duration::from_millis(2);
 /// How long responses wait for the result of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);

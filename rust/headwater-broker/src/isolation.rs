@@ -67,8 +67,8 @@ impl<E: Env> SessionExpiry<E> {
         self.expires_at.send_replace(None);
     }
 
-    /// Brings the metadata up to date after an interruption, so that no coordinator is loaded again that another broker
-    /// has taken over. Returns false if the quorum cannot be reached.
+    /// Updates the metadata after an interruption, so that this broker does not reload a coordinator that another
+    /// broker has taken over. Returns false if the quorum cannot be reached.
     async fn has_current_metadata(&self) -> bool {
         let cluster = &self.cluster;
         let image = cluster.controller.image();

@@ -40,7 +40,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 const JOINING_FILE: &str = "joining.id";
 const JOINING_FILE_BYTES_MAX: usize = 64;
 
-/// The result of the search.
+/// Whether the node creates a cluster or has joined one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Way {
     /// The node creates the cluster.

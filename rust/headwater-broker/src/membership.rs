@@ -26,11 +26,11 @@ use crate::start_error::StartError;
 /// Contains the boot id of the machine when the broker last started.
 const BOOT_FILE: &str = ".headwater-boot-id";
 const BOOT_ID_BYTES_MAX: usize = 1024;
-/// The pause between two requests to other nodes to register this one.
+/// The interval between attempts to register through other nodes.
 const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a starting or stopping broker waits for the controller. If all nodes stop at once, none answers.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long it waits for other brokers to take over its partitions.
+/// How long a stopping broker waits for other brokers to take over its partitions.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of voters in the metadata quorum of a cluster with three or more nodes.

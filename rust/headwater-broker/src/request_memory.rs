@@ -18,7 +18,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// The largest tiny request, in bytes.
 pub(crate) const TINY_BYTES_MAX: usize = 8 * 1024;
-/// The part of the memory that only small requests can use: one in so many bytes.
+/// `1 / SMALL_SHARE` of the memory is reserved for small requests.
 const SMALL_SHARE: usize = 8;
 /// How many small requests always fit into their part.
 const SMALL_REQUESTS_MIN: usize = 32;
@@ -44,7 +44,7 @@ struct Part {
 }
 
 impl RequestMemory {
-    /// Creates a memory of `bytes`.
+    /// Creates a budget of `bytes`.
     pub(crate) fn new(bytes: usize) -> RequestMemory {
         // A request can take at most u32::MAX permits at once, so more would be useless.
         let bytes = bytes.min(Semaphore::MAX_PERMITS).min(u32::MAX as usize);

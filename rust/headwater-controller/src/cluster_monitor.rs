@@ -436,7 +436,8 @@ fn wanted_voters(
         let Some((raft_id, _)) = spare.next() else { break };
         wanted.insert(*raft_id);
     }
-    // An even number tolerates no more failures than the odd one below it, but fewer voters than that tolerate fewer.
+    // Prefer an odd number of voters: an even number tolerates no more failures than the odd number below it. Going
+    // below that odd number would tolerate fewer.
     let remaining = voters.intersection(current).count();
     if wanted.len() == target && target + 1 >= remaining { wanted } else { voters }
 }

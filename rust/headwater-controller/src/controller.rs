@@ -374,7 +374,8 @@ impl<E: Env> Controller<E> {
             Some(broker) if broker.epoch > session.epoch => SessionReply::Replaced,
             None if image.index >= session.epoch.cast_unsigned() => SessionReply::Replaced,
             _ => {
-                // Even without a majority. Otherwise all sessions would have expired when it returns.
+                // Extend the session even without a majority. Otherwise all sessions would have expired by the time the
+                // majority is back.
                 let leader = (self.inner.env.now(), image.index);
                 match self.inner.suspects.extend_session(session.node_id, session.metadata_index, leader) {
                     true => SessionReply::Alive { wall_ms: self.inner.env.wall_ms() },
@@ -600,7 +601,7 @@ impl<E: Env> Controller<E> {
         command: Arc<Command>,
     ) -> Result<Decided, ProposeError> {
         if let Command::SetBrokerState { node_id, .. } = *command {
-            // Its first heartbeat may come much later.
+            // Start the session now, because the broker's first heartbeat may come much later.
             self.inner.suspects.start_session(node_id, self.inner.env.now());
         }
         if let Some(leaving) = command.leaving_broker() {

@@ -61,7 +61,7 @@ pub(crate) struct Forwarded {
     pub(crate) command: Vec<u8>,
 }
 
-/// The response of the node that the sender took for the leader.
+/// The response to a command that was forwarded to the presumed leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     /// The command was executed. The reply is valid for every image from `index` on.

@@ -15,8 +15,8 @@ use crate::descriptors::DescriptorCache;
 use crate::error::{DirectoryFailure, StorageError};
 use crate::log_dir::Shared;
 
-/// Exists in a data directory after a failed fsync. It need not survive a restart of the system, because the data does not
-/// either.
+/// Marks a data directory in which an fsync has failed. The marker need not survive a reboot, because a reboot also
+/// discards the unsynced data in the page cache.
 pub(crate) const FAILED_FSYNC_FILE: &str = ".headwater-failed-fsync";
 
 /// Passed to every log of a directory.

@@ -9,8 +9,8 @@
 //! changed. A partition that returned records moves to the end of the queue, so that the byte limit does not starve
 //! the others.
 //!
-//! The session of a follower can have thousands of partitions, most of which never change. A partition that the follower
-//! has completely is not read again until it is marked as changed, or the request contains it.
+//! The session of a follower can have thousands of partitions, most of which never change. Once the follower has caught
+//! up on a partition, it is not read again until it is marked as changed or a request lists it.
 //!
 //! This module does no I/O, and time is passed as an argument.
 
@@ -28,12 +28,12 @@ use crate::partition::PendingPartitions;
 /// A session that was unused for this long can be replaced by a new one.
 const STALE_AFTER_MS: i64 = 120_000;
 
-/// The number of partitions in all sessions. Each uses about 300 bytes. Clients without a session work too, but send all
-/// their partitions with each request.
+/// The limit on partitions across all sessions. Each uses about 300 bytes. Clients without a session still work, but
+/// send all their partitions with each request.
 const PARTITIONS_MAX: usize = 500_000;
 
-/// The shortest time between two checks of the partitions that a follower has completely. An idle follower sends requests
-/// less often. Without this limit, each request of a busy one would cause work for all partitions.
+/// The minimum interval between checks of a follower's caught-up partitions. An idle follower fetches less often than
+/// this. Without the limit, each request of a busy follower would cause work for all partitions.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The epoch of a request without a session, which also closes an existing one.
@@ -141,7 +141,7 @@ impl Kind {
         }
     }
 
-    /// Returns the partitions to read after those in `changed` have changed. `last` were read before.
+    /// Returns the partitions to read next, given those of the previous read (`last`) and those that have `changed`.
     pub(crate) fn read_again(
         &self,
         last: impl Iterator<Item = Wanted>,

@@ -1,4 +1,4 @@
-//! Sends clients away from a broker that is [cut off](crate::isolation) from the cluster.
+//! Disconnects the clients of a broker that is [cut off](crate::isolation) from the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use headwater_env::Env;
 
 use crate::server::Server;
 
-/// When clients are disconnected after the session of this broker has expired, as pauses. Other brokers take over at once, or,
-/// if this one also led the metadata quorum, after another session timeout.
+/// The delay before each round of disconnections, once this broker's session has expired. Other brokers take over
+/// immediately, or after another session timeout if this one also led the metadata quorum.
 const DISCONNECTIONS: [Duration; 5] = [
     Duration::from_millis(500),
     Duration::from_secs(1),

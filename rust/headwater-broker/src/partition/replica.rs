@@ -128,8 +128,8 @@ struct Follower {
     durable: i64,
     log_start: i64,
     can_write: bool,
-    /// The latest time at which the follower is known to have been caught up with the leader. `None` if it was not since
-    /// it left the ISR.
+    /// When the follower was last known to be caught up with the leader. `None` if it has not caught up since it left
+    /// the ISR.
     caught_up_at: Option<Instant>,
     /// The leader's log end at `mark_at`, the time of an earlier fetch. A follower that reaches it was caught up at that
     /// time.

@@ -176,7 +176,7 @@ impl<E: Env> Reconciler<E> {
         self.image = image;
     }
 
-    /// Returns whether a topic has partitions that are not in the table, or replicas that this broker got or lost.
+    /// Returns whether a topic has partitions missing from the table, or replicas that moved to or from this broker.
     fn has_other_replicas(&self, table: &PartitionTable<E>, topic: &TopicImage) -> bool {
         let Some(entry) = table.topic_by_id(topic.id) else { return true };
         let is_changed = |(slot, partition): (&Slot<E>, &Arc<PartitionImage>)| {
@@ -186,7 +186,7 @@ impl<E: Env> Reconciler<E> {
             || entry.slots.iter().zip(&topic.partitions).any(is_changed)
     }
 
-    /// Deletes and creates the replicas of `topics` that this broker lost or got, and replaces the partition table.
+    /// Deletes replicas of `topics` that moved away, creates newly assigned ones, and replaces the partition table.
     async fn change_table(
         &mut self,
         image: &MetadataImage,

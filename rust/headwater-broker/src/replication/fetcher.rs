@@ -107,7 +107,7 @@ impl<E: Env> Fetcher<E> {
     /// Passes the positions of the partitions to the session.
     fn update_session(&mut self) {
         let now = self.context.env.now();
-        // Those that can be written again have to be checked as well.
+        // Also check partitions that found the disk full: their next attempt may be due.
         self.unsettled.extend(self.full.keys());
         self.resting.retain(|_, until| *until > now);
         self.full.retain(|_, until| *until > now);

@@ -7,7 +7,7 @@
 //!    └── an error, or no response ◀──────┘
 //! ```
 //!
-//! The leader remembers the partitions of the session and only returns those with news. After an error or a lost response,
+//! The leader remembers the partitions of the session and only returns those that changed. After an error or a lost response,
 //! the two sides may disagree about the session, so the next request starts a new one. The same happens if the leader has
 //! no room for a session. There is no I/O here.
 
@@ -219,7 +219,7 @@ mod tests {
         ((request.session_id, request.session_epoch), partitions, forgotten)
     }
 
-    /// Returns a session with partitions 0 to 2, of which the leader knows.
+    /// Returns an established session with partitions 0 to 2.
     fn open() -> FetchSession {
         let mut session = FetchSession::default();
         (0..3).for_each(|index| session.set((Uuid::ZERO, index), at(5)));

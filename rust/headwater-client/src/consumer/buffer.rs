@@ -81,8 +81,7 @@ impl Answer {
         self.bytes.len()
     }
 
-    /// Cuts off what a poll may return, starting at `offset`. If there are no visible records, only the position
-    /// advances.
+    /// Takes the records that a poll may return, starting at `offset`. If none are visible, only the position advances.
     pub(super) fn cut(
         &mut self,
         partition: &TopicPartition,

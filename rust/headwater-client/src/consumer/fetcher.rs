@@ -558,8 +558,8 @@ impl Fetcher {
         false
     }
 
-    /// Handles that the log differs from what was read, because an unclean leader election has truncated it. Continues
-    /// where the difference begins (KIP-320).
+    /// Handles a log that an unclean leader election has truncated: continues at the offset where it diverges from the
+    /// fetched records (KIP-320).
     fn diverged(&self, state: &mut State, name: &TopicPartition, common: &EpochEndOffset, pause: Instant) {
         let Some(partition) = state.partitions.get_mut(name) else { return };
         // A follower may lag behind: ask the leader.

@@ -149,7 +149,7 @@ impl Consumer {
     /// `metadata.max.age.ms`).
     pub fn subscribe_pattern(&self, pattern: &str) -> Result<(), ClientError> {
         let regex = regex::Regex::new(&format!("^(?:{pattern})$")).map_err(|error| {
-            // The error is a drawing of several lines; only the last one contains the reason.
+            // The regex error spans several lines; only the last one contains the reason.
             let error = error.to_string();
             let reason = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
             ClientError::Misuse(format!("invalid regular expression {pattern:?}: {reason}"))

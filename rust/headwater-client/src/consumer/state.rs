@@ -166,8 +166,8 @@ impl PartitionState {
         self.committable = Some(found);
     }
 
-    /// Drops what was fetched, because the log differs from it after `end`. Positions after `end` move back to it, and no
-    /// position keeps a later epoch, to which the broker would object again.
+    /// Drops the fetched data, because the log diverges after `end`. Caps the offset and epoch of each position at
+    /// `end`; with a later epoch, the broker would report the divergence again.
     pub(super) fn truncate(&mut self, end: Reached) {
         let back = |reached: Reached| Reached {
             offset: reached.offset.min(end.offset),

@@ -148,14 +148,14 @@ fn elect(partition: &PartitionImage, isr: &[i32], eligible: &[i32], event: &Even
         .map_or(Leader::None, Leader::Unclean)
 }
 
-/// Returns whether a topic prefers an incomplete leader to none.
+/// Returns whether a topic allows unclean leader elections.
 pub(crate) fn allows_unclean(image: &MetadataImage, policy: &dyn ConfigPolicy, topic: &str) -> bool {
     is_enabled(image, policy, topic, UNCLEAN_ELECTION).unwrap_or(false)
 }
 
-/// Returns the records for brokers that no longer take part: they leave each ISR, and their partitions get other leaders.
-/// `loss` returns what the replica of `node_id`, one of them, has lost. With `can_stay` it still leads partitions that no
-/// other broker can lead.
+/// Returns the records that remove departing brokers from each ISR and elect new leaders for their partitions.
+/// `node_id` is one of these brokers, and `loss` returns what its replica has lost. With `can_stay`, it keeps leading
+/// partitions that no other broker can lead.
 pub(crate) fn on_departure(
     image: &MetadataImage,
     policy: &dyn ConfigPolicy,

@@ -43,7 +43,7 @@ pub enum ReplicaTarget {
         /// Whether their number can differ from the current one.
         may_change_count: bool,
     },
-    /// Those that one partition had before its current reassignment, which is cancelled.
+    /// Cancels the reassignment of one partition and restores its previous replicas.
     Former {
         /// Its index.
         index: i32,
@@ -180,8 +180,8 @@ pub(super) fn retarget(
     let former = former(partition);
     let abandoned = others(&partition.adding, target);
     let replicas = [target, &others(&partition.replicas, target)].concat();
-    // A replica that was removed earlier returns with an empty log. Its late messages from before must not count, and they
-    // belong to an older epoch.
+    // A replica that was removed earlier returns with an empty log. Delayed messages from before its removal must be
+    // ignored; they carry an older epoch.
     let has_new = target.iter().any(|id| !partition.replicas.contains(id));
     let next = PartitionImage {
         leader_epoch: partition.leader_epoch + i32::from(has_new),

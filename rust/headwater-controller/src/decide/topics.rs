@@ -12,7 +12,7 @@ use crate::error::TopicError;
 use crate::image::{BrokersImage, ConfigResource, MetadataImage, TopicImage};
 use crate::records::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
 
-/// The default replication factor, if there are as many brokers.
+/// The default replication factor, if the cluster has enough brokers.
 const REPLICATION_FACTOR_DEFAULT: usize = 3;
 
 /// The maximum number of partitions that one request may create over all its topics, as in Kafka.

@@ -11,7 +11,7 @@ use headwater_record::Uuid;
 
 use crate::records::{CompletedRecord, MetadataRecord};
 
-/// Maximum number of stored replies. A node gives up a command long before so many others have been executed.
+/// Maximum number of stored replies. A node stops retrying a command long before its reply is evicted.
 const REQUESTS_MAX: usize = 512;
 /// Maximum size of stored replies in bytes; the newest one is always kept.
 const REPLY_BYTES_MAX: usize = 1 << 20;

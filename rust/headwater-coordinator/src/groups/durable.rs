@@ -102,7 +102,7 @@ pub(crate) struct DurableState {
     offset_count: usize,
 }
 
-/// What a replayed record changed, where the live state must follow.
+/// A change made by a replayed record that must also be applied to the live state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Touched {
     Nothing,

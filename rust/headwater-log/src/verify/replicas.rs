@@ -1,9 +1,9 @@
-//! Comparing the replicas of each partition, which lie in the directories of a cluster's stopped nodes.
+//! Compares the replicas of each partition across the data directories of a stopped cluster.
 //!
 //! Replicas hold the same batches at the same offsets, except where that is expected:
 //! - Compaction rewrites batches on each node at its own pace, so the comparison starts above what was compacted.
 //! - A follower may have been behind, so the comparison ends where the shorter log ends.
-//! - A leader that failed may hold records that reached no other node. The next start cuts them off.
+//! - A leader that failed may hold records that reached no other node. The next start truncates them.
 //!
 //! Only batch headers are read: [`verify_directory`](super::verify_directory) compares the checksums with the records.
 
@@ -55,7 +55,7 @@ pub fn compare_replicas<D: Disk>(disk: &D, directories: &[PathBuf]) -> io::Resul
     Ok(report)
 }
 
-/// Reads all replicas side by side. One that ends or differs from the first takes no further part.
+/// Reads all replicas side by side. Stops reading a replica when it ends or differs from the first one.
 fn compare<D: Disk>(
     partition: &TopicPartition,
     mut replicas: Vec<Replica<'_, D>>,
@@ -89,9 +89,9 @@ fn compare<D: Disk>(
     Ok(())
 }
 
-/// How bad a difference is, and its description. A leader epoch has one leader, so two batches of the same epoch at the
-/// same offset are never right, and neither are two below the high watermarks of both replicas. Any other difference is
-/// the end of a log that never reached the other replicas.
+/// Returns the severity and description of a difference. Two different batches at the same offset are an error if they
+/// have the same leader epoch (an epoch has only one leader), or are below the high watermarks of both replicas. Any
+/// other difference is an unreplicated log tail.
 fn difference<D: Disk>(
     partition: &TopicPartition,
     (replica, batch): (&Replica<'_, D>, &Batch),
@@ -108,7 +108,7 @@ fn difference<D: Disk>(
         describe(other_header)
     );
     if !is_error {
-        what.push_str("; the next start cuts off what was not replicated");
+        what.push_str("; the next start truncates the unreplicated records");
     }
     (if is_error { Severity::Error } else { Severity::Note }, what)
 }
@@ -174,13 +174,13 @@ impl<'d, D: Disk> Replica<'d, D> {
         })
     }
 
-    /// The offset from which on this replica has every batch as the leader wrote it.
+    /// Returns the offset from which this replica has every batch as the leader wrote it.
     fn comparable_from(&self) -> i64 {
         let first = self.segments.front().copied().unwrap_or(0);
         first.max(self.hints.log_start).max(self.hints.cleaned)
     }
 
-    /// The next batch that begins at `start` or above; `None` at the end of the log and at damage.
+    /// Returns the next batch that begins at or after `start`; `None` at the end of the log or at a damaged batch.
     fn next_from(&mut self, start: i64) -> io::Result<Option<Batch>> {
         while self.segments.get(1).is_some_and(|next| *next <= start) {
             self.segments.pop_front();

@@ -502,7 +502,7 @@ fn idle_logs_are_opened_without_fsyncs() {
         let before = syncs();
         let (_directory, loaded) = start(&env).await;
         assert_eq!(loaded.logs.len(), LOGS as usize);
-        // Those of the directory's own files.
+        // Only the data directory's own files are synced, not those of each log.
         assert!(syncs() - before < 15, "{} fsyncs", syncs() - before);
     });
 }

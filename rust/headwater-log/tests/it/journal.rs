@@ -1,4 +1,4 @@
-//! The journal: one fsync for all partitions, and what a power failure leaves of records that only it has.
+//! The journal: one fsync for all partitions, and recovery of journaled records after a power failure.
 
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Comparing the replicas of a partition that lie in several directories.
+//! Comparing the replicas of a partition across several data directories.
 
 use std::path::{Path, PathBuf};
 

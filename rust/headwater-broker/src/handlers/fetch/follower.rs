@@ -59,8 +59,8 @@ pub(super) async fn read_or_wait<E: Env>(
     let mut has_changed = false;
     loop {
         let found = read_all(&call.context, call.partitions(), wanted, bounds);
-        // A new log start is only reported at once when it changes: a follower cannot apply it before its high watermark
-        // has reached it, and would repeat its request without a pause.
+        // A new log start only ends the wait if a partition changed during this request. A follower cannot apply it
+        // until its high watermark has reached it, so always responding immediately would cause a busy loop.
         if wait.is_zero() || is_enough(&found, bounds) || (has_changed && found.iter().any(has_new_start)) {
             return found;
         }

@@ -97,8 +97,8 @@ impl<'a> Layout<'a> {
         change: impl Fn(&mut Vec<i32>, i32, i32) -> Option<()>,
     ) {
         let mut load = self.load(counted);
-        // Pairs without a possible change. Trying one takes long with many partitions, so they are not tried again while
-        // others work.
+        // Pairs of nodes between which nothing could be moved. An attempt is slow with many partitions, so these are
+        // skipped while other pairs make progress.
         let mut stuck = BTreeSet::new();
         let mut has_changed = false;
         loop {
@@ -136,7 +136,7 @@ impl<'a> Layout<'a> {
     }
 }
 
-/// Returns the node for another replica: in a rack without one if possible, and there the one with the fewest replicas.
+/// Returns the node with the fewest replicas, preferring racks that have no replica of this partition yet.
 fn choose(nodes: &[Node], load: &BTreeMap<i32, usize>, replicas: &[i32]) -> Option<i32> {
     let free = nodes.iter().filter(|node| !replicas.contains(&node.id));
     let rank = |node: &&Node| {

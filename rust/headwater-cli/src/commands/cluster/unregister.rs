@@ -7,7 +7,7 @@ use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 
-/// Remove a stopped node from the cluster for good
+/// Remove a stopped node from the cluster permanently
 ///
 /// Move its replicas to other nodes first, with `headwater cluster rebalance --drain NODE`. Its node id becomes free.
 #[derive(Debug, Args)]
