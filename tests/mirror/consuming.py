@@ -104,7 +104,7 @@ def iteration_stops(kafka: Any, at: Any) -> Any:
 
 
 @example
-def iteration_counts_what_it_handed_out(kafka: Any, at: Any) -> Any:
+def iteration_counts_returned_records(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "iteration_counts")
     fill(kafka, at, topic, 20)
     consumer, partition = assigned(kafka, at, topic, group_id="iteration_counts")

@@ -295,7 +295,7 @@ def idempotence_gives_way(kafka: Any, at: Any) -> Any:
 
 
 @example
-def nobody_there(kafka: Any, at: Any) -> Any:
+def clients_without_a_broker(kafka: Any, at: Any) -> Any:
     wanted = {"bootstrap_servers": "127.0.0.1:1", "bootstrap_timeout_ms": 300}
     return [outcome(of, **wanted) for of in (kafka.KafkaProducer, kafka.KafkaConsumer, kafka.KafkaAdminClient)]
 

@@ -20,7 +20,7 @@ SMALL = {"offsets.topic.num.partitions": 1, "transaction.state.log.num.partition
 
 
 class SmallBroker:
-    """In the place of `headwater.Broker`: makes one with small internal topics."""
+    """Replaces `headwater.Broker` and creates a broker with small internal topics."""
 
     def __new__(cls, *args: Any, config: Mapping[str, Any] | None = None, **options: Any) -> headwater.Broker:  # type: ignore[misc]
         return Broker(*args, config={**SMALL, **(config or {})}, **options)

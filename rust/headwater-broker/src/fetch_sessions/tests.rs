@@ -129,7 +129,7 @@ fn now() -> Instant {
 }
 
 #[test]
-fn what_a_follower_has_completely_is_only_read_again_after_a_change() {
+fn a_caught_up_partition_is_only_read_again_after_a_change() {
     const FOLLOWER: Option<i32> = Some(2);
     let sessions = FetchSessions::new(10);
     let indexes = |wanted: &[Wanted]| wanted.iter().map(|one| one.partition).collect::<Vec<_>>();

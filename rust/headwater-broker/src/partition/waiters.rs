@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_leaves_is_forgotten() {
+    fn a_dropped_waiter_is_removed() {
         let waiters = Arc::new(Waiters::default());
         drop(waiters.enter(i64::MAX, Arc::new(Notify::new())));
         assert!(waiters.lock().by_target.is_empty());

@@ -399,7 +399,7 @@ fn errors_of_produce_and_fetch_name_the_leader() {
 }
 
 #[test]
-fn a_node_that_loses_power_while_it_joins_never_founds_a_cluster_with_the_same_id() {
+fn a_node_that_loses_power_while_it_joins_never_creates_a_cluster_with_the_same_id() {
     for seed in 0..30 {
         sim::run(seed, |env| async move {
             let mut cluster = Cluster::around_first(&env, 2);

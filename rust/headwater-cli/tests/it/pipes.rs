@@ -51,7 +51,7 @@ fn a_line_that_is_too_long_is_rejected_before_its_end() {
 }
 
 #[test]
-fn a_reader_that_closes_the_pipe_is_no_failure() {
+fn a_reader_that_closes_the_pipe_is_not_an_error() {
     let (server, _directory) = server();
     server.create("t", "1");
     let line = "x".repeat(1000) + "\n";

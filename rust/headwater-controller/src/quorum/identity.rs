@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_and_newer_versions_are_told_apart() {
+    fn damage_and_newer_versions_have_different_errors() {
         let identity = Identity {
             cluster_id: Uuid::ZERO,
             node_id: 3,

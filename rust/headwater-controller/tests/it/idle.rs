@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use super::{open, register};
 
 #[test]
-fn an_idle_controller_wakes_nobody() {
+fn an_idle_controller_wakes_no_tasks() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         register(&controller, 1).await;
