@@ -1,8 +1,8 @@
 //! Import of tables from other libraries through Arrow's C interface.
 //!
 //! The specification gives an array of type `Null` no buffers, but Polars exports it with one (a null pointer), which
-//! early versions of Arrow C++ required. `arrow-array` rejects such arrays. A struct without fields may have this buffer
-//! and holds just as little, so `Null` is imported as an empty struct and then converted.
+//! early versions of Arrow C++ required. `arrow-array` rejects such arrays. A struct without fields may have this
+//! buffer and holds just as little, so `Null` is imported as an empty struct and then converted.
 
 use std::ffi::CStr;
 

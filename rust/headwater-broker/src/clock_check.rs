@@ -16,8 +16,8 @@ pub(crate) struct ClockCheck {
 }
 
 impl ClockCheck {
-    /// Compares the time that the leader has sent with the time of this node from the request to the response. Times are
-    /// in milliseconds since the Unix epoch.
+    /// Compares the time that the leader has sent with the time of this node from the request to the response. Times
+    /// are in milliseconds since the Unix epoch.
     pub(crate) fn compare(&mut self, leader: i32, leader_ms: i64, own_ms: &RangeInclusive<i64>) {
         let difference = difference(leader_ms, own_ms);
         let differs = difference > DIFFERENCE_MAX;

@@ -138,8 +138,8 @@ impl Order {
         self.held.load(Ordering::Relaxed)
     }
 
-    /// Prevents requests that may read records from starting. Used for writes with acks=0: they have no response, so the
-    /// client cannot know when its records become readable.
+    /// Prevents requests that may read records from starting. Used for writes with acks=0: they have no response, so
+    /// the client cannot know when its records become readable.
     pub(crate) fn hold_readers(&self) -> ReaderHold {
         self.unreadable.fetch_add(1, Ordering::Relaxed);
         ReaderHold(self.clone())

@@ -1,9 +1,9 @@
 //! Brokers that have probably just failed, so that clients learn about the new leaders with their first request.
 //!
-//! A client that loses the connection to a leader requests metadata from another broker within a millisecond, before the
-//! controller has fenced the failed broker. If the response still named the old leader, the client would only find the
-//! new one with its next refresh, a second later in librdkafka. Therefore each broker notices lost connections to other
-//! brokers itself, and metadata responses wait until the partitions have new leaders.
+//! A client that loses the connection to a leader requests metadata from another broker within a millisecond, before
+//! the controller has fenced the failed broker. If the response still named the old leader, the client would only find
+//! the new one with its next refresh, a second later in librdkafka. Therefore each broker notices lost connections to
+//! other brokers itself, and metadata responses wait until the partitions have new leaders.
 //!
 //! ```text
 //!   connection lost ─▶ probe the address ─▶ refused: wait for the controller ─▶ fenced or registered again: forget
@@ -102,7 +102,8 @@ impl<E: Env> FailedBrokers<E> {
             // The connection was closed for another reason.
             Ok(()) => None,
             Err(TransportError::Refused { .. }) => Some(NEW_LEADERS_TIMEOUT),
-            // The machine may be down or cut off. The controller waits until the session expires, which is too long here.
+            // The machine may be down or cut off. The controller waits until the session expires, which is too long
+            // here.
             Err(TransportError::Unreachable { .. }) => Some(Duration::ZERO),
         };
         if let Some(wait) = outcome {
@@ -119,8 +120,8 @@ impl<E: Env> FailedBrokers<E> {
         });
     }
 
-    /// Waits until the metadata reflects the failures that this broker knows about, for a limited time. Returns immediately
-    /// if there are no other brokers.
+    /// Waits until the metadata reflects the failures that this broker knows about, for a limited time. Returns
+    /// immediately if there are no other brokers.
     pub(crate) async fn wait_for_new_leaders(&self) {
         if self.cluster.controller.image().brokers.len() <= 1 {
             return;

@@ -1,8 +1,8 @@
 //! The session of this broker with the leader of the metadata quorum. A broker that sends no heartbeats is fenced, and
 //! other brokers take over its partitions.
 //!
-//! A fenced broker that was only paused or disconnected becomes active again here. A broker whose disk has failed fences
-//! itself and stays fenced. A single-node cluster needs no sessions, so the task sleeps.
+//! A fenced broker that was only paused or disconnected becomes active again here. A broker whose disk has failed
+//! fences itself and stays fenced. A single-node cluster needs no sessions, so the task sleeps.
 //!
 //! A broker that can no longer be part of its cluster stops; see [`BrokerFailure`].
 

@@ -1,7 +1,7 @@
 //! Detects that this broker is cut off from the metadata quorum.
 //!
-//! A broker that is cut off is fenced when its session expires, and others take over its partitions. It cannot learn this
-//! from its metadata.
+//! A broker that is cut off is fenced when its session expires, and others take over its partitions. It cannot learn
+//! this from its metadata.
 //!
 //! * No follower confirms its writes, and consumers find no new records. Clients that can still reach this broker would
 //!   wait here, because many request metadata from the broker that they use most. So their connections are closed.

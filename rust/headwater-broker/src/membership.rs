@@ -113,8 +113,8 @@ pub(crate) async fn find<E: Env>(
     }
 }
 
-/// Checks that a data directory without metadata has no partitions. The node would otherwise create a second cluster with the
-/// id of its old one, and move all partitions aside. Blocking.
+/// Checks that a data directory without metadata has no partitions. The node would otherwise create a second cluster
+/// with the id of its old one, and move all partitions aside. Blocking.
 fn check_no_partitions(disk: &impl Disk, path: PathBuf) -> Result<(), StartError> {
     let is_partition =
         |entry: &DirEntry| entry.is_dir && TopicPartition::from_folder_name(&entry.name).is_some();
@@ -137,8 +137,8 @@ pub(crate) fn listener_between_nodes(config: &BrokerConfig) -> String {
 }
 
 /// Regularly asks the other nodes to register this one, until the future is dropped. If this node has a new address,
-/// the leader of the metadata quorum cannot reach it, so it does not know the leader. Returns an error if another machine
-/// has replaced this one.
+/// the leader of the metadata quorum cannot reach it, so it does not know the leader. Returns an error if another
+/// machine has replaced this one.
 pub(crate) async fn keep_introducing<E: Env>(
     config: &BrokerConfig,
     cluster: &Cluster<E>,

@@ -1,7 +1,7 @@
 //! Assigns producer ids from blocks that the controller allocates to this broker.
 //!
-//! No id is assigned twice: a block is used only after its metadata record is committed, and a restart discards the rest
-//! of the current block.
+//! No id is assigned twice: a block is used only after its metadata record is committed, and a restart discards the
+//! rest of the current block.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! Non-generic functions that start and stop a broker on the real environment, to shorten builds.
 //!
-//! Generic code is compiled again in every crate that instantiates it. With the generic functions alone, the CLI and the
-//! Python module would each compile the whole broker. These return boxed futures, so the broker is compiled here, once.
+//! Generic code is compiled again in every crate that instantiates it. With the generic functions alone, the CLI and
+//! the Python module would each compile the whole broker. These return boxed futures, so the broker is compiled here,
+//! once.
 
 use std::pin::Pin;
 

@@ -6,8 +6,8 @@
 //!   large   shared part
 //! ```
 //!
-//! Large requests that arrive slowly can occupy the whole shared part. Heartbeats, elections and usual writes then still
-//! get through, and the slow requests are dropped once others have waited for a moment.
+//! Large requests that arrive slowly can occupy the whole shared part. Heartbeats, elections and usual writes then
+//! still get through, and the slow requests are dropped once others have waited for a moment.
 
 use std::io;
 use std::pin::pin;

@@ -73,8 +73,8 @@ impl<E: Env> ComputePool<E> {
         ComputePool { env, permits: Arc::new(Semaphore::new(Handle::current().metrics().num_workers())) }
     }
 
-    /// Runs work on the blocking pool that may need much processor time, such as decompression. At most as many run at the
-    /// same time as there are worker threads, so that the processors are not overloaded.
+    /// Runs work on the blocking pool that may need much processor time, such as decompression. At most as many run at
+    /// the same time as there are worker threads, so that the processors are not overloaded.
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let turn = self.permits.clone().acquire_owned().await;
         let work = move || {
@@ -85,8 +85,8 @@ impl<E: Env> ComputePool<E> {
     }
 }
 
-/// The arguments of a handler, besides the request body. It contains no socket: handlers behave the same over TCP and in
-/// memory.
+/// The arguments of a handler, besides the request body. It contains no socket: handlers behave the same over TCP and
+/// in memory.
 pub(crate) struct Call<E: Env> {
     /// Private, so that handlers cannot reach other connections or stop the broker.
     server: Arc<Server<E>>,

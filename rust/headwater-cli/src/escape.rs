@@ -1,4 +1,5 @@
-//! Backslash escapes in separators and formats: `\n`, `\t`, `\r`, `\0`, `\\`, `\xHH`. Also escapes output for terminals.
+//! Backslash escapes in separators and formats: `\n`, `\t`, `\r`, `\0`, `\\`, `\xHH`. Also escapes output for
+//! terminals.
 
 /// The bytes of an argument after unescaping. A separate type, because clap treats `Vec` as a repeatable argument.
 #[derive(Debug, Clone, PartialEq, Eq)]

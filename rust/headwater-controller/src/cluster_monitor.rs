@@ -120,8 +120,9 @@ impl Suspects {
         self.state().sessions.insert(node_id, session);
     }
 
-    /// Extends the session of a broker whose metadata has reached `reached`. Returns false if the broker has not applied
-    /// what the leader had applied when the session was last extended: it may not know which partitions it leads.
+    /// Extends the session of a broker whose metadata has reached `reached`. Returns false if the broker has not
+    /// applied what the leader had applied when the session was last extended: it may not know which partitions it
+    /// leads.
     pub(crate) fn extend_session(&self, node_id: i32, reached: u64, (now, newest): (Instant, u64)) -> bool {
         let extended = Session { extended_at: now, metadata_index: newest, is_outdated: false };
         let mut state = self.state();

@@ -179,9 +179,9 @@ impl Owner {
 }
 
 impl<E: Env> Controller<E> {
-    /// Opens the metadata in `directory`; an empty directory creates a new cluster. When this returns, a single node leads
-    /// and has replayed everything; a member of a larger quorum has replayed the entries that it knows to be committed,
-    /// and finds the leader in the background.
+    /// Opens the metadata in `directory`; an empty directory creates a new cluster. When this returns, a single node
+    /// leads and has replayed everything; a member of a larger quorum has replayed the entries that it knows to be
+    /// committed, and finds the leader in the background.
     ///
     /// # Errors
     /// See [`OpenError`]; a directory that cannot be opened is not changed.
@@ -461,8 +461,8 @@ impl<E: Env> Controller<E> {
         self.topics(requests.len(), Command::CreatePartitions { requests, validate_only }).await
     }
 
-    /// Changes the replicas of partitions, and returns the updated topics. New replicas copy the log first; then those that
-    /// are no longer needed are removed.
+    /// Changes the replicas of partitions, and returns the updated topics. New replicas copy the log first; then those
+    /// that are no longer needed are removed.
     pub async fn reassign(&self, requests: Vec<Reassignment>) -> Vec<Result<TopicSummary, TopicError>> {
         self.topics(requests.len(), Command::Reassign(requests)).await
     }

@@ -62,8 +62,8 @@ impl<E: Env> Context<E> {
         self.directory.upgrade().map_or(Ok(()), |directory| directory.write_checkpoints())
     }
 
-    /// Takes the data directory offline after a failed fsync. The operating system may treat the lost data as written from
-    /// now on, so the next start must write it again ([`Log::rewrite_unsynced`](crate::Log::rewrite_unsynced)).
+    /// Takes the data directory offline after a failed fsync. The operating system may treat the lost data as written
+    /// from now on, so the next start must write it again ([`Log::rewrite_unsynced`](crate::Log::rewrite_unsynced)).
     pub(crate) fn fsync_failed(&self, path: &Path, error: io::Error) -> StorageError {
         let marker = self.health.directory.join(FAILED_FSYNC_FILE);
         if let Err(error) = self.env.disk().open(&marker, OpenMode::Create) {

@@ -579,8 +579,8 @@ impl Consumer {
 
 impl Drop for Consumer {
     fn drop(&mut self) {
-        // The consumer's threads do not exist in a forked child, so its parts must not be dropped there. The forgotten clone
-        // keeps the reference count above zero.
+        // The consumer's threads do not exist in a forked child, so its parts must not be dropped there. The forgotten
+        // clone keeps the reference count above zero.
         if !self.owner.is_current() {
             std::mem::forget(self.inner.clone());
             return;
@@ -588,8 +588,9 @@ impl Drop for Consumer {
         if *self.closed.get_mut() || self.inner.config().group_id.is_none() {
             return;
         }
-        // Leave the group; otherwise its next member waits until the session expires. Without partitions, closing commits no
-        // records that may be unprocessed. Waiting with the GIL held cannot deadlock, because runtime threads never need it.
+        // Leave the group; otherwise its next member waits until the session expires. Without partitions, closing
+        // commits no records that may be unprocessed. Waiting with the GIL held cannot deadlock, because runtime
+        // threads never need it.
         if let (Ok(()), Ok(runtime)) = (self.inner.assign(&[]), runtime())
             && let Err(error) = runtime.block_on(self.inner.close(DROP_TIMEOUT))
         {

@@ -145,11 +145,11 @@ impl Reports {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Runs pending callbacks during a call that sends records, unless the call comes from a callback: callbacks run one
-    /// after the other.
+    /// Runs pending callbacks during a call that sends records, unless the call comes from a callback: callbacks run
+    /// one after the other.
     ///
-    /// The next [`run_callbacks`](Self::run_callbacks) returns their exception. Here it would look as if the record had not
-    /// been sent, and the program would send it again. Only Ctrl-C ends the call.
+    /// The next [`run_callbacks`](Self::run_callbacks) returns their exception. Here it would look as if the record had
+    /// not been sent, and the program would send it again. Only Ctrl-C ends the call.
     pub(crate) fn run_between(&self, py: Python<'_>) -> PyResult<()> {
         if !self.waiting() || self.running().contains(&thread::current().id()) {
             return Ok(());

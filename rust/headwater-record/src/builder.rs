@@ -13,7 +13,8 @@ use crate::{
     RecordView,
 };
 
-/// Maximum number of bytes of records in one batch. Leaves room for the header, and for codecs that expand incompressible data.
+/// Maximum number of bytes of records in one batch. Leaves room for the header, and for codecs that expand
+/// incompressible data.
 const RECORDS_SIZE_MAX: usize = (i32::MAX - 16 * 1024 * 1024) as usize;
 /// Largest size of a record without key, value and headers: length, attributes, two deltas, two lengths, header count.
 const RECORD_OVERHEAD_MAX: usize = 1 + VARLONG_SIZE_MAX + 5 * VARINT_SIZE_MAX;

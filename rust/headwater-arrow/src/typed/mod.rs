@@ -9,8 +9,8 @@
 //!
 //! Each value is read once, from [`json`] text into a [`row`] of [`columns`]. The reader can find the end of any value,
 //! so a value that does not match its type only makes its own field null, and fields that are not selected are skipped.
-//! [`primitives`] lists what each type accepts. `arrow-json` is not used for reading: it stops at the first invalid value
-//! of a batch, and supports neither `NaN` nor unpaired surrogates, which other writers produce.
+//! [`primitives`] lists what each type accepts. `arrow-json` is not used for reading: it stops at the first invalid
+//! value of a batch, and supports neither `NaN` nor unpaired surrogates, which other writers produce.
 //!
 //! Deliberately absent: schema registries, Avro, Protobuf, and writing (see [`crate::send`]).
 

@@ -86,8 +86,8 @@ impl Layers<'_> {
         self.choose(key, found)
     }
 
-    /// Like [`topic_value`](Self::topic_value), but with the effective `min.insync.replicas`, whose default depends on the
-    /// number of replicas.
+    /// Like [`topic_value`](Self::topic_value), but with the effective `min.insync.replicas`, whose default depends on
+    /// the number of replicas.
     pub fn value_in_topic(&self, key: &Key, topic: Option<&Values>, min_insync_replicas: i32) -> Resolved {
         let mut resolved = self.topic_value(key, topic);
         if key.name == "min.insync.replicas" && resolved.source == Source::Default {

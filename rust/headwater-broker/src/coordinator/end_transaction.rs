@@ -183,8 +183,8 @@ fn leader_of(image: &MetadataImage, partition: &TopicPartition) -> Option<i32> {
 }
 
 /// Writes the markers of a transaction that is ending, and then reports this to its coordinator. If the coordinator is
-/// `unloaded` before that, the next one finds the decision in its log and starts again. A marker that is written later would
-/// end the producer's next transaction.
+/// `unloaded` before that, the next one finds the decision in its log and starts again. A marker that is written later
+/// would end the producer's next transaction.
 pub(super) async fn end<E: Env>(
     groups: Arc<GroupCoordinator<E>>,
     transactions: Arc<TransactionCoordinator<E>>,

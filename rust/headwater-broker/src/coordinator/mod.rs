@@ -6,7 +6,8 @@
 //!                Leadership                            └──▶ effects: the markers that end a transaction
 //! ```
 //!
-//! `docs/tasks.md` lists the tasks. Each kind of coordinator consists of a shard, a topic and settings. Share groups could be added as a third kind.
+//! `docs/tasks.md` lists the tasks. Each kind of coordinator consists of a shard, a topic and settings. Share groups
+//! could be added as a third kind.
 
 mod actor;
 mod batch;
@@ -108,7 +109,8 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
         self.runtime.ask(partition, request, order).await
     }
 
-    /// Whether this broker may still create its replica of `partition`. An isolated broker has given up its coordinators.
+    /// Whether this broker may still create its replica of `partition`. An isolated broker has given up its
+    /// coordinators.
     fn may_be_assigned(&self, partition: i32) -> bool {
         let replica = self.context.partitions.led(self.topic.name, partition);
         !self.context.session_expiry.is_isolated() && !matches!(replica, Err(Unavailable::Offline))

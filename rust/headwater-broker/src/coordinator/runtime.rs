@@ -121,8 +121,8 @@ impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
     }
 
     /// Starts to coordinate `partition`. Its log is replayed in the background into the shard created by `empty`.
-    /// `term` identifies the term of leadership. `carry_out` carries out the shard's effects and must not block; the token is
-    /// cancelled when the partition is unloaded.
+    /// `term` identifies the term of leadership. `carry_out` carries out the shard's effects and must not block; the
+    /// token is cancelled when the partition is unloaded.
     pub(crate) fn load<L: CoordinatorLog>(
         &self,
         partition: i32,

@@ -82,8 +82,8 @@ pub(crate) struct Answer {
     pub(crate) has_records: bool,
     /// Whether the response is an error.
     pub(crate) is_error: bool,
-    /// Whether the client is a follower that has all records and knows that they are committed. The partition then marks
-    /// its next change.
+    /// Whether the client is a follower that has all records and knows that they are committed. The partition then
+    /// marks its next change.
     pub(crate) is_complete: bool,
 }
 
@@ -153,8 +153,9 @@ impl Kind {
         }
     }
 
-    /// Calls `has_changed` for the partitions of the session that the request does not read, with the log start offset that
-    /// the client knows. Returns those that have to be read nevertheless. Does nothing if the last check was a moment ago.
+    /// Calls `has_changed` for the partitions of the session that the request does not read, with the log start offset
+    /// that the client knows. Returns those that have to be read nevertheless. Does nothing if the last check was a
+    /// moment ago.
     pub(crate) fn check_unchanged(
         &self,
         now: Instant,

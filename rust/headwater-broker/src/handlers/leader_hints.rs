@@ -28,8 +28,8 @@ impl<'a, E: Env> LeaderHints<'a, E> {
         LeaderHints { call, image: call.controller().image(), leaders: Vec::new() }
     }
 
-    /// Returns the id and the epoch of the partition's leader if the error means that the client needs to know it, and if
-    /// another broker leads.
+    /// Returns the id and the epoch of the partition's leader if the error means that the client needs to know it, and
+    /// if another broker leads.
     pub(super) fn leader(
         &mut self,
         (name, id): (&str, Uuid),

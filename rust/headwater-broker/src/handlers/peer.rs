@@ -38,8 +38,8 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
         Kind::Controller => match call.controller().handle(request.body).await {
             Ok(answer) => answer,
             Err(PeerError::Stopped(_)) => return Err(HandlerError::NotRunning),
-            // Normal while a new disk replaces the old one in the quorum. The connection must stay open, because it also carries
-            // the messages for the new member.
+            // Normal while a new disk replaces the old one in the quorum. The connection must stay open, because it
+            // also carries the messages for the new member.
             Err(PeerError::WrongMember { .. }) => return reject(&call, ErrorCode::InvalidVoterKey),
             Err(error) => {
                 tracing::warn!(from = request.node_id, %error, "cannot handle message from another controller");
@@ -96,8 +96,8 @@ async fn admit<E: Env>(
     call.controller().join(joining_node).await
 }
 
-/// Checks that no running node has this id. A node that is still starting is fenced, like one that has failed, but must not
-/// be replaced.
+/// Checks that no running node has this id. A node that is still starting is fenced, like one that has failed, but must
+/// not be replaced.
 async fn check_not_running<E: Env>(cluster: &Cluster<E>, node_id: i32) -> Result<(), JoinError> {
     let image = cluster.controller.image();
     let Some(holder) = image.brokers.get(node_id) else { return Ok(()) };

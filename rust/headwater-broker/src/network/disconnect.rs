@@ -17,8 +17,9 @@ const DISCONNECTIONS: [Duration; 5] = [
     Duration::from_secs(8),
 ];
 
-/// Disconnects clients when this broker is isolated, so that they look for the leaders on other brokers. If these have no new
-/// leaders yet, clients return here and are disconnected again, but only a few times: all other brokers may have failed.
+/// Disconnects clients when this broker is isolated, so that they look for the leaders on other brokers. If these have
+/// no new leaders yet, clients return here and are disconnected again, but only a few times: all other brokers may have
+/// failed.
 pub(crate) async fn disconnect_clients<E: Env>(server: Arc<Server<E>>) {
     let work = async {
         loop {

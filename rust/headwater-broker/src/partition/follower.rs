@@ -9,8 +9,8 @@ use headwater_log::{AppendError, DeleteRecordsError, StorageError};
 use super::Partition;
 use super::role::{Part, pass};
 
-/// How long a leader that resigned because its disk was full stays outside the ISR. Otherwise, if the disks of all replicas
-/// were full, leadership would move with every rejected batch.
+/// How long a leader that resigned because its disk was full stays outside the ISR. Otherwise, if the disks of all
+/// replicas were full, leadership would move with every rejected batch.
 const FULL_PAUSE: Duration = Duration::from_secs(10);
 
 /// The position from which a follower fetches next.

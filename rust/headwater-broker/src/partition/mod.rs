@@ -268,8 +268,8 @@ impl<E: Env> Partition<E> {
         self.waiters.enter(offset, notify.clone())
     }
 
-    /// Marks this partition in `marked` when records are appended or its role ends, but only once. Call this before reading
-    /// the log. Used by fetches of followers.
+    /// Marks this partition in `marked` when records are appended or its role ends, but only once. Call this before
+    /// reading the log. Used by fetches of followers.
     pub(crate) fn mark_next_change(&self, marked: &Arc<PendingPartitions>) {
         self.watchers.add(marked);
     }

@@ -66,8 +66,8 @@ pub(crate) struct FollowerPosition {
     pub(crate) offset: i64,
     /// The start of its log.
     pub(crate) log_start: i64,
-    /// Whether all of it is on stable storage. Followers flush according to their own configuration, which can differ from
-    /// the leader's while it is being changed.
+    /// Whether all of it is on stable storage. Followers flush according to their own configuration, which can differ
+    /// from the leader's while it is being changed.
     pub(crate) is_flushed: bool,
     /// Whether its disk accepts records.
     pub(crate) can_write: bool,
@@ -131,8 +131,8 @@ struct Follower {
     /// When the follower was last known to be caught up with the leader. `None` if it has not caught up since it left
     /// the ISR.
     caught_up_at: Option<Instant>,
-    /// The leader's log end at `mark_at`, the time of an earlier fetch. A follower that reaches it was caught up at that
-    /// time.
+    /// The leader's log end at `mark_at`, the time of an earlier fetch. A follower that reaches it was caught up at
+    /// that time.
     mark: i64,
     mark_at: Instant,
 }
@@ -214,8 +214,8 @@ impl ReplicaState {
         &self.members
     }
 
-    /// Returns the offset below which all live followers have deleted their records. A follower outside the ISR that has
-    /// never fetched from this leader has no usable log.
+    /// Returns the offset below which all live followers have deleted their records. A follower outside the ISR that
+    /// has never fetched from this leader has no usable log.
     pub(crate) fn followers_start(&self) -> i64 {
         let has_log = |id, one: &Follower| one.log_start >= 0 || self.members.isr.contains(id);
         let live =
@@ -234,8 +234,8 @@ impl ReplicaState {
         proposal
     }
 
-    /// Returns whether a follower can join the ISR, or a replica has to leave it because it cannot write. Lagging followers
-    /// are found by [`ReplicaState::propose`].
+    /// Returns whether a follower can join the ISR, or a replica has to leave it because it cannot write. Lagging
+    /// followers are found by [`ReplicaState::propose`].
     pub(crate) fn is_isr_outdated(&self, now: Instant) -> bool {
         let is_outdated = |(id, one): (&i32, &Follower)| match self.members.isr.contains(id) {
             true => !one.can_write,
@@ -324,8 +324,8 @@ impl ReplicaState {
         if has_reached_mark {
             follower.caught_up_at = follower.caught_up_at.max(Some(follower.mark_at));
         }
-        // Outside the ISR, the mark moves with every fetch, as in Kafka. The high watermark then only waits for a follower
-        // that is at most one fetch behind.
+        // Outside the ISR, the mark moves with every fetch, as in Kafka. The high watermark then only waits for a
+        // follower that is at most one fetch behind.
         if has_reached_mark || !self.members.isr.contains(&report.node_id) {
             (follower.mark, follower.mark_at) = (self.log_end, report.at);
         }

@@ -146,11 +146,11 @@ impl<E: Env> Partition<E> {
         }
     }
 
-    /// Takes the role that the metadata assigns, unless the replica has a newer one. `flushed` returns what to notify about
-    /// flushes while a leader is followed.
+    /// Takes the role that the metadata assigns, unless the replica has a newer one. `flushed` returns what to notify
+    /// about flushes while a leader is followed.
     ///
-    /// Returns `false` if the log is in use, for example because it is being truncated. Nothing more is committed in the old
-    /// epoch then, but the replica only takes its new role in [`Partition::wait_to_take_role`].
+    /// Returns `false` if the log is in use, for example because it is being truncated. Nothing more is committed in
+    /// the old epoch then, but the replica only takes its new role in [`Partition::wait_to_take_role`].
     pub(crate) fn take_role(
         &self,
         assignment: &Assignment,
@@ -172,8 +172,8 @@ impl<E: Env> Partition<E> {
         true
     }
 
-    /// Like [`Partition::take_role`], but waits until the log is not in use, and then takes the role that `assigned` returns.
-    /// Blocking.
+    /// Like [`Partition::take_role`], but waits until the log is not in use, and then takes the role that `assigned`
+    /// returns. Blocking.
     pub(crate) fn wait_to_take_role(
         &self,
         assigned: impl FnOnce() -> Option<Assignment>,
@@ -185,8 +185,9 @@ impl<E: Env> Partition<E> {
         self.apply(|_| Event::MembersChanged(assignment.members.clone()));
     }
 
-    /// Ends all waits because the replica is removed, and rejects everything from now on. Returns `false` if the replica has a
-    /// role in a later epoch than `epoch`. Its leader may then count the records of this log, so it must be kept.
+    /// Ends all waits because the replica is removed, and rejects everything from now on. Returns `false` if the
+    /// replica has a role in a later epoch than `epoch`. Its leader may then count the records of this log, so it must
+    /// be kept.
     pub(crate) fn leave_in(&self, epoch: i32) -> bool {
         {
             let _alone = self.gate.write().unwrap_or_else(PoisonError::into_inner);

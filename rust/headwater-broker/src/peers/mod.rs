@@ -170,8 +170,8 @@ impl<E: Env> Peers<E> {
 
     /// Checks whether the node accepts connections.
     ///
-    /// The probe does not name this node. Otherwise the other node would probe this one when the connection closes, and the
-    /// two would never stop.
+    /// The probe does not name this node. Otherwise the other node would probe this one when the connection closes, and
+    /// the two would never stop.
     pub(crate) async fn probe(&self, peer: &Peer) -> Result<(), TransportError> {
         let Shared { env, sender, listener, stop, .. } = &*self.0;
         let anonymous =
@@ -199,8 +199,8 @@ impl<E: Env> Peers<E> {
             tracing::trace!(?until, "waiting before the next attempt to connect");
             return Err(error.clone());
         }
-        // In a task, because callers may give up earlier: openraft cancels heartbeats after 250 ms. The next call then finds
-        // the connection.
+        // In a task, because callers may give up earlier: openraft cancels heartbeats after 250 ms. The next call then
+        // finds the connection.
         let (peers, peer) = (self.clone(), peer.clone());
         let connecting = async move { peers.fill(slot, &peer).await };
         self.0

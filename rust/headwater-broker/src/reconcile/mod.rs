@@ -1,11 +1,12 @@
 //! Creates and deletes replicas on disk to match the metadata.
 //!
-//! One task watches the metadata. It creates new logs durably, deletes those of deleted topics and of partitions that have
-//! moved to other brokers, applies changed configs, and then replaces the partition table. CreateTopics is answered once the table contains the topic. The
-//! roles of existing replicas are changed by [`role_changes`], which never waits for the disk.
+//! One task watches the metadata. It creates new logs durably, deletes those of deleted topics and of partitions that
+//! have moved to other brokers, applies changed configs, and then replaces the partition table. CreateTopics is
+//! answered once the table contains the topic. The roles of existing replicas are changed by [`role_changes`], which
+//! never waits for the disk.
 //!
-//! If a log cannot be created, because the disk is full or the process has too many open files, other replicas take over
-//! and the creation is retried.
+//! If a log cannot be created, because the disk is full or the process has too many open files, other replicas take
+//! over and the creation is retried.
 
 mod created_partitions;
 mod role_changes;
@@ -378,8 +379,8 @@ impl<E: Env> Reconciler<E> {
         Slot::Online(partition)
     }
 
-    /// Reports to the controller that this replica has no usable log, so that others lead the partition. Returns whether it
-    /// was accepted.
+    /// Reports to the controller that this replica has no usable log, so that others lead the partition. Returns
+    /// whether it was accepted.
     async fn report_lost(&self, topic: &TopicImage, index: i32) -> bool {
         let ReconcileContext { cluster, stop, .. } = &self.context;
         loop {

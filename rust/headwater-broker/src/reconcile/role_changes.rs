@@ -35,7 +35,8 @@ impl<E: Env> RoleChanges<E> {
         }
     }
 
-    /// Applies the differences between two images to the existing replicas, or the whole image if there is no earlier one.
+    /// Applies the differences between two images to the existing replicas, or the whole image if there is no earlier
+    /// one.
     pub(super) fn apply(self: &Arc<Self>, before: Option<&MetadataImage>, image: &MetadataImage) {
         let no_topics = TopicsImage::default();
         // The state of a broker matters to all partitions: it decides which followers can join an ISR.
@@ -62,8 +63,8 @@ impl<E: Env> RoleChanges<E> {
         }
     }
 
-    /// Applies the role in the metadata to a replica. If its log is in use, a separate task waits for it: truncating a large
-    /// log takes seconds, and the roles of the other partitions must not wait for that.
+    /// Applies the role in the metadata to a replica. If its log is in use, a separate task waits for it: truncating a
+    /// large log takes seconds, and the roles of the other partitions must not wait for that.
     pub(super) fn take_role(
         self: &Arc<Self>,
         image: &MetadataImage,

@@ -1,13 +1,13 @@
 //! Fetches the partitions that this broker follows from one leader, one request at a time.
 //!
 //! For each partition, the leader knows the log end offset and the epoch of the last record. It returns records, or the
-//! epoch end where the logs diverge (KIP-595); the follower then truncates and fetches again. After an error, a partition is
-//! left out for a moment, because one of the two brokers does not have the latest metadata yet. Requests only contain what
-//! has changed since the last one; see [`super::session`].
+//! epoch end where the logs diverge (KIP-595); the follower then truncates and fetches again. After an error, a
+//! partition is left out for a moment, because one of the two brokers does not have the latest metadata yet. Requests
+//! only contain what has changed since the last one; see [`super::session`].
 //!
-//! Everything below the fetch offset must be durable here: the leader commits records based on it. So the next request waits
-//! until the records of the last response are flushed. While the disk is too full to append or to flush, a partition is
-//! requested with 0 bytes, and the leader removes the replica from the ISR.
+//! Everything below the fetch offset must be durable here: the leader commits records based on it. So the next request
+//! waits until the records of the last response are flushed. While the disk is too full to append or to flush, a
+//! partition is requested with 0 bytes, and the leader removes the replica from the ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -8,11 +8,12 @@
 //!                                                                                              controller ◀─────┘
 //! ```
 //!
-//! A follower fetches again once the records of the last response are flushed, so the fetch offset tells the leader what is
-//! durable, without separate messages. Records that arrive at the leader in the meantime share the next fetch and flush.
+//! A follower fetches again once the records of the last response are flushed, so the fetch offset tells the leader
+//! what is durable, without separate messages. Records that arrive at the leader in the meantime share the next fetch
+//! and flush.
 //!
-//! Requests and responses only contain partitions that have changed (fetch sessions, KIP-227). So the cost of replication
-//! depends on the records, and hardly on the number of partitions.
+//! Requests and responses only contain partitions that have changed (fetch sessions, KIP-227). So the cost of
+//! replication depends on the records, and hardly on the number of partitions.
 //!
 //! `docs/tasks.md` lists the tasks. In a single-node cluster, all of them sleep.
 

@@ -7,9 +7,9 @@
 //!    └── an error, or no response ◀──────┘
 //! ```
 //!
-//! The leader remembers the partitions of the session and only returns those that changed. After an error or a lost response,
-//! the two sides may disagree about the session, so the next request starts a new one. The same happens if the leader has
-//! no room for a session. There is no I/O here.
+//! The leader remembers the partitions of the session and only returns those that changed. After an error or a lost
+//! response, the two sides may disagree about the session, so the next request starts a new one. The same happens if
+//! the leader has no room for a session. There is no I/O here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -48,8 +48,8 @@ pub(super) struct FetchSession {
     /// Partitions that were removed since the last request.
     forgotten: BTreeSet<Key>,
     /// The first partition that received records in the last response that contained any. A new session starts after
-    /// it: only the first partition with records may exceed the limits, so each must be the first at some time. Within a
-    /// session, the leader changes the order.
+    /// it: only the first partition with records may exceed the limits, so each must be the first at some time. Within
+    /// a session, the leader changes the order.
     served: Option<Key>,
 }
 
@@ -125,7 +125,8 @@ impl FetchSession {
         self.served = first_with_records(response).or(self.served);
     }
 
-    /// Starts a new session with the next request, which also closes the current one. Call this if there was no response.
+    /// Starts a new session with the next request, which also closes the current one. Call this if there was no
+    /// response.
     pub(super) fn restart(&mut self) {
         self.epoch = 0;
     }
@@ -291,8 +292,8 @@ mod tests {
         }
     }
 
-    /// The leader has no room for a session. All partitions always have new records, but those of partition 1 are so large
-    /// that they are only sent if it is the first one.
+    /// The leader has no room for a session. All partitions always have new records, but those of partition 1 are so
+    /// large that they are only sent if it is the first one.
     #[test]
     fn without_a_session_a_partition_with_large_batches_is_served_in_turn() {
         let mut session = FetchSession::default();

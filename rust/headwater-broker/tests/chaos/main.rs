@@ -6,8 +6,8 @@
 //!             clients ─── what they wrote, read and committed ──────┘
 //! ```
 //!
-//! A run has three phases: overlapping faults, repair of all faults, and a quiet period. `make sim SEEDS=17..18` repeats
-//! seed 17, and `RUST_LOG=info` adds the faults and the logs of all nodes.
+//! A run has three phases: overlapping faults, repair of all faults, and a quiet period. `make sim SEEDS=17..18`
+//! repeats seed 17, and `RUST_LOG=info` adds the faults and the logs of all nodes.
 
 mod clients;
 mod faults;

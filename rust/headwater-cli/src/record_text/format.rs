@@ -65,8 +65,8 @@ impl Format {
         Ok(Self { pieces })
     }
 
-    /// Appends one record. `null` replaces keys and values that are null. The others are written as raw bytes, but for a
-    /// terminal their control characters are escaped.
+    /// Appends one record. `null` replaces keys and values that are null. The others are written as raw bytes, but for
+    /// a terminal their control characters are escaped.
     pub(crate) fn write(
         &self,
         out: &mut Vec<u8>,

@@ -100,8 +100,8 @@ impl Shared {
         changed
     }
 
-    /// Restarts partitions whose topic was recreated according to the latest metadata. The fetch task and the group task
-    /// both call this, because each of them may be the first to use the old positions.
+    /// Restarts partitions whose topic was recreated according to the latest metadata. The fetch task and the group
+    /// task both call this, because each of them may be the first to use the old positions.
     pub(super) fn restart_recreated(&self) {
         let mut state = self.state();
         state.restart_recreated(&self.client.metadata(), self.config.offset_reset());

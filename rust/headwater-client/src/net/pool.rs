@@ -260,8 +260,8 @@ impl Pool {
         }
     }
 
-    /// Closes the connections with late responses to brokers that are not in `members`, the brokers of the cluster. Their
-    /// partitions and groups have moved to other brokers.
+    /// Closes the connections with late responses to brokers that are not in `members`, the brokers of the cluster.
+    /// Their partitions and groups have moved to other brokers.
     pub(crate) fn close_late(&self, members: &BTreeMap<i32, Node>) {
         for ((target, _), slot) in self.slots().iter() {
             let has_left = matches!(target, Target::Node(id) if !members.contains_key(id));

@@ -124,7 +124,8 @@ impl PartitionState {
         (begun && !one_at_a_time && self.would_recognise_oldest()) || self.outstanding.is_empty()
     }
 
-    /// Returns whether the broker would still recognise the oldest outstanding batch as a duplicate after one more batch.
+    /// Returns whether the broker would still recognise the oldest outstanding batch as a duplicate after one more
+    /// batch.
     fn would_recognise_oldest(&self) -> bool {
         let Some(oldest) = self.outstanding.first().filter(|_| self.identity != Identity::NONE) else {
             return true;

@@ -96,8 +96,8 @@ pub(crate) struct Sender {
     indexes: BTreeMap<(Arc<str>, i32), usize>,
     active: Vec<usize>,
     nodes: BTreeMap<i32, NodeState>,
-    /// The batches on the wire, by request. Not part of `pending`, because they must be reported even if the producer is
-    /// closed before the response.
+    /// The batches on the wire, by request. Not part of `pending`, because they must be reported even if the producer
+    /// is closed before the response.
     requests: BTreeMap<u64, Vec<(usize, Sealed)>>,
     next_request: u64,
     pending: FuturesUnordered<Pending>,

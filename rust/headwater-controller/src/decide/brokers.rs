@@ -85,9 +85,9 @@ pub(crate) fn register(
     Ok(records)
 }
 
-/// Returns the records for a broker that no longer takes part. If a partition would then only have `silent` brokers in sync,
-/// these are fenced, too. Otherwise, when several brokers fail at the same time, only the last one to be fenced could
-/// lead again.
+/// Returns the records for a broker that no longer takes part. If a partition would then only have `silent` brokers in
+/// sync, these are fenced, too. Otherwise, when several brokers fail at the same time, only the last one to be fenced
+/// could lead again.
 fn depart(
     image: &MetadataImage,
     policy: &dyn ConfigPolicy,

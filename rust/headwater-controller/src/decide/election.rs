@@ -220,8 +220,8 @@ fn each(
     records.into_iter().map(MetadataRecord::PartitionChange).collect()
 }
 
-/// Moves leadership back to the preferred leaders (the first replicas), for at most `count_max` partitions. Partitions without
-/// a leader get one if an unclean election was allowed in the meantime.
+/// Moves leadership back to the preferred leaders (the first replicas), for at most `count_max` partitions. Partitions
+/// without a leader get one if an unclean election was allowed in the meantime.
 pub(crate) fn prefer(
     image: &MetadataImage,
     policy: &dyn ConfigPolicy,

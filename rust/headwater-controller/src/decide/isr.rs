@@ -71,8 +71,8 @@ pub(crate) fn alter(
     Ok(election::settle(topic, request.partition, partition, event).map(MetadataRecord::PartitionChange))
 }
 
-/// Removes replicas with missing or damaged logs from the ISR and all lists of possible leaders. The last replica with all
-/// committed records is not removed, because no other could ever lead.
+/// Removes replicas with missing or damaged logs from the ISR and all lists of possible leaders. The last replica with
+/// all committed records is not removed, because no other could ever lead.
 pub(crate) fn report_lost(
     image: &MetadataImage,
     policy: &dyn ConfigPolicy,

@@ -67,8 +67,8 @@ pub(crate) fn join(
     Ok((vec![MetadataRecord::RaftId(record)], Membership { cluster_id, node_id, raft_id }))
 }
 
-/// Returns the configured node id, or that of the node that had the same addresses, or a new one. A machine whose disk was
-/// replaced therefore returns as the same node when it is started with the same command.
+/// Returns the configured node id, or that of the node that had the same addresses, or a new one. A machine whose disk
+/// was replaced therefore returns as the same node when it is started with the same command.
 fn choose_node_id(image: &MetadataImage, joining_node: &JoiningNode) -> Result<i32, JoinError> {
     let JoiningNode { node_id: wanted, endpoints, .. } = joining_node;
     let candidates = image.brokers.iter().filter(|broker| {
@@ -84,8 +84,8 @@ fn choose_node_id(image: &MetadataImage, joining_node: &JoiningNode) -> Result<i
     }
 }
 
-/// Checks that other nodes have all committed records of a node. Its data directory may still exist, for example on a disk
-/// that is not mounted, and could not be used again after a replacement.
+/// Checks that other nodes have all committed records of a node. Its data directory may still exist, for example on a
+/// disk that is not mounted, and could not be used again after a replacement.
 fn check_replaceable(image: &MetadataImage, node_id: i32) -> Result<(), JoinError> {
     // A node whose successor has joined still counts as complete in the metadata, until the successor registers.
     let is_replaced = |id: &i32| {

@@ -99,7 +99,8 @@ pub(crate) fn reassign(
     Ok(records)
 }
 
-/// Returns the `min.insync.replicas` of a topic whose partitions get these replicas. The default depends on their number.
+/// Returns the `min.insync.replicas` of a topic whose partitions get these replicas. The default depends on their
+/// number.
 fn min_insync_after(
     image: &MetadataImage,
     policy: &dyn ConfigPolicy,

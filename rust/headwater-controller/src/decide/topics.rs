@@ -262,8 +262,8 @@ fn new_partition(brokers: &BrokersImage, topic_id: Uuid, index: i32, replicas: V
     })
 }
 
-/// The topics of the coordinators. The hash of a group or transactional id, modulo the number of partitions, determines its
-/// partition.
+/// The topics of the coordinators. The hash of a group or transactional id, modulo the number of partitions, determines
+/// its partition.
 pub(crate) const COORDINATOR_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 /// Returns the records that add partitions to a topic.

@@ -40,8 +40,8 @@ pub struct PartitionImage {
 }
 
 impl PartitionImage {
-    /// Returns how many replicas must be in sync for `acks=all`, given the topic's `min.insync.replicas`. Replicas that are
-    /// being added only count while they are in sync.
+    /// Returns how many replicas must be in sync for `acks=all`, given the topic's `min.insync.replicas`. Replicas that
+    /// are being added only count while they are in sync.
     pub fn needed_in_sync(&self, min_insync_replicas: i32) -> usize {
         let copying = self.adding.iter().filter(|id| !self.isr.contains(id)).count();
         let counted = self.replicas.len().saturating_sub(copying).max(1);

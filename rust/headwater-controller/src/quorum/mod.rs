@@ -218,8 +218,8 @@ impl<E: Env> Quorum<E> {
         }
     }
 
-    /// Returns whether this node leads and a majority of the voters has just confirmed it. A leader that is cut off from
-    /// the other voters does not notice that they have elected another one.
+    /// Returns whether this node leads and a majority of the voters has just confirmed it. A leader that is cut off
+    /// from the other voters does not notice that they have elected another one.
     pub(crate) async fn has_majority(&self) -> bool {
         self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await.is_ok()
     }
@@ -288,8 +288,8 @@ impl<E: Env> Quorum<E> {
         }
     }
 
-    /// Hands over to another voter, which may have space: without a leader that can write, failed brokers could not be fenced.
-    /// Does nothing if this was tried recently, because elections use space, too.
+    /// Hands over to another voter, which may have space: without a leader that can write, failed brokers could not be
+    /// fenced. Does nothing if this was tried recently, because elections use space, too.
     async fn leave_full_disk(&self) {
         let now = self.env.now();
         let is_due = {

@@ -267,9 +267,9 @@ fn take_frame<F>(
 
 /// Makes the frames that were read durable, and replaces a torn frame after them with zeros.
 ///
-/// A sync alone is not enough: after a failed one, the operating system still returns the frames, but never writes them.
-/// So the frames from `unsynced_from` on are written again. The file keeps its size, because votes need the preallocated
-/// space if the disk is full.
+/// A sync alone is not enough: after a failed one, the operating system still returns the frames, but never writes
+/// them. So the frames from `unsynced_from` on are written again. The file keeps its size, because votes need the
+/// preallocated space if the disk is full.
 fn settle_tail<F: DiskFile>(
     mut bytes: Vec<u8>,
     unsynced_from: u64,

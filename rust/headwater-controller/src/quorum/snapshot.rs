@@ -260,8 +260,8 @@ impl<E: Env> SnapshotStore<E> {
     }
 }
 
-/// Removes older snapshots and the files of interrupted attempts. Newer files stay: one of them may be a snapshot from the
-/// leader that openraft is about to install.
+/// Removes older snapshots and the files of interrupted attempts. Newer files stay: one of them may be a snapshot from
+/// the leader that openraft is about to install.
 fn remove_others<D: Disk>(disk: &D, directory: &Path, keep: &Path) -> io::Result<()> {
     for entry in disk.read_dir(directory)? {
         let path = directory.join(&entry.name);

@@ -318,8 +318,8 @@ pub struct FetchedOffset {
     pub error: Option<GroupError>,
 }
 
-/// Whether two ids belong to the same topic. Offsets committed by older versions have no id; a zero matches every id, as
-/// in Kafka.
+/// Whether two ids belong to the same topic. Offsets committed by older versions have no id; a zero matches every id,
+/// as in Kafka.
 pub fn topic_ids_match(one: Uuid, other: Uuid) -> bool {
     one == other || one.is_zero() || other.is_zero()
 }

@@ -110,8 +110,8 @@ impl GroupShard {
     }
 
     /// Without `require_stable` the reply contains the last committed offsets and is sent at once. With it, the reply
-    /// contains the latest offsets and is sent when these are committed. A new coordinator also waits, because it does not
-    /// know yet which offsets were committed before.
+    /// contains the latest offsets and is sent when these are committed. A new coordinator also waits, because it does
+    /// not know yet which offsets were committed before.
     pub(super) fn fetch_offsets(&self, token: ReplyToken, request: &FetchRequest) -> Decision<Self> {
         let waits = request.require_stable || self.durable.is_inheriting();
         let view = match waits {

@@ -11,8 +11,8 @@
 //!                                    └───────────────────────┴─▶ PrepareAbort ─▶ CompleteAbort ───┘
 //! ```
 //!
-//! The outcome is final once the Prepare record is committed. The shard then emits an [`EndingTransaction`] as an effect: the
-//! runtime writes the markers to the partitions and sends [`TransactionRequest::Ended`].
+//! The outcome is final once the Prepare record is committed. The shard then emits an [`EndingTransaction`] as an
+//! effect: the runtime writes the markers to the partitions and sends [`TransactionRequest::Ended`].
 //!
 //! Different from Kafka: an EndTxn, and any request that arrives while a transaction is ending, waits in the shard
 //! until the markers are written. Kafka answers EndTxn once the outcome is decided and rejects the next request with

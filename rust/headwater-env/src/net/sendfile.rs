@@ -11,8 +11,8 @@ use tokio::io::Interest;
 
 use super::tcp::TcpStream;
 
-/// Maximum number of bytes that one call of [`sendfile`] sends, so that other connections on the same thread can continue in
-/// between.
+/// Maximum number of bytes that one call of [`sendfile`] sends, so that other connections on the same thread can
+/// continue in between.
 pub const SENDFILE_BYTES_MAX: usize = 256 * 1024;
 
 /// Distance between the samples of [`is_cached`]: the kernel's default read-ahead. The kernel usually evicts these

@@ -77,8 +77,8 @@ struct Scenario {
     network: SimNetwork,
 }
 
-/// Returns the seeds that a test runs: those in the environment variable `HEADWATER_SEEDS`, or else the first `default`.
-/// The variable is a count, or a range such as `17..18`.
+/// Returns the seeds that a test runs: those in the environment variable `HEADWATER_SEEDS`, or else the first
+/// `default`. The variable is a count, or a range such as `17..18`.
 ///
 /// # Panics
 /// If the variable is neither.

@@ -12,7 +12,8 @@ use crate::net::{Frame, Hangup, KEEPALIVE_IDLE, MemoryConnection, MemoryReceiver
 /// Maximum number of frames in transit per direction.
 const FRAMES_IN_FLIGHT_MAX: usize = 16;
 
-/// Maximum number of frames that are delivered without an acknowledgement, while the link in the other direction is cut.
+/// Maximum number of frames that are delivered without an acknowledgement, while the link in the other direction is
+/// cut.
 const UNACKNOWLEDGED_FRAMES_MAX: usize = 10;
 
 /// Transfers the frames of one connection. It does not belong to a machine.

@@ -309,8 +309,8 @@ impl<E: Env> Recovery<'_, E> {
         }
     }
 
-    /// Returns the entries of both sparse indexes that were synced, and the position from which the log must be read. The
-    /// last of them must point to its batch.
+    /// Returns the entries of both sparse indexes that were synced, and the position from which the log must be read.
+    /// The last of them must point to its batch.
     fn trusted_entries(
         &self,
         base: i64,

@@ -107,8 +107,8 @@ impl<E: Env> Log<E> {
     /// elsewhere. Blocking.
     ///
     /// # Errors
-    /// [`StorageError`]. If the disk is full, the log is either unchanged or restarted; a failure in the middle takes the
-    /// directory offline.
+    /// [`StorageError`]. If the disk is full, the log is either unchanged or restarted; a failure in the middle takes
+    /// the directory offline.
     pub fn restart_at(&self, offset: i64) -> Result<(), StorageError> {
         let alone = self.0.lock_flushing();
         self.0.check_open()?;
@@ -170,8 +170,8 @@ impl<E: Env> Log<E> {
         self.persist_start()
     }
 
-    /// Persists the log start of a restarted log, if that has not succeeded yet. Nothing may be flushed before: a log that
-    /// ends below its log start looks like an interrupted restart, and recovery would remove its records.
+    /// Persists the log start of a restarted log, if that has not succeeded yet. Nothing may be flushed before: a log
+    /// that ends below its log start looks like an interrupted restart, and recovery would remove its records.
     pub(super) fn persist_start(&self) -> Result<(), StorageError> {
         if self.0.is_start_outdated.load(Ordering::Acquire) {
             self.0.context.persist_offsets()?;
@@ -219,15 +219,16 @@ impl<E: Env> Log<E> {
         Ok(restored)
     }
 
-    /// Creates the file that exists while the log is truncated. It need not survive a power cut, because a power cut also
-    /// undoes the changes that were not synced.
+    /// Creates the file that exists while the log is truncated. It need not survive a power cut, because a power cut
+    /// also undoes the changes that were not synced.
     fn announce_truncation(&self) -> Result<(), StorageError> {
         let path = self.0.folder.join(TRUNCATION_FILE);
         let created = self.0.context.env.disk().open(&path, OpenMode::Create);
         created.map(drop).map_err(|error| self.0.context.write_failed(&path, "create", error))
     }
 
-    /// Durably lowers the recovery point and removes the leader epochs above `end`. After an error, nothing has changed.
+    /// Durably lowers the recovery point and removes the leader epochs above `end`. After an error, nothing has
+    /// changed.
     fn record_truncation(&self, state: &mut State<E>, end: i64) -> Result<(), StorageError> {
         let mut epochs = state.epochs.clone();
         let is_outdated = epochs.truncate_from_end(end) || state.epochs_dirty;

@@ -89,8 +89,8 @@ pub(super) fn find<E: Env>(
 }
 
 impl<E: Env> LogDir<E> {
-    /// Opens the logs that `place` selects, several in parallel, and starts the directory's tasks. Recovered records are
-    /// flushed, unless the disk is full. Call this only once.
+    /// Opens the logs that `place` selects, several in parallel, and starts the directory's tasks. Recovered records
+    /// are flushed, unless the disk is full. Call this only once.
     ///
     /// # Errors
     /// Errors that affect the whole directory. Logs that cannot be opened are in [`LoadedLogs::failed`].

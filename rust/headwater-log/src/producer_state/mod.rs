@@ -75,8 +75,8 @@ const AWAITED_MS: i64 = 10 * 60 * 1000;
 /// Maximum number of entries in `awaited`. Clients can send arbitrary producer ids, so the number must be bounded.
 const AWAITED_MAX: usize = 100_000;
 
-/// Maximum number of producers without an open transaction. Clients can send arbitrary producer ids, and each takes about 200 bytes of
-/// memory.
+/// Maximum number of producers without an open transaction. Clients can send arbitrary producer ids, and each takes
+/// about 200 bytes of memory.
 const IDLE_MAX: usize = 1_000_000;
 const _: () =
     assert!(IDLE_MAX * snapshot::ENTRY_SIZE < SNAPSHOT_SIZE_MAX / 2, "a snapshot has room for the others");
@@ -252,8 +252,8 @@ impl Producers {
         });
     }
 
-    /// If there are too many producers without an open transaction, removes those that were idle longest, as if they had
-    /// expired. A tenth of the limit is freed at once, because this visits all producers.
+    /// If there are too many producers without an open transaction, removes those that were idle longest, as if they
+    /// had expired. A tenth of the limit is freed at once, because this visits all producers.
     fn limit_idle(&mut self) {
         if self.entries.len().saturating_sub(self.ongoing.len()) <= IDLE_MAX {
             return;
@@ -345,9 +345,9 @@ fn draft_end(
 impl ProducerEntry {
     /// Rejects batches and markers of fenced producers, and delayed markers of earlier transactions.
     ///
-    /// A delayed marker of version 2 has the epoch with which the producer's next transaction starts. While none is open,
-    /// such a marker is a harmless repetition. In version 1, all transactions of a producer have the same epoch, so a
-    /// delayed marker cannot be recognised and ends the open transaction, as in Kafka.
+    /// A delayed marker of version 2 has the epoch with which the producer's next transaction starts. While none is
+    /// open, such a marker is a harmless repetition. In version 1, all transactions of a producer have the same epoch,
+    /// so a delayed marker cannot be recognised and ends the open transaction, as in Kafka.
     fn check_epoch(&self, producer_epoch: i16, origin: Origin) -> Result<(), AppendError> {
         let is_delayed_marker =
             origin == Origin::MarkerV2 && self.transaction_start.is_some() && producer_epoch == self.epoch;

@@ -233,7 +233,8 @@ fn consumers_skip_empty_batches() {
     assert_eq!(batches(&bytes).next().expect("a batch").expect("whole").header().record_count, 0);
 }
 
-/// Otherwise, a new replica could not tell followers where an epoch ended, and they would keep records that it does not have.
+/// Otherwise, a new replica could not tell followers where an epoch ended, and they would keep records that it does not
+/// have.
 #[test]
 fn a_copy_of_a_compacted_log_has_the_same_leader_epochs() {
     let folder = tempfile::tempdir().unwrap();

@@ -46,8 +46,8 @@ pub(super) fn is_complete(wanted: &Wanted, progress: &Progress) -> bool {
     is_marked && wanted.offset == progress.log_end && progress.high_watermark == progress.log_end
 }
 
-/// Reads the partitions of a request that may have changed. If that finds too little data, waits for more until `wait` has
-/// elapsed.
+/// Reads the partitions of a request that may have changed. If that finds too little data, waits for more until `wait`
+/// has elapsed.
 pub(super) async fn read_or_wait<E: Env>(
     call: &Call<E>,
     (kind, mut wanted): (&Kind, Vec<Wanted>),
@@ -78,8 +78,8 @@ fn has_new_start<E: Env>(found: &Found<E>) -> bool {
     found.outcome.as_ref().is_ok_and(|slice| slice.progress.log_start > found.wanted.log_start)
 }
 
-/// Records that the follower still has the partitions of its session that the request does not read. Returns those with a
-/// new log start offset, which the follower has to apply.
+/// Records that the follower still has the partitions of its session that the request does not read. Returns those with
+/// a new log start offset, which the follower has to apply.
 fn confirm_others<E: Env>(
     partitions: &LocalPartitions<E>,
     kind: &Kind,

@@ -127,7 +127,8 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> 
     respond(&call, session_id, found, bounds.isolation)
 }
 
-/// Reads the partitions of a consumer's request. If that finds too little data, waits for more until `wait` has elapsed.
+/// Reads the partitions of a consumer's request. If that finds too little data, waits for more until `wait` has
+/// elapsed.
 async fn read_or_wait<E: Env>(
     call: &Call<E>,
     wanted: Vec<Wanted>,
@@ -230,7 +231,8 @@ fn read<E: Env>(
         }
     }
     let log_start = partition.log().log_start();
-    // The logs may differ below the start of this one. The follower then has to copy all of it, unless it has no records.
+    // The logs may differ below the start of this one. The follower then has to copy all of it, unless it has no
+    // records.
     let is_empty = wanted.log_start == wanted.offset;
     let may_differ = bounds.follower.is_some() && wanted.last_epoch < epoch && wanted.offset >= log_start;
     if may_differ && !is_empty && partition.log().begins_after_epoch(wanted.last_epoch) {

@@ -30,8 +30,8 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: SyncGroupRequest)
         call.release_memory();
         match ask(&call, &question.group_id.clone(), GroupRequest::Sync(question)).await {
             Ok(GroupReply::Sync(reply)) => reply,
-            // The rebalance was lost with the earlier coordinator, so the member has to join again. The Java client does
-            // not expect COORDINATOR_LOAD_IN_PROGRESS here.
+            // The rebalance was lost with the earlier coordinator, so the member has to join again. The Java client
+            // does not expect COORDINATOR_LOAD_IN_PROGRESS here.
             Err(Refusal::Loading) => SyncReply::error(GroupError::RebalanceInProgress),
             other => SyncReply::error(failure(other)),
         }

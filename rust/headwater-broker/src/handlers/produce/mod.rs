@@ -179,8 +179,8 @@ fn check_topic(context: &RequestContext, topic: &str) -> Result<(), Rejection> {
     if !authorize(context, Operation::Write, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }
-    // Kafka makes an exception for the client id `__admin_client`, which none of its tools uses. An invalid record would
-    // stop the coordinator permanently.
+    // Kafka makes an exception for the client id `__admin_client`, which none of its tools uses. An invalid record
+    // would stop the coordinator permanently.
     if is_internal(topic) {
         let message = "clients cannot write to internal topics";
         return Err(Rejection::new(ErrorCode::InvalidTopicException, message));

@@ -47,8 +47,8 @@ async fn commit<E: Env>(
     let transaction = confirm(call.transactions(), call.partitions(), &confirming, &partition)
         .await
         .map_err(|code| match code {
-            // Producers do not expect these errors here. NOT_COORDINATOR makes them look up the group's coordinator again,
-            // COORDINATOR_LOAD_IN_PROGRESS makes them retry at the same broker.
+            // Producers do not expect these errors here. NOT_COORDINATOR makes them look up the group's coordinator
+            // again, COORDINATOR_LOAD_IN_PROGRESS makes them retry at the same broker.
             ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
             ErrorCode::ConcurrentTransactions => ErrorCode::CoordinatorLoadInProgress,
             code => code,

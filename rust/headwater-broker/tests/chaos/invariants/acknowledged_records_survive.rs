@@ -1,5 +1,5 @@
-//! Every replica has every acknowledged record, once and in the order of its producer, and the consumer group receives it.
-//! In a compacted topic, a later record with the same key may have replaced it.
+//! Every replica has every acknowledged record, once and in the order of its producer, and the consumer group receives
+//! it. In a compacted topic, a later record with the same key may have replaced it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -80,8 +80,8 @@ fn read_batches(log: &Log<SimEnv>, offset: i64, mut visit: impl FnMut(&BatchView
     next
 }
 
-/// Like [`read_batches`], for the offset and the value of each record. For a transaction marker it passes the key instead,
-/// which says whether the transaction was committed.
+/// Like [`read_batches`], for the offset and the value of each record. For a transaction marker it passes the key
+/// instead, which says whether the transaction was committed.
 fn read_records(log: &Log<SimEnv>, offset: i64, mut visit: impl FnMut(i64, &[u8])) -> i64 {
     read_batches(log, offset, |batch| {
         for record in batch.records(&mut DecompressBuffer::new(), 1 << 20).unwrap().map(Result::unwrap) {

@@ -1,5 +1,5 @@
-//! On a leader, the epoch never decreases, and within an epoch neither do the high watermark and the last stable offset.
-//! The log of a new leader reaches at least as far as what earlier leaders have committed.
+//! On a leader, the epoch never decreases, and within an epoch neither do the high watermark and the last stable
+//! offset. The log of a new leader reaches at least as far as what earlier leaders have committed.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! At most one process leads a partition in a leader epoch. A restarted broker is another process: it may have lost records.
+//! At most one process leads a partition in a leader epoch. A restarted broker is another process: it may have lost
+//! records.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! After a quiet period, the replicas of a partition hold the same bytes, above what retention and compaction have changed.
+//! After a quiet period, the replicas of a partition hold the same bytes, above what retention and compaction have
+//! changed.
 
 use std::collections::BTreeMap;
 

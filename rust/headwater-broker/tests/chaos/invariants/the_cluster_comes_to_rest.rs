@@ -1,4 +1,5 @@
-//! After a quiet period, nodes only exchange heartbeats and long polls. More traffic means that a request is repeated in a loop.
+//! After a quiet period, nodes only exchange heartbeats and long polls. More traffic means that a request is repeated
+//! in a loop.
 
 use std::collections::BTreeMap;
 

@@ -96,8 +96,8 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
         }
         let epoch = header.partition_leader_epoch;
         let begins_epoch = self.leader_epoch.replace(epoch) != Some(epoch);
-        // The last batch stays, so that the segment still ends where the next one begins. The first batch of each leader
-        // epoch stays, so that a new replica learns from the copied log where the epochs begin.
+        // The last batch stays, so that the segment still ends where the next one begins. The first batch of each
+        // leader epoch stays, so that a new replica learns from the copied log where the epochs begin.
         let must_stay = is_last || begins_epoch || self.last_of_producers.contains(&header.base_offset);
         if header.is_control() {
             return self.filter_marker(view, buffer, must_stay);

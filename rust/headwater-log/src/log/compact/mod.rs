@@ -94,8 +94,8 @@ impl<E: Env> Log<E> {
         compacted
     }
 
-    /// Returns whether an error means that the log is damaged. A segment that was truncated since `generation`, while it
-    /// was read, only looks like it.
+    /// Returns whether an error means that the log is damaged. A segment that was truncated since `generation`, while
+    /// it was read, only looks like it.
     pub(super) fn is_damage(&self, error: &StorageError, generation: u64) -> bool {
         // Waits for the end of a truncation, which publishes its generation after the first change.
         let _alone = self.0.lock_flushing();
