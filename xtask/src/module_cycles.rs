@@ -1,10 +1,12 @@
 //! Finds import cycles between the top-level modules of a crate.
 //!
 //! An import is a path that starts with `crate::`. Comments and tests are exempt. Paths that reach the crate root with
-//! `super::` are not followed.
+//! `super::` are not followed. A type that is imported from the crate root counts as an import of all modules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+
+const ROOT: &str = "lib";
 
 /// The modules that each module imports.
 type Imports = BTreeMap<String, BTreeSet<String>>;
@@ -29,7 +31,12 @@ fn add_file(imports: &mut Imports, path: &str, text: &str) {
     let module = first_name(path);
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text);
     let code: String = code.lines().filter_map(|line| line.split("//").next()).collect();
-    let imported = code.split("crate::").skip(1).flat_map(first_names).filter(|name| *name != module);
+    let names = code.split("crate::").skip(1).flat_map(first_names);
+    let imported = names.map(|name| if name.starts_with(char::is_uppercase) { ROOT } else { name });
+    let imported = imported.filter(|name| *name != module);
+    if module != ROOT {
+        imports.entry(ROOT.to_owned()).or_default().insert(module.to_owned());
+    }
     imports.entry(module.to_owned()).or_default().extend(imported.map(str::to_owned));
 }
 
@@ -90,6 +97,7 @@ mod tests {
     fn finds_cycles() {
         assert_eq!(cycle_with("c/inner.rs", "fn f() { crate::a::f() }").unwrap(), "a -> b -> c -> a");
         assert_eq!(cycle_with("c.rs", "use crate::{\n    d::{D, a},\n    b,\n};").unwrap(), "b -> c -> b");
+        assert_eq!(cycle_with("c.rs", "use crate::A;").unwrap(), "a -> b -> c -> lib -> a");
     }
 
     #[test]

@@ -77,7 +77,10 @@ fn has_extension(path: &Path, wanted: &[&str]) -> bool {
 fn check(path: &Path, text: &str, findings: &mut Vec<String>) {
     let mut find =
         |line: usize, finding: &str| findings.push(format!("{}:{line}: {finding}", path.display()));
-    if !has_extension(path, &["rs", "py", "pyi", "toml", "md", "ipynb", "schema", "sh", "yml", "yaml"]) {
+    let is_script = text.starts_with("#!");
+    if !is_script
+        && !has_extension(path, &["rs", "py", "pyi", "toml", "md", "ipynb", "schema", "sh", "yml", "yaml"])
+    {
         return;
     }
     let generated = text.starts_with(MARK);
@@ -87,7 +90,7 @@ fn check(path: &Path, text: &str, findings: &mut Vec<String>) {
             find(index + 1, "white space at the end of the line; remove it");
         }
         if checks_prose {
-            let line = line.to_lowercase();
+            let line = line.to_lowercase().replace('_', " ");
             for (phrases, instead) in PROSE {
                 for phrase in phrases.iter().filter(|phrase| contains_word(&line, phrase)) {
                     find(index + 1, &format!("`{phrase}`; {instead}"));
@@ -160,7 +163,8 @@ mod tests {
                 assert!(findings(THIS_FILE, &format!("//! {phrase}\n")).is_empty());
             }
         }
-        assert!(findings("a.md", "Amendments renewed: we recommend `is_told`.\n").is_empty());
+        assert!(findings("a.md", "Amendments renewed: we recommend it.\n").is_empty());
+        assert_eq!(findings("script", "#!/bin/sh\nthe_client_is_told\n").len(), 1);
     }
 
     #[test]
