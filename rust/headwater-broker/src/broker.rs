@@ -42,7 +42,7 @@ use headwater_record::Uuid;
 use crate::addresses::{self, Bound};
 use crate::config::{BrokerConfig, Listener, PLAINTEXT, broker_keys, without_effect};
 use crate::coordinator::Leadership;
-use crate::membership::{self, Place};
+use crate::membership::{self, NodeIdentity};
 use crate::metrics::Metrics;
 use crate::network::{accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::node::Node;
@@ -114,12 +114,12 @@ impl Broker {
 
 async fn start_in<E: Env>(
     env: E,
-    place: Place,
+    place: NodeIdentity,
     memory: Option<MemoryNetwork>,
     log_dir: LogDir<E>,
     sockets: Vec<Bound>,
 ) -> Result<BrokerHandle<E>, StartError> {
-    let Place { config, incarnation, is_new, .. } = place;
+    let NodeIdentity { config, incarnation, is_new, .. } = place;
     let node_id = config.node_id();
     // Simulated machines have no local sockets.
     let has_tcp = sockets.iter().any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_)));

@@ -42,7 +42,7 @@ const JOINING_FILE_BYTES_MAX: usize = 64;
 
 /// Whether the node creates a cluster or has joined one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum SearchOutcome {
     /// The node creates the cluster.
     Founder,
     /// The node joined, with this id for its metadata directory.
@@ -68,7 +68,7 @@ pub(crate) struct Search<'a, E: Env> {
 
 impl<E: Env> Search<'_, E> {
     /// Searches until the node has a cluster. Meanwhile it answers other nodes on `listeners`.
-    pub(crate) async fn run(self, listeners: &[&net::Listener]) -> Result<Way, StartError> {
+    pub(crate) async fn run(self, listeners: &[&net::Listener]) -> Result<SearchOutcome, StartError> {
         let addresses = self.addresses.iter().map(ToString::to_string).collect();
         let hello = Hello { incarnation: self.incarnation, cluster_id: None, node_id: None, addresses };
         tokio::select! { biased;
@@ -77,7 +77,7 @@ impl<E: Env> Search<'_, E> {
         }
     }
 
-    async fn search(&self, hello: &Hello) -> Result<Way, StartError> {
+    async fn search(&self, hello: &Hello) -> Result<SearchOutcome, StartError> {
         let (mut silent, mut reported) = (BTreeSet::new(), BTreeSet::new());
         loop {
             let answers =
@@ -100,7 +100,7 @@ impl<E: Env> Search<'_, E> {
             let has_cluster = answered.iter().any(|(_, other)| other.cluster_id.is_some());
             if missing.is_empty() && is_first && !has_cluster {
                 tracing::info!("creating a cluster with {}", hello.addresses.join(", "));
-                return Ok(Way::Founder);
+                return Ok(SearchOutcome::Founder);
             }
             let now_silent: BTreeSet<&Address> = missing.keys().copied().collect();
             if now_silent != silent && !missing.is_empty() {
@@ -122,7 +122,7 @@ impl<E: Env> Search<'_, E> {
         &self,
         address: &Address,
         reported: &mut BTreeSet<String>,
-    ) -> Result<Option<Way>, StartError> {
+    ) -> Result<Option<SearchOutcome>, StartError> {
         let directory = self.joining_id().await?;
         let own = own_address(self.env, std::slice::from_ref(address)).await;
         let mut endpoints = self.endpoints.clone();
@@ -140,7 +140,7 @@ impl<E: Env> Search<'_, E> {
         match answer.map(|answer| decode::<Result<Membership, JoinError>>(&answer)) {
             Ok(Some(Ok(membership))) => {
                 tracing::info!(cluster_id = %membership.cluster_id, node_id = membership.node_id, "joined the cluster");
-                Ok(Some(Way::Joined { directory, membership }))
+                Ok(Some(SearchOutcome::Joined { directory, membership }))
             }
             Ok(Some(Err(error @ (JoinError::Propose(_) | JoinError::NotFencedYet { .. })))) => {
                 if reported.insert(error.to_string()) {

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::addresses::{self, Bound};
 use crate::cluster::Cluster;
 use crate::config::{BrokerConfig, Listener, PLAINTEXT};
-use crate::joining::{Search, Way, check_cluster};
+use crate::joining::{Search, SearchOutcome, check_cluster};
 use crate::limits::Limits;
 use crate::partition::LocalPartitions;
 use crate::peers::{Kind, Peers, Sender, decode, encode};
@@ -40,7 +40,7 @@ const VOTERS_PAUSE: Duration = Duration::from_millis(50);
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The identity of a node and its cluster, determined before the data directory is opened.
-pub(crate) struct Place {
+pub(crate) struct NodeIdentity {
     /// The configuration, including the node id that the node has in the cluster.
     pub(crate) config: BrokerConfig,
     /// The cluster id; `None` if the data directory decides it.
@@ -57,7 +57,7 @@ pub(crate) async fn find<E: Env>(
     env: &E,
     mut config: BrokerConfig,
     sockets: &[Bound],
-) -> Result<Place, StartError> {
+) -> Result<NodeIdentity, StartError> {
     let incarnation = Uuid::random(|bytes| env.fill_random(bytes));
     let addresses = addresses::configured(&config)?;
     let (owner, node_id) = {
@@ -77,7 +77,7 @@ pub(crate) async fn find<E: Env>(
     }
     let cluster_id = owner.map(|owner| owner.cluster_id);
     if addresses.is_empty() {
-        return Ok(Place { config, cluster_id, incarnation, is_new: false });
+        return Ok(NodeIdentity { config, cluster_id, incarnation, is_new: false });
     }
     let bound: Vec<(Listener, SocketAddr)> =
         sockets.iter().map(|(listener, _, address)| (listener.clone(), *address)).collect();
@@ -87,7 +87,7 @@ pub(crate) async fn find<E: Env>(
     let peers = Peers::new(env.clone(), sender, listener_between_nodes(&config), searching);
     if let Some(own) = cluster_id {
         check_cluster(&peers, own, &addresses).await?;
-        return Ok(Place { config, cluster_id, incarnation, is_new: false });
+        return Ok(NodeIdentity { config, cluster_id, incarnation, is_new: false });
     }
     let metadata = config.data_dir().join(METADATA_DIRECTORY);
     let search = Search {
@@ -102,13 +102,13 @@ pub(crate) async fn find<E: Env>(
     };
     let listeners: Vec<_> = sockets.iter().map(|(_, socket, _)| socket).collect();
     match search.run(&listeners).await? {
-        Way::Founder => Ok(Place { config, cluster_id, incarnation, is_new: true }),
-        Way::Joined { directory, membership } => {
+        SearchOutcome::Founder => Ok(NodeIdentity { config, cluster_id, incarnation, is_new: true }),
+        SearchOutcome::Joined { directory, membership } => {
             config.set("node.id", &membership.node_id.to_string())?;
             // Before anything else is written: a restart must find that the node belongs to this cluster.
             let env = env.clone();
             env.clone().blocking(move || Owner::join(&env, &metadata, directory, membership)).await?;
-            Ok(Place { config, cluster_id: Some(membership.cluster_id), incarnation, is_new: true })
+            Ok(NodeIdentity { config, cluster_id: Some(membership.cluster_id), incarnation, is_new: true })
         }
     }
 }

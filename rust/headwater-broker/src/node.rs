@@ -37,12 +37,13 @@ pub(crate) struct Node<E: Env> {
     pub(crate) tasks: Arc<Tasks<E>>,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) cluster: Arc<Cluster<E>>,
-    pub(crate) partitions: Arc<LocalPartitions<E>>,
     pub(crate) replication: Arc<Replication<E>>,
     pub(crate) roles: Arc<RoleChanges<E>>,
     pub(crate) metrics: Metrics,
     session_expiry: Arc<SessionExpiry<E>>,
     failed_brokers: Arc<FailedBrokers<E>>,
+    /// Dropped last, because it holds the lock of the data directory.
+    pub(crate) partitions: Arc<LocalPartitions<E>>,
 }
 
 impl<E: Env> Node<E> {

@@ -88,7 +88,7 @@ impl<E: Env> ComputePool<E> {
 /// The arguments of a handler, besides the request body. It contains no socket: handlers behave the same over TCP and
 /// in memory.
 pub(crate) struct Call<E: Env> {
-    /// Private, so that handlers cannot reach other connections or stop the broker.
+    /// Private, so that handlers use only the parts that the methods return.
     server: Arc<Server<E>>,
     /// The request's header and its connection.
     pub(crate) context: RequestContext,

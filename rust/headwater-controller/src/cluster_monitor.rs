@@ -53,17 +53,17 @@ const COORDINATOR_REPLICAS: usize = 3;
 
 /// Heartbeats, closed connections and unanswered probes. Only meaningful while this node leads.
 #[derive(Debug)]
-pub(crate) struct Suspects {
+pub(crate) struct BrokerLiveness {
     own_id: i32,
     session_timeout: Duration,
     /// Whether this process has registered its broker.
     is_registered: AtomicBool,
-    state: Mutex<Signs>,
+    state: Mutex<Observations>,
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Signs {
+struct Observations {
     /// Incarnations whose connections have closed, by node id.
     lost: BTreeMap<i32, Uuid>,
     sessions: BTreeMap<i32, Session>,
@@ -82,9 +82,9 @@ struct Session {
     is_outdated: bool,
 }
 
-impl Suspects {
-    pub(crate) fn new(own_id: i32, session_timeout: Duration) -> Suspects {
-        Suspects {
+impl BrokerLiveness {
+    pub(crate) fn new(own_id: i32, session_timeout: Duration) -> BrokerLiveness {
+        BrokerLiveness {
             own_id,
             session_timeout,
             is_registered: AtomicBool::new(false),
@@ -105,7 +105,7 @@ impl Suspects {
         if self.is_registered.load(Ordering::Acquire) { REGISTERED } else { Bytes::new() }
     }
 
-    fn state(&self) -> MutexGuard<'_, Signs> {
+    fn state(&self) -> MutexGuard<'_, Observations> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -186,7 +186,7 @@ pub(crate) struct ClusterMonitor<E: Env> {
     /// The decider's queue; closed once the last controller was dropped.
     pub(crate) commands: mpsc::WeakSender<Submission>,
     pub(crate) transport: Arc<dyn Transport>,
-    pub(crate) suspects: Arc<Suspects>,
+    pub(crate) suspects: Arc<BrokerLiveness>,
     pub(crate) session_timeout: Duration,
 }
 

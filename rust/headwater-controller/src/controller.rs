@@ -16,7 +16,7 @@ use headwater_record::Uuid;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster_monitor::{ClusterMonitor, Suspects};
+use crate::cluster_monitor::{BrokerLiveness, ClusterMonitor};
 use crate::command::{self, Command, Reply, RequestId};
 use crate::decide::brokers::BrokerRegistration;
 use crate::decide::configs::{AcceptAnyConfig, ConfigChange, ConfigPolicy};
@@ -133,7 +133,7 @@ struct Inner<E: Env> {
     commands: mpsc::Sender<Submission>,
     quorum: Arc<Quorum<E>>,
     transport: Arc<dyn Transport>,
-    suspects: Arc<Suspects>,
+    suspects: Arc<BrokerLiveness>,
     stop: CancellationToken,
     tasks: tokio::sync::Mutex<Vec<TaskHandle<()>>>,
 }
@@ -204,7 +204,7 @@ impl<E: Env> Controller<E> {
             let env = env.clone();
             Arc::new(move || crate::quorum::random_uuid(&env))
         };
-        let suspects = Arc::new(Suspects::new(quorum.identity().node_id, options.session_timeout));
+        let suspects = Arc::new(BrokerLiveness::new(quorum.identity().node_id, options.session_timeout));
         let decider = Decider {
             quorum: quorum.clone(),
             policy: options.config_policy.clone(),

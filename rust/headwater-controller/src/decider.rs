@@ -9,7 +9,7 @@ use headwater_env::Env;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster_monitor::Suspects;
+use crate::cluster_monitor::BrokerLiveness;
 use crate::command::{self, Command, Reply, RequestId};
 use crate::decide::configs::ConfigPolicy;
 use crate::draft::{Draft, IdSource};
@@ -38,7 +38,7 @@ pub(crate) struct Decider<E: Env> {
     pub(crate) quorum: Arc<Quorum<E>>,
     pub(crate) policy: Arc<dyn ConfigPolicy>,
     pub(crate) new_id: IdSource,
-    pub(crate) suspects: Arc<Suspects>,
+    pub(crate) suspects: Arc<BrokerLiveness>,
 }
 
 impl<E: Env> Decider<E> {

@@ -44,25 +44,25 @@ pub struct SendColumns {
 
 /// A column of the data: its index and name.
 #[derive(Clone)]
-struct Place {
+struct SourceColumn {
     index: usize,
     name: String,
 }
 
 enum ValuePlan {
-    Bytes(Place),
-    Json(Place, FieldRef),
+    Bytes(SourceColumn),
+    Json(SourceColumn, FieldRef),
     Object(Vec<usize>, FieldRef),
 }
 
 /// The columns used for sending.
 pub(super) struct Plan {
-    topic: Option<Place>,
-    key: Option<Place>,
+    topic: Option<SourceColumn>,
+    key: Option<SourceColumn>,
     value: ValuePlan,
-    headers: Option<Place>,
-    partition: Option<Place>,
-    timestamp: Option<Place>,
+    headers: Option<SourceColumn>,
+    partition: Option<SourceColumn>,
+    timestamp: Option<SourceColumn>,
     json: Json,
 }
 
@@ -99,7 +99,7 @@ impl Plan {
     /// Returns the column readers for one batch.
     pub(super) fn readers<'a>(&'a self, batch: &RecordBatch) -> Result<Readers<'a>, ArrowError> {
         fn of<T>(
-            place: &Option<Place>,
+            place: &Option<SourceColumn>,
             batch: &RecordBatch,
             new: fn(&ArrayRef) -> Result<T, ArrowError>,
         ) -> Result<Option<(T, String)>, ArrowError> {
@@ -177,7 +177,7 @@ fn place(
     name: &str,
     fits: fn(&DataType) -> bool,
     expected: &'static str,
-) -> Result<Place, PlanError> {
+) -> Result<SourceColumn, PlanError> {
     let mut found = schema.fields().iter().enumerate().filter(|(_, field)| field.name() == name);
     let Some((index, field)) = found.next() else {
         return Err(PlanError::NoColumn { role, column: name.into(), present: names(schema) });
@@ -189,7 +189,7 @@ fn place(
         let found = field.data_type().clone();
         return Err(PlanError::WrongType { role, column: name.into(), found, expected });
     }
-    Ok(Place { index, name: name.into() })
+    Ok(SourceColumn { index, name: name.into() })
 }
 
 fn names(schema: &Schema) -> Vec<String> {

@@ -14,10 +14,10 @@ use super::{Partition, PartitionTable, Unavailable};
 
 /// The data directory and the current table of its partitions.
 pub(crate) struct LocalPartitions<E: Env> {
+    controller: Controller<E>,
     pub(crate) log_dir: LogDir<E>,
     table: ArcSwap<PartitionTable<E>>,
     applied: watch::Sender<u64>,
-    controller: Controller<E>,
     stop: CancellationToken,
 }
 

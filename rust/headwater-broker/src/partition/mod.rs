@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The log notifies its listener when offsets change, on the thread that changed them. On the leader, the partition
-//! then computes the high watermark with the pure [`ReplicaState`] and wakes the requests that wait for it. An idle
+//! then computes the high watermark with the pure [`ReplicaState`](replica::ReplicaState) and wakes the requests that wait for it. An idle
 //! partition has no tasks.
 //!
 //! The role comes from the metadata and changes with the leader epoch ([`Partition::take_role`]). Appends hold a read
@@ -268,10 +268,10 @@ impl<E: Env> Partition<E> {
         self.waiters.enter(offset, notify.clone())
     }
 
-    /// Marks this partition in `marked` when records are appended or its role ends, but only once. Call this before
+    /// Marks this partition in `pending` when records are appended or its role ends, but only once. Call this before
     /// reading the log. Used by fetches of followers.
-    pub(crate) fn mark_next_change(&self, marked: &Arc<PendingPartitions>) {
-        self.watchers.add(marked);
+    pub(crate) fn mark_next_change(&self, pending: &Arc<PendingPartitions>) {
+        self.watchers.add(pending);
     }
 
     /// Returns whether nothing more will be committed here.

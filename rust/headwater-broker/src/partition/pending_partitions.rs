@@ -50,18 +50,18 @@ pub(super) struct Watchers(Mutex<Vec<Weak<PendingPartitions>>>);
 
 impl Watchers {
     /// Adds a set, unless it was already added.
-    pub(super) fn add(&self, marked: &Arc<PendingPartitions>) {
+    pub(super) fn add(&self, pending: &Arc<PendingPartitions>) {
         let mut watchers = self.lock();
         watchers.retain(|watcher| watcher.strong_count() > 0);
-        if !watchers.iter().any(|watcher| watcher.as_ptr() == Arc::as_ptr(marked)) {
-            watchers.push(Arc::downgrade(marked));
+        if !watchers.iter().any(|watcher| watcher.as_ptr() == Arc::as_ptr(pending)) {
+            watchers.push(Arc::downgrade(pending));
         }
     }
 
     /// Marks the partition in all sets and forgets them.
     pub(super) fn mark(&self, topic_id: Uuid, partition: i32) {
         let watchers = std::mem::take(&mut *self.lock());
-        watchers.iter().filter_map(Weak::upgrade).for_each(|marked| marked.mark(topic_id, partition));
+        watchers.iter().filter_map(Weak::upgrade).for_each(|pending| pending.mark(topic_id, partition));
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<PendingPartitions>>> {
@@ -76,14 +76,14 @@ mod tests {
 
     #[test]
     fn a_change_is_marked_once_in_each_set() {
-        let (watchers, marked) = (Watchers::default(), Arc::new(PendingPartitions::default()));
+        let (watchers, pending) = (Watchers::default(), Arc::new(PendingPartitions::default()));
         watchers.add(&Arc::default());
-        watchers.add(&marked);
-        watchers.add(&marked);
+        watchers.add(&pending);
+        watchers.add(&pending);
         assert_eq!(watchers.lock().len(), 1, "the first set no longer exists");
         watchers.mark(Uuid::ZERO, 3);
-        assert_eq!(marked.take_now(), BTreeSet::from([(Uuid::ZERO, 3)]));
+        assert_eq!(pending.take_now(), BTreeSet::from([(Uuid::ZERO, 3)]));
         watchers.mark(Uuid::ZERO, 3);
-        assert_eq!(marked.take_now(), BTreeSet::new());
+        assert_eq!(pending.take_now(), BTreeSet::new());
     }
 }

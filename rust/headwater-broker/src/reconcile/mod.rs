@@ -300,7 +300,7 @@ impl<E: Env> Reconciler<E> {
         let mut places = Vec::with_capacity(topic.partitions.len());
         for (index, partition) in (0..).zip(&topic.partitions) {
             let mut complete = partition.isr.iter().chain(&partition.elr);
-            places.push(Place {
+            places.push(SlotRequest {
                 index,
                 is_ours: partition.replicas.contains(&self.context.cluster.node_id),
                 is_in_sync: complete.clone().any(|id| *id == self.context.cluster.node_id),
@@ -319,7 +319,7 @@ impl<E: Env> Reconciler<E> {
         image: &MetadataImage,
         topic: &TopicImage,
         settings: &Arc<TopicSettings>,
-        place: Place<E>,
+        place: SlotRequest<E>,
     ) -> Slot<E> {
         match place.slot {
             Some(slot @ Slot::Online(_)) => return slot,
@@ -447,7 +447,7 @@ impl<E: Env> Reconciler<E> {
 }
 
 /// A partition for which a slot is needed.
-struct Place<E: Env> {
+struct SlotRequest<E: Env> {
     index: i32,
     is_ours: bool,
     /// Whether this replica should have all committed records.

@@ -7,7 +7,7 @@
 //! topics. All maps are ordered: the same log always results in the same image, and in a byte-identical snapshot.
 
 mod brokers;
-mod completed_commands;
+mod completed_requests;
 mod configs;
 mod features;
 mod topics;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use brokers::{BrokerImage, BrokerState, BrokersImage, Endpoint};
-pub(crate) use completed_commands::CompletedRequests;
+pub(crate) use completed_requests::CompletedRequests;
 pub use configs::{ConfigResource, ConfigResourceKind, ConfigsImage};
 pub use features::FeaturesImage;
 use headwater_record::{Uuid, crc32c};

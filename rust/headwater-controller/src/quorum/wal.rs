@@ -184,8 +184,8 @@ impl<E: Env> Wal<E> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        let places: Vec<Place<File<E>>> = self.state().places(start, end);
-        places.into_iter().map(Place::read).collect()
+        let places: Vec<EntryLocation<File<E>>> = self.state().places(start, end);
+        places.into_iter().map(EntryLocation::read).collect()
     }
 
     pub(super) fn vote(&self) -> Option<RaftVote> {
@@ -310,16 +310,16 @@ impl<E: Env> Wal<E> {
 }
 
 /// An entry, or its position.
-enum Place<F> {
+enum EntryLocation<F> {
     Cached(RaftEntry),
     OnDisk { file: Arc<F>, position: u64, size: usize },
 }
 
-impl<F: DiskFile> Place<F> {
+impl<F: DiskFile> EntryLocation<F> {
     fn read(self) -> io::Result<RaftEntry> {
         let (file, position, size) = match self {
-            Place::Cached(entry) => return Ok(entry),
-            Place::OnDisk { file, position, size } => (file, position, size),
+            EntryLocation::Cached(entry) => return Ok(entry),
+            EntryLocation::OnDisk { file, position, size } => (file, position, size),
         };
         let mut bytes = vec![0; size];
         file.read_exact_at(&mut bytes, position)?;
@@ -424,7 +424,7 @@ impl<F: DiskFile> State<F> {
         Ok(())
     }
 
-    fn places(&self, start: u64, end: u64) -> Vec<Place<F>> {
+    fn places(&self, start: u64, end: u64) -> Vec<EntryLocation<F>> {
         let first = self.content.first_index;
         let count = self.content.slots.len() as u64;
         let from = start.clamp(first, first + count) - first;
@@ -433,8 +433,12 @@ impl<F: DiskFile> State<F> {
             .slots
             .range(from as usize..to as usize)
             .map(|slot| match &slot.cached {
-                Some(entry) => Place::Cached(entry.clone()),
-                None => Place::OnDisk { file: slot.file.clone(), position: slot.position, size: slot.size },
+                Some(entry) => EntryLocation::Cached(entry.clone()),
+                None => EntryLocation::OnDisk {
+                    file: slot.file.clone(),
+                    position: slot.position,
+                    size: slot.size,
+                },
             })
             .collect()
     }

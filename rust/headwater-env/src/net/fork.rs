@@ -3,7 +3,7 @@
 //! Python programs fork without an exec (multiprocessing, Spark's workers). The child inherits every descriptor, so a
 //! port stays in use and connections stay open until the child exits. The fork handler in the child closes them. It
 //! may only use atomics and close(2), because a lock may be held by a thread that does not exist in the child. All
-//! other inherited state is leaked; see [`Own`].
+//! other inherited state is leaked; see [`ProcessOwned`].
 
 use std::ops::Deref;
 use std::os::fd::{AsFd, AsRawFd, RawFd};
@@ -28,7 +28,7 @@ pub fn close_inherited_in_child() {
         let descriptor = slot.swap(FREE, Ordering::AcqRel);
         if descriptor != FREE {
             // SAFETY: the descriptor is open, because its owner removes it from the table before closing it. The copy
-            // of the owner in this child never closes it, because `Own` leaks it.
+            // of the owner in this child never closes it, because `ProcessOwned` leaks it.
             unsafe { libc::close(descriptor) };
         }
     }
@@ -61,21 +61,21 @@ impl Slot {
 /// Owns a socket, or a file received from another process. It is listed in the table, and only closed by the process
 /// that created it.
 #[derive(Debug)]
-pub(super) struct Own<S: AsFd> {
+pub(super) struct ProcessOwned<S: AsFd> {
     // `Some` until it is dropped.
     socket: Option<S>,
     slot: Slot,
     pid: u32,
 }
 
-impl<S: AsFd> Own<S> {
+impl<S: AsFd> ProcessOwned<S> {
     pub(super) fn new(socket: S) -> Self {
         let slot = Slot::take(socket.as_fd().as_raw_fd());
         Self { socket: Some(socket), slot, pid: process::id() }
     }
 }
 
-impl<S: AsFd> Deref for Own<S> {
+impl<S: AsFd> Deref for ProcessOwned<S> {
     type Target = S;
 
     fn deref(&self) -> &S {
@@ -83,13 +83,13 @@ impl<S: AsFd> Deref for Own<S> {
     }
 }
 
-impl<S: AsFd> std::ops::DerefMut for Own<S> {
+impl<S: AsFd> std::ops::DerefMut for ProcessOwned<S> {
     fn deref_mut(&mut self) -> &mut S {
         self.socket.as_mut().expect("the socket is there until it is dropped")
     }
 }
 
-impl<S: AsFd> Drop for Own<S> {
+impl<S: AsFd> Drop for ProcessOwned<S> {
     fn drop(&mut self) {
         if process::id() == self.pid {
             // Remove it from the table first: after the close, its number may be reused for another file.

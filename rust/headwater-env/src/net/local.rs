@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::task::coop::consume_budget;
 
 use super::descriptor_reserve;
-use super::fork::Own;
+use super::fork::ProcessOwned;
 use super::sendfile::{is_cached, read_ahead};
 use super::stream::Stream;
 
@@ -28,14 +28,14 @@ const OVERFLOW_UID: u32 = 65_534;
 
 /// A listening socket.
 #[derive(Debug)]
-pub struct LocalListener(Own<tokio::net::UnixListener>);
+pub struct LocalListener(ProcessOwned<tokio::net::UnixListener>);
 
 /// A connected socket whose other end belongs to the same user.
 pub type LocalStream = Stream<tokio::net::UnixStream>;
 
 /// A file opened for reading. Clones refer to the same open file. Forked child processes close it, like sockets.
 #[derive(Debug, Clone)]
-pub struct ReadOnlyFile(Arc<Own<OwnedFd>>);
+pub struct ReadOnlyFile(Arc<ProcessOwned<OwnedFd>>);
 
 /// Listens on `name`, which must be unique in the network namespace. Must be called within a tokio runtime with I/O.
 ///
@@ -43,7 +43,7 @@ pub struct ReadOnlyFile(Arc<Own<OwnedFd>>);
 /// Errors of the operating system; `Unsupported` if there are no such sockets.
 pub fn listen_local(name: &str) -> io::Result<LocalListener> {
     let listener = system::listen(name)?;
-    Ok(LocalListener(Own::new(tokio::net::UnixListener::from_std(listener)?)))
+    Ok(LocalListener(ProcessOwned::new(tokio::net::UnixListener::from_std(listener)?)))
 }
 
 /// Connects to the process that listens on `name`, without waiting.
@@ -67,7 +67,7 @@ impl LocalListener {
 
 impl LocalStream {
     fn new(stream: tokio::net::UnixStream) -> io::Result<Self> {
-        let stream = Own::new(stream);
+        let stream = ProcessOwned::new(stream);
         let peer = stream.peer_cred()?.uid();
         if peer != rustix::process::geteuid().as_raw() || peer == OVERFLOW_UID {
             return Err(io::ErrorKind::PermissionDenied.into());
@@ -119,7 +119,7 @@ impl AsyncRead for LocalStream {
 
 impl ReadOnlyFile {
     fn new(file: OwnedFd) -> Self {
-        Self(Arc::new(Own::new(file)))
+        Self(Arc::new(ProcessOwned::new(file)))
     }
 
     /// Reopens a file for reading. This also works if the file was deleted.

@@ -8,12 +8,12 @@ use std::task::{Context, Poll};
 
 use tokio::io::AsyncWrite;
 
-use super::fork::Own;
+use super::fork::ProcessOwned;
 
 /// A connected socket. Dereferences to tokio's socket, for `readable`, `try_read`, `try_write_vectored` and so on.
 /// Dropping it ends the connection, even if a forked child process has a copy of the descriptor.
 #[derive(Debug)]
-pub struct Stream<S: AsFd>(pub(super) Own<S>);
+pub struct Stream<S: AsFd>(pub(super) ProcessOwned<S>);
 
 impl<S: AsFd> Deref for Stream<S> {
     type Target = S;

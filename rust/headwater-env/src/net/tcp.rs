@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::{ToSocketAddrs, lookup_host};
 
 use super::descriptor_reserve;
-use super::fork::Own;
+use super::fork::ProcessOwned;
 use super::staggered::first_success;
 use super::stream::Stream;
 
@@ -29,7 +29,7 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(250);
 
 /// A listening socket.
 #[derive(Debug)]
-pub struct TcpListener(Own<tokio::net::TcpListener>);
+pub struct TcpListener(ProcessOwned<tokio::net::TcpListener>);
 
 /// A connected socket with `TCP_NODELAY` and keep-alive.
 pub type TcpStream = Stream<tokio::net::TcpStream>;
@@ -66,7 +66,7 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
-    Ok(TcpListener(Own::new(tokio::net::TcpListener::from_std(socket.into())?)))
+    Ok(TcpListener(ProcessOwned::new(tokio::net::TcpListener::from_std(socket.into())?)))
 }
 
 impl TcpListener {
@@ -93,7 +93,7 @@ impl AsFd for TcpListener {
 impl TcpStream {
     fn new(stream: tokio::net::TcpStream) -> io::Result<Self> {
         // Register the socket first, so that a fork during the following calls closes it, too.
-        let stream = Own::new(stream);
+        let stream = ProcessOwned::new(stream);
         stream.set_nodelay(true)?;
         SockRef::from(&*stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_IDLE))?;
         Ok(Self(stream))

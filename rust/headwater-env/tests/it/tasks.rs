@@ -153,6 +153,6 @@ fn a_power_cut_ends_tasks_before_they_can_clean_up() {
 
 #[test]
 fn a_panic_of_a_scenario_is_propagated() {
-    let outcome = catch_unwind(AssertUnwindSafe(|| sim::run(1, |_env| async { panic!("broken law") })));
-    assert_eq!(*outcome.unwrap_err().downcast::<&str>().unwrap(), "broken law");
+    let outcome = catch_unwind(AssertUnwindSafe(|| sim::run(1, |_env| async { panic!("broken invariant") })));
+    assert_eq!(*outcome.unwrap_err().downcast::<&str>().unwrap(), "broken invariant");
 }

@@ -34,7 +34,7 @@ use crate::log::Log;
 use crate::log_dir::{LoadedLogs, LogDir, LogDirOptions, OpenDirError, Placement, ReadOnlyDir};
 use crate::types::Origin;
 
-const TOPIC: &str = "laws";
+const TOPIC: &str = "test";
 const TOPIC_ID: Uuid = Uuid::from_bytes([3; 16]);
 
 /// Statistics of a run, to check that it did real work.
