@@ -341,7 +341,7 @@ impl<E: Env> BrokerHandle<E> {
         self.inner.node.metrics.clone()
     }
 
-    /// Returns why the broker has stopped by itself, if so. Call [`stop`](Self::stop) to close its data directory.
+    /// Returns the failure that stopped the broker, if any. Call [`stop`](Self::stop) to close its data directory.
     pub fn failure(&self) -> Option<BrokerFailure> {
         self.inner.node.tasks.failure()
     }

@@ -16,8 +16,8 @@ pub(crate) struct ClockCheck {
 }
 
 impl ClockCheck {
-    /// Compares the time that the leader has sent with the time of this node from the request to the response. Times
-    /// are in milliseconds since the Unix epoch.
+    /// Compares the leader's time with this node's clock between the request and the response. Times are in
+    /// milliseconds since the Unix epoch.
     pub(crate) fn compare(&mut self, leader: i32, leader_ms: i64, own_ms: &RangeInclusive<i64>) {
         let difference = difference(leader_ms, own_ms);
         let differs = difference > DIFFERENCE_MAX;
@@ -35,7 +35,7 @@ impl ClockCheck {
     }
 }
 
-/// Returns how much the clocks differ at least. The leader has read its clock at an unknown time during the call.
+/// Returns a lower bound on the clock difference. The leader read its clock at an unknown time during the call.
 fn difference(leader_ms: i64, own_ms: &RangeInclusive<i64>) -> Duration {
     let behind = leader_ms.saturating_sub(*own_ms.end());
     let ahead = own_ms.start().saturating_sub(leader_ms);

@@ -54,8 +54,8 @@ impl<E: Env> Heartbeats<E> {
                 continue;
             }
             if let Some(defect) = cluster.controller.defect() {
-                // The node could be elected leader of a partition without noticing. Once its connections are closed, it
-                // is fenced.
+                // Stop, because this node no longer applies metadata and would not notice being elected leader of a
+                // partition. The controller fences it once its connections close.
                 return self.tasks.fail(BrokerFailure::Metadata(defect));
             }
             let epoch = cluster.broker_epoch();

@@ -105,7 +105,8 @@ pub(crate) async fn find<E: Env>(
         SearchOutcome::Founder => Ok(NodeIdentity { config, cluster_id, incarnation, is_new: true }),
         SearchOutcome::Joined { directory, membership } => {
             config.set("node.id", &membership.node_id.to_string())?;
-            // Before anything else is written: a restart must find that the node belongs to this cluster.
+            // Store the membership before anything else, so that a restarted node knows that it belongs to this
+            // cluster.
             let env = env.clone();
             env.clone().blocking(move || Owner::join(&env, &metadata, directory, membership)).await?;
             Ok(NodeIdentity { config, cluster_id: Some(membership.cluster_id), incarnation, is_new: true })

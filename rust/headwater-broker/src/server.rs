@@ -60,7 +60,7 @@ impl<E: Env> Server<E> {
     }
 }
 
-/// Limits how much work with a high processor cost runs at the same time. Clones share the limit.
+/// Limits how many CPU-intensive jobs run at the same time. Clones share the limit.
 #[derive(Clone)]
 pub(crate) struct ComputePool<E: Env> {
     env: E,
@@ -73,8 +73,8 @@ impl<E: Env> ComputePool<E> {
         ComputePool { env, permits: Arc::new(Semaphore::new(Handle::current().metrics().num_workers())) }
     }
 
-    /// Runs work on the blocking pool that may need much processor time, such as decompression. At most as many run at
-    /// the same time as there are worker threads, so that the processors are not overloaded.
+    /// Runs a CPU-intensive job, such as decompression, on the blocking pool. Concurrency is limited to the number of
+    /// worker threads, so that the CPUs are not overloaded.
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let turn = self.permits.clone().acquire_owned().await;
         let work = move || {
@@ -159,7 +159,7 @@ impl<E: Env> Call<E> {
         &self.server.failed_brokers
     }
 
-    /// Returns the pool for work that needs much processor time.
+    /// Returns the pool for CPU-intensive jobs.
     pub(crate) fn compute_pool(&self) -> &ComputePool<E> {
         &self.server.compute_pool
     }

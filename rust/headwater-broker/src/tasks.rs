@@ -9,7 +9,7 @@ use tokio_util::task::TaskTracker;
 /// Why a broker has stopped without a call of [`stop`](crate::BrokerHandle::stop).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BrokerFailure {
-    /// Give every node its own data directory and node id.
+    /// The node was removed or replaced. Every node needs its own data directory and node id.
     #[error(
         "node {0} was removed from the cluster or replaced by another machine: start this one with an empty data \
          directory and another `--node-id`"
@@ -68,7 +68,7 @@ impl<E: Env> Tasks<E> {
         self.stop.cancel();
     }
 
-    /// Returns why the broker has stopped by itself, if so.
+    /// Returns the failure that stopped the broker, if any.
     pub(crate) fn failure(&self) -> Option<BrokerFailure> {
         self.failure.get().cloned()
     }

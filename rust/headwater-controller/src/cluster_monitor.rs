@@ -93,7 +93,7 @@ impl BrokerLiveness {
         }
     }
 
-    /// A broker was registered by this node.
+    /// Records that this node has registered the broker `node_id`. Only its own broker affects probes.
     pub(crate) fn registered(&self, node_id: i32) {
         if node_id == self.own_id {
             self.is_registered.store(true, Ordering::Release);
@@ -152,7 +152,7 @@ impl BrokerLiveness {
             let is_silent = match answer {
                 Ok(is_registered) => !is_registered,
                 Err(TransportError::Refused { .. }) => true,
-                // It may only be slow.
+                // The broker may just be slow, so a recent heartbeat counts as proof that it is alive.
                 Err(_) => !state.sessions.get(&node_id).is_some_and(was_heard),
             };
             match is_silent {
@@ -179,7 +179,7 @@ async fn probe(transport: &dyn Transport, broker: &BrokerImage) -> Result<bool, 
     Ok(probe_until_certain(peer.node_id, PROBE_PAUSE, PROBE_TIMEOUT, attempt).await? == REGISTERED)
 }
 
-/// The task.
+/// The task that monitors brokers and quorum members while this node leads.
 pub(crate) struct ClusterMonitor<E: Env> {
     pub(crate) env: E,
     pub(crate) quorum: Arc<Quorum<E>>,
@@ -255,7 +255,7 @@ impl<E: Env> ClusterMonitor<E> {
         }
     }
 
-    /// Executes a command like those of other senders.
+    /// Submits a command to the decider and waits for the reply.
     async fn carry_out(&self, command: Command) -> Result<Reply, ProposeError> {
         let (answer, answered) = oneshot::channel();
         let request_id = crate::quorum::random_uuid(&self.env);

@@ -287,8 +287,8 @@ impl<E: Env> Controller<E> {
         }
     }
 
-    /// Returns why this node no longer applies metadata changes, if so: the log contains records of a newer version, or
-    /// the image differs from the leader's.
+    /// Returns the error that stopped this node from applying metadata, if any: the log contains records of a newer
+    /// version, or the image differs from the leader's.
     pub fn defect(&self) -> Option<String> {
         let defect = self.inner.quorum.published().defect().map(|defect| defect.to_string());
         defect.or_else(|| self.inner.quorum.failure())
@@ -581,7 +581,7 @@ impl<E: Env> Controller<E> {
             tokio::select! {
                 biased;
                 () = self.inner.stop.cancelled() => return Err(ProposeError::Stopped),
-                // If the wait ends early, only the next attempt starts early.
+                // Ending this wait early is harmless: the next attempt just starts sooner.
                 _ = tokio::time::timeout(RETRY_PAUSE, self.inner.quorum.lead_changed(&lead)) => {}
             }
             if lead == self.inner.quorum.lead() && lead == Lead::Unknown {

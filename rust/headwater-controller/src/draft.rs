@@ -16,10 +16,10 @@ use crate::records::MetadataRecord;
 /// Number of records after which no further operation is added to an entry. A single operation may exceed it.
 const DRAFT_RECORDS_MAX: usize = 10_000;
 
-/// Draws ids for new topics.
+/// Generates ids for new topics.
 pub(crate) type IdSource = Arc<dyn Fn() -> Uuid + Send + Sync>;
 
-/// See the module.
+/// The records of the next raft entry, and the image that results from them.
 pub(crate) struct Draft {
     image: MetadataImage,
     records: Vec<MetadataRecord>,

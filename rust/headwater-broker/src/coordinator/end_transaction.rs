@@ -182,9 +182,9 @@ fn leader_of(image: &MetadataImage, partition: &TopicPartition) -> Option<i32> {
     image.topics.partition(&partition.topic, partition.partition).map(|found| found.leader)
 }
 
-/// Writes the markers of a transaction that is ending, and then reports this to its coordinator. If the coordinator is
-/// `unloaded` before that, the next one finds the decision in its log and starts again. A marker that is written later
-/// would end the producer's next transaction.
+/// Writes the markers of a transaction that is ending, and then reports this to its coordinator. Stops when `unloaded`
+/// is cancelled, because a late marker could end the producer's next transaction. The next coordinator then finds the
+/// decision in its log and writes the markers again.
 pub(super) async fn end<E: Env>(
     groups: Arc<GroupCoordinator<E>>,
     transactions: Arc<TransactionCoordinator<E>>,

@@ -109,8 +109,7 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
         self.runtime.ask(partition, request, order).await
     }
 
-    /// Whether this broker may still create its replica of `partition`. An isolated broker has given up its
-    /// coordinators.
+    /// Whether this broker may still create its replica of `partition`. An isolated broker runs no coordinators.
     fn may_be_assigned(&self, partition: i32) -> bool {
         let replica = self.context.partitions.led(self.topic.name, partition);
         !self.context.session_expiry.is_isolated() && !matches!(replica, Err(Unavailable::Offline))

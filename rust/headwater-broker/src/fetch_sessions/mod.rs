@@ -82,8 +82,8 @@ pub(crate) struct Answer {
     pub(crate) has_records: bool,
     /// Whether the response is an error.
     pub(crate) is_error: bool,
-    /// Whether the client is a follower that has all records and knows that they are committed. The partition then
-    /// marks its next change.
+    /// Whether the client is a follower that has all records and knows that they are committed. The partition is then
+    /// not read again until it changes.
     pub(crate) is_complete: bool,
 }
 
@@ -105,11 +105,11 @@ pub(crate) struct Session {
     queue: BTreeMap<u64, Remembered>,
     positions: HashMap<(TopicKey, i32), u64>,
     next_position: u64,
-    /// The positions of the partitions to read. For consumers, these are all.
+    /// The queue positions of the partitions to read. For consumers, this includes every partition.
     unread: BTreeSet<u64>,
-    /// Where the other partitions mark that they have changed.
+    /// Partitions add themselves to this set when they change, so that they are read again.
     changed: Arc<PendingPartitions>,
-    /// When the other partitions were last checked.
+    /// When the partitions outside `unread` were last checked.
     checked_at: Option<Instant>,
 }
 
@@ -124,7 +124,7 @@ pub(crate) enum Kind {
         uses_ids: bool,
         /// The node id of a follower.
         follower: Option<i32>,
-        /// Where partitions mark that they have changed.
+        /// Partitions add themselves to this set when they change.
         changed: Arc<PendingPartitions>,
     },
     /// It continues this session.
@@ -132,7 +132,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Returns the set in which partitions mark that they have changed. Only used for followers.
+    /// Returns the set that partitions add themselves to when they change. Only used for followers.
     pub(crate) fn changed(&self) -> Arc<PendingPartitions> {
         match self {
             Kind::Sessionless => Arc::default(),
@@ -153,9 +153,8 @@ impl Kind {
         }
     }
 
-    /// Calls `has_changed` for the partitions of the session that the request does not read, with the log start offset
-    /// that the client knows. Returns those that have to be read nevertheless. Does nothing if the last check was a
-    /// moment ago.
+    /// Calls `has_changed` for each partition of the session that the request skips, passing the log start offset that
+    /// the client knows. Returns the partitions that must be read after all. Runs at most once per [`CHECK_INTERVAL`].
     pub(crate) fn check_unchanged(
         &self,
         now: Instant,
@@ -398,7 +397,7 @@ impl Session {
         uses_ids: bool,
         follower: Option<i32>,
     ) -> Result<(Vec<Wanted>, usize), ErrorCode> {
-        // The unread partitions depend on what this follower has.
+        // `unread` reflects the progress of one follower, so no other client may use its session.
         if follower != self.follower {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }

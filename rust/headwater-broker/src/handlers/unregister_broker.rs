@@ -1,4 +1,4 @@
-//! UnregisterBroker: removes a broker that does not return from the cluster.
+//! UnregisterBroker: permanently removes a broker from the cluster.
 
 use headwater_env::Env;
 use headwater_protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};

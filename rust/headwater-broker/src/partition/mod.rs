@@ -67,7 +67,7 @@ pub(crate) struct Partition<E: Env> {
     leader_waiters: Arc<Waiters>,
     /// Fetches of followers.
     watchers: Watchers,
-    /// Marks partitions of which a follower has caught up.
+    /// This partition adds itself to the set when its ISR should change, for example when a follower has caught up.
     caught_up: Arc<PendingPartitions>,
     /// `replica.lag.time.max.ms`.
     lag_max: Duration,

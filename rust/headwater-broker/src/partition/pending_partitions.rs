@@ -43,8 +43,8 @@ impl PendingPartitions {
     }
 }
 
-/// The sets in which a partition marks its next change. It then forgets them, so a set that is no longer used costs
-/// nothing.
+/// The sets that a partition adds itself to on its next change. Each registration fires only once, so sets that are no
+/// longer used do not accumulate.
 #[derive(Debug, Default)]
 pub(super) struct Watchers(Mutex<Vec<Weak<PendingPartitions>>>);
 
@@ -58,7 +58,7 @@ impl Watchers {
         }
     }
 
-    /// Marks the partition in all sets and forgets them.
+    /// Adds the partition to all registered sets, and unregisters them.
     pub(super) fn mark(&self, topic_id: Uuid, partition: i32) {
         let watchers = std::mem::take(&mut *self.lock());
         watchers.iter().filter_map(Weak::upgrade).for_each(|pending| pending.mark(topic_id, partition));

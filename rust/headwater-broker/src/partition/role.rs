@@ -107,7 +107,7 @@ impl Lead {
     }
 }
 
-/// Takes a read lock on the gate. It only blocks for the short time in which a role changes.
+/// Prevents role changes until the guard is dropped. Blocks only briefly, while a role change is in progress.
 pub(super) fn pass(gate: &RwLock<()>) -> RwLockReadGuard<'_, ()> {
     gate.read().unwrap_or_else(PoisonError::into_inner)
 }
@@ -207,7 +207,7 @@ impl<E: Env> Partition<E> {
         flushed: impl FnOnce(i32) -> Arc<Notify>,
     ) {
         let (before, epoch) = (self.role.load_full(), assignment.leader_epoch);
-        // Another task may have changed the role while this one waited for the gate.
+        // Another task may have changed the role while this one waited for the lock.
         if before.epoch >= epoch {
             return;
         }

@@ -100,7 +100,7 @@ impl<E: Env> Default for PartitionTable<E> {
 }
 
 impl<E: Env> PartitionTable<E> {
-    /// A table of these topics.
+    /// Creates a table of these topics.
     pub(crate) fn new(topics: impl IntoIterator<Item = Arc<TopicEntry<E>>>) -> PartitionTable<E> {
         let mut table = PartitionTable::default();
         for topic in topics {
@@ -110,12 +110,12 @@ impl<E: Env> PartitionTable<E> {
         table
     }
 
-    /// A topic by name.
+    /// Returns the topic with this name.
     pub(crate) fn topic(&self, name: &str) -> Option<&Arc<TopicEntry<E>>> {
         self.by_name.get(name)
     }
 
-    /// A topic by id.
+    /// Returns the topic with this id.
     pub(crate) fn topic_by_id(&self, id: Uuid) -> Option<&Arc<TopicEntry<E>>> {
         self.by_id.get(&id)
     }
@@ -126,7 +126,7 @@ impl<E: Env> PartitionTable<E> {
         self.topic_by_id(id).ok_or(Unavailable::UnknownId)
     }
 
-    /// A partition by name and index.
+    /// Returns a partition by topic name and index, if this broker leads it.
     pub(crate) fn partition(&self, topic: &str, index: i32) -> Result<&Arc<Partition<E>>, Unavailable> {
         self.topic(topic).ok_or(Unavailable::Unknown)?.partition(index)
     }
@@ -136,7 +136,7 @@ impl<E: Env> PartitionTable<E> {
         self.topic_by_id(topic_id)?.replica(index)
     }
 
-    /// All topics, by name.
+    /// Returns all topics.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &Arc<TopicEntry<E>>> {
         self.by_name.values()
     }

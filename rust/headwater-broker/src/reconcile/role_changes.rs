@@ -58,7 +58,7 @@ impl<E: Env> RoleChanges<E> {
         }
         if !changed.is_empty() {
             self.replication.assign(&changed);
-            // Coordinators follow at once.
+            // Load and unload coordinators without waiting for the next partition table.
             self.partitions.notify_roles_changed();
         }
     }

@@ -58,7 +58,7 @@ impl<E: Env> Replication<E> {
         Replication { leaders: Mutex::default(), added: Notify::new(), caught_up: Arc::default() }
     }
 
-    /// Returns the set in which partitions mark that a follower could join their ISR.
+    /// Returns the set of partitions whose ISR should change, for example because a follower has caught up.
     pub(crate) fn caught_up(&self) -> Arc<PendingPartitions> {
         self.caught_up.clone()
     }
@@ -68,7 +68,7 @@ impl<E: Env> Replication<E> {
         self.leader(&mut self.lock(), node_id).flushed.clone()
     }
 
-    /// Updates from which node `partitions` are followed, after their roles have changed.
+    /// Assigns `partitions` to the fetchers of their current leaders, after their roles have changed.
     pub(crate) fn assign(&self, partitions: &[&Arc<Partition<E>>]) {
         // Read the roles under the lock. Otherwise a concurrent call could finish last with older ones.
         for (node_id, leader) in self.lock().iter() {

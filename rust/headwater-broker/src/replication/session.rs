@@ -144,7 +144,7 @@ fn topics<'a>(
             fetch_offset: position.offset,
             last_fetched_epoch: position.last_epoch,
             log_start_offset: *log_start,
-            // Only sent if everything below the fetch offset is on stable storage there.
+            // A non-zero directory id tells the leader that everything below the fetch offset is flushed.
             replica_directory_id: if position.is_flushed { directory_id } else { Uuid::ZERO },
             partition_max_bytes: *bytes_max,
             ..FetchPartition::default()

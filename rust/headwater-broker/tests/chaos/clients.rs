@@ -36,7 +36,7 @@ const EXPIRING: &str = "expiring";
 const TEMPORARY: &str = "temporary";
 pub(super) const PARTITIONS: i32 = 2;
 
-/// A record and its place. The value is the name of the writer and a number that increases.
+/// A record with its partition and offset. The value is the name of the writer and an increasing number.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Record {
     pub(super) partition: TopicPartition,

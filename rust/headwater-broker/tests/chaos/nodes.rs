@@ -20,7 +20,7 @@ pub(super) const DISK_DELAY_MS_MAX: u64 = 8;
 const PORT: u16 = 9092;
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
-/// Settings of the brokers, and the values that a run chooses from. Small ones make rare work frequent.
+/// Broker settings, and the values that a run chooses from. Small values exercise rare code paths more often.
 const SETTINGS: [(&str, &[&str]); 9] = [
     ("broker.session.timeout.ms", &["3000", "9000"]),
     ("log.cleaner.backoff.ms", &["3000"]),
@@ -89,7 +89,7 @@ impl Nodes {
         nodes
     }
 
-    /// Notices brokers that have started or ended, and starts those whose time has come.
+    /// Detects brokers that have started or exited, and restarts those whose downtime is over.
     pub(super) async fn supervise(&mut self) {
         for node in &mut self.all {
             node.supervise().await;

@@ -85,8 +85,8 @@ pub(crate) fn register(
     Ok(records)
 }
 
-/// Returns the records for a broker that no longer takes part. If a partition would then only have `silent` brokers in
-/// sync, these are fenced, too. Otherwise, when several brokers fail at the same time, only the last one to be fenced
+/// Returns the records that remove a departing broker from its partitions. If that would leave only `silent` brokers in
+/// an ISR, they are fenced too. Otherwise, when several brokers fail at the same time, only the last one to be fenced
 /// could lead again.
 fn depart(
     image: &MetadataImage,

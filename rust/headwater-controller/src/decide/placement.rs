@@ -87,7 +87,7 @@ fn choose(ring: &[Seat<'_>], start: usize, partition: usize, replication_factor:
                 chosen.push(seat.broker);
             }
         }
-        // All racks have the same number: start the next round. `place` has checked that the ring is long enough.
+        // Each round takes at most one broker per rack. `place` has checked that there are enough brokers.
         racks.clear();
         if chosen.len() == before && order.len() <= chosen.len() {
             break;

@@ -30,7 +30,7 @@ pub struct Endpoint {
 pub enum BrokerState {
     /// Leads partitions, is a member of ISRs and gets new replicas.
     Active,
-    /// Is registered but takes no part: it has not finished starting, or does not respond.
+    /// Is registered but leads no partitions: it has not finished starting, or does not respond.
     Fenced,
     /// Is shutting down: still leads what no other broker can lead, and gets no new leadership.
     Stopping,
@@ -79,7 +79,7 @@ impl BrokerImage {
         self.endpoints.iter().find(|endpoint| endpoint.name == name)
     }
 
-    /// Returns whether clients and other brokers can expect a response from it.
+    /// Returns whether the broker is fenced: it has not finished starting, or does not respond.
     pub fn is_fenced(&self) -> bool {
         self.state == BrokerState::Fenced
     }

@@ -167,7 +167,7 @@ impl TopicsImage {
     pub(super) fn replay_min_insync(&mut self, record: &MinInsyncRecord) -> Result<(), RecordError> {
         self.change(record.topic_id, |topic| {
             topic.min_insync_replicas = record.min_insync_replicas;
-            // Without an ISR nothing is committed, so replicas that could lead still can.
+            // Keep the ELR if the ISR is empty: nothing is committed then, so its members stay eligible.
             let is_stale =
                 |partition: &PartitionImage| !partition.isr.is_empty() && !partition.elr.is_empty();
             for partition in topic.partitions.iter_mut().filter(|partition| is_stale(partition)) {

@@ -23,8 +23,8 @@ const MAGIC: &[u8; 8] = b"HWMETALG";
 pub(super) const VERSION: u32 = 1;
 /// Magic, version, number, first sequence, CRC.
 pub(super) const SEGMENT_HEADER_SIZE: usize = 32;
-/// The maximum number of a frame or segment. They are counted one by one and never come near it, so decoded numbers can
-/// be incremented without overflow.
+/// The largest valid sequence or segment number. Real logs never reach it; rejecting larger values guarantees that a
+/// decoded number can be incremented without overflow.
 const COUNTED_MAX: u64 = u64::MAX / 2;
 /// Length and CRC.
 const FRAME_PREFIX_SIZE: usize = 8;

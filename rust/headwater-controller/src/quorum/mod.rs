@@ -303,7 +303,7 @@ impl<E: Env> Quorum<E> {
         }
     }
 
-    /// Returns why raft has stopped, if so: usually because the disk has failed or is full.
+    /// Returns the error that stopped raft, if any: usually a failed or full disk.
     pub(crate) fn failure(&self) -> Option<String> {
         let metrics = self.raft.metrics();
         metrics.borrow_watched().running_state.as_ref().err().map(ToString::to_string)

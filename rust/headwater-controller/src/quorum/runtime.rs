@@ -12,7 +12,7 @@ use openraft_rt_tokio::TokioRuntime;
 use rand_of_openraft::SeedableRng;
 use rand_of_openraft::rngs::SmallRng;
 
-/// See the module documentation.
+/// The tokio runtime, with tasks and random numbers that a simulation can control.
 #[derive(Debug)]
 pub(crate) struct QuorumRuntime(TokioRuntime);
 

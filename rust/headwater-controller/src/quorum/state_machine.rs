@@ -35,8 +35,8 @@ pub(crate) struct Published {
     watch: watch::Sender<Arc<MetadataImage>>,
     /// Why replay stopped.
     defect: Mutex<Option<RecordError>>,
-    /// Where brokers listen that have asked this node to replace their registration, by node id and with the epoch of
-    /// that registration. While the quorum has no leader, the image cannot contain their new addresses.
+    /// The new endpoints of brokers that have asked to register again, by node id, with the epoch of their old
+    /// registration. The image cannot contain these endpoints while the quorum has no leader.
     requested: Mutex<BTreeMap<i32, (i64, Vec<Endpoint>)>>,
 }
 
@@ -86,7 +86,7 @@ impl Published {
         Peer { node_id: voter.node_id, endpoints }
     }
 
-    /// Remembers where a broker listens that wants to replace its registration.
+    /// Stores the endpoints of a broker that has asked to register again.
     pub(crate) fn remember_request(&self, node_id: i32, endpoints: &[Endpoint]) {
         if let Some(broker) = self.load().brokers.get(node_id) {
             self.requested().insert(node_id, (broker.epoch, endpoints.to_vec()));
@@ -97,7 +97,7 @@ impl Published {
         self.requested.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns why this node no longer applies the log, if so.
+    /// Returns the error that stopped this node from applying the log, if any.
     pub(crate) fn defect(&self) -> Option<RecordError> {
         self.defect.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -110,7 +110,7 @@ impl Published {
     }
 }
 
-/// See the module documentation.
+/// Applies committed entries to the image for openraft, and publishes the result.
 pub(super) struct StateMachine<E: Env> {
     snapshots: SnapshotStore<E>,
     published: Arc<Published>,

@@ -1,5 +1,5 @@
-//! The metadata log: a single sequence of frames with entries, votes and marks. Callers write them, and a task syncs
-//! them.
+//! The metadata log: a single sequence of frames that hold entries, votes and marks (the commit, truncation and purge
+//! positions). Callers write the frames, and a task syncs them.
 //!
 //! Writing to the page cache is cheap and happens in the caller, so appended entries can be read at once, and frames
 //! are in the order of the calls. The flusher does the syncs: all callers that wait during a sync share the next one.

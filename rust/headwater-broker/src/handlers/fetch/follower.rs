@@ -19,7 +19,7 @@ use crate::server::Call;
 /// The follower that sent a request.
 pub(super) struct Follower {
     pub(super) report: FollowerReport,
-    /// Where partitions mark that they have changed since they were read.
+    /// The partitions that have changed since they were read.
     pub(super) changed: Arc<PendingPartitions>,
 }
 
@@ -41,7 +41,7 @@ pub(super) fn position(wanted: &Wanted) -> FollowerPosition {
 /// Returns whether the follower has all records and all are committed. A response with this high watermark is then the
 /// last one until the partition changes.
 pub(super) fn is_complete(wanted: &Wanted, progress: &Progress) -> bool {
-    // Changes are marked by topic id.
+    // Changes are tracked by topic id, so a topic that is requested by name must always be read again.
     let is_marked = matches!(wanted.topic, TopicKey::Id(_));
     is_marked && wanted.offset == progress.log_end && progress.high_watermark == progress.log_end
 }

@@ -53,7 +53,7 @@ struct Found<E: Env> {
 
 /// Why a partition returns no records.
 struct Refusal {
-    /// `None` if the logs diverge: the client must truncate its log first.
+    /// `ErrorCode::None` if the logs diverge: the client must truncate its log first.
     code: ErrorCode,
     /// Where the logs diverge.
     diverging: Option<EpochEnd>,
@@ -231,8 +231,8 @@ fn read<E: Env>(
         }
     }
     let log_start = partition.log().log_start();
-    // The logs may differ below the start of this one. The follower then has to copy all of it, unless it has no
-    // records.
+    // The logs may diverge below the leader's log start offset, where they cannot be compared. A follower that has
+    // records must then discard them and copy the whole log.
     let is_empty = wanted.log_start == wanted.offset;
     let may_differ = bounds.follower.is_some() && wanted.last_epoch < epoch && wanted.offset >= log_start;
     if may_differ && !is_empty && partition.log().begins_after_epoch(wanted.last_epoch) {
@@ -321,7 +321,7 @@ fn respond<E: Env>(
     Ok(Reply { chunks: Some(chunks.collect()), throttle_ms: call.throttle_ms() })
 }
 
-/// Adds a partition to the response, to the last topic if it is the same.
+/// Adds a partition to the response. Reuses the last topic entry if the partition belongs to that topic.
 fn push(topics: &mut Vec<FetchableTopicResponse>, key: TopicKey, data: PartitionData) {
     let (topic, topic_id) = match key {
         TopicKey::Name(name) => (name, Uuid::ZERO),

@@ -122,7 +122,7 @@ async fn fetch_group<E: Env>(
     }
     let image = call.controller().image();
     let mut requested = Vec::new();
-    // Repeated partitions are answered once, for the same reason.
+    // Answer repeated partitions only once, to limit the size of the response.
     let mut seen = BTreeSet::new();
     for topic in group.topics.iter().flatten() {
         let is_new = |index: &i32| seen.insert((&topic.name, topic.topic_id, *index));

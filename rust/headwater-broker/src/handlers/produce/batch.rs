@@ -12,7 +12,7 @@ use crate::config::{TopicCompression, TopicSettings};
 
 /// Compressed batches larger than this are checked on the blocking pool.
 const INLINE_COMPRESSED_BYTES_MAX: usize = 64 * 1024;
-/// The same for the decompressed size of a batch, which is not known before.
+/// Batches that decompress to more than this are also checked on the blocking pool. That size is not known in advance.
 const INLINE_DECOMPRESSED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The first version that supports zstd.

@@ -51,7 +51,7 @@ const BATCHES_PER_TURN: usize = 16;
 /// From this version on topics are given by id.
 const TOPIC_IDS_SINCE: i16 = 13;
 
-/// What applies to all batches of a request.
+/// The parameters shared by all batches of a request.
 struct Terms {
     acks: Acks,
     transactional_id: Option<Str>,
