@@ -81,13 +81,13 @@ impl Broker {
             );
         }
         let sockets = bind(&env, config.listeners()).await?;
-        let place = membership::find(&env, config, &sockets).await?;
-        let config = &place.config;
+        let identity = membership::find(&env, config, &sockets).await?;
+        let config = &identity.config;
         let log_dir = {
             let (env, path) = (env.clone(), config.data_dir().to_owned());
             let millis = |name| Duration::from_millis(u64::try_from(config.long(name)).unwrap_or(1).max(1));
             let options = LogDirOptions {
-                cluster_id: place.cluster_id,
+                cluster_id: identity.cluster_id,
                 retention_check_interval: millis("log.retention.check.interval.ms"),
                 compaction_check_interval: config
                     .flag("log.cleaner.enable")
@@ -100,7 +100,7 @@ impl Broker {
             };
             env.clone().blocking(move || LogDir::open(env, &path, options)).await?
         };
-        match start_in(env, place, memory, log_dir.clone(), sockets).await {
+        match start_in(env, identity, memory, log_dir.clone(), sockets).await {
             Ok(handle) => Ok(handle),
             Err(error) => {
                 if let Err(error) = log_dir.close().await {
@@ -114,12 +114,12 @@ impl Broker {
 
 async fn start_in<E: Env>(
     env: E,
-    place: NodeIdentity,
+    identity: NodeIdentity,
     memory: Option<MemoryNetwork>,
     log_dir: LogDir<E>,
     sockets: Vec<Bound>,
 ) -> Result<BrokerHandle<E>, StartError> {
-    let NodeIdentity { config, incarnation, is_new, .. } = place;
+    let NodeIdentity { config, incarnation, is_new, .. } = identity;
     let node_id = config.node_id();
     // Simulated machines have no local sockets.
     let has_tcp = sockets.iter().any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_)));

@@ -91,8 +91,8 @@ impl<E: Env> Search<'_, E> {
                 }
             }
             for (address, _) in answered.iter().filter(|(_, other)| other.cluster_id.is_some()) {
-                if let Some(way) = self.join(address, &mut reported).await? {
-                    return Ok(way);
+                if let Some(outcome) = self.join(address, &mut reported).await? {
+                    return Ok(outcome);
                 }
             }
             check_lists(hello, &answered)?;

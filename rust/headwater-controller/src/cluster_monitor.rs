@@ -29,7 +29,7 @@ use crate::decider::Submission;
 use crate::error::ProposeError;
 use crate::image::{BrokerImage, BrokerState, MetadataImage};
 use crate::peer::{PROBE_MESSAGE, REGISTERED};
-use crate::quorum::{Lead, MemberStatus, Quorum};
+use crate::quorum::{MemberStatus, Quorum, QuorumLeader};
 use crate::transport::{Lane, Peer, Transport, TransportError, probe_until_certain};
 
 /// How long a process may take to answer a probe.
@@ -186,12 +186,12 @@ pub(crate) struct ClusterMonitor<E: Env> {
     /// The decider's queue; closed once the last controller was dropped.
     pub(crate) commands: mpsc::WeakSender<Submission>,
     pub(crate) transport: Arc<dyn Transport>,
-    pub(crate) suspects: Arc<BrokerLiveness>,
+    pub(crate) liveness: Arc<BrokerLiveness>,
     pub(crate) session_timeout: Duration,
 }
 
 /// The monitor's state while this node leads.
-struct Watch {
+struct MonitorState {
     began: Instant,
     balance_at: Instant,
     /// When each fenced voter was fenced.
@@ -211,13 +211,13 @@ impl<E: Env> ClusterMonitor<E> {
     async fn work(&self) {
         loop {
             let lead = self.quorum.lead();
-            if let Lead::Here { term } = lead
+            if let QuorumLeader::Here { term } = lead
                 && self.quorum.image_of_leader(term).await.is_ok()
             {
                 tokio::select! {
                     biased;
                     () = self.quorum.lead_changed(&lead) => {}
-                    () = self.look_after_cluster() => {}
+                    () = self.monitor_cluster() => {}
                 }
             }
             self.quorum.lead_changed(&lead).await;
@@ -225,10 +225,13 @@ impl<E: Env> ClusterMonitor<E> {
     }
 
     /// Runs while this node leads.
-    async fn look_after_cluster(&self) {
+    async fn monitor_cluster(&self) {
         let now = self.env.now();
-        let mut watch =
-            Watch { began: now, balance_at: now + BALANCE_INTERVAL / 6, fenced_since: BTreeMap::new() };
+        let mut watch = MonitorState {
+            began: now,
+            balance_at: now + BALANCE_INTERVAL / 6,
+            fenced_since: BTreeMap::new(),
+        };
         let mut images = self.quorum.published().subscribe();
         loop {
             let image = images.borrow_and_update().clone();
@@ -248,7 +251,7 @@ impl<E: Env> ClusterMonitor<E> {
             let wake_at = wake_at.into_iter().flatten().min();
             tokio::select! {
                 biased;
-                () = self.suspects.changed.notified() => {}
+                () = self.liveness.changed.notified() => {}
                 changed = images.changed() => if changed.is_err() { return },
                 () = sleep_until(wake_at) => {}
             }
@@ -267,13 +270,13 @@ impl<E: Env> ClusterMonitor<E> {
 
     async fn fence(&self, node_id: i32, epoch: i64, reason: &str) {
         let image = self.quorum.published().load();
-        self.suspects.probe_others((&self.env, &*self.transport), &image, node_id).await;
+        self.liveness.probe_others((&self.env, &*self.transport), &image, node_id).await;
         let command = Command::SetBrokerState { node_id, epoch, state: BrokerState::Fenced };
         match self.carry_out(command).await {
             Ok(_) => {
                 tracing::warn!(node_id, reason, "broker fenced");
                 // The broker must apply this change before its heartbeats count again.
-                if let Some(session) = self.suspects.state().sessions.get_mut(&node_id) {
+                if let Some(session) = self.liveness.state().sessions.get_mut(&node_id) {
                     session.metadata_index = self.quorum.published().load().index;
                 }
             }
@@ -284,7 +287,7 @@ impl<E: Env> ClusterMonitor<E> {
     /// Fences brokers whose connections have closed and whose addresses reject new ones.
     async fn fence_dead_processes(&self, image: &MetadataImage) {
         let mut probes = Vec::new();
-        for (node_id, incarnation) in self.suspects.take_lost() {
+        for (node_id, incarnation) in self.liveness.take_lost() {
             let Some(broker) = image.brokers.get(node_id) else { continue };
             if broker.is_fenced() || broker.incarnation != incarnation {
                 continue;
@@ -299,9 +302,9 @@ impl<E: Env> ClusterMonitor<E> {
     }
 
     /// Fences brokers whose session has expired; returns when the next session expires.
-    async fn fence_silent_brokers(&self, image: &MetadataImage, watch: &Watch) -> Option<Instant> {
+    async fn fence_silent_brokers(&self, image: &MetadataImage, watch: &MonitorState) -> Option<Instant> {
         let own_id = self.quorum.identity().node_id;
-        let sessions = self.suspects.state().sessions.clone();
+        let sessions = self.liveness.state().sessions.clone();
         let mut next: Option<Instant> = None;
         for broker in image.brokers.unfenced().filter(|broker| broker.node_id != own_id) {
             // A new leader has not seen earlier heartbeats, so it restarts every session.
@@ -322,7 +325,7 @@ impl<E: Env> ClusterMonitor<E> {
     }
 
     /// Adjusts the quorum to the registered nodes, one change at a time. Returns true while more changes are needed.
-    async fn settle_members(&self, image: &MetadataImage, watch: &mut Watch) -> bool {
+    async fn settle_members(&self, image: &MetadataImage, watch: &mut MonitorState) -> bool {
         if let Some(voters) = self.quorum.unfinished_change() {
             tracing::info!(?voters, "completing a change of the voters of the metadata quorum");
             report(self.quorum.set_voters(voters).await);
@@ -465,7 +468,7 @@ mod tests {
     use crate::records::{BrokerRecord, MetadataRecord};
 
     /// Nodes with raft ids as given: raft id, node id, whether it votes, lag.
-    fn setting(nodes: &[(u64, i32, bool, u64)]) -> (MetadataImage, BTreeMap<u64, MemberStatus>) {
+    fn fixture(nodes: &[(u64, i32, bool, u64)]) -> (MetadataImage, BTreeMap<u64, MemberStatus>) {
         let mut image = cluster(nodes.iter().map(|(_, node_id, ..)| *node_id).max().unwrap(), &[]);
         let mut members = BTreeMap::new();
         for (raft_id, node_id, is_voter, lag) in nodes.iter().copied() {
@@ -481,7 +484,7 @@ mod tests {
     }
 
     fn wanted(nodes: &[(u64, i32, bool, u64)], lost: &[i32]) -> Vec<u64> {
-        let (image, members) = setting(nodes);
+        let (image, members) = fixture(nodes);
         let (current, _) = current_members(&image);
         wanted_voters(&image, &members, &current, 1, |id| lost.contains(&id)).into_iter().collect()
     }
@@ -502,7 +505,7 @@ mod tests {
 
     #[test]
     fn only_the_leader_votes_when_two_nodes_remain() {
-        let (mut image, members) = setting(&[(1, 1, true, 0), (2, 2, true, 0), (3, 3, true, 0)]);
+        let (mut image, members) = fixture(&[(1, 1, true, 0), (2, 2, true, 0), (3, 3, true, 0)]);
         let epoch = image.brokers.get(1).unwrap().epoch;
         replay(&mut image, &[MetadataRecord::RemoveBroker { node_id: 1, epoch }]);
         let (current, _) = current_members(&image);
@@ -519,7 +522,7 @@ mod tests {
         assert_eq!(wanted(&nodes, &[]), [1, 2, 4]);
         let all_vote = nodes.map(|(raft_id, node_id, _, lag)| (raft_id, node_id, true, lag));
         assert_eq!(wanted(&all_vote, &[]), [1, 2, 4]);
-        let (mut image, members) = setting(&nodes);
+        let (mut image, members) = fixture(&nodes);
         replay(&mut image, &[MetadataRecord::Broker(broker(3, 3))]);
         let (current, newest) = current_members(&image);
         assert_eq!((&current, &newest), (&BTreeSet::from([1, 2, 3]), &BTreeSet::from([1, 2, 4])));

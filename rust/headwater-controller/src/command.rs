@@ -214,8 +214,8 @@ fn each<I, T, X>(
     validate_only: bool,
     mut decide: impl FnMut(&mut Draft, &I) -> Result<T, X>,
 ) -> Vec<Result<T, X>> {
-    let mut aside = validate_only.then(|| draft.aside());
-    let draft = aside.as_mut().unwrap_or(draft);
+    let mut scratch = validate_only.then(|| draft.scratch());
+    let draft = scratch.as_mut().unwrap_or(draft);
     requests.iter().map(|request| decide(draft, request)).collect()
 }
 

@@ -33,7 +33,7 @@ use crate::error::{
 };
 use crate::image::{BrokerState, MetadataImage};
 use crate::peer::{self, Forwarded, Message, Outcome, PeerError, QuorumView, Session, SessionReply};
-use crate::quorum::{Lead, Quorum, QuorumOptions};
+use crate::quorum::{Quorum, QuorumLeader, QuorumOptions};
 use crate::transport::{Lane, NoTransport, Peer, Transport, TransportError};
 
 /// The metadata folder in a data directory. It cannot conflict with a topic partition, whose folder name ends with `-`
@@ -133,7 +133,7 @@ struct Inner<E: Env> {
     commands: mpsc::Sender<Submission>,
     quorum: Arc<Quorum<E>>,
     transport: Arc<dyn Transport>,
-    suspects: Arc<BrokerLiveness>,
+    liveness: Arc<BrokerLiveness>,
     stop: CancellationToken,
     tasks: tokio::sync::Mutex<Vec<TaskHandle<()>>>,
 }
@@ -204,19 +204,19 @@ impl<E: Env> Controller<E> {
             let env = env.clone();
             Arc::new(move || crate::quorum::random_uuid(&env))
         };
-        let suspects = Arc::new(BrokerLiveness::new(quorum.identity().node_id, options.session_timeout));
+        let liveness = Arc::new(BrokerLiveness::new(quorum.identity().node_id, options.session_timeout));
         let decider = Decider {
             quorum: quorum.clone(),
             policy: options.config_policy.clone(),
             new_id,
-            suspects: suspects.clone(),
+            liveness: liveness.clone(),
         };
         let monitor = ClusterMonitor {
             env: env.clone(),
             quorum: quorum.clone(),
             commands: commands.downgrade(),
             transport: options.transport.clone(),
-            suspects: suspects.clone(),
+            liveness: liveness.clone(),
             session_timeout: options.session_timeout,
         };
         let tasks = vec![
@@ -224,7 +224,7 @@ impl<E: Env> Controller<E> {
             env.spawn("metadata-monitor", monitor.run(stop.clone())),
         ];
         let transport = options.transport;
-        let inner = Inner { env, commands, quorum, transport, suspects, stop, tasks: tasks.into() };
+        let inner = Inner { env, commands, quorum, transport, liveness, stop, tasks: tasks.into() };
         Ok(Controller { inner: Arc::new(inner) })
     }
 
@@ -261,9 +261,9 @@ impl<E: Env> Controller<E> {
     /// [`ProposeError::NoQuorum`] if no leader has answered.
     pub async fn describe_quorum(&self) -> Result<QuorumView, ProposeError> {
         let view: Option<QuorumView> = match self.inner.quorum.lead() {
-            Lead::Here { .. } => self.inner.quorum.view(),
-            Lead::Unknown => None,
-            Lead::At(peer) => {
+            QuorumLeader::Here { .. } => self.inner.quorum.view(),
+            QuorumLeader::Unknown => None,
+            QuorumLeader::At(peer) => {
                 let message = peer::DESCRIBE_MESSAGE;
                 let called = self.inner.transport.call(&peer, Lane::Command, message, FORWARD_TIMEOUT);
                 let answer = called.await.map_err(|_| ProposeError::NoQuorum)?;
@@ -281,9 +281,9 @@ impl<E: Env> Controller<E> {
     /// Returns the node id of the quorum's leader, if known.
     pub fn leader(&self) -> Option<i32> {
         match self.inner.quorum.lead() {
-            Lead::Here { .. } => Some(self.inner.quorum.identity().node_id),
-            Lead::At(peer) => Some(peer.node_id),
-            Lead::Unknown => None,
+            QuorumLeader::Here { .. } => Some(self.inner.quorum.identity().node_id),
+            QuorumLeader::At(peer) => Some(peer.node_id),
+            QuorumLeader::Unknown => None,
         }
     }
 
@@ -317,7 +317,7 @@ impl<E: Env> Controller<E> {
             Message::Command(forwarded) => command::encode(&self.carry_out(forwarded).await),
             Message::Session(session) => command::encode(&self.heard_from(session).await),
             Message::Describe => command::encode(&self.inner.quorum.view()),
-            Message::Probe => return Ok(self.inner.suspects.answer_probe()),
+            Message::Probe => return Ok(self.inner.liveness.answer_probe()),
         };
         answer.map(Bytes::from).map_err(|error| PeerError::Stopped(error.to_string()))
     }
@@ -325,7 +325,7 @@ impl<E: Env> Controller<E> {
     /// Reports that the last connection from an incarnation of a broker has closed. If its process is dead, the leader
     /// fences it at once instead of waiting for its session to expire.
     pub fn connection_lost(&self, node_id: i32, incarnation: Uuid) {
-        self.inner.suspects.add(node_id, incarnation);
+        self.inner.liveness.add(node_id, incarnation);
     }
 
     /// Sends a broker's heartbeat to the leader. Must be called several times per session timeout, unless this node
@@ -345,9 +345,9 @@ impl<E: Env> Controller<E> {
     ) -> Result<i64, BrokerError> {
         let session = Session { node_id, epoch, metadata_index: self.image().index };
         let reply = match self.inner.quorum.lead() {
-            Lead::Here { .. } => self.heard_from(session).await,
-            Lead::Unknown => return Err(ProposeError::NoQuorum.into()),
-            Lead::At(peer) => {
+            QuorumLeader::Here { .. } => self.heard_from(session).await,
+            QuorumLeader::Unknown => return Err(ProposeError::NoQuorum.into()),
+            QuorumLeader::At(peer) => {
                 let called = self.inner.transport.call(&peer, Lane::Heartbeat, session.encode()?, timeout);
                 let answer = called.await.map_err(|_| ProposeError::NoQuorum)?;
                 command::decode(&answer).ok_or(ProposeError::UnknownCommand)?
@@ -365,7 +365,7 @@ impl<E: Env> Controller<E> {
     }
 
     async fn heard_from(&self, session: Session) -> SessionReply {
-        if !matches!(self.inner.quorum.lead(), Lead::Here { .. }) {
+        if !matches!(self.inner.quorum.lead(), QuorumLeader::Here { .. }) {
             return SessionReply::NotLeader;
         }
         let image = self.image();
@@ -377,7 +377,7 @@ impl<E: Env> Controller<E> {
                 // Extend the session even without a majority. Otherwise all sessions would have expired by the time the
                 // majority is back.
                 let leader = (self.inner.env.now(), image.index);
-                match self.inner.suspects.extend_session(session.node_id, session.metadata_index, leader) {
+                match self.inner.liveness.extend_session(session.node_id, session.metadata_index, leader) {
                     true => SessionReply::Alive { wall_ms: self.inner.env.wall_ms() },
                     false => SessionReply::Outdated,
                 }
@@ -407,7 +407,7 @@ impl<E: Env> Controller<E> {
         self.broker(Command::RegisterBroker(request)).await?;
         match self.image().brokers.get(node_id) {
             Some(broker) if broker.incarnation == incarnation => {
-                self.inner.suspects.registered(node_id);
+                self.inner.liveness.registered(node_id);
                 Ok(broker.epoch)
             }
             Some(broker) => Err(BrokerError::StaleEpoch { node_id, current: broker.epoch, given: -1 }),
@@ -564,9 +564,9 @@ impl<E: Env> Controller<E> {
             let lead = self.inner.quorum.lead();
             let attempt = async {
                 match &lead {
-                    Lead::Here { .. } => self.decide_here(request_id, command.clone()).await,
-                    Lead::At(peer) => self.forward(peer, request_id, &command).await,
-                    Lead::Unknown => Err(ProposeError::NotLeader { leader: None }),
+                    QuorumLeader::Here { .. } => self.decide_here(request_id, command.clone()).await,
+                    QuorumLeader::At(peer) => self.forward(peer, request_id, &command).await,
+                    QuorumLeader::Unknown => Err(ProposeError::NotLeader { leader: None }),
                 }
             };
             // A leader without a majority waits until it can reach the others again.
@@ -584,7 +584,7 @@ impl<E: Env> Controller<E> {
                 // Ending this wait early is harmless: the next attempt just starts sooner.
                 _ = tokio::time::timeout(RETRY_PAUSE, self.inner.quorum.lead_changed(&lead)) => {}
             }
-            if lead == self.inner.quorum.lead() && lead == Lead::Unknown {
+            if lead == self.inner.quorum.lead() && lead == QuorumLeader::Unknown {
                 let changed = self.inner.quorum.lead_changed(&lead);
                 tokio::select! {
                     biased;
@@ -602,11 +602,11 @@ impl<E: Env> Controller<E> {
     ) -> Result<Decided, ProposeError> {
         if let Command::SetBrokerState { node_id, .. } = *command {
             // Start the session now, because the broker's first heartbeat may come much later.
-            self.inner.suspects.start_session(node_id, self.inner.env.now());
+            self.inner.liveness.start_session(node_id, self.inner.env.now());
         }
         if let Some(leaving) = command.leaving_broker() {
-            let Inner { env, transport, suspects, .. } = &*self.inner;
-            suspects.probe_others((env, &**transport), &self.image(), leaving).await;
+            let Inner { env, transport, liveness, .. } = &*self.inner;
+            liveness.probe_others((env, &**transport), &self.image(), leaving).await;
         }
         let (answer, answered) = oneshot::channel();
         let submission = Submission { request_id, command, answer };

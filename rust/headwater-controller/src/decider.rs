@@ -14,7 +14,7 @@ use crate::command::{self, Command, Reply, RequestId};
 use crate::decide::configs::ConfigPolicy;
 use crate::draft::{Draft, IdSource};
 use crate::error::ProposeError;
-use crate::quorum::{Lead, Quorum};
+use crate::quorum::{Quorum, QuorumLeader};
 use crate::records::{CompletedRecord, MetadataRecord};
 
 /// Number of entries between two checksums of the image.
@@ -38,7 +38,7 @@ pub(crate) struct Decider<E: Env> {
     pub(crate) quorum: Arc<Quorum<E>>,
     pub(crate) policy: Arc<dyn ConfigPolicy>,
     pub(crate) new_id: IdSource,
-    pub(crate) suspects: Arc<BrokerLiveness>,
+    pub(crate) liveness: Arc<BrokerLiveness>,
 }
 
 impl<E: Env> Decider<E> {
@@ -66,16 +66,16 @@ impl<E: Env> Decider<E> {
     /// Executes `first` and all other queued commands, and answers them when their entry is committed.
     async fn decide(&self, first: Submission, queue: &mut mpsc::Receiver<Submission>) {
         let base = match self.quorum.lead() {
-            Lead::Here { term } => self.quorum.image_of_leader(term).await,
-            Lead::At(peer) => Err(ProposeError::NotLeader { leader: Some(peer.node_id) }),
-            Lead::Unknown => Err(ProposeError::NotLeader { leader: None }),
+            QuorumLeader::Here { term } => self.quorum.image_of_leader(term).await,
+            QuorumLeader::At(peer) => Err(ProposeError::NotLeader { leader: Some(peer.node_id) }),
+            QuorumLeader::Unknown => Err(ProposeError::NotLeader { leader: None }),
         };
         let base = match base {
             Ok(base) => base,
             // The sender may no longer wait for the reply; that does not matter.
             Err(error) => return drop(first.answer.send(Err(error))),
         };
-        let silent = self.suspects.silent();
+        let silent = self.liveness.silent();
         let mut draft = Draft::new(&base, self.policy.clone(), self.new_id.clone(), silent);
         if base.index % CHECKSUM_INTERVAL == CHECKSUM_INTERVAL - 1 {
             draft.take(vec![MetadataRecord::Checksum { crc: base.checksum() }]);

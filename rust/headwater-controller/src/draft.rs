@@ -60,7 +60,7 @@ impl Draft {
     }
 
     /// Returns a separate draft, for operations that are only validated.
-    pub(crate) fn aside(&self) -> Draft {
+    pub(crate) fn scratch(&self) -> Draft {
         Draft {
             image: self.image.clone(),
             records: Vec::new(),

@@ -88,7 +88,7 @@ pub(crate) struct Answer {
 }
 
 #[derive(Debug, Clone)]
-struct Remembered {
+struct CachedPartition {
     wanted: Wanted,
     high_watermark: i64,
     log_start: i64,
@@ -102,7 +102,7 @@ pub(crate) struct Session {
     uses_ids: bool,
     /// The node id of a follower, `None` for consumers.
     follower: Option<i32>,
-    queue: BTreeMap<u64, Remembered>,
+    queue: BTreeMap<u64, CachedPartition>,
     positions: HashMap<(TopicKey, i32), u64>,
     next_position: u64,
     /// The queue positions of the partitions to read. For consumers, this includes every partition.
@@ -448,22 +448,22 @@ impl Session {
     }
 
     fn wanted(&self, positions: &BTreeSet<u64>) -> Vec<Wanted> {
-        let remembered = positions.iter().filter_map(|position| self.queue.get(position));
-        remembered.map(|remembered| remembered.wanted.clone()).collect()
+        let cached = positions.iter().filter_map(|position| self.queue.get(position));
+        cached.map(|cached| cached.wanted.clone()).collect()
     }
 
     fn put(&mut self, wanted: Wanted) {
         let key = (wanted.topic.clone(), wanted.partition);
         if let Some(position) = self.positions.get(&key)
-            && let Some(remembered) = self.queue.get_mut(position)
+            && let Some(cached) = self.queue.get_mut(position)
         {
-            remembered.wanted = wanted;
+            cached.wanted = wanted;
             self.unread.insert(*position);
             return;
         }
         self.unread.insert(self.next_position);
         self.positions.insert(key, self.next_position);
-        self.queue.insert(self.next_position, Remembered { wanted, high_watermark: -1, log_start: -1 });
+        self.queue.insert(self.next_position, CachedPartition { wanted, high_watermark: -1, log_start: -1 });
         self.next_position += 1;
     }
 
@@ -474,16 +474,15 @@ impl Session {
             // Another request has removed the partition in the meantime.
             return true;
         };
-        let Some(remembered) = self.queue.get_mut(&position) else { return true };
-        let moved =
-            remembered.high_watermark != answer.high_watermark || remembered.log_start != answer.log_start;
+        let Some(cached) = self.queue.get_mut(&position) else { return true };
+        let moved = cached.high_watermark != answer.high_watermark || cached.log_start != answer.log_start;
         // The client has not seen these offsets, so the next response without an error must be sent in any case.
         let (high_watermark, log_start) = match answer.is_error {
             true => (-1, -1),
             false => (answer.high_watermark, answer.log_start),
         };
-        remembered.high_watermark = high_watermark;
-        remembered.log_start = log_start;
+        cached.high_watermark = high_watermark;
+        cached.log_start = log_start;
         if answer.has_records {
             self.move_to_end(position, key);
         } else if answer.is_complete {
@@ -493,10 +492,10 @@ impl Session {
     }
 
     fn move_to_end(&mut self, position: u64, key: (TopicKey, i32)) {
-        if let Some(remembered) = self.queue.remove(&position) {
+        if let Some(cached) = self.queue.remove(&position) {
             self.unread.remove(&position);
             self.unread.insert(self.next_position);
-            self.queue.insert(self.next_position, remembered);
+            self.queue.insert(self.next_position, cached);
             self.positions.insert(key, self.next_position);
             self.next_position += 1;
         }

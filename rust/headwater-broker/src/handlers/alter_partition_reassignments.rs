@@ -47,8 +47,8 @@ pub(crate) async fn handle<E: Env>(
                         Some(replicas) => ReplicaTarget::Partition { index, replicas, may_change_count },
                         None => ReplicaTarget::Former { index },
                     };
-                    let place = (response.responses.len(), partitions.len());
-                    wanted.push((place, Reassignment { topic: topic.name.to_string(), target }));
+                    let position = (response.responses.len(), partitions.len());
+                    wanted.push((position, Reassignment { topic: topic.name.to_string(), target }));
                 }
                 Occurrence::First => {
                     answer.error_code = ErrorCode::InvalidRequest.code();

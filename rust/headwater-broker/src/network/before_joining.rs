@@ -42,7 +42,7 @@ async fn accept<E: Env>(
 ) {
     loop {
         let Ok((connection, _)) = listener.accept().await else {
-            tokio::time::sleep(listener::REST_AFTER_FAILURE).await;
+            tokio::time::sleep(listener::ACCEPT_BACKOFF).await;
             continue;
         };
         let (env, limits, hello, ended) = (env.clone(), limits.clone(), hello.clone(), ended.clone());

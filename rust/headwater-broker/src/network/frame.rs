@@ -13,7 +13,7 @@ use crate::request_memory::TINY_BYTES_MAX;
 const PREFIX: usize = 4;
 
 /// The buffer size of an idle connection, in bytes.
-const REST_BYTES: usize = TINY_BYTES_MAX;
+const IDLE_BUFFER_BYTES: usize = TINY_BYTES_MAX;
 
 /// Buffers the bytes of a socket and splits them into frames.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl FrameBuffer {
             Some(length) if self.bytes.len() >= length => {
                 self.announced = None;
                 // A large frame takes the whole buffer with it, so its owner can change the records in place.
-                let alone = length > REST_BYTES && self.bytes.len() == length;
+                let alone = length > IDLE_BUFFER_BYTES && self.bytes.len() == length;
                 let frame = if alone { std::mem::take(&mut self.bytes) } else { self.bytes.split_to(length) };
                 Ok(Some(frame.freeze()))
             }
@@ -64,12 +64,12 @@ impl FrameBuffer {
             Some(length) => length.saturating_sub(self.bytes.len()),
             None => 0,
         };
-        if wanted > REST_BYTES {
+        if wanted > IDLE_BUFFER_BYTES {
             self.bytes.reserve(wanted);
             return (&mut self.bytes).limit(wanted);
         }
         if self.bytes.capacity() - self.bytes.len() < wanted.max(PREFIX) {
-            self.bytes.reserve(REST_BYTES);
+            self.bytes.reserve(IDLE_BUFFER_BYTES);
         }
         let spare = self.bytes.capacity() - self.bytes.len();
         (&mut self.bytes).limit(spare)
@@ -98,7 +98,7 @@ mod tests {
             let mut buffer = FrameBuffer::new(100);
             buffer.room().put_i32(length);
             assert_eq!(buffer.take(), Err(expected));
-            assert!(buffer.bytes.capacity() <= REST_BYTES);
+            assert!(buffer.bytes.capacity() <= IDLE_BUFFER_BYTES);
         }
     }
 

@@ -20,7 +20,7 @@ use crate::reply::HandlerError;
 use crate::server::Server;
 
 /// The pause after a failed accept, for example when the process has no file descriptors left.
-pub(super) const REST_AFTER_FAILURE: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts TCP or simulated network connections until the broker stops.
 pub(crate) async fn accept_tcp<E: Env>(server: Arc<Server<E>>, name: Arc<str>, listener: net::Listener) {
@@ -48,7 +48,7 @@ pub(crate) async fn accept_tcp<E: Env>(server: Arc<Server<E>>, name: Arc<str>, l
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(REST_AFTER_FAILURE).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
@@ -73,7 +73,7 @@ pub(crate) async fn accept_local<E: Env>(server: Arc<Server<E>>, name: Arc<str>,
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a local connection");
-                tokio::time::sleep(REST_AFTER_FAILURE).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }

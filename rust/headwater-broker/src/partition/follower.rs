@@ -7,7 +7,7 @@ use headwater_env::Env;
 use headwater_log::{AppendError, DeleteRecordsError, StorageError};
 
 use super::Partition;
-use super::role::{Part, pass};
+use super::role::{RoleKind, hold_role};
 
 /// How long a leader that resigned because its disk was full stays outside the ISR. Otherwise, if the disks of all
 /// replicas were full, leadership would move with every rejected batch.
@@ -59,7 +59,8 @@ impl<E: Env> Partition<E> {
     /// Returns the position to fetch from, if this broker follows `leader` and does not wait for a flush.
     pub(crate) fn position(&self, leader: i32) -> Option<Position> {
         let role = self.role.load();
-        let is_followed = matches!(role.part, Part::Follower { leader: followed, .. } if followed == leader);
+        let is_followed =
+            matches!(role.kind, RoleKind::Follower { leader: followed, .. } if followed == leader);
         if !is_followed || self.is_gone() || self.is_flushing() {
             return None;
         }
@@ -83,14 +84,14 @@ impl<E: Env> Partition<E> {
     }
 
     /// Applies the leader's response to a fetch at `position`: records, high watermark and log start offset.
-    pub(crate) fn take_over(
+    pub(crate) fn apply_fetched(
         &self,
         position: &Position,
         records: &[u8],
         (high_watermark, log_start): (i64, i64),
     ) -> Result<(), FollowError> {
         {
-            let _open = pass(&self.gate);
+            let _guard = hold_role(&self.role_lock);
             self.check(position)?;
             if !records.is_empty() {
                 self.append_or_begin(records)?;
@@ -121,7 +122,7 @@ impl<E: Env> Partition<E> {
 
     /// Removes records that the leader does not have, given that its `epoch` ends at offset `end`. Blocking.
     pub(crate) fn truncate(&self, position: &Position, (epoch, end): (i32, i64)) -> Result<(), FollowError> {
-        let _open = pass(&self.gate);
+        let _guard = hold_role(&self.role_lock);
         self.check(position)?;
         let target = end.min(self.log.end_offset_for_epoch(epoch).end_offset).max(0);
         let high_watermark = self.log.high_watermark();
@@ -135,7 +136,7 @@ impl<E: Env> Partition<E> {
 
     /// Restarts the log empty at the leader's log start, because the leader no longer has the next records. Blocking.
     pub(crate) fn restart(&self, position: &Position, log_start: i64) -> Result<(), FollowError> {
-        let _open = pass(&self.gate);
+        let _guard = hold_role(&self.role_lock);
         self.check(position)?;
         self.log.restart_at(log_start)?;
         tracing::info!(partition = %self.id, from = position.offset, to = log_start, "restarted at the leader's log start");
@@ -161,7 +162,7 @@ impl<E: Env> Partition<E> {
 
     /// Notifies the fetcher that the log was flushed, if this broker follows a leader.
     pub(super) fn notify_fetcher(&self) {
-        if let Part::Follower { flushed, .. } = &self.role.load().part {
+        if let RoleKind::Follower { flushed, .. } = &self.role.load().kind {
             flushed.notify_one();
         }
     }
@@ -169,7 +170,7 @@ impl<E: Env> Partition<E> {
     fn check(&self, position: &Position) -> Result<(), FollowError> {
         let role = self.role.load();
         let is_current = role.epoch == position.epoch
-            && matches!(role.part, Part::Follower { .. })
+            && matches!(role.kind, RoleKind::Follower { .. })
             && self.log.log_end() == position.offset;
         if is_current { Ok(()) } else { Err(FollowError::Outdated) }
     }

@@ -11,7 +11,7 @@
 //! partition has no tasks.
 //!
 //! The role comes from the metadata and changes with the leader epoch ([`Partition::take_role`]). Appends hold a read
-//! lock on `gate`, so none is in progress while the role changes. A wait for an acknowledgement belongs to one epoch,
+//! lock on `role_lock`, so none is in progress while the role changes. A wait for an acknowledgement belongs to one epoch,
 //! because the same offset may contain another record in the next one.
 
 mod follower;
@@ -59,7 +59,7 @@ pub(crate) struct Partition<E: Env> {
     settings: ArcSwap<TopicSettings>,
     role: ArcSwap<Role>,
     /// Read-locked while appending, write-locked while the role changes.
-    gate: RwLock<()>,
+    role_lock: RwLock<()>,
     /// Requests that wait for the high watermark.
     waiters: Arc<Waiters>,
     /// [`ReplicaState::leader_durable`](replica::ReplicaState::leader_durable), and the requests that wait for it.
@@ -130,7 +130,7 @@ impl<E: Env> Partition<E> {
             node_id,
             settings: ArcSwap::new(settings),
             role: ArcSwap::from_pointee(Role::idle()),
-            gate: RwLock::new(()),
+            role_lock: RwLock::new(()),
             waiters: Arc::default(),
             leader_durable: AtomicI64::new(0),
             leader_waiters: Arc::default(),
@@ -195,7 +195,7 @@ impl<E: Env> Partition<E> {
         acks: Acks,
         now_ms: i64,
     ) -> Result<Appended, WriteError> {
-        let _open = role::pass(&self.gate);
+        let _guard = role::hold_role(&self.role_lock);
         let role = self.role.load();
         let lead = role.lead(epoch).ok_or(WriteError::NotLeader)?;
         if acks == Acks::All {
@@ -287,8 +287,8 @@ impl<E: Env> Partition<E> {
     }
 
     fn end_waits(&self) {
-        self.waiters.give_up();
-        self.leader_waiters.give_up();
+        self.waiters.notify_all();
+        self.leader_waiters.notify_all();
         self.notify_followers();
     }
 

@@ -42,17 +42,17 @@ fn at(offset: i64) -> FollowerPosition {
 }
 
 /// A leader with two followers.
-struct Setting {
+struct Fixture {
     state: ReplicaState,
     now: Instant,
 }
 
-impl Setting {
-    fn new(durability: Durability, needed: usize) -> Setting {
+impl Fixture {
+    fn new(durability: Durability, needed: usize) -> Fixture {
         let now = now();
         let mut state = alone(durability, (0, 0, 0));
         state.apply(Event::MembersChanged(members(&[1, 2, 3], needed, 1)), now);
-        Setting { state, now }
+        Fixture { state, now }
     }
 
     fn report(&self, node_id: i32) -> FollowerReport {
@@ -66,7 +66,7 @@ impl Setting {
 
 #[tokio::test]
 async fn the_slowest_replica_in_sync_decides() {
-    let mut one = Setting::new(Durability::Fsync, 2);
+    let mut one = Fixture::new(Durability::Fsync, 2);
     one.state.apply(Event::Local { log_end: 10, flushed: 10 }, one.now);
     assert_eq!(one.fetched(2, 10), None);
     assert_eq!(one.fetched(3, 4), Some(4));
@@ -75,7 +75,7 @@ async fn the_slowest_replica_in_sync_decides() {
 
 #[tokio::test]
 async fn with_too_few_replicas_in_sync_the_high_watermark_stands_still() {
-    let mut one = Setting::new(Durability::PageCache, 2);
+    let mut one = Fixture::new(Durability::PageCache, 2);
     one.state.apply(Event::MembersChanged(members(&[1], 2, 2)), one.now);
     assert_eq!(one.state.apply(Event::Local { log_end: 10, flushed: 0 }, one.now), None);
     one.fetched(2, 10);
@@ -88,7 +88,7 @@ async fn with_too_few_replicas_in_sync_the_high_watermark_stands_still() {
 
 #[tokio::test]
 async fn a_follower_that_was_asked_for_counts_before_the_answer() {
-    let mut one = Setting::new(Durability::PageCache, 1);
+    let mut one = Fixture::new(Durability::PageCache, 1);
     one.state.apply(Event::MembersChanged(members(&[1], 1, 2)), one.now);
     one.state.apply(Event::Local { log_end: 10, flushed: 0 }, one.now);
     one.fetched(2, 10);
@@ -103,7 +103,7 @@ async fn a_follower_that_was_asked_for_counts_before_the_answer() {
 
 #[tokio::test]
 async fn followers_leave_when_they_lag_or_cannot_write() {
-    let mut one = Setting::new(Durability::PageCache, 1);
+    let mut one = Fixture::new(Durability::PageCache, 1);
     one.state.apply(Event::Local { log_end: 10, flushed: 0 }, one.now);
     one.fetched(2, 10);
     one.fetched(3, 10);
@@ -127,7 +127,7 @@ async fn followers_leave_when_they_lag_or_cannot_write() {
 #[tokio::test]
 async fn a_leader_without_space_resigns_if_enough_followers_are_in_sync() {
     for (needed, resigns) in [(2, true), (3, false)] {
-        let mut one = Setting::new(Durability::Fsync, needed);
+        let mut one = Fixture::new(Durability::Fsync, needed);
         one.state.apply(Event::Local { log_end: 10, flushed: 10 }, one.now);
         one.fetched(2, 10);
         one.fetched(3, 10);
@@ -143,7 +143,7 @@ async fn a_leader_without_space_resigns_if_enough_followers_are_in_sync() {
 
 #[tokio::test]
 async fn followers_join_before_a_leader_without_space_resigns() {
-    let mut one = Setting::new(Durability::Fsync, 1);
+    let mut one = Fixture::new(Durability::Fsync, 1);
     one.state.apply(Event::MembersChanged(members(&[1, 2], 1, 2)), one.now);
     one.fetched(2, 0);
     one.fetched(3, 0);
@@ -153,7 +153,7 @@ async fn followers_join_before_a_leader_without_space_resigns() {
 
 #[tokio::test]
 async fn a_follower_that_does_not_flush_commits_nothing_with_fsync() {
-    let mut one = Setting::new(Durability::Fsync, 2);
+    let mut one = Fixture::new(Durability::Fsync, 2);
     one.state.apply(Event::Local { log_end: 10, flushed: 10 }, one.now);
     one.fetched(3, 10);
     let unflushed = FollowerPosition { is_flushed: false, ..at(10) };
@@ -163,7 +163,7 @@ async fn a_follower_that_does_not_flush_commits_nothing_with_fsync() {
 
 #[tokio::test]
 async fn a_follower_that_left_the_isr_joins_after_its_next_fetch() {
-    let mut one = Setting::new(Durability::Fsync, 1);
+    let mut one = Fixture::new(Durability::Fsync, 1);
     one.fetched(2, 0);
     one.state.apply(Event::MembersChanged(members(&[1, 3], 1, 2)), one.now);
     assert!(!one.state.is_isr_outdated(one.now));
@@ -174,7 +174,7 @@ async fn a_follower_that_left_the_isr_joins_after_its_next_fetch() {
 /// A follower that always has what the leader had at its last fetch.
 #[tokio::test]
 async fn a_follower_that_is_slower_than_the_leader_joins_under_continuous_writes() {
-    let mut one = Setting::new(Durability::Fsync, 1);
+    let mut one = Fixture::new(Durability::Fsync, 1);
     one.state.apply(Event::MembersChanged(members(&[1], 1, 2)), one.now);
     let mut has_joined = false;
     for round in 1..5 {
@@ -188,7 +188,7 @@ async fn a_follower_that_is_slower_than_the_leader_joins_under_continuous_writes
 
 #[tokio::test]
 async fn the_high_watermark_does_not_wait_for_followers_that_cannot_join() {
-    let mut one = Setting::new(Durability::Fsync, 1);
+    let mut one = Fixture::new(Durability::Fsync, 1);
     one.state.apply(Event::MembersChanged(members(&[1], 1, 2)), one.now);
     for offset in [0, 10] {
         one.state.apply(Event::Local { log_end: offset + 10, flushed: offset + 10 }, one.now);
@@ -204,7 +204,7 @@ async fn the_high_watermark_does_not_wait_for_followers_that_cannot_join() {
 
 #[tokio::test]
 async fn records_are_deleted_once_all_live_followers_have_deleted_them() {
-    let mut one = Setting::new(Durability::Fsync, 1);
+    let mut one = Fixture::new(Durability::Fsync, 1);
     one.state.apply(Event::Local { log_end: 10, flushed: 10 }, one.now);
     let deleted = FollowerPosition { log_start: 7, ..at(10) };
     one.state.apply(Event::Fetched(one.report(2), deleted), one.now);
@@ -216,7 +216,7 @@ async fn records_are_deleted_once_all_live_followers_have_deleted_them() {
 
 #[tokio::test]
 async fn a_restarted_follower_begins_again() {
-    let mut one = Setting::new(Durability::PageCache, 1);
+    let mut one = Fixture::new(Durability::PageCache, 1);
     one.state.apply(Event::Local { log_end: 10, flushed: 0 }, one.now);
     one.fetched(2, 10);
     let restarted = FollowerReport { broker_epoch: 8, ..one.report(2) };
@@ -260,7 +260,7 @@ proptest! {
         needed in 1..4_usize,
     ) {
         let now = now();
-        let mut one = Setting { state: alone(Durability::Fsync, (0, 0, 0)), now };
+        let mut one = Fixture { state: alone(Durability::Fsync, (0, 0, 0)), now };
         one.state.apply(Event::MembersChanged(members(&[1, 2, 3], needed, 1)), now);
         let (mut leader, mut have) = ((0, 0), [(0, 0); 4]);
         for (kind, node, by) in steps {

@@ -49,13 +49,13 @@ pub struct LocalReplica<E: Env> {
 /// The role of this broker in a leader epoch.
 pub(super) struct Role {
     pub(super) epoch: i32,
-    pub(super) part: Part,
+    pub(super) kind: RoleKind,
 }
 
-pub(super) enum Part {
+pub(super) enum RoleKind {
     /// The partition has no leader that this broker knows of.
     Idle,
-    Leader(Box<Lead>),
+    Leader(Box<LeaderState>),
     Follower {
         leader: i32,
         /// Notified when the log was flushed.
@@ -64,7 +64,7 @@ pub(super) enum Part {
 }
 
 /// The state of this broker's leadership in one epoch.
-pub(super) struct Lead(Mutex<Term>);
+pub(super) struct LeaderState(Mutex<Term>);
 
 struct Term {
     replicas: ReplicaState,
@@ -74,26 +74,26 @@ struct Term {
 
 impl Role {
     pub(super) fn idle() -> Role {
-        Role { epoch: -1, part: Part::Idle }
+        Role { epoch: -1, kind: RoleKind::Idle }
     }
 
     /// Ignores all later events of this epoch, so that nothing more is committed in it.
     fn end_term(&self) {
-        if let Part::Leader(lead) = &self.part {
+        if let RoleKind::Leader(lead) = &self.kind {
             lead.term().is_over = true;
         }
     }
 
     /// Returns the leadership state, if this broker leads in `epoch`.
-    pub(super) fn lead(&self, epoch: i32) -> Option<&Lead> {
-        match &self.part {
-            Part::Leader(lead) if self.epoch == epoch => Some(lead),
+    pub(super) fn lead(&self, epoch: i32) -> Option<&LeaderState> {
+        match &self.kind {
+            RoleKind::Leader(lead) if self.epoch == epoch => Some(lead),
             _ => None,
         }
     }
 }
 
-impl Lead {
+impl LeaderState {
     fn term(&self) -> MutexGuard<'_, Term> {
         // The state machine validates itself after each step, so it is consistent even after a panic.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -108,8 +108,8 @@ impl Lead {
 }
 
 /// Prevents role changes until the guard is dropped. Blocks only briefly, while a role change is in progress.
-pub(super) fn pass(gate: &RwLock<()>) -> RwLockReadGuard<'_, ()> {
-    gate.read().unwrap_or_else(PoisonError::into_inner)
+pub(super) fn hold_role(role_lock: &RwLock<()>) -> RwLockReadGuard<'_, ()> {
+    role_lock.read().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<E: Env> Partition<E> {
@@ -120,28 +120,28 @@ impl<E: Env> Partition<E> {
 
     /// Returns whether this broker leads the partition.
     pub(crate) fn is_leader(&self) -> bool {
-        matches!(self.role.load().part, Part::Leader(_))
+        matches!(self.role.load().kind, RoleKind::Leader(_))
     }
 
     /// Returns the log and the current role.
     pub(crate) fn describe(&self) -> LocalReplica<E> {
         let role = self.role.load();
-        let is_leader = matches!(role.part, Part::Leader(_));
+        let is_leader = matches!(role.kind, RoleKind::Leader(_));
         LocalReplica { log: self.log.clone(), leader_epoch: role.epoch, is_leader }
     }
 
     /// Returns the leader that this broker follows.
     pub(crate) fn leader_followed(&self) -> Option<i32> {
-        match self.role.load().part {
-            Part::Follower { leader, .. } if !self.is_gone() => Some(leader),
+        match self.role.load().kind {
+            RoleKind::Follower { leader, .. } if !self.is_gone() => Some(leader),
             _ => None,
         }
     }
 
     /// Returns the start offset of the current epoch if this broker leads. Earlier leaders wrote the records below it.
     pub(crate) fn epoch_start(&self) -> i64 {
-        match &self.role.load().part {
-            Part::Leader(lead) => lead.term().replicas.epoch_start(),
+        match &self.role.load().kind {
+            RoleKind::Leader(lead) => lead.term().replicas.epoch_start(),
             _ => 0,
         }
     }
@@ -158,7 +158,7 @@ impl<E: Env> Partition<E> {
     ) -> bool {
         let role = self.role.load();
         if role.epoch < assignment.leader_epoch {
-            let alone = match self.gate.try_write() {
+            let alone = match self.role_lock.try_write() {
                 Ok(alone) => alone,
                 Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
                 Err(TryLockError::WouldBlock) => {
@@ -179,7 +179,7 @@ impl<E: Env> Partition<E> {
         assigned: impl FnOnce() -> Option<Assignment>,
         flushed: impl FnOnce(i32) -> Arc<Notify>,
     ) {
-        let alone = self.gate.write().unwrap_or_else(PoisonError::into_inner);
+        let alone = self.role_lock.write().unwrap_or_else(PoisonError::into_inner);
         let Some(assignment) = assigned() else { return };
         self.change_role(alone, &assignment, flushed);
         self.apply(|_| Event::MembersChanged(assignment.members.clone()));
@@ -190,7 +190,7 @@ impl<E: Env> Partition<E> {
     /// be kept.
     pub(crate) fn leave_in(&self, epoch: i32) -> bool {
         {
-            let _alone = self.gate.write().unwrap_or_else(PoisonError::into_inner);
+            let _alone = self.role_lock.write().unwrap_or_else(PoisonError::into_inner);
             if self.leader_epoch() > epoch {
                 return false;
             }
@@ -212,8 +212,8 @@ impl<E: Env> Partition<E> {
             return;
         }
         before.end_term();
-        let part = match assignment.leader {
-            NO_LEADER => Part::Idle,
+        let kind = match assignment.leader {
+            NO_LEADER => RoleKind::Idle,
             leader if leader == self.node_id => {
                 let progress = self.log.progress();
                 // The epoch starts at the log end. Divergence of followers is detected with this entry.
@@ -226,12 +226,12 @@ impl<E: Env> Partition<E> {
                     self.log.set_high_watermark(offset);
                 }
                 self.leader_durable.store(replicas.leader_durable(), Ordering::Release);
-                Part::Leader(Box::new(Lead(Mutex::new(Term { replicas, is_over: false }))))
+                RoleKind::Leader(Box::new(LeaderState(Mutex::new(Term { replicas, is_over: false }))))
             }
-            leader => Part::Follower { leader, flushed: flushed(leader) },
+            leader => RoleKind::Follower { leader, flushed: flushed(leader) },
         };
-        self.role.store(Arc::new(Role { epoch, part }));
-        if let Part::Follower { flushed, .. } = &before.part {
+        self.role.store(Arc::new(Role { epoch, kind }));
+        if let RoleKind::Follower { flushed, .. } = &before.kind {
             // The fetcher of the previous leader no longer waits for this partition.
             flushed.notify_one();
         }
@@ -243,12 +243,12 @@ impl<E: Env> Partition<E> {
 
     /// Applies an event to the state of the replicas, if this broker leads.
     pub(super) fn apply(&self, event: impl FnOnce(&Log<E>) -> Event) {
-        if let Part::Leader(lead) = &self.role.load().part {
+        if let RoleKind::Leader(lead) = &self.role.load().kind {
             self.apply_to(lead, event);
         }
     }
 
-    fn apply_to(&self, lead: &Lead, event: impl FnOnce(&Log<E>) -> Event) {
+    fn apply_to(&self, lead: &LeaderState, event: impl FnOnce(&Log<E>) -> Event) {
         let now = self.env.now();
         let (high_watermark, leader_durable, is_isr_outdated) = {
             // Set the high watermark under the lock. Otherwise a concurrent event could set it back.
@@ -276,15 +276,15 @@ impl<E: Env> Partition<E> {
 
     /// Checks whether a follower's log diverges from this one, given its end offset and the epoch of its last record.
     /// Returns the end of the last epoch that both logs share, or `None` if they agree or `last_epoch` is unknown (-1).
-    pub(crate) fn parts_from(&self, last_epoch: i32, offset: i64) -> Option<EpochEnd> {
+    pub(crate) fn diverging_epoch(&self, last_epoch: i32, offset: i64) -> Option<EpochEnd> {
         let end = self.log.end_offset_for_epoch(last_epoch);
         (last_epoch >= 0 && (end.epoch < last_epoch || end.end_offset < offset)).then_some(end)
     }
 
     /// Returns whether this broker leads the partition and `node_id` has a replica of it.
     pub(crate) fn is_followed_by(&self, node_id: i32) -> bool {
-        match &self.role.load().part {
-            Part::Leader(lead) => lead.term().replicas.members().replicas.contains(&node_id),
+        match &self.role.load().kind {
+            RoleKind::Leader(lead) => lead.term().replicas.members().replicas.contains(&node_id),
             _ => false,
         }
     }
@@ -311,7 +311,7 @@ impl<E: Env> Partition<E> {
         // The high watermark no longer waits for followers outside the ISR that have stopped fetching.
         self.advance();
         let role = self.role.load();
-        let Part::Leader(lead) = &role.part else { return None };
+        let RoleKind::Leader(lead) = &role.kind else { return None };
         let proposal = lead.term().replicas.propose(self.env.now())?;
         Some((role.epoch, proposal))
     }
@@ -373,7 +373,7 @@ mod tests {
     async fn a_role_never_waits_for_the_log_unless_it_may_block() {
         let partition = partition();
         assert!(partition.take_role(&assignment(2, 5), no_flushes));
-        let truncating = pass(&partition.gate);
+        let truncating = hold_role(&partition.role_lock);
         assert!(!partition.take_role(&assignment(NODE, 6), no_flushes));
         assert_eq!(partition.leader_followed(), Some(2));
         drop(truncating);
@@ -405,7 +405,7 @@ mod tests {
         let partition = partition();
         let alone = Members { isr: vec![NODE], active: vec![NODE], ..assignment(NODE, 5).members };
         assert!(partition.take_role(&Assignment { members: alone, ..assignment(NODE, 5) }, no_flushes));
-        let appending = pass(&partition.gate);
+        let appending = hold_role(&partition.role_lock);
         assert!(!partition.take_role(&assignment(2, 6), no_flushes));
         drop(appending);
         let role = partition.role.load();

@@ -25,21 +25,21 @@ struct Inner {
 #[derive(Debug)]
 pub(crate) struct Waiting {
     waiters: Arc<Waiters>,
-    place: (i64, u64),
+    key: (i64, u64),
 }
 
 impl Waiters {
     /// Notifies `notify` once the offset `target` is reached. Call this before checking the offset; otherwise a change
     /// between the check and the call is missed.
     pub(crate) fn enter(self: &Arc<Self>, target: i64, notify: Arc<Notify>) -> Waiting {
-        let place = {
+        let key = {
             let mut inner = self.lock();
-            let place = (target, inner.next_id);
+            let key = (target, inner.next_id);
             inner.next_id += 1;
-            inner.by_target.insert(place, notify);
-            place
+            inner.by_target.insert(key, notify);
+            key
         };
-        Waiting { waiters: self.clone(), place }
+        Waiting { waiters: self.clone(), key }
     }
 
     /// Notifies all waiters whose target is at most `reached`.
@@ -57,7 +57,7 @@ impl Waiters {
     }
 
     /// Notifies all waiters, because their offsets will never be reached.
-    pub(crate) fn give_up(&self) {
+    pub(crate) fn notify_all(&self) {
         let all = std::mem::take(&mut self.lock().by_target);
         all.values().for_each(|notify| notify.notify_one());
     }
@@ -70,7 +70,7 @@ impl Waiters {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        self.waiters.lock().by_target.remove(&self.place);
+        self.waiters.lock().by_target.remove(&self.key);
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
     fn only_those_whose_target_is_reached_are_notified() {
         let waiters = Arc::new(Waiters::default());
         let notifies: Vec<_> = (0..3).map(|_| Arc::new(Notify::new())).collect();
-        let places: Vec<_> = [5, 7, 7]
+        let registrations: Vec<_> = [5, 7, 7]
             .iter()
             .zip(&notifies)
             .map(|(target, notify)| waiters.enter(*target, notify.clone()))
@@ -99,9 +99,9 @@ mod tests {
             notifies.iter().map(|notify| is_notified(notify)).collect::<Vec<_>>(),
             [true, false, false]
         );
-        waiters.give_up();
+        waiters.notify_all();
         assert!(is_notified(&notifies[1]) && is_notified(&notifies[2]));
-        drop(places);
+        drop(registrations);
     }
 
     #[test]

@@ -96,7 +96,7 @@ struct Slot {
     /// The connection, and the endpoints of the node when it was opened.
     link: Option<(Arc<Link>, Vec<Endpoint>)>,
     /// After a failed connect: when to retry, and the error to return until then.
-    resting: Option<(Instant, TransportError)>,
+    backoff: Option<(Instant, TransportError)>,
     pause: Duration,
 }
 
@@ -195,7 +195,7 @@ impl<E: Env> Peers<E> {
         if let Some((link, _)) = slot.link.as_ref().filter(is_usable) {
             return Ok(link.clone());
         }
-        if let Some((until, error)) = slot.resting.as_ref().filter(|(until, _)| *until > self.0.env.now()) {
+        if let Some((until, error)) = slot.backoff.as_ref().filter(|(until, _)| *until > self.0.env.now()) {
             tracing::trace!(?until, "waiting before the next attempt to connect");
             return Err(error.clone());
         }
@@ -223,7 +223,7 @@ impl<E: Env> Peers<E> {
             }
             Err(error) => {
                 slot.pause = (slot.pause * 2).clamp(PAUSE_FIRST, PAUSE_MAX);
-                slot.resting = Some((self.0.env.now() + slot.pause, error.clone()));
+                slot.backoff = Some((self.0.env.now() + slot.pause, error.clone()));
                 if lock(&self.0.down).insert(peer.node_id) {
                     tracing::warn!(%error, "node is unreachable, retrying");
                 }

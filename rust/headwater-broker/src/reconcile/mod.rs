@@ -71,7 +71,7 @@ pub(crate) async fn open_partitions<E: Env>(
         .partitions
         .log_dir
         .set_compaction_check_interval(context.config.compaction_check_interval(&image));
-    let place = {
+    let placement_of = {
         let (node_id, config, image) = (context.cluster.node_id, context.config.clone(), image.clone());
         move |found: &FoundLog| {
             let topic = image.topics.by_name(&found.topic_partition.topic);
@@ -87,7 +87,7 @@ pub(crate) async fn open_partitions<E: Env>(
             }
         }
     };
-    let mut logs = report(context.partitions.log_dir.load(place).await?);
+    let mut logs = report(context.partitions.log_dir.load(placement_of).await?);
     let mut reconciler = Reconciler { context, created, image: image.clone(), incomplete: BTreeSet::new() };
     let mut topics = Vec::new();
     for topic in image.topics.iter() {
@@ -297,10 +297,10 @@ impl<E: Env> Reconciler<E> {
         logs: &mut Logs<E>,
     ) -> Arc<TopicEntry<E>> {
         let settings = Arc::new(self.context.config.topic_settings(image, &topic.name));
-        let mut places = Vec::with_capacity(topic.partitions.len());
+        let mut requests = Vec::with_capacity(topic.partitions.len());
         for (index, partition) in (0..).zip(&topic.partitions) {
             let mut complete = partition.isr.iter().chain(&partition.elr);
-            places.push(SlotRequest {
+            requests.push(SlotRequest {
                 index,
                 is_ours: partition.replicas.contains(&self.context.cluster.node_id),
                 is_in_sync: complete.clone().any(|id| *id == self.context.cluster.node_id),
@@ -309,7 +309,7 @@ impl<E: Env> Reconciler<E> {
                 log: logs.remove(&TopicPartition::new(topic.name.clone(), index)),
             });
         }
-        let slots = places.into_iter().map(|place| self.fill_slot(image, topic, &settings, place));
+        let slots = requests.into_iter().map(|request| self.fill_slot(image, topic, &settings, request));
         let slots = stream::iter(slots).buffered(CREATIONS_AT_ONCE).collect().await;
         Arc::new(TopicEntry { name: topic.name.clone(), id: topic.id, slots })
     }
@@ -319,47 +319,47 @@ impl<E: Env> Reconciler<E> {
         image: &MetadataImage,
         topic: &TopicImage,
         settings: &Arc<TopicSettings>,
-        place: SlotRequest<E>,
+        request: SlotRequest<E>,
     ) -> Slot<E> {
-        match place.slot {
+        match request.slot {
             Some(slot @ Slot::Online(_)) => return slot,
-            _ if !place.is_ours => return Slot::Elsewhere,
+            _ if !request.is_ours => return Slot::Elsewhere,
             Some(Slot::Offline) => return Slot::Offline,
             Some(Slot::Missing | Slot::Elsewhere) | None => {}
         }
-        let log = match place.log {
+        let log = match request.log {
             Some(Loaded::Log(log)) => Some(log),
             Some(Loaded::Unreadable) => {
                 // The log is kept: the next start may be able to open it. Until then, this replica must not lead.
-                if place.is_in_sync && place.others_have_it {
-                    self.report_lost(topic, place.index).await;
+                if request.is_in_sync && request.others_have_it {
+                    self.report_lost(topic, request.index).await;
                 }
                 None
             }
-            None if !self.created.contains(topic.id, place.index) => {
-                let created = self.create_log(topic, place.index, settings).await;
+            None if !self.created.contains(topic.id, request.index) => {
+                let created = self.create_log(topic, request.index, settings).await;
                 if created.is_none() {
-                    if place.is_in_sync && place.others_have_it {
-                        self.report_lost(topic, place.index).await;
+                    if request.is_in_sync && request.others_have_it {
+                        self.report_lost(topic, request.index).await;
                     }
                     return Slot::Missing;
                 }
                 created
             }
             // Report the loss first, because the empty replica must not be elected leader.
-            Some(Loaded::Damaged) | None if place.others_have_it => {
-                if !self.report_lost(topic, place.index).await {
+            Some(Loaded::Damaged) | None if request.others_have_it => {
+                if !self.report_lost(topic, request.index).await {
                     return Slot::Offline;
                 }
-                tracing::warn!(topic = %topic.name, partition = place.index, "the log is copied from another node");
-                let created = self.create_log(topic, place.index, settings).await;
+                tracing::warn!(topic = %topic.name, partition = request.index, "the log is copied from another node");
+                let created = self.create_log(topic, request.index, settings).await;
                 if created.is_none() {
                     return Slot::Missing;
                 }
                 created
             }
             Some(Loaded::Damaged) | None => {
-                let (topic, partition) = (&topic.name, place.index);
+                let (topic, partition) = (&topic.name, request.index);
                 tracing::error!(%topic, partition, "the log is missing or damaged: the partition is offline");
                 None
             }
@@ -440,7 +440,7 @@ impl<E: Env> Reconciler<E> {
             matches!(slot, Slot::Online(_) | Slot::Missing) && !self.created.contains(id, index)
         };
         let is_incomplete =
-            |topic: &&Arc<TopicEntry<E>>| (0..).zip(&topic.slots).any(|place| is_unlisted(topic.id, place));
+            |topic: &&Arc<TopicEntry<E>>| (0..).zip(&topic.slots).any(|slot| is_unlisted(topic.id, slot));
         self.incomplete = topics.iter().filter(is_incomplete).map(|topic| topic.id).collect();
         self.context.partitions.replace_table(Arc::new(PartitionTable::new(topics)));
     }

@@ -49,7 +49,7 @@ pub(super) struct Fetcher<E: Env> {
     /// Partitions to check before the next request: they received a response, or cannot be fetched at the moment.
     unsettled: BTreeSet<Key>,
     /// Partitions that are not fetched until the given time, after an error.
-    resting: BTreeMap<Key, Instant>,
+    backoff_until: BTreeMap<Key, Instant>,
     /// Partitions that could not be written because the disk was full, with the time of the next attempt.
     full: BTreeMap<Key, Instant>,
     /// Notified when a followed partition was flushed.
@@ -64,8 +64,8 @@ impl<E: Env> Fetcher<E> {
         flushed: Arc<Notify>,
     ) -> Self {
         let (session, check_at) = (FetchSession::default(), context.env.now());
-        let (unsettled, resting, full) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        Fetcher { context, leader, followed, session, check_at, unsettled, resting, full, flushed }
+        let (unsettled, backoff_until, full) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+        Fetcher { context, leader, followed, session, check_at, unsettled, backoff_until, full, flushed }
     }
 
     /// Follows until the broker stops.
@@ -81,7 +81,7 @@ impl<E: Env> Fetcher<E> {
         loop {
             self.update_session();
             if self.session.is_empty() {
-                let wake_at = self.resting.values().min().copied();
+                let wake_at = self.backoff_until.values().min().copied();
                 tokio::select! { biased;
                     changed = self.followed.changed() => match changed {
                         Ok(()) => self.check_at = self.context.env.now(),
@@ -93,7 +93,7 @@ impl<E: Env> Fetcher<E> {
                 continue;
             }
             match self.fetch().await {
-                Outcome::Answered(response) => self.take_over(response).await,
+                Outcome::Answered(response) => self.apply_response(response).await,
                 Outcome::Unreachable => {
                     self.session.restart();
                     self.context.failed_brokers.connection_lost(self.leader);
@@ -109,12 +109,12 @@ impl<E: Env> Fetcher<E> {
         let now = self.context.env.now();
         // Also check partitions that found the disk full: their next attempt may be due.
         self.unsettled.extend(self.full.keys());
-        self.resting.retain(|_, until| *until > now);
+        self.backoff_until.retain(|_, until| *until > now);
         self.full.retain(|_, until| *until > now);
         let bytes_max = self.context.config.int("replica.fetch.max.bytes");
         let unsettled = std::mem::take(&mut self.unsettled);
         let mut check = |key: &Key, partition: &Partition<E>| {
-            let position = partition.position(self.leader).filter(|_| !self.resting.contains_key(key));
+            let position = partition.position(self.leader).filter(|_| !self.backoff_until.contains_key(key));
             if position.is_none() && partition.leader_followed() == Some(self.leader) {
                 self.unsettled.insert(*key);
             }
@@ -174,7 +174,7 @@ impl<E: Env> Fetcher<E> {
     fn can_fetch_more(&self) -> bool {
         let is_new = |(key, partition): (&Key, &Arc<Partition<E>>)| {
             self.session.get(key).is_none()
-                && !self.resting.contains_key(key)
+                && !self.backoff_until.contains_key(key)
                 && partition.position(self.leader).is_some()
         };
         self.followed.borrow().iter().any(is_new)
@@ -205,7 +205,7 @@ impl<E: Env> Fetcher<E> {
         }
     }
 
-    async fn take_over(&mut self, response: FetchResponse) {
+    async fn apply_response(&mut self, response: FetchResponse) {
         let mut written = Vec::new();
         self.session.answered(&response);
         for topic in response.responses {
@@ -214,13 +214,13 @@ impl<E: Env> Fetcher<E> {
                 let Some(position) = self.session.get(&key).map(|wanted| wanted.position) else { continue };
                 let Some(partition) = self.followed.borrow().get(&key).cloned() else { continue };
                 self.unsettled.insert(key);
-                match self.take_over_partition(partition.clone(), position, data).await {
+                match self.apply_partition_response(partition.clone(), position, data).await {
                     Applied::Done => written.push(partition),
-                    Applied::Failed => drop(self.resting.insert(key, self.context.env.now() + PAUSE)),
+                    Applied::Failed => drop(self.backoff_until.insert(key, self.context.env.now() + PAUSE)),
                     Applied::DiskFull => {
                         self.full.insert(key, self.context.env.now() + FULL_RETRY);
                         // If the logs diverge, the leader answers the next request at once.
-                        self.resting.insert(key, self.context.env.now() + PAUSE);
+                        self.backoff_until.insert(key, self.context.env.now() + PAUSE);
                     }
                 }
             }
@@ -240,7 +240,7 @@ impl<E: Env> Fetcher<E> {
     }
 
     /// Applies the response for one partition, which was fetched from `position`.
-    async fn take_over_partition(
+    async fn apply_partition_response(
         &self,
         partition: Arc<Partition<E>>,
         position: Position,
@@ -254,7 +254,7 @@ impl<E: Env> Fetcher<E> {
             }
             ErrorCode::None => {
                 let records = data.records.unwrap_or_default();
-                partition.take_over(&position, &records, (data.high_watermark, data.log_start_offset))
+                partition.apply_fetched(&position, &records, (data.high_watermark, data.log_start_offset))
             }
             ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
                 self.context.env.blocking(move || partition.restart(&position, data.log_start_offset)).await

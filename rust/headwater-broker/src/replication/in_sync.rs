@@ -25,14 +25,14 @@ pub(super) async fn keep<E: Env>(context: Arc<ReplicationContext<E>>, caught_up:
     let lag_max = context.config.replica_lag_max();
     let mut applied = context.partitions.watch_applied();
     // Outside the loop, because a busy cluster would otherwise postpone the check forever.
-    let mut look_at = context.env.now() + lag_max / 2;
+    let mut check_lag_at = context.env.now() + lag_max / 2;
     loop {
         applied.borrow_and_update();
         let has_others = context.cluster.controller.image().brokers.len() > 1;
         let candidates: Vec<Arc<Partition<E>>> = tokio::select! { biased;
             () = context.tasks.stop.cancelled() => return,
-            () = tokio::time::sleep_until(look_at), if has_others => {
-                look_at = context.env.now() + lag_max / 2;
+            () = tokio::time::sleep_until(check_lag_at), if has_others => {
+                check_lag_at = context.env.now() + lag_max / 2;
                 context.partitions.table().topics().flat_map(|topic| topic.online()).cloned().collect()
             }
             marked = caught_up.take() => {

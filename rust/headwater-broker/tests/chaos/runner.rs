@@ -31,11 +31,11 @@ pub(super) fn for_each(seeds: impl Iterator<Item = u64> + Send, test: impl Fn(u6
 
 /// Prints the log lines of this thread that `RUST_LOG` selects, with the simulated time and machine.
 fn log_if_requested() -> Option<impl Drop> {
-    let place: fn(&mut Writer<'_>) -> fmt::Result = |writer| match sim::current_machine() {
+    let prefix: fn(&mut Writer<'_>) -> fmt::Result = |writer| match sim::current_machine() {
         Some(machine) => write!(writer, "{:8.3} {:9}", machine.elapsed().as_secs_f64(), machine.ip()),
         None => Ok(()),
     };
-    let subscriber = tracing_subscriber::fmt().with_timer(place).with_ansi(false).with_test_writer();
+    let subscriber = tracing_subscriber::fmt().with_timer(prefix).with_ansi(false).with_test_writer();
     let subscriber = subscriber.with_env_filter(EnvFilter::try_from_default_env().ok()?).finish();
     Some(tracing::subscriber::set_default(subscriber))
 }

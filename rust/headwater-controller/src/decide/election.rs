@@ -188,12 +188,12 @@ pub(crate) fn on_arrival(
         if partition.leader != NO_LEADER {
             return None;
         }
-        fill_vacancy(topic, index, partition, &can_lead, allows_unclean(image, policy, &topic.name))
+        elect_if_leaderless(topic, index, partition, &can_lead, allows_unclean(image, policy, &topic.name))
     })
 }
 
 /// Returns the change that gives a partition without a leader a new one, if a replica can lead.
-fn fill_vacancy(
+fn elect_if_leaderless(
     topic: &TopicImage,
     index: i32,
     partition: &PartitionImage,
@@ -237,7 +237,7 @@ pub(crate) fn prefer(
             let change = match partition.leader {
                 NO_LEADER => {
                     let unclean = allows_unclean(image, policy, &topic.name);
-                    fill_vacancy(topic, index, partition, &is_active, unclean)
+                    elect_if_leaderless(topic, index, partition, &is_active, unclean)
                 }
                 _ => prefer_one(image, topic, index, partition),
             };
@@ -290,9 +290,11 @@ pub(crate) fn requested(
         Election::Preferred => prefer_one(image, topic, index, partition)
             .ok_or(ElectionError::PreferredUnavailable(preferred))?,
         Election::Unclean if partition.leader != NO_LEADER => return Err(ElectionError::NotNeeded),
-        Election::Unclean => fill_vacancy(topic, index, partition, &|id| image.brokers.is_active(id), true)
-            .filter(|change| change.leader.is_some())
-            .ok_or(ElectionError::NoneAvailable)?,
+        Election::Unclean => {
+            elect_if_leaderless(topic, index, partition, &|id| image.brokers.is_active(id), true)
+                .filter(|change| change.leader.is_some())
+                .ok_or(ElectionError::NoneAvailable)?
+        }
     };
     Ok(MetadataRecord::PartitionChange(change))
 }

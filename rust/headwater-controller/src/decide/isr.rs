@@ -206,7 +206,7 @@ mod tests {
         STALE_BROKER_EPOCH, UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION,
     };
 
-    fn setting() -> (MetadataImage, AlterPartition) {
+    fn fixture() -> (MetadataImage, AlterPartition) {
         let mut image = cluster(3, &[]);
         let topic_id = with_topic(&mut image, "a", 1, 3);
         let leader = image.topics.partition("a", 0).unwrap().leader;
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_shrink_then_a_growth() {
-        let (mut image, mut request) = setting();
+        let (mut image, mut request) = fixture();
         let full = image.topics.partition("a", 0).unwrap().isr.clone();
         let record = alter(&image, &request).unwrap().unwrap();
         replay(&mut image, &[record]);
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn each_wrong_epoch_has_its_own_answer() {
-        let (image, request) = setting();
+        let (image, request) = fixture();
         let code = |change: &dyn Fn(&mut AlterPartition)| {
             let mut request = request.clone();
             change(&mut request);
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_leader_can_resign_while_enough_others_are_in_sync() {
-        let (mut image, mut request) = setting();
+        let (mut image, mut request) = fixture();
         let old = request.node_id;
         let member = |node_id: i32| IsrMember { node_id, broker_epoch: i64::from(node_id) };
         request.isr = (1..4).filter(|id| *id != old).map(member).collect();
@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_lost_log_takes_leadership_away() {
-        let (mut image, request) = setting();
+        let (mut image, request) = fixture();
         let (node, epoch) = (request.node_id, request.broker_epoch);
         let lost = LostReplica { topic_id: request.topic_id, partition: 0 };
         let policy = &super::super::configs::AcceptAnyConfig;
@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn the_last_replica_with_all_records_cannot_be_given_up() {
-        let (mut image, request) = setting();
+        let (mut image, request) = fixture();
         let replicas = image.topics.partition("a", 0).unwrap().replicas.clone();
         let lost = LostReplica { topic_id: request.topic_id, partition: 0 };
         let policy = &super::super::configs::AcceptAnyConfig;

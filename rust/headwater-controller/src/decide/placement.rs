@@ -51,13 +51,13 @@ fn start(topic_id: Uuid) -> usize {
     usize::from(high) << 8 | usize::from(low)
 }
 
-struct Seat<'a> {
+struct Candidate<'a> {
     broker: i32,
     rack: Option<&'a str>,
 }
 
 /// Returns the active brokers in round-robin order: one of each rack, then the next of each.
-fn ring(brokers: &BrokersImage) -> Vec<Seat<'_>> {
+fn ring(brokers: &BrokersImage) -> Vec<Candidate<'_>> {
     let mut racks: BTreeMap<Option<&str>, Vec<i32>> = BTreeMap::new();
     for broker in brokers.iter().filter(|broker| broker.state == BrokerState::Active) {
         racks.entry(broker.rack.as_deref()).or_default().push(broker.node_id);
@@ -65,15 +65,15 @@ fn ring(brokers: &BrokersImage) -> Vec<Seat<'_>> {
     let longest = racks.values().map(Vec::len).max().unwrap_or(0);
     (0..longest)
         .flat_map(|row| racks.iter().filter_map(move |(rack, ids)| Some((rack, *ids.get(row)?))))
-        .map(|(rack, broker)| Seat { broker, rack: *rack })
+        .map(|(rack, broker)| Candidate { broker, rack: *rack })
         .collect()
 }
 
-fn choose(ring: &[Seat<'_>], start: usize, partition: usize, replication_factor: usize) -> Vec<i32> {
+fn choose(ring: &[Candidate<'_>], start: usize, partition: usize, replication_factor: usize) -> Vec<i32> {
     let leader = (start + partition) % ring.len();
     let others = ring.len() - 1;
     let shift = (start + partition) / ring.len();
-    let order: Vec<&Seat<'_>> = std::iter::once(leader)
+    let order: Vec<&Candidate<'_>> = std::iter::once(leader)
         .chain((0..others).map(|step| (leader + 1 + (shift + step) % others) % ring.len()))
         .map(|index| &ring[index])
         .collect();
@@ -81,10 +81,12 @@ fn choose(ring: &[Seat<'_>], start: usize, partition: usize, replication_factor:
     let mut racks = BTreeSet::new();
     while chosen.len() < replication_factor {
         let before = chosen.len();
-        for seat in &order {
-            if chosen.len() < replication_factor && !chosen.contains(&seat.broker) && racks.insert(seat.rack)
+        for candidate in &order {
+            if chosen.len() < replication_factor
+                && !chosen.contains(&candidate.broker)
+                && racks.insert(candidate.rack)
             {
-                chosen.push(seat.broker);
+                chosen.push(candidate.broker);
             }
         }
         // Each round takes at most one broker per rack. `place` has checked that there are enough brokers.

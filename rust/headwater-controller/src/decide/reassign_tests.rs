@@ -10,7 +10,7 @@ use crate::error::{
 };
 
 /// Returns a cluster of five brokers and a topic with one partition on brokers 1, 2 and 3.
-fn setting() -> MetadataImage {
+fn fixture() -> MetadataImage {
     let mut image = cluster(5, &[]);
     with_topic(&mut image, "t", 1, 3);
     change(&mut image, &[1, 2, 3]).unwrap();
@@ -58,7 +58,7 @@ fn join(image: &mut MetadataImage, isr: &[i32]) {
 
 #[test]
 fn a_partition_moves_once_its_new_replicas_are_in_sync() {
-    let mut image = setting();
+    let mut image = fixture();
     let epoch = partition(&image).leader_epoch;
     change(&mut image, &[4, 5, 3]).unwrap();
     assert_eq!(state(&image), (vec![4, 5, 3, 1, 2], vec![4, 5], vec![1, 2]));
@@ -77,7 +77,7 @@ fn a_partition_moves_once_its_new_replicas_are_in_sync() {
 
 #[test]
 fn old_replicas_stay_while_too_few_others_are_in_sync() {
-    let mut image = setting();
+    let mut image = fixture();
     change(&mut image, &[4, 2, 3]).unwrap();
     join(&mut image, &[1, 4]);
     assert_eq!(state(&image), (vec![4, 2, 3, 1], vec![4], vec![1]));
@@ -87,7 +87,7 @@ fn old_replicas_stay_while_too_few_others_are_in_sync() {
 
 #[test]
 fn replicas_can_be_added_and_removed() {
-    let mut image = setting();
+    let mut image = fixture();
     change(&mut image, &[2]).unwrap();
     assert_eq!(state(&image), (vec![2], vec![], vec![]), "nothing must be copied");
     assert_eq!(partition(&image).leader, 2);
@@ -99,7 +99,7 @@ fn replicas_can_be_added_and_removed() {
 
 #[test]
 fn a_reassignment_can_be_cancelled_or_replaced() {
-    let mut image = setting();
+    let mut image = fixture();
     let cancel = || ReplicaTarget::Former { index: 0 };
     change(&mut image, &[4, 5]).unwrap();
     join(&mut image, &[1, 2, 3, 4]);
@@ -117,7 +117,7 @@ fn a_reassignment_can_be_cancelled_or_replaced() {
 
 #[test]
 fn a_new_replica_that_never_was_in_sync_can_always_be_given_up() {
-    let mut image = setting();
+    let mut image = fixture();
     join(&mut image, &[1]);
     change(&mut image, &[1, 2, 4]).unwrap();
     change(&mut image, &[1, 2, 5]).unwrap();
@@ -129,7 +129,7 @@ fn a_new_replica_that_never_was_in_sync_can_always_be_given_up() {
 
 #[test]
 fn a_lower_minimum_completes_a_waiting_reassignment() {
-    let mut image = setting();
+    let mut image = fixture();
     change(&mut image, &[4, 2, 3]).unwrap();
     join(&mut image, &[1, 4]);
     assert_eq!(state(&image), (vec![4, 2, 3, 1], vec![4], vec![1]));
@@ -143,7 +143,7 @@ fn a_lower_minimum_completes_a_waiting_reassignment() {
 
 #[test]
 fn impossible_requests_are_rejected() {
-    let mut image = setting();
+    let mut image = fixture();
     for (index, replicas, may_change_count, code) in [
         (0, &[][..], true, INVALID_REPLICA_ASSIGNMENT),
         (0, &[1, 1, 2][..], true, INVALID_REPLICA_ASSIGNMENT),

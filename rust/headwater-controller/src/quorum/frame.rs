@@ -25,7 +25,7 @@ pub(super) const VERSION: u32 = 1;
 pub(super) const SEGMENT_HEADER_SIZE: usize = 32;
 /// The largest valid sequence or segment number. Real logs never reach it; rejecting larger values guarantees that a
 /// decoded number can be incremented without overflow.
-const COUNTED_MAX: u64 = u64::MAX / 2;
+const NUMBER_MAX: u64 = u64::MAX / 2;
 /// Length and CRC.
 const FRAME_PREFIX_SIZE: usize = 8;
 /// Everything before the body.
@@ -213,7 +213,7 @@ pub(super) fn decode_segment_header(bytes: &[u8]) -> Result<(u64, u64), RecordEr
         return Err(RecordError::Newer { record_type: 0, version: u8::try_from(version).unwrap_or(u8::MAX) });
     }
     let (number, first_sequence) = (header.u64()?, header.u64()?);
-    if number.min(first_sequence) == 0 || number.max(first_sequence) > COUNTED_MAX {
+    if number.min(first_sequence) == 0 || number.max(first_sequence) > NUMBER_MAX {
         return Err(RecordError::Malformed(format!(
             "segment {number} cannot begin with frame {first_sequence}: both are counted from 1"
         )));

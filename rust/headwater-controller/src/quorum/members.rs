@@ -9,7 +9,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant};
 
 use super::types::{TypeConfig, Voter};
-use super::{Lead, Quorum, propose_error};
+use super::{Quorum, QuorumLeader, propose_error};
 use crate::error::ProposeError;
 use crate::image::RaftIdOwner;
 use crate::peer::{MemberProgress, QuorumView};
@@ -118,7 +118,7 @@ impl<E: Env> Quorum<E> {
         let members = self.members();
         let others = members.iter().filter(|(id, member)| member.is_voter && **id != self.identity.raft_id);
         let successor = others.min_by_key(|(_, member)| member.lag.unwrap_or(u64::MAX));
-        if let (Lead::Here { .. }, Some((raft_id, _))) = (&lead, successor)
+        if let (QuorumLeader::Here { .. }, Some((raft_id, _))) = (&lead, successor)
             && self.raft.trigger().transfer_leader(*raft_id).await.is_ok()
         {
             let handed_over = tokio::time::timeout(HAND_OVER_TIMEOUT, self.lead_changed(&lead)).await;

@@ -84,7 +84,7 @@ const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
 const TAIL_ENTRIES_MAX: u64 = 1_000;
 const LOCK_FILE: &str = ".lock";
 /// How often a leader with a full disk tries to hand over.
-const LEAVE_FULL_DISK_INTERVAL: Duration = Duration::from_secs(60);
+const FULL_DISK_HANDOVER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The heartbeat interval, and the election timeouts. A member votes for no other candidate until `ELECTION_MAX_MS`
 /// after the leader's last heartbeat, so a new leader is elected 1.5 to 2 seconds after the old one failed. With
@@ -109,7 +109,7 @@ pub(crate) struct QuorumOptions {
 pub(crate) struct Quorum<E: Env> {
     env: E,
     /// When this node last handed over because its disk was full.
-    disk_left_at: Mutex<Option<Instant>>,
+    full_disk_handover_at: Mutex<Option<Instant>>,
     raft: MetadataRaft<E>,
     wal: Wal<E>,
     snapshots: SnapshotStore<E>,
@@ -124,7 +124,7 @@ pub(crate) struct Quorum<E: Env> {
 
 /// The leader of the quorum, as far as this node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Lead {
+pub(crate) enum QuorumLeader {
     /// This node, in this term.
     Here { term: u64 },
     /// Another node.
@@ -179,7 +179,7 @@ impl<E: Env> Quorum<E> {
         let limits = Limits { bytes: options.snapshot_bytes, entries: options.snapshot_entries };
         let quorum = Quorum {
             env: env.clone(),
-            disk_left_at: Mutex::default(),
+            full_disk_handover_at: Mutex::default(),
             raft,
             wal,
             snapshots,
@@ -204,16 +204,16 @@ impl<E: Env> Quorum<E> {
     }
 
     /// Returns the leader, as far as this node knows.
-    pub(crate) fn lead(&self) -> Lead {
+    pub(crate) fn lead(&self) -> QuorumLeader {
         match self.raft.as_leader() {
             Ok(leader) if self.raft.server_metrics().borrow_watched().state.is_leader() => {
-                Lead::Here { term: leader.term() }
+                QuorumLeader::Here { term: leader.term() }
             }
             // A leader that has stepped down keeps its vote. If it was removed, no successor contacts it.
-            Ok(_) => Lead::Unknown,
+            Ok(_) => QuorumLeader::Unknown,
             Err(forward) => match forward.leader_node {
-                Some(voter) => Lead::At(self.published.peer(&voter)),
-                None => Lead::Unknown,
+                Some(voter) => QuorumLeader::At(self.published.peer(&voter)),
+                None => QuorumLeader::Unknown,
             },
         }
     }
@@ -225,7 +225,7 @@ impl<E: Env> Quorum<E> {
     }
 
     /// Returns when the result of [`Quorum::lead`] may have changed.
-    pub(crate) async fn lead_changed(&self, known: &Lead) {
+    pub(crate) async fn lead_changed(&self, known: &QuorumLeader) {
         let mut metrics = self.raft.server_metrics();
         while self.lead() == *known {
             if metrics.changed().await.is_err() {
@@ -244,7 +244,7 @@ impl<E: Env> Quorum<E> {
         if image.term == term {
             return Ok(image);
         }
-        let lead = Lead::Here { term };
+        let lead = QuorumLeader::Here { term };
         let mut images = self.published.subscribe();
         let applied = async { images.wait_for(|image| image.term >= term).await.map(|image| image.clone()) };
         tokio::select! {
@@ -269,9 +269,9 @@ impl<E: Env> Quorum<E> {
         match self.wal.reserve(bytes + PROPOSAL_OVERHEAD) {
             Ok(()) => {}
             Err(error) if is_full(&error) => {
-                self.leave_full_disk().await;
+                self.hand_over_on_full_disk().await;
                 return Err(match self.lead() {
-                    Lead::Here { .. } => ProposeError::NoSpace(error.to_string()),
+                    QuorumLeader::Here { .. } => ProposeError::NoSpace(error.to_string()),
                     _ => ProposeError::NotLeader { leader: None },
                 });
             }
@@ -290,12 +290,14 @@ impl<E: Env> Quorum<E> {
 
     /// Hands over to another voter, which may have space: without a leader that can write, failed brokers could not be
     /// fenced. Does nothing if this was tried recently, because elections use space, too.
-    async fn leave_full_disk(&self) {
+    async fn hand_over_on_full_disk(&self) {
         let now = self.env.now();
         let is_due = {
-            let mut left_at = self.disk_left_at.lock().unwrap_or_else(PoisonError::into_inner);
-            let is_due = left_at.is_none_or(|left_at| now - left_at > LEAVE_FULL_DISK_INTERVAL);
-            *left_at = if is_due { Some(now) } else { *left_at };
+            let mut handed_over_at =
+                self.full_disk_handover_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_due = handed_over_at
+                .is_none_or(|handed_over_at| now - handed_over_at > FULL_DISK_HANDOVER_INTERVAL);
+            *handed_over_at = if is_due { Some(now) } else { *handed_over_at };
             is_due
         };
         if is_due {

@@ -11,7 +11,7 @@ use headwater_log::Progress;
 use headwater_protocol::messages::fetch::{FetchRequest, ReplicaState};
 use tokio::time::Instant;
 
-use super::{Bounds, Found, is_enough, read_all};
+use super::{FetchParams, PartitionRead, is_enough, read_all};
 use crate::fetch_sessions::{Kind, TopicKey, Wanted};
 use crate::partition::{FollowerPosition, FollowerReport, LocalPartitions, PendingPartitions};
 use crate::server::Call;
@@ -51,17 +51,17 @@ pub(super) fn is_complete(wanted: &Wanted, progress: &Progress) -> bool {
 pub(super) async fn read_or_wait<E: Env>(
     call: &Call<E>,
     (kind, mut wanted): (&Kind, Vec<Wanted>),
-    (follower, bounds): (&Follower, &Bounds),
+    (follower, params): (&Follower, &FetchParams),
     wait: Duration,
-) -> Vec<Found<E>> {
+) -> Vec<PartitionRead<E>> {
     let deadline = call.env().now() + wait;
     wanted.extend(confirm_others(call.partitions(), kind, follower.report));
     let mut has_changed = false;
     loop {
-        let found = read_all(&call.context, call.partitions(), wanted, bounds);
+        let found = read_all(&call.context, call.partitions(), wanted, params);
         // A new log start only ends the wait if a partition changed during this request. A follower cannot apply it
         // until its high watermark has reached it, so always responding immediately would cause a busy loop.
-        if wait.is_zero() || is_enough(&found, bounds) || (has_changed && found.iter().any(has_new_start)) {
+        if wait.is_zero() || is_enough(&found, params) || (has_changed && found.iter().any(has_new_start)) {
             return found;
         }
         has_changed = true;
@@ -74,7 +74,7 @@ pub(super) async fn read_or_wait<E: Env>(
     }
 }
 
-fn has_new_start<E: Env>(found: &Found<E>) -> bool {
+fn has_new_start<E: Env>(found: &PartitionRead<E>) -> bool {
     found.outcome.as_ref().is_ok_and(|slice| slice.progress.log_start > found.wanted.log_start)
 }
 

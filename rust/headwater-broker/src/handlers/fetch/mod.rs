@@ -45,7 +45,7 @@ const LEADER_HINTS_SINCE: i16 = 16;
 const READ_COMMITTED: i8 = 1;
 
 /// The outcome of reading one partition.
-struct Found<E: Env> {
+struct PartitionRead<E: Env> {
     wanted: Wanted,
     partition: Option<Arc<Partition<E>>>,
     outcome: Result<Slice<E>, Refusal>,
@@ -68,7 +68,7 @@ impl From<ErrorCode> for Refusal {
 }
 
 /// The limits and the isolation level of a request.
-struct Bounds {
+struct FetchParams {
     isolation: Isolation,
     bytes_max: u64,
     bytes_min: u64,
@@ -95,7 +95,7 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> 
     };
     let follower = report.map(|report| Follower { report, changed: kind.changed() });
     let bytes_max = u64::try_from(request.max_bytes.min(call.config().int("fetch.max.bytes"))).unwrap_or(0);
-    let bounds = Bounds {
+    let params = FetchParams {
         isolation: match request.isolation_level {
             _ if follower.is_some() => Isolation::LogEnd,
             READ_COMMITTED => Isolation::LastStable,
@@ -109,12 +109,12 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> 
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     drop(request);
     call.release_memory();
-    let found = match &bounds.follower {
-        Some(follower) => follower::read_or_wait(&call, (&kind, wanted), (follower, &bounds), wait).await,
-        None => read_or_wait(&call, wanted, &bounds, wait).await,
+    let found = match &params.follower {
+        Some(follower) => follower::read_or_wait(&call, (&kind, wanted), (follower, &params), wait).await,
+        None => read_or_wait(&call, wanted, &params, wait).await,
     };
     let answers: Vec<(Wanted, Answer)> =
-        found.iter().map(|found| (found.wanted.clone(), answer(found, &bounds))).collect();
+        found.iter().map(|found| (found.wanted.clone(), answer(found, &params))).collect();
     let sessions = call.fetch_sessions();
     let wants_session = matches!(kind, Kind::Full { .. });
     let (session_id, sent) = sessions
@@ -124,7 +124,7 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> 
     }
     call.metrics().fetch_sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
     let found = found.into_iter().zip(sent).filter_map(|(found, sent)| sent.then_some(found)).collect();
-    respond(&call, session_id, found, bounds.isolation)
+    respond(&call, session_id, found, params.isolation)
 }
 
 /// Reads the partitions of a consumer's request. If that finds too little data, waits for more until `wait` has
@@ -132,11 +132,11 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> 
 async fn read_or_wait<E: Env>(
     call: &Call<E>,
     wanted: Vec<Wanted>,
-    bounds: &Bounds,
+    params: &FetchParams,
     wait: Duration,
-) -> Vec<Found<E>> {
-    let mut found = read_all(&call.context, call.partitions(), wanted, bounds);
-    if wait.is_zero() || found.is_empty() || is_enough(&found, bounds) {
+) -> Vec<PartitionRead<E>> {
+    let mut found = read_all(&call.context, call.partitions(), wanted, params);
+    if wait.is_zero() || found.is_empty() || is_enough(&found, params) {
         return found;
     }
     let deadline = call.env().now() + wait;
@@ -146,8 +146,8 @@ async fn read_or_wait<E: Env>(
         let waiters: Vec<Waiting> =
             found.iter().filter_map(|found| register_waiter(found, &notify)).collect();
         let wanted = found.into_iter().map(|found| found.wanted).collect();
-        found = read_all(&call.context, call.partitions(), wanted, bounds);
-        if is_enough(&found, bounds) {
+        found = read_all(&call.context, call.partitions(), wanted, params);
+        if is_enough(&found, params) {
             return found;
         }
         tokio::select! { biased;
@@ -160,14 +160,14 @@ async fn read_or_wait<E: Env>(
 }
 
 /// Registers `notify` to be woken when more records of the partition become visible to consumers.
-fn register_waiter<E: Env>(found: &Found<E>, notify: &Arc<Notify>) -> Option<Waiting> {
+fn register_waiter<E: Env>(found: &PartitionRead<E>, notify: &Arc<Notify>) -> Option<Waiting> {
     let (Some(partition), Ok(slice)) = (&found.partition, &found.outcome) else { return None };
     Some(partition.wait_for(slice.progress.high_watermark + 1, notify))
 }
 
 /// Whether to respond now: there is enough data, or an error, or records at the end of a closed segment. A read never
 /// continues into the next segment, so waiting would not add any.
-fn is_enough<E: Env>(found: &[Found<E>], bounds: &Bounds) -> bool {
+fn is_enough<E: Env>(found: &[PartitionRead<E>], params: &FetchParams) -> bool {
     let mut bytes = 0;
     for found in found {
         match &found.outcome {
@@ -176,17 +176,17 @@ fn is_enough<E: Env>(found: &[Found<E>], bounds: &Bounds) -> bool {
             Err(_) => return true,
         }
     }
-    bytes >= bounds.bytes_min
+    bytes >= params.bytes_min
 }
 
 fn read_all<E: Env>(
     context: &RequestContext,
     partitions: &LocalPartitions<E>,
     wanted: Vec<Wanted>,
-    bounds: &Bounds,
-) -> Vec<Found<E>> {
+    params: &FetchParams,
+) -> Vec<PartitionRead<E>> {
     let table = partitions.table();
-    let mut left = bounds.bytes_max;
+    let mut left = params.bytes_max;
     let mut is_first = true;
     let mut found = Vec::with_capacity(wanted.len());
     for wanted in wanted {
@@ -197,14 +197,14 @@ fn read_all<E: Env>(
             }
         };
         let outcome = match &partition {
-            Ok(partition) => read(context, partition, &wanted, bounds, left, is_first),
+            Ok(partition) => read(context, partition, &wanted, params, left, is_first),
             Err(error) => Err(errors::unavailable(*error).into()),
         };
         if let Ok(slice) = &outcome {
             left = left.saturating_sub(slice.length);
             is_first &= slice.is_empty();
         }
-        found.push(Found { wanted, partition: partition.ok(), outcome });
+        found.push(PartitionRead { wanted, partition: partition.ok(), outcome });
     }
     found
 }
@@ -213,7 +213,7 @@ fn read<E: Env>(
     context: &RequestContext,
     partition: &Partition<E>,
     wanted: &Wanted,
-    bounds: &Bounds,
+    params: &FetchParams,
     left: u64,
     is_first: bool,
 ) -> Result<Slice<E>, Refusal> {
@@ -222,7 +222,7 @@ fn read<E: Env>(
     }
     let epoch = partition.leader_epoch();
     check_leader_epoch(wanted.leader_epoch, epoch)?;
-    if let Some(follower) = &bounds.follower {
+    if let Some(follower) = &params.follower {
         // Before the read, so that no later change is missed.
         partition.mark_next_change(&follower.changed);
         // Only replicas of the partition may read beyond the high watermark.
@@ -234,37 +234,37 @@ fn read<E: Env>(
     // The logs may diverge below the leader's log start offset, where they cannot be compared. A follower that has
     // records must then discard them and copy the whole log.
     let is_empty = wanted.log_start == wanted.offset;
-    let may_differ = bounds.follower.is_some() && wanted.last_epoch < epoch && wanted.offset >= log_start;
+    let may_differ = params.follower.is_some() && wanted.last_epoch < epoch && wanted.offset >= log_start;
     if may_differ && !is_empty && partition.log().begins_after_epoch(wanted.last_epoch) {
         return Err(Refusal { code: ErrorCode::OffsetOutOfRange, diverging: None, log_start });
     }
-    if let Some(end) = partition.parts_from(wanted.last_epoch, wanted.offset) {
+    if let Some(end) = partition.diverging_epoch(wanted.last_epoch, wanted.offset) {
         let code = if end.end_offset < 0 { ErrorCode::OffsetOutOfRange } else { ErrorCode::None };
         return Err(Refusal { code, diverging: Some(end), log_start });
     }
     let bytes_max = u64::try_from(wanted.bytes_max).unwrap_or(0).min(left);
     // A follower whose disk is full requests 0 bytes.
-    let at_least_one = is_first && (wanted.bytes_max > 0 || bounds.follower.is_none());
-    let slice = partition.read(wanted.offset, bytes_max, at_least_one, bounds.isolation).map_err(|error| {
+    let at_least_one = is_first && (wanted.bytes_max > 0 || params.follower.is_none());
+    let slice = partition.read(wanted.offset, bytes_max, at_least_one, params.isolation).map_err(|error| {
         if let headwater_log::ReadError::Storage(error) = &error {
             tracing::warn!(partition = %partition.id(), offset = wanted.offset, %error, "cannot read partition");
         }
         Refusal { code: errors::read(&error), diverging: None, log_start }
     })?;
-    if let Some(follower) = &bounds.follower {
+    if let Some(follower) = &params.follower {
         partition.follower_fetches(epoch, follower.report, follower::position(wanted));
     }
     Ok(slice)
 }
 
-fn answer<E: Env>(found: &Found<E>, bounds: &Bounds) -> Answer {
+fn answer<E: Env>(found: &PartitionRead<E>, params: &FetchParams) -> Answer {
     match &found.outcome {
         Ok(slice) => Answer {
             high_watermark: slice.progress.high_watermark,
             log_start: slice.progress.log_start,
             has_records: !slice.is_empty(),
             is_error: false,
-            is_complete: bounds.follower.is_some() && follower::is_complete(&found.wanted, &slice.progress),
+            is_complete: params.follower.is_some() && follower::is_complete(&found.wanted, &slice.progress),
         },
         Err(_) => Answer {
             high_watermark: -1,
@@ -280,7 +280,7 @@ fn answer<E: Env>(found: &Found<E>, bounds: &Bounds) -> Answer {
 fn respond<E: Env>(
     call: &Call<E>,
     session_id: i32,
-    found: Vec<Found<E>>,
+    found: Vec<PartitionRead<E>>,
     isolation: Isolation,
 ) -> HandlerResult<E> {
     let mut response =
@@ -288,7 +288,7 @@ fn respond<E: Env>(
     let mut lengths = Vec::with_capacity(found.len());
     let mut ranges = Vec::new();
     let mut hints = LeaderHints::new(call);
-    for Found { wanted, outcome, .. } in found {
+    for PartitionRead { wanted, outcome, .. } in found {
         let mut data = partition_data(wanted.partition, &outcome, isolation);
         if call.version() >= LEADER_HINTS_SINCE
             && let TopicKey::Id(id) = wanted.topic

@@ -52,7 +52,7 @@ const BATCHES_PER_TURN: usize = 16;
 const TOPIC_IDS_SINCE: i16 = 13;
 
 /// The parameters shared by all batches of a request.
-struct Terms {
+struct ProduceParams {
     acks: Acks,
     transactional_id: Option<Str>,
     now_ms: i64,
@@ -85,13 +85,13 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: ProduceRequest) -
     let valid = check_request(&call.context, &request);
     // Names are copied out of the request's buffer, so that its records can be modified in place.
     let transactional_id = request.transactional_id.map(|id| id.detach());
-    let terms = Terms { acks, transactional_id, now_ms: call.env().wall_ms() };
+    let params = ProduceParams { acks, transactional_id, now_ms: call.env().wall_ms() };
     let mut writes = find_partitions(&call.context, call.partitions(), request.topic_data, &valid);
     let _hold = (!has_response).then(|| call.order.hold_readers());
 
     // No waiting before the last append, except to join a transaction or to check a batch on the blocking pool. The
     // connection's next request is then held back.
-    join_transaction(&call, &terms, &mut writes).await;
+    join_transaction(&call, &params, &mut writes).await;
     let mut written = Vec::with_capacity(writes.len());
     for (index, (target, write)) in (1..).zip(writes) {
         if index % BATCHES_PER_TURN == 0 {
@@ -99,7 +99,7 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: ProduceRequest) -
             tokio::task::yield_now().await;
         }
         let outcome = match write {
-            Ok(write) => append(&call, &terms, write).await,
+            Ok(write) => append(&call, &params, write).await,
             Err(rejection) => Err(rejection),
         };
         written.push((target, outcome));
@@ -192,10 +192,10 @@ fn check_topic(context: &RequestContext, topic: &str) -> Result<(), Rejection> {
 /// coordinator's log. A single partition joins when its batch is appended.
 async fn join_transaction<E: Env>(
     call: &Call<E>,
-    terms: &Terms,
+    params: &ProduceParams,
     writes: &mut [(Target, Result<Write<E>, Rejection>)],
 ) {
-    let Some(id) = terms.transactional_id.as_deref().filter(|_| writes.len() > 1) else { return };
+    let Some(id) = params.transactional_id.as_deref().filter(|_| writes.len() > 1) else { return };
     let mut found: Vec<&mut Write<E>> =
         writes.iter_mut().filter_map(|(_, write)| write.as_mut().ok()).collect();
     let batches = found.iter().map(|write| (&*write.partition, &write.records[..])).collect();
@@ -205,9 +205,13 @@ async fn join_transaction<E: Env>(
 }
 
 /// Checks a batch and appends it to the leader's log.
-async fn append<E: Env>(call: &Call<E>, terms: &Terms, write: Write<E>) -> Result<Written<E>, Rejection> {
+async fn append<E: Env>(
+    call: &Call<E>,
+    params: &ProduceParams,
+    write: Write<E>,
+) -> Result<Written<E>, Rejection> {
     let Write { partition, records, confirmed } = write;
-    let (settings, version, now_ms) = (partition.settings(), call.version(), terms.now_ms);
+    let (settings, version, now_ms) = (partition.settings(), call.version(), params.now_ms);
     let mut batch = match batch::validate_quickly(&records, &settings, now_ms) {
         Some(valid) => batch::convert(records, &valid?, &settings, version)?,
         None => {
@@ -222,13 +226,13 @@ async fn append<E: Env>(call: &Call<E>, terms: &Terms, write: Write<E>) -> Resul
     };
     let epoch = partition.leader_epoch();
     let appended = loop {
-        match (partition.append(&mut batch, origin, terms.acks, now_ms), producer) {
+        match (partition.append(&mut batch, origin, params.acks, now_ms), producer) {
             // This is the first batch, or the transaction has ended since it was confirmed. In the second case the
             // coordinator rejects the batch or counts it towards the next transaction.
             (Err(WriteError::Append(AppendError::UnconfirmedTransaction { .. })), Some(producer)) => {
                 // Hold back the connection's next request: it must not overtake this batch.
                 let _hold = call.order.hold();
-                let id = terms.transactional_id.as_deref();
+                let id = params.transactional_id.as_deref();
                 let confirmation = transaction::confirm(call, id, producer, partition.id()).await?;
                 origin = Origin::ClientInTransaction(Some(confirmation));
             }

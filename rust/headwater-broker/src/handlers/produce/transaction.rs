@@ -7,7 +7,7 @@ use headwater_protocol::ErrorCode;
 use headwater_record::{BatchHeader, TopicPartition};
 
 use super::response::Rejection;
-use crate::handlers::transactions::{self, Confirming};
+use crate::handlers::transactions::{self, ConfirmRequest};
 use crate::partition::Partition;
 use crate::server::Call;
 
@@ -61,13 +61,13 @@ pub(super) async fn confirm<E: Env>(
         let message = "transactional batch in a request without a transactional id";
         return Err(Rejection::new(ErrorCode::TransactionalIdAuthorizationFailed, message));
     };
-    let confirming = Confirming {
+    let to_confirm = ConfirmRequest {
         transactional_id,
         producer,
         joins: call.version() >= JOINS_FROM,
         knows_abortable: call.version() >= ABORTABLE_FROM,
     };
-    let transaction = transactions::confirm(call.transactions(), call.partitions(), &confirming, partition)
+    let transaction = transactions::confirm(call.transactions(), call.partitions(), &to_confirm, partition)
         .await
         .map_err(unconfirmed)?;
     Ok(Confirmation(transaction.confirmation))

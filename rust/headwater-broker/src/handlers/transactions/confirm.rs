@@ -18,7 +18,7 @@ use crate::peers::TransactionQuestion;
 
 /// The transaction to confirm, and what the client supports.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::handlers) struct Confirming<'a> {
+pub(in crate::handlers) struct ConfirmRequest<'a> {
     /// The transactional id.
     pub(in crate::handlers) transactional_id: &'a str,
     /// The producer that wants to write.
@@ -34,24 +34,24 @@ pub(in crate::handlers) struct Confirming<'a> {
 pub(in crate::handlers) async fn confirm<E: Env>(
     coordinator: &TransactionCoordinator<E>,
     partitions: &LocalPartitions<E>,
-    confirming: &Confirming<'_>,
+    to_confirm: &ConfirmRequest<'_>,
     partition: &TopicPartition,
 ) -> Result<OpenTransaction, ErrorCode> {
     let log = partitions.led(&partition.topic, partition.partition).map_err(errors::unavailable)?;
-    let producer = confirming.producer;
+    let producer = to_confirm.producer;
     // Get this value before asking: a marker written in between must invalidate the answer.
     let confirmation = log.log().confirmation(producer.id).0;
     let question = TransactionQuestion {
-        transactional_id: confirming.transactional_id.to_owned(),
+        transactional_id: to_confirm.transactional_id.to_owned(),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         partitions: vec![(partition.topic.to_string(), partition.partition)],
-        joins: confirming.joins,
+        joins: to_confirm.joins,
     };
     let outcome = coordinator.route_question(question).await.map_err(as_write_error);
     match outcome {
         Ok(()) => Ok(OpenTransaction { producer, confirmation }),
-        Err(ErrorCode::TransactionAbortable) if !confirming.knows_abortable => {
+        Err(ErrorCode::TransactionAbortable) if !to_confirm.knows_abortable => {
             Err(ErrorCode::InvalidTxnState)
         }
         Err(code) => Err(code),

@@ -11,7 +11,7 @@ pub(super) mod list_transactions;
 pub(super) mod txn_offset_commit;
 pub(super) mod write_txn_markers;
 
-pub(super) use confirm::{Confirming, confirm, join};
+pub(super) use confirm::{ConfirmRequest, confirm, join};
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::Change;
 use headwater_env::Env;

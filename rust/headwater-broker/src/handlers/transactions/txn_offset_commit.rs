@@ -12,7 +12,7 @@ use headwater_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
-use super::confirm::{Confirming, confirm, offsets_partition};
+use super::confirm::{ConfirmRequest, confirm, offsets_partition};
 use super::may_write;
 use crate::handlers::HandlerResult;
 use crate::handlers::groups::offset_commit::commit_in;
@@ -38,13 +38,13 @@ async fn commit<E: Env>(
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let partition = offsets_partition(call.controller(), call.groups(), &request.group_id).await?;
-    let confirming = Confirming {
+    let to_confirm = ConfirmRequest {
         transactional_id: &request.transactional_id,
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         joins: call.version() >= JOINS_FROM,
         knows_abortable: call.version() >= JOINS_FROM - 1,
     };
-    let transaction = confirm(call.transactions(), call.partitions(), &confirming, &partition)
+    let transaction = confirm(call.transactions(), call.partitions(), &to_confirm, &partition)
         .await
         .map_err(|code| match code {
             // Producers do not expect these errors here. NOT_COORDINATOR makes them look up the group's coordinator
