@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn one_or_three_vote() {
+    fn the_quorum_has_one_or_three_voters() {
         assert_eq!(wanted(&[(1, 1, true, 0), (2, 2, false, 0)], &[]), [1]);
         assert_eq!(wanted(&[(1, 1, true, 0), (2, 2, false, 0), (3, 3, false, 5000)], &[]), [1], "not yet");
         assert_eq!(wanted(&[(1, 1, true, 0), (2, 2, false, 0), (3, 3, false, 7)], &[]), [1, 2, 3]);

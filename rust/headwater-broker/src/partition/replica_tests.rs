@@ -65,7 +65,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn the_slowest_replica_in_sync_decides() {
+async fn the_slowest_in_sync_replica_limits_the_high_watermark() {
     let mut one = Fixture::new(Durability::Fsync, 2);
     one.state.apply(Event::Local { log_end: 10, flushed: 10 }, one.now);
     assert_eq!(one.fetched(2, 10), None);
@@ -87,7 +87,7 @@ async fn with_too_few_replicas_in_sync_the_high_watermark_stands_still() {
 }
 
 #[tokio::test]
-async fn a_follower_that_was_asked_for_counts_before_the_answer() {
+async fn a_proposed_isr_member_counts_before_the_controller_confirms_it() {
     let mut one = Fixture::new(Durability::PageCache, 1);
     one.state.apply(Event::MembersChanged(members(&[1], 1, 2)), one.now);
     one.state.apply(Event::Local { log_end: 10, flushed: 0 }, one.now);
@@ -215,7 +215,7 @@ async fn records_are_deleted_once_all_live_followers_have_deleted_them() {
 }
 
 #[tokio::test]
-async fn a_restarted_follower_begins_again() {
+async fn the_progress_of_a_restarted_follower_is_reset() {
     let mut one = Fixture::new(Durability::PageCache, 1);
     one.state.apply(Event::Local { log_end: 10, flushed: 0 }, one.now);
     one.fetched(2, 10);
@@ -227,7 +227,7 @@ async fn a_restarted_follower_begins_again() {
 
 proptest! {
     #[test]
-    fn reports_in_any_order_give_the_same_end(
+    fn the_order_of_reports_does_not_affect_the_result(
         mut reports in prop::collection::vec((0..1000_i64, 0..1000_i64), 1..50),
         swap in any::<prop::sample::Index>(),
     ) {

@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_takes_the_broker_and_its_leadership() {
+    fn a_removed_broker_loses_its_leadership() {
         let mut image = cluster(2, &[]);
         with_topic(&mut image, "a", 1, 1);
         let removed = image.topics.partition("a", 0).unwrap().leader;

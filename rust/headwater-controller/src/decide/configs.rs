@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_named() {
+    fn invalid_changes_get_the_matching_error_code() {
         let image = image();
         let code = |request: &ConfigChange| alter(&image, &Policy, request).unwrap_err().kafka_code();
         assert_eq!(code(&change(&[(Set, "x", Some("bad"))])), INVALID_CONFIG);

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_node_decides() {
+    fn a_level_must_be_supported_by_every_node() {
         let image = cluster(2, &[]);
         assert!(update(&image, METADATA_FEATURE, 1).unwrap().is_some());
         assert!(update(&image, METADATA_FEATURE, 2).unwrap_err().to_string().contains("node 1"));

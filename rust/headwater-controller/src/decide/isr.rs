@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shrink_then_a_growth() {
+    fn the_isr_shrinks_and_expands() {
         let (mut image, mut request) = fixture();
         let full = image.topics.partition("a", 0).unwrap().isr.clone();
         let record = alter(&image, &request).unwrap().unwrap();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wrong_epoch_has_its_own_answer() {
+    fn each_wrong_epoch_has_its_own_error() {
         let (image, request) = fixture();
         let code = |change: &dyn Fn(&mut AlterPartition)| {
             let mut request = request.clone();

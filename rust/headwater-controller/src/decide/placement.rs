@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn brokers_that_are_away_get_what_the_others_cannot_take() {
+    fn fenced_brokers_get_replicas_only_if_too_few_are_active() {
         let mut image = cluster(3, &[]);
         let epoch = image.brokers.get(2).unwrap().epoch;
         let fenced = BrokerStateRecord { node_id: 2, epoch, state: BrokerState::Fenced };
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_brokers_are_counted() {
+    fn the_error_for_too_few_brokers_reports_their_number() {
         let image = cluster(2, &[]);
         let error = place(&image.brokers, Uuid::ZERO, 0, 1, 3).unwrap_err();
         assert_eq!(error.kafka_code(), INVALID_REPLICATION_FACTOR);

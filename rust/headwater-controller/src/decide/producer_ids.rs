@@ -40,14 +40,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_living_incarnation_gets_one() {
+    fn only_the_current_incarnation_gets_a_block() {
         let image = cluster(1, &[]);
         assert_eq!(allocate(&image, 1, 7).unwrap_err().kafka_code(), STALE_BROKER_EPOCH);
         assert_eq!(allocate(&image, 2, 1), Err(BrokerError::NotRegistered(2).into()));
     }
 
     #[test]
-    fn the_last_id_is_the_last() {
+    fn allocation_fails_when_ids_are_exhausted() {
         let mut image = cluster(1, &[]);
         image.next_producer_id = i64::MAX - 10;
         assert_eq!(allocate(&image, 1, 1), Err(ProducerIdError::Exhausted));

@@ -27,7 +27,7 @@ fn by_hand(assignment: &[(i32, &[i32])]) -> NewTopic {
 }
 
 #[test]
-fn a_new_topic_is_led_from_the_start() {
+fn a_new_topic_has_leaders() {
     let mut image = cluster(3, &[]);
     let mut request = NewTopic::new("flights", 6, 2);
     request.configs = vec![("retention.ms".into(), Some("-1".into()))];
@@ -45,7 +45,7 @@ fn a_new_topic_is_led_from_the_start() {
 }
 
 #[test]
-fn what_cannot_be_created_is_named() {
+fn invalid_topics_are_rejected() {
     let mut image = cluster(2, &[]);
     with_topic(&mut image, "a.b", 1, 1);
     let code = |request: NewTopic| try_create(&image, &request).unwrap_err().kafka_code();
@@ -62,7 +62,7 @@ fn what_cannot_be_created_is_named() {
 }
 
 #[test]
-fn assignments_by_hand_are_checked() {
+fn manual_assignments_are_validated() {
     let mut image = cluster(3, &[]);
     let records = try_create(&image, &by_hand(&[(1, &[3, 1]), (0, &[2, 3])])).unwrap();
     replay(&mut image, &records);

@@ -208,7 +208,7 @@ mod tests {
     use crate::records::{ConfigRecord, MinInsyncRecord, PartitionRecord, TopicRecord};
 
     #[test]
-    fn removing_a_topic_takes_its_configs_along() {
+    fn removing_a_topic_removes_its_configs() {
         let mut image = MetadataImage::empty(Uuid::ZERO);
         let id = Uuid::from_bytes([1; 16]);
         let resource = ConfigResource { kind: ConfigResourceKind::Topic, name: "a".into() };
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_come_in_order_or_not_at_all() {
+    fn out_of_order_partitions_are_rejected() {
         let mut image = MetadataImage::empty(Uuid::ZERO);
         let id = Uuid::from_bytes([1; 16]);
         image

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_that_cannot_be_counted_on_from_is_refused() {
+    fn segment_numbers_out_of_range_are_rejected() {
         for (number, first_sequence, is_ours) in [
             (1, 1, true),
             (3, 700, true),
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_nothing_can_follow_is_refused() {
+    fn the_maximum_index_is_rejected() {
         for frame in [Frame::Purged(log_id(1, u64::MAX)), Frame::TruncateAfter(Some(log_id(1, u64::MAX)))] {
             assert!(matches!(decode_frame(&encoded(&frame, 9, 8)), Err(NoFrame::Broken(_))), "{frame:?}");
         }
@@ -317,7 +317,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..120)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..120)) {
             let _ = decode_frame(&bytes);
             let _ = decode_segment_header(&bytes);
             let _ = find_witness(&bytes, 0);

@@ -276,7 +276,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = decode_request(&bytes.clone().into());
             let _ = decode_append_response(&bytes);
             let _ = decode_vote_response(&bytes);

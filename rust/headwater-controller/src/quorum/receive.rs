@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_make_a_snapshot_in_order_or_not_at_all() {
+    fn snapshot_chunks_must_arrive_in_order() {
         let incoming = IncomingSnapshot::default();
         assert_eq!(incoming.take(&piece(0, 6, b"abc")).unwrap(), None);
         assert_eq!(incoming.take(&piece(3, 6, b"def")).unwrap(), Some(Bytes::from_static(b"abcdef")));

@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_comes_back_as_it_was() {
+    fn images_round_trip() {
         let (image, meta, bytes) = snapshot();
         assert_eq!(decode_meta(&bytes), Ok(meta));
         assert_eq!(decode(&bytes, image.cluster_id), Ok(image));

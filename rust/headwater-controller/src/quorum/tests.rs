@@ -273,7 +273,7 @@ fn a_record_of_a_newer_version_stops_the_start() {
 }
 
 #[tokio::test]
-async fn appends_that_come_together_share_syncs() {
+async fn concurrent_appends_share_syncs() {
     let root = tempfile::tempdir().unwrap();
     let wal = open_wal(&RealEnv::new(), root.path()).unwrap();
     let mut waiting = Vec::new();
@@ -299,7 +299,7 @@ fn the_tail_of_the_log_is_limited_in_entries_and_bytes() {
 }
 
 #[test]
-fn a_purge_gives_the_disk_back() {
+fn a_purge_frees_disk_space() {
     sim::run(1, |env| async move {
         let directory = PathBuf::from("/metadata");
         let wal = open_wal(&env, &directory).unwrap();

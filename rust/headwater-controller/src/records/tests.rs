@@ -152,12 +152,12 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_panic(bytes in vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_do_not_panic(bytes in vec(any::<u8>(), 0..200)) {
         let _ = decode_batch(&bytes);
     }
 
     #[test]
-    fn a_cut_batch_is_refused(batch in vec(records(), 1..4), cut in any::<prop::sample::Index>()) {
+    fn a_truncated_batch_is_rejected(batch in vec(records(), 1..4), cut in any::<prop::sample::Index>()) {
         let bytes = encode_batch(&batch);
         prop_assert!(decode_batch(&bytes[..cut.index(bytes.len())]).is_err());
     }
@@ -196,7 +196,7 @@ fn what_the_first_version_wrote_stays_readable() {
 }
 
 #[test]
-fn a_newer_type_or_version_is_named() {
+fn a_newer_type_or_version_is_reported() {
     let newer_type = [1, 0, 0, 0, 1, 0xff, 0xff, 1, 0, 0, 0, 0];
     assert_eq!(decode_batch(&newer_type), Err(RecordError::Newer { record_type: 0xffff, version: 1 }));
     let newer_version = [1, 0, 0, 0, 1, 0, 0, 9, 0, 0, 0, 0];

@@ -10,7 +10,7 @@ use headwater_env::sim::{self, Operation};
 use super::{directory, open, register, topic};
 
 #[test]
-fn a_full_disk_is_an_answer_and_not_the_end() {
+fn a_full_disk_rejects_changes_without_stopping_the_controller() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         register(&controller, 1).await;
@@ -34,7 +34,7 @@ fn a_full_disk_is_an_answer_and_not_the_end() {
 }
 
 #[test]
-fn snapshots_that_find_no_room_are_put_off() {
+fn snapshots_are_postponed_while_the_disk_is_full() {
     sim::run(1, |env| async move {
         let options = ControllerOptions { snapshot_entries: 10, ..ControllerOptions::new(1) };
         let controller = Controller::open(env.clone(), directory(), options).await.unwrap();
@@ -72,7 +72,7 @@ fn a_failed_sync_takes_the_metadata_offline_until_the_next_start() {
 }
 
 #[test]
-fn a_failed_start_says_what_and_where() {
+fn a_failed_start_returns_an_io_error_and_can_be_retried() {
     sim::run(1, |env| async move {
         env.disk().fail_next(Operation::Sync, ErrorKind::Other);
         let opened = Controller::open(env.clone(), directory(), ControllerOptions::new(1));

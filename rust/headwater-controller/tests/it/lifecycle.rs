@@ -58,7 +58,7 @@ fn after_a_shutdown_operations_are_refused() {
 }
 
 #[test]
-fn a_controller_that_is_only_dropped_gives_its_directory_free() {
+fn dropping_a_controller_unlocks_its_directory() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         register(&controller, 1).await;
@@ -90,7 +90,7 @@ fn a_directory_belongs_to_one_node_of_one_cluster() {
 }
 
 #[test]
-fn a_lost_log_is_a_loss_and_not_a_new_cluster() {
+fn a_missing_log_is_reported_as_damage() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         controller.shutdown().await;

@@ -10,7 +10,7 @@ use headwater_env::sim;
 use super::{open, register, registration, topic};
 
 #[test]
-fn an_answer_is_in_the_image() {
+fn a_change_is_in_the_image_when_the_operation_returns() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         let mut watch = controller.watch();
@@ -65,7 +65,7 @@ fn a_thousand_topics_are_one_entry() {
 }
 
 #[test]
-fn operations_that_come_together_share_an_entry() {
+fn concurrent_operations_share_an_entry() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         register(&controller, 1).await;
@@ -83,7 +83,7 @@ fn operations_that_come_together_share_an_entry() {
 }
 
 #[test]
-fn one_bad_topic_does_not_spoil_the_others() {
+fn an_invalid_topic_does_not_affect_the_others() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         register(&controller, 1).await;
@@ -130,7 +130,7 @@ fn producer_ids_are_given_out_once() {
 }
 
 #[test]
-fn a_leader_asks_for_its_isr() {
+fn a_leader_can_request_an_isr_change() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         let broker_epoch = register(&controller, 1).await;
