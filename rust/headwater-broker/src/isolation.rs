@@ -73,8 +73,8 @@ impl<E: Env> SessionExpiry<E> {
         let cluster = &self.cluster;
         let image = cluster.controller.image();
         let Some(broker) = image.brokers.get(cluster.node_id) else { return false };
-        // Setting the current state changes nothing, but like every operation it waits until this node has caught up
-        // with the leader's metadata.
+        // Request the last known state again. Like every operation, this waits until this node has caught up with
+        // the leader's metadata, even if it changes nothing.
         cluster
             .controller
             .set_broker_state(cluster.node_id, cluster.broker_epoch(), broker.state)

@@ -11,8 +11,8 @@
 //! partition has no tasks.
 //!
 //! The role comes from the metadata and changes with the leader epoch ([`Partition::take_role`]). Appends hold a read
-//! lock on `role_lock`, so none is in progress while the role changes. A wait for an acknowledgement belongs to one epoch,
-//! because the same offset may contain another record in the next one.
+//! lock on `role_lock`, so none is in progress while the role changes. A wait for an acknowledgement belongs to one
+//! epoch, because the same offset may contain another record in the next one.
 
 mod follower;
 mod local_partitions;
