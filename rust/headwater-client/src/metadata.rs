@@ -126,14 +126,14 @@ impl Scope {
 pub(crate) struct MetadataCache {
     image: ArcSwap<ClusterMetadata>,
     version: watch::Sender<u64>,
-    interest: Mutex<Interest>,
+    interest: Mutex<TrackedTopics>,
     pub(crate) refresh_requested: Notify,
     /// Set for a new topic: refresh without waiting for the retry backoff.
     pub(crate) urgent: AtomicBool,
 }
 
 #[derive(Default)]
-struct Interest {
+struct TrackedTopics {
     topics: BTreeSet<Arc<str>>,
     /// Those of `topics` that have existed since they were added.
     seen: BTreeSet<Arc<str>>,
@@ -163,7 +163,7 @@ impl MetadataCache {
         }
     }
 
-    fn interest(&self) -> MutexGuard<'_, Interest> {
+    fn interest(&self) -> MutexGuard<'_, TrackedTopics> {
         self.interest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -221,7 +221,7 @@ impl MetadataCache {
     /// Returns the topics that the broker may create if they are missing. They need a separate request, because the
     /// permission applies to all topics of a request.
     pub(crate) fn to_create(&self) -> BTreeSet<Arc<str>> {
-        let Interest { topics, seen, creation, .. } = &*self.interest();
+        let TrackedTopics { topics, seen, creation, .. } = &*self.interest();
         match creation {
             Creation::None => BTreeSet::new(),
             Creation::NeverSeen => topics.difference(seen).cloned().collect(),
@@ -239,7 +239,7 @@ impl MetadataCache {
         });
         let image = self.image.load_full();
         {
-            let Interest { topics, seen, .. } = &mut *self.interest();
+            let TrackedTopics { topics, seen, .. } = &mut *self.interest();
             seen.extend(topics.iter().filter(|topic| image.topic(topic).is_some()).cloned());
         }
         self.version.send_replace(version);

@@ -9,11 +9,11 @@ use headwater_record::{
 
 use super::PollLimits;
 use super::fetched::{Decoded, FetchedPartition, count_between};
-use super::state::Reached;
+use super::state::OffsetAndEpoch;
 use crate::error::ClientError;
 
 /// The data of one fetch response that is not consumed yet.
-pub(super) struct Answer {
+pub(super) struct FetchBuffer {
     bytes: Bytes,
     /// Start of the next batch; everything before it is consumed.
     position: usize,
@@ -29,7 +29,7 @@ pub(super) struct Answer {
 
 /// The offsets that the broker reported along with the records.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Marks {
+pub(super) struct LogOffsets {
     pub(super) high_watermark: i64,
     pub(super) last_stable_offset: i64,
     pub(super) log_start_offset: i64,
@@ -49,20 +49,20 @@ pub(super) enum Checksums {
 
 /// How much a poll may still return.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Allowance {
+pub(super) struct PollBudget {
     pub(super) records: usize,
     pub(super) bytes: usize,
 }
 
-impl Allowance {
+impl PollBudget {
     /// Returns the limits of one poll, but at least one record and one byte.
     pub(super) fn of(limits: PollLimits) -> Self {
         Self { records: limits.records.max(1), bytes: limits.bytes.max(1) }
     }
 }
 
-impl Answer {
-    pub(super) fn new(bytes: Bytes, marks: Marks, aborted: Option<Vec<AbortedTransaction>>) -> Self {
+impl FetchBuffer {
+    pub(super) fn new(bytes: Bytes, marks: LogOffsets, aborted: Option<Vec<AbortedTransaction>>) -> Self {
         Self {
             bytes,
             position: 0,
@@ -86,7 +86,7 @@ impl Answer {
         &mut self,
         partition: &TopicPartition,
         offset: i64,
-        allowance: Allowance,
+        allowance: PollBudget,
         checksums: Checksums,
     ) -> Result<Cut, ClientError> {
         let mut cut =
@@ -206,8 +206,8 @@ pub(super) struct Cut {
 }
 
 /// Returns the position after the last whole batch; `None` if there is none.
-pub(super) fn end_of(bytes: &[u8]) -> Option<Reached> {
+pub(super) fn end_of(bytes: &[u8]) -> Option<OffsetAndEpoch> {
     let last = batches(bytes).map_while(Result::ok).last()?;
     let header = last.header();
-    Some(Reached { offset: header.next_offset(), leader_epoch: header.leader_epoch() })
+    Some(OffsetAndEpoch { offset: header.next_offset(), leader_epoch: header.leader_epoch() })
 }

@@ -22,9 +22,9 @@ use headwater_record::{AbortedTransaction, TopicPartition};
 use tokio::time::Instant;
 
 use super::Shared;
-use super::buffer::{Answer, Marks, end_of};
+use super::buffer::{FetchBuffer, LogOffsets, end_of};
 use super::session::Session;
-use super::state::{PartitionState, Position, Reached, State, Subscription};
+use super::state::{OffsetAndEpoch, PartitionState, Position, State, Subscription};
 use crate::client::Destination;
 use crate::config::{AutoOffsetReset, IsolationLevel};
 use crate::error::ClientError;
@@ -43,7 +43,7 @@ type Pending = Pin<Box<dyn Future<Output = Event> + Send>>;
 
 /// The fetch parameters of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct FetchParameters {
     pub(super) offset: i64,
     /// Leader epoch of the last batch before the offset, -1 if unknown.
     pub(super) last_epoch: i32,
@@ -57,7 +57,7 @@ type Versions = BTreeMap<TopicPartition, u64>;
 enum Event {
     Fetched {
         node: i32,
-        requested: BTreeMap<TopicPartition, (Wanted, u64)>,
+        requested: BTreeMap<TopicPartition, (FetchParameters, u64)>,
         outcome: Result<FetchResponse, ClientError>,
     },
     /// A fetch that was cancelled.
@@ -89,7 +89,7 @@ struct InFlight {
 
 impl InFlight {
     /// Returns whether it still waits although a partition was added, resumed or moved by a seek since.
-    fn is_outdated(&self, wanted: &BTreeMap<TopicPartition, (Wanted, u64)>) -> bool {
+    fn is_outdated(&self, wanted: &BTreeMap<TopicPartition, (FetchParameters, u64)>) -> bool {
         let Some(then) = &self.waits_since else { return false };
         wanted.iter().any(|(name, (_, version))| then.get(name) != Some(version))
     }
@@ -260,13 +260,13 @@ impl Fetcher {
         let config = &shared.config;
         let queued = state.queued_bytes();
         let share = config.headwater_queued_bytes_max / state.partitions.len().max(1);
-        let mut by_node: BTreeMap<i32, BTreeMap<TopicPartition, (Wanted, u64)>> = BTreeMap::new();
+        let mut by_node: BTreeMap<i32, BTreeMap<TopicPartition, (FetchParameters, u64)>> = BTreeMap::new();
         let mut left_out: BTreeMap<i32, ()> = BTreeMap::new();
         // Brokers with unread records, according to their last responses.
         let mut have_records: BTreeSet<i32> = BTreeSet::new();
         let mut stale = false;
         for (name, partition) in &mut state.partitions {
-            if !partition.is_fetched() {
+            if !partition.is_fetchable() {
                 continue;
             }
             if let Some(at) = partition.not_before.filter(|at| *at > now) {
@@ -288,7 +288,8 @@ impl Fetcher {
             }
             let max_bytes = config.max_partition_fetch_bytes as i32;
             let last_epoch = partition.fetch_epoch.unwrap_or(-1);
-            let wanted = Wanted { offset: partition.fetch_offset, last_epoch, leader_epoch, max_bytes };
+            let wanted =
+                FetchParameters { offset: partition.fetch_offset, last_epoch, leader_epoch, max_bytes };
             by_node.entry(node).or_default().insert(name.clone(), (wanted, partition.version));
         }
         if stale {
@@ -328,7 +329,7 @@ impl Fetcher {
     fn send_fetch(
         &mut self,
         node: i32,
-        requested: BTreeMap<TopicPartition, (Wanted, u64)>,
+        requested: BTreeMap<TopicPartition, (FetchParameters, u64)>,
         wait: Duration,
         room: usize,
     ) -> AbortHandle {
@@ -403,8 +404,10 @@ impl Fetcher {
             match &outcome {
                 Err(_) => partition.not_before = Some(pause),
                 Ok(found) => match found.get(name) {
-                    Some(committed) => partition
-                        .found(Reached { offset: committed.offset, leader_epoch: committed.leader_epoch }),
+                    Some(committed) => partition.found(OffsetAndEpoch {
+                        offset: committed.offset,
+                        leader_epoch: committed.leader_epoch,
+                    }),
                     None => match State::reset_position(self.shared.config.offset_reset(), now_ms) {
                         Some(position) => partition.position = position,
                         None => {
@@ -434,7 +437,7 @@ impl Fetcher {
             partition.resolving = false;
             match outcomes.get(name) {
                 Some(Ok(Some(found))) => {
-                    partition.found(Reached { offset: found.offset, leader_epoch: None })
+                    partition.found(OffsetAndEpoch { offset: found.offset, leader_epoch: None })
                 }
                 // No record is that recent: start after the last one.
                 Some(Ok(None)) => partition.position = Position::Reset(offsets::LATEST),
@@ -450,7 +453,7 @@ impl Fetcher {
     fn fetched(
         &mut self,
         node: i32,
-        requested: &BTreeMap<TopicPartition, (Wanted, u64)>,
+        requested: &BTreeMap<TopicPartition, (FetchParameters, u64)>,
         outcome: Result<FetchResponse, ClientError>,
     ) {
         let pause = self.pause();
@@ -504,7 +507,7 @@ impl Fetcher {
         &self,
         state: &mut State,
         name: &TopicPartition,
-        wanted: Wanted,
+        wanted: FetchParameters,
         version: u64,
         data: PartitionData,
         now: Instant,
@@ -540,7 +543,7 @@ impl Fetcher {
             state.fail(ClientError::CorruptBatch { topic, partition: number, offset: wanted.offset, reason });
             return false;
         };
-        let marks = Marks {
+        let marks = LogOffsets {
             high_watermark: data.high_watermark,
             last_stable_offset: data.last_stable_offset,
             log_start_offset: data.log_start_offset,
@@ -553,8 +556,8 @@ impl Fetcher {
             });
             aborted.collect()
         });
-        let end = Reached { offset: end.offset.max(wanted.offset), ..end };
-        partition.push(Answer::new(bytes, marks, aborted), end);
+        let end = OffsetAndEpoch { offset: end.offset.max(wanted.offset), ..end };
+        partition.push(FetchBuffer::new(bytes, marks, aborted), end);
         false
     }
 
@@ -566,7 +569,7 @@ impl Fetcher {
         if partition.preferred.take().is_some() {
             return;
         }
-        let end = Reached { offset: common.end_offset, leader_epoch: Some(common.epoch) };
+        let end = OffsetAndEpoch { offset: common.end_offset, leader_epoch: Some(common.epoch) };
         let offset = partition.offset().unwrap_or_default();
         let is_lost = offset > end.offset;
         if is_lost && self.shared.config.offset_reset() == AutoOffsetReset::None {
@@ -584,7 +587,7 @@ impl Fetcher {
         &self,
         state: &mut State,
         name: &TopicPartition,
-        wanted: Wanted,
+        wanted: FetchParameters,
         code: ErrorCode,
         pause: Instant,
     ) -> bool {

@@ -36,7 +36,7 @@ use headwater_record::TopicPartition;
 pub use polled::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
 pub use read_ahead::{DecodeStop, FirstOffsets, ReadAhead, RecordFormat};
 use shared::Shared;
-use state::{Pattern, Position, Subscription, View};
+use state::{CommitView, Pattern, Position, Subscription};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -491,7 +491,7 @@ impl Consumer {
     /// committed offsets.
     pub async fn commit(&self) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
         self.open()?;
-        let View { committer, positions } = self.shared().view();
+        let CommitView { committer, positions } = self.shared().view();
         self.shared().commit(&committer, &positions, self.limit()).await?;
         Ok(positions)
     }
@@ -515,7 +515,7 @@ impl Consumer {
         let shared = Arc::clone(&self.inner.shared);
         let limit = self.limit();
         // Take the positions now: the next poll may run before the task starts.
-        let View { committer, positions } = shared.view();
+        let CommitView { committer, positions } = shared.view();
         let offsets = offsets.unwrap_or(positions);
         self.client().runtime().spawn("client-commit", async move {
             let closing = shared.closing.clone();

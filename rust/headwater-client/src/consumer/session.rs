@@ -6,7 +6,7 @@ use headwater_protocol::Str;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
 use headwater_record::TopicPartition;
 
-use super::fetcher::Wanted;
+use super::fetcher::FetchParameters;
 
 /// The client side of the fetch session with one broker.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(super) struct Session {
     /// 0: the next request is a full one.
     epoch: i32,
     /// The fetch parameters that the broker has stored, by partition.
-    sent: BTreeMap<TopicPartition, Wanted>,
+    sent: BTreeMap<TopicPartition, FetchParameters>,
 }
 
 /// The fields of a request that depend on the session.
@@ -28,7 +28,10 @@ pub(super) struct SessionRequest {
 
 impl Session {
     /// Builds the next request for these partitions.
-    pub(super) fn next_request(&mut self, wanted: &BTreeMap<TopicPartition, Wanted>) -> SessionRequest {
+    pub(super) fn next_request(
+        &mut self,
+        wanted: &BTreeMap<TopicPartition, FetchParameters>,
+    ) -> SessionRequest {
         let full = self.epoch == 0;
         let mut topics: Vec<FetchTopic> = Vec::new();
         for (partition, wanted) in wanted {
@@ -101,9 +104,9 @@ impl Session {
 mod tests {
     use super::*;
 
-    fn wanted(list: &[(i32, i64)]) -> BTreeMap<TopicPartition, Wanted> {
+    fn wanted(list: &[(i32, i64)]) -> BTreeMap<TopicPartition, FetchParameters> {
         let entry = |(partition, offset): &(i32, i64)| {
-            let wanted = Wanted { offset: *offset, last_epoch: -1, leader_epoch: 0, max_bytes: 9 };
+            let wanted = FetchParameters { offset: *offset, last_epoch: -1, leader_epoch: 0, max_bytes: 9 };
             (TopicPartition::new("t", *partition), wanted)
         };
         list.iter().map(entry).collect()

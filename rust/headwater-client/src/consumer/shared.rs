@@ -8,7 +8,7 @@ use headwater_record::TopicPartition;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::state::{State, Subscription, View};
+use super::state::{CommitView, State, Subscription};
 use crate::client::Client;
 use crate::config::ConsumerConfig;
 use crate::error::ClientError;
@@ -41,7 +41,7 @@ impl Shared {
     }
 
     /// Returns what the polling thread would commit now.
-    pub(super) fn view(&self) -> View {
+    pub(super) fn view(&self) -> CommitView {
         let state = self.state();
         state.view(self.membership())
     }

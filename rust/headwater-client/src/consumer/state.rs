@@ -15,7 +15,7 @@ use regex::Regex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::buffer::{Allowance, Answer, Checksums};
+use super::buffer::{Checksums, FetchBuffer, PollBudget};
 use super::fetched::FetchedPartition;
 use super::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
 use crate::config::AutoOffsetReset;
@@ -64,15 +64,15 @@ impl Subscription {
 
 /// A position as it is committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Reached {
+pub(super) struct OffsetAndEpoch {
     /// The offset of the next record.
     pub(super) offset: i64,
     /// Leader epoch of the last batch before it; `None` if no batch was read before it.
     pub(super) leader_epoch: Option<i32>,
 }
 
-impl From<Reached> for OffsetAndMetadata {
-    fn from(reached: Reached) -> Self {
+impl From<OffsetAndEpoch> for OffsetAndMetadata {
+    fn from(reached: OffsetAndEpoch) -> Self {
         Self { leader_epoch: reached.leader_epoch, ..Self::from(reached.offset) }
     }
 }
@@ -93,7 +93,7 @@ pub(super) struct PartitionState {
     /// Leader epoch of the last batch before the position. Never a guess: a wrong epoch makes a broker report
     /// truncation.
     leader_epoch: Option<i32>,
-    pub(super) committable: Option<Reached>,
+    pub(super) committable: Option<OffsetAndEpoch>,
     pub(super) fetch_offset: i64,
     /// Leader epoch of the last batch before `fetch_offset`. With it, the broker detects that the log was truncated.
     pub(super) fetch_epoch: Option<i32>,
@@ -102,7 +102,7 @@ pub(super) struct PartitionState {
     pub(super) paused: bool,
     /// Being revoked: polls return no more records, because the next owner would return them again.
     pub(super) revoking: bool,
-    pub(super) answers: VecDeque<Answer>,
+    pub(super) answers: VecDeque<FetchBuffer>,
     pub(super) queued_bytes: usize,
     /// A lookup of the position is in progress.
     pub(super) resolving: bool,
@@ -159,7 +159,7 @@ impl PartitionState {
     }
 
     /// Applies the result of a position lookup.
-    pub(super) fn found(&mut self, found: Reached) {
+    pub(super) fn found(&mut self, found: OffsetAndEpoch) {
         self.go_to(Position::At(found.offset));
         self.leader_epoch = found.leader_epoch;
         self.fetch_epoch = found.leader_epoch;
@@ -168,8 +168,8 @@ impl PartitionState {
 
     /// Drops the fetched data, because the log diverges after `end`. Caps the offset and epoch of each position at
     /// `end`; with a later epoch, the broker would report the divergence again.
-    pub(super) fn truncate(&mut self, end: Reached) {
-        let back = |reached: Reached| Reached {
+    pub(super) fn truncate(&mut self, end: OffsetAndEpoch) {
+        let back = |reached: OffsetAndEpoch| OffsetAndEpoch {
             offset: reached.offset.min(end.offset),
             leader_epoch: reached.leader_epoch.min(end.leader_epoch),
         };
@@ -186,7 +186,7 @@ impl PartitionState {
     }
 
     /// Returns whether to fetch more, judging by the partition alone.
-    pub(super) fn is_fetched(&self) -> bool {
+    pub(super) fn is_fetchable(&self) -> bool {
         self.is_wanted()
             && self.offset().is_some()
             && self.fetch_end.is_none_or(|end| self.fetch_offset < end)
@@ -197,11 +197,11 @@ impl PartitionState {
     }
 
     /// Returns the position and the leader epoch of the batch before it.
-    pub(super) fn reached(&self) -> Option<Reached> {
-        self.offset().map(|offset| Reached { offset, leader_epoch: self.leader_epoch })
+    pub(super) fn reached(&self) -> Option<OffsetAndEpoch> {
+        self.offset().map(|offset| OffsetAndEpoch { offset, leader_epoch: self.leader_epoch })
     }
 
-    pub(super) fn push(&mut self, answer: Answer, end: Reached) {
+    pub(super) fn push(&mut self, answer: FetchBuffer, end: OffsetAndEpoch) {
         self.queued_bytes += answer.size();
         self.fetch_offset = end.offset;
         self.fetch_epoch = end.leader_epoch;
@@ -215,13 +215,13 @@ impl PartitionState {
 /// rejects. As in Kafka's consumer, the assignment only changes inside a poll.
 struct FormerMembership {
     member: Committer,
-    partitions: BTreeMap<TopicPartition, Option<Reached>>,
-    notice: Notice,
+    partitions: BTreeMap<TopicPartition, Option<OffsetAndEpoch>>,
+    notice: LossEventState,
 }
 
 /// How far the polling thread has been notified of a loss.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Notice {
+enum LossEventState {
     Pending,
     /// A poll has returned the event; the thread may be handling it, and committing.
     Delivered,
@@ -230,7 +230,7 @@ enum Notice {
 }
 
 /// The offsets that the polling thread would commit, and the identity under which it does.
-pub(super) struct View {
+pub(super) struct CommitView {
     pub(super) committer: Committer,
     pub(super) positions: BTreeMap<TopicPartition, OffsetAndMetadata>,
 }
@@ -328,7 +328,7 @@ impl State {
 
     /// Returns the lost membership that the polling thread has not handled yet.
     fn unhandled_loss(&self) -> Option<&FormerMembership> {
-        self.former.as_ref().filter(|former| former.notice != Notice::Handled)
+        self.former.as_ref().filter(|former| former.notice != LossEventState::Handled)
     }
 
     /// Returns the assigned partitions as the polling thread sees them.
@@ -349,29 +349,29 @@ impl State {
     }
 
     /// Returns the position of a partition as the polling thread sees it.
-    pub(super) fn position_seen(&self, name: &TopicPartition) -> Option<Reached> {
+    pub(super) fn position_seen(&self, name: &TopicPartition) -> Option<OffsetAndEpoch> {
         let lost = self.unhandled_loss().and_then(|former| *former.partitions.get(name)?);
         lost.or_else(|| self.partitions.get(name)?.reached())
     }
 
     /// Returns what the polling thread would commit; `member` is the current membership.
-    pub(super) fn view(&self, member: Option<Committer>) -> View {
+    pub(super) fn view(&self, member: Option<Committer>) -> CommitView {
         let Some(former) = self.unhandled_loss() else {
             // Commit as the former member until the consumer has rejoined. A commit without a member id could overwrite
             // offsets of the new owners.
             let former = || self.former.as_ref().map(|former| former.member.clone());
             let committer = member.or_else(former).unwrap_or_else(Committer::standalone);
-            return View { committer, positions: self.reached(|partition| partition.reached()) };
+            return CommitView { committer, positions: self.reached(|partition| partition.reached()) };
         };
         let reached =
             former.partitions.iter().filter_map(|(name, reached)| Some((name.clone(), (*reached)?.into())));
-        View { committer: former.member.clone(), positions: reached.collect() }
+        CommitView { committer: former.member.clone(), positions: reached.collect() }
     }
 
     /// Returns the positions of all assigned partitions that have one, ready to commit.
     pub(super) fn reached(
         &self,
-        of: impl Fn(&PartitionState) -> Option<Reached>,
+        of: impl Fn(&PartitionState) -> Option<OffsetAndEpoch>,
     ) -> BTreeMap<TopicPartition, OffsetAndMetadata> {
         let known = self.partitions.iter().filter_map(|(name, p)| Some((name.clone(), of(p)?.into())));
         known.collect()
@@ -411,13 +411,13 @@ impl State {
     /// Both happen under one lock: in between, the fetch task could queue an error about the new position, which must
     /// be kept.
     pub(super) fn seek(&mut self, name: &TopicPartition, position: Position, fetch_end: Option<i64>) -> bool {
-        if let Some(former) = self.former.as_mut().filter(|former| former.notice != Notice::Handled)
+        if let Some(former) = self.former.as_mut().filter(|former| former.notice != LossEventState::Handled)
             && let Some(lost) = former.partitions.get_mut(name)
         {
             // The partition is lost, so only its former position changes. If it is assigned again, it starts at the
             // committed offset.
             let offset = if let Position::At(offset) = position { Some(offset) } else { None };
-            *lost = offset.map(|offset| Reached { offset, leader_epoch: None });
+            *lost = offset.map(|offset| OffsetAndEpoch { offset, leader_epoch: None });
             return true;
         }
         let Some(partition) = self.partitions.get_mut(name) else { return false };
@@ -427,7 +427,7 @@ impl State {
         if let Position::At(offset) = position {
             // The records before a later position may still be processed. The next poll commits them.
             let before = committable.filter(|committable| committable.offset < offset);
-            partition.committable = before.or(Some(Reached { offset, leader_epoch: None }));
+            partition.committable = before.or(Some(OffsetAndEpoch { offset, leader_epoch: None }));
         }
         self.errors.retain(|error| match error {
             ClientError::NoOffset { topic, partition }
@@ -442,9 +442,9 @@ impl State {
     /// Marks all returned events as handled.
     pub(super) fn acknowledge(&mut self) {
         if let Some(former) = &mut self.former
-            && (former.notice == Notice::Delivered || self.events.is_empty())
+            && (former.notice == LossEventState::Delivered || self.events.is_empty())
         {
-            former.notice = Notice::Handled;
+            former.notice = LossEventState::Handled;
         }
         for waiting in self.handed_out.drain(..) {
             // The group task may have stopped waiting.
@@ -470,8 +470,11 @@ impl State {
         if let Some(member) = member {
             let partitions =
                 self.partitions.iter().map(|(name, partition)| (name.clone(), partition.reached()));
-            self.former =
-                Some(FormerMembership { member, partitions: partitions.collect(), notice: Notice::Pending });
+            self.former = Some(FormerMembership {
+                member,
+                partitions: partitions.collect(),
+                notice: LossEventState::Pending,
+            });
         }
     }
 
@@ -496,7 +499,7 @@ impl State {
                 count = first + self.events.iter().skip(first).take_while(|event| is_loss(event)).count();
             }
             // Without a loss event in the queue, an earlier poll has delivered it.
-            let notice = if first.is_some() { Notice::Delivered } else { Notice::Handled };
+            let notice = if first.is_some() { LossEventState::Delivered } else { LossEventState::Handled };
             self.former.iter_mut().for_each(|former| former.notice = notice);
         }
         self.handed_out.extend(self.acknowledge.drain(..count));
@@ -540,7 +543,7 @@ impl State {
         limits: PollLimits,
         checksums: Checksums,
     ) -> Result<Vec<FetchedPartition>, ClientError> {
-        let mut left = Allowance::of(limits);
+        let mut left = PollBudget::of(limits);
         match self.partitions.get_mut(name).filter(|partition| partition.is_wanted()) {
             Some(partition) => partition.take(name, &mut left, checksums),
             None => Ok(Vec::new()),
@@ -552,7 +555,7 @@ impl State {
         limits: PollLimits,
         checksums: Checksums,
     ) -> Result<Vec<FetchedPartition>, ClientError> {
-        let mut left = Allowance::of(limits);
+        let mut left = PollBudget::of(limits);
         let mut taken = Vec::new();
         let count = self.partitions.len();
         let first = if count == 0 { 0 } else { self.turn % count };
@@ -582,7 +585,7 @@ impl PartitionState {
     fn take(
         &mut self,
         name: &TopicPartition,
-        left: &mut Allowance,
+        left: &mut PollBudget,
         checksums: Checksums,
     ) -> Result<Vec<FetchedPartition>, ClientError> {
         let mut taken: Vec<FetchedPartition> = Vec::new();

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use headwater_record::control::ControlType;
 use headwater_record::{AbortedTransaction, BatchBuilder, Compression, TopicPartition};
 
-use super::buffer::{Allowance, Answer, Checksums, Marks};
+use super::buffer::{Checksums, FetchBuffer, LogOffsets, PollBudget};
 use super::fetched::FetchedPartition;
-use super::state::{Position, Reached, State, Subscription};
+use super::state::{OffsetAndEpoch, Position, State, Subscription};
 use super::{PollLimits, RebalanceKind};
 use crate::error::ClientError;
 
@@ -37,13 +37,13 @@ fn marker(kind: ControlType, base: i64, producer: i64) -> Vec<u8> {
     builder.finish().unwrap().to_vec()
 }
 
-fn answer(bytes: Vec<u8>, aborted: Option<Vec<AbortedTransaction>>) -> Answer {
-    let marks = Marks { high_watermark: 100, last_stable_offset: 100, log_start_offset: 0 };
-    Answer::new(Bytes::from(bytes), marks, aborted)
+fn answer(bytes: Vec<u8>, aborted: Option<Vec<AbortedTransaction>>) -> FetchBuffer {
+    let marks = LogOffsets { high_watermark: 100, last_stable_offset: 100, log_start_offset: 0 };
+    FetchBuffer::new(Bytes::from(bytes), marks, aborted)
 }
 
-fn at(offset: i64, leader_epoch: Option<i32>) -> Reached {
-    Reached { offset, leader_epoch }
+fn at(offset: i64, leader_epoch: Option<i32>) -> OffsetAndEpoch {
+    OffsetAndEpoch { offset, leader_epoch }
 }
 
 fn offsets(fetched: &FetchedPartition) -> Vec<i64> {
@@ -57,13 +57,13 @@ fn offsets(fetched: &FetchedPartition) -> Vec<i64> {
 }
 
 /// Reads everything from `start` on in polls of `records` records.
-fn drain(answer: &mut Answer, start: i64, records: usize) -> (Vec<i64>, i64) {
+fn drain(answer: &mut FetchBuffer, start: i64, records: usize) -> (Vec<i64>, i64) {
     let name = TopicPartition::new("t", 0);
     let mut seen = Vec::new();
     let mut position = start;
     loop {
         let cut = answer
-            .cut(&name, position, Allowance { records, bytes: usize::MAX }, Checksums::Verified)
+            .cut(&name, position, PollBudget { records, bytes: usize::MAX }, Checksums::Verified)
             .unwrap();
         assert!(cut.records <= records);
         if let Some(fetched) = &cut.fetched {
@@ -129,7 +129,7 @@ fn damaged_batches_are_errors_and_never_returned() {
     bytes[last] ^= 1;
     let name = TopicPartition::new("t", 0);
     let mut answer = answer(bytes, None);
-    let allowance = Allowance { records: 3, bytes: usize::MAX };
+    let allowance = PollBudget { records: 3, bytes: usize::MAX };
     let cut = answer.cut(&name, 0, allowance, Checksums::Verified).unwrap();
     assert_eq!(offsets(&cut.fetched.unwrap()), [0, 1, 2]);
     let error = answer.cut(&name, 3, allowance, Checksums::Verified).err().unwrap();
@@ -145,7 +145,7 @@ fn records_before_a_damaged_batch_are_returned_first() {
     unreadable.set_control(true);
     unreadable.append(0, Some(b"?"), None, &[]).unwrap();
     let name = TopicPartition::new("t", 0);
-    let allowance = Allowance { records: 500, bytes: usize::MAX };
+    let allowance = PollBudget { records: 500, bytes: usize::MAX };
     for bad in [damaged, unreadable.finish().unwrap().to_vec()] {
         let bytes = [batch(Compression::None, 0, 3, None), bad].concat();
         let open = AbortedTransaction { producer_id: 1, first_offset: 0 };
@@ -163,7 +163,7 @@ fn records_before_a_damaged_batch_are_returned_first() {
 #[test]
 fn skipped_batches_are_verified_even_if_readers_verify() {
     let name = TopicPartition::new("t", 0);
-    let allowance = Allowance { records: 100, bytes: usize::MAX };
+    let allowance = PollBudget { records: 100, bytes: usize::MAX };
     let (attributes_low, count_high) = (22, 57);
     for (index, bit) in [(attributes_low, 0x20), (count_high, 0x80)] {
         let mut bytes = [batch(Compression::None, 0, 3, None), batch(Compression::None, 3, 3, None)].concat();
@@ -282,12 +282,12 @@ fn one_partition_is_taken_alone_and_fetched_up_to_its_end() {
     let mut state = State::default();
     state.assign(&names.iter().cloned().collect(), Position::Unknown);
     for partition in state.partitions.values_mut() {
-        assert!(!partition.is_fetched(), "no position yet");
+        assert!(!partition.is_fetchable(), "no position yet");
         partition.go_to(Position::At(0));
         partition.fetch_end = Some(5);
-        assert!(partition.is_fetched());
+        assert!(partition.is_fetchable());
         partition.push(answer(batch(Compression::None, 0, 9, None), None), at(9, None));
-        assert!(!partition.is_fetched(), "the end is reached");
+        assert!(!partition.is_fetchable(), "the end is reached");
     }
     let all = PollLimits { records: usize::MAX, bytes: usize::MAX };
     let taken = state.take(all, Some(&names[0]), Checksums::Verified).unwrap().unwrap();
@@ -297,7 +297,7 @@ fn one_partition_is_taken_alone_and_fetched_up_to_its_end() {
     assert_eq!(offsets(&state.take(all, None, Checksums::Verified).unwrap().unwrap().partitions[0]).len(), 9);
     let ahead = state.partitions.get_mut(&names[1]).unwrap();
     ahead.go_to(Position::At(7));
-    assert!(ahead.is_fetched(), "a seek clears the end");
+    assert!(ahead.is_fetchable(), "a seek clears the end");
 }
 
 /// The fetch task pauses while its queue is full, so a poll must notice freed space even if it returns nothing.
@@ -340,7 +340,7 @@ fn a_truncated_log_only_moves_later_positions_back() {
         state.take(PollLimits { records: 6, bytes: usize::MAX }, None, Checksums::Verified).unwrap();
         let partition = state.partitions.get_mut(&name).unwrap();
         partition.truncate(at(end, Some(0)));
-        let offset = |reached: Option<Reached>| reached.map(|reached| reached.offset);
+        let offset = |reached: Option<OffsetAndEpoch>| reached.map(|reached| reached.offset);
         assert_eq!(
             (offset(partition.reached()), offset(partition.committable)),
             (Some(position), Some(committable))

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::ProduceRecord;
 use super::delivery::{Completion, DeliveryHandle, DeliveryResult, Token};
-use super::gate::{Gate, Stamp};
+use super::gate::{AppendGate, TransactionStamp};
 use crate::config::ProducerConfig;
 use crate::error::{Blocked, ClientError, ProduceError};
 use crate::metadata::TopicMetadata;
@@ -110,7 +110,7 @@ pub(crate) struct Batch {
     pub(crate) reserved: usize,
     pub(crate) created: Instant,
     pub(crate) id: u64,
-    pub(crate) stamp: Stamp,
+    pub(crate) stamp: TransactionStamp,
 }
 
 impl Batch {
@@ -138,7 +138,7 @@ pub(crate) struct Accumulator {
     /// Completions of pending batches, for `flush`.
     incomplete: Mutex<Incomplete>,
     pub(crate) flushes: AtomicUsize,
-    pub(crate) gate: Gate,
+    pub(crate) gate: AppendGate,
     pub(crate) topics_changed: Notify,
 }
 
@@ -149,16 +149,16 @@ struct Incomplete {
 }
 
 /// Increments a counter until it is dropped.
-pub(crate) struct Counted<'a>(&'a AtomicUsize);
+pub(crate) struct CounterGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Counted<'a> {
+impl<'a> CounterGuard<'a> {
     pub(crate) fn new(counter: &'a AtomicUsize) -> Self {
         counter.fetch_add(1, Ordering::AcqRel);
         Self(counter)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for CounterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
@@ -183,7 +183,7 @@ impl Accumulator {
             waiting_for_memory: AtomicUsize::new(0),
             incomplete: Mutex::default(),
             flushes: AtomicUsize::new(0),
-            gate: Gate::new(),
+            gate: AppendGate::new(),
             topics_changed: Notify::new(),
         }
     }
@@ -380,7 +380,7 @@ impl Accumulator {
             reserved,
             created,
             id,
-            stamp: Stamp::NONE,
+            stamp: TransactionStamp::NONE,
         }
     }
 
@@ -437,7 +437,7 @@ impl Accumulator {
 
     /// Sends all lingering batches, and waits until every record appended before is delivered or has failed.
     pub(crate) async fn flush(&self) {
-        let _flushing = Counted::new(&self.flushes);
+        let _flushing = CounterGuard::new(&self.flushes);
         // A caller may have passed the gate just before it was shut. Locking each partition once waits for its append.
         for topic in self.topics() {
             if let Partitions::Known { queues, .. } = &**topic.partitions.load() {
@@ -540,7 +540,7 @@ impl PartitionQueue {
     }
 
     /// Returns the transaction of the oldest batch.
-    pub(crate) fn stamp(&self) -> Option<Stamp> {
+    pub(crate) fn stamp(&self) -> Option<TransactionStamp> {
         let state = lock(&self.state);
         state.closed.front().or(state.open.as_ref()).map(|batch| batch.stamp)
     }

@@ -8,30 +8,30 @@ use crate::error::ClientError;
 
 /// The transaction of a batch. Assigned with its first record, and unaffected by later changes of the producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub(crate) struct TransactionStamp {
     /// The number of its transaction; 0 without transactions.
     pub(crate) transaction: u64,
     /// The producer id and epoch of the transaction.
     pub(crate) identity: Identity,
 }
 
-impl Stamp {
+impl TransactionStamp {
     pub(crate) const NONE: Self = Self { transaction: 0, identity: Identity::NONE };
 }
 
 /// Open while records may be appended. Checked once per record, at the cost of one relaxed load.
-pub(crate) struct Gate {
+pub(crate) struct AppendGate {
     /// Whether `rule` is an error.
     is_shut: AtomicBool,
-    rule: Mutex<Result<Stamp, ClientError>>,
+    rule: Mutex<Result<TransactionStamp, ClientError>>,
 }
 
-impl Gate {
+impl AppendGate {
     pub(crate) fn new() -> Self {
-        Self { is_shut: AtomicBool::new(false), rule: Mutex::new(Ok(Stamp::NONE)) }
+        Self { is_shut: AtomicBool::new(false), rule: Mutex::new(Ok(TransactionStamp::NONE)) }
     }
 
-    fn rule(&self) -> MutexGuard<'_, Result<Stamp, ClientError>> {
+    fn rule(&self) -> MutexGuard<'_, Result<TransactionStamp, ClientError>> {
         self.rule.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -41,12 +41,12 @@ impl Gate {
     }
 
     /// Returns the transaction for a new batch, or the error if records are not accepted.
-    pub(crate) fn pass(&self) -> Result<Stamp, ClientError> {
+    pub(crate) fn pass(&self) -> Result<TransactionStamp, ClientError> {
         self.rule().clone()
     }
 
     /// Opens or shuts the gate. After [`ClientError::Closed`] it stays shut.
-    pub(crate) fn set(&self, rule: Result<Stamp, ClientError>) {
+    pub(crate) fn set(&self, rule: Result<TransactionStamp, ClientError>) {
         let mut current = self.rule();
         if !matches!(*current, Err(ClientError::Closed)) {
             self.is_shut.store(rule.is_err(), Ordering::Relaxed);

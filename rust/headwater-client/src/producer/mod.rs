@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use accumulator::TopicHandle;
-use accumulator::{Accumulator, Counted, Partitions};
+use accumulator::{Accumulator, CounterGuard, Partitions};
 pub use delivery::{BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, RecordMetadata};
 pub use headwater_record::RecordHeader;
 use sender::{Sender, Unclaimed};
@@ -181,7 +181,7 @@ impl Producer {
         accumulator.gate.pass()?;
         let waiting = async {
             self.known(topic).await;
-            let _waiting = Counted::new(&accumulator.waiting_for_memory);
+            let _waiting = CounterGuard::new(&accumulator.waiting_for_memory);
             loop {
                 let freed = accumulator.memory_freed.notified();
                 tokio::pin!(freed);

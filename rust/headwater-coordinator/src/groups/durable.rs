@@ -18,7 +18,7 @@ use crate::shard::{EndTransaction, RecordPosition, ReplayError};
 
 /// The last record of a group. The value is kept in encoded form, because a snapshot writes it again.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct StoredGroup {
     pub(crate) position: i64,
     pub(crate) value: Bytes,
 }
@@ -70,10 +70,10 @@ pub(crate) type OffsetKey = (Name, Name, i32);
 /// The previous value of a key, saved when a record is replayed.
 #[derive(Debug, Clone)]
 enum Undo {
-    Group(Name, Option<Kept>),
+    Group(Name, Option<StoredGroup>),
     Offset(OffsetKey, Option<CommittedOffset>),
     Pending(i64, OffsetKey, Option<CommittedOffset>),
-    Foreign(Bytes, Option<Kept>),
+    Foreign(Bytes, Option<StoredGroup>),
 }
 
 /// A position between two keys for reading the state in chunks: groups, then offsets, then records of unknown types.
@@ -89,12 +89,12 @@ pub enum SnapshotCursor {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DurableState {
-    groups: BTreeMap<Name, Kept>,
+    groups: BTreeMap<Name, StoredGroup>,
     offsets: BTreeMap<Name, GroupOffsets>,
     /// Offsets committed in transactions that are still open, by producer id.
     pending: BTreeMap<i64, BTreeMap<OffsetKey, CommittedOffset>>,
     /// Records with keys of unknown types, kept so that a snapshot does not lose them.
-    foreign: BTreeMap<Bytes, Kept>,
+    foreign: BTreeMap<Bytes, StoredGroup>,
     /// Uncommitted changes, oldest first.
     journal: VecDeque<(i64, Undo)>,
     /// The end of the changes that an earlier coordinator wrote.
@@ -104,7 +104,7 @@ pub(crate) struct DurableState {
 
 /// A change made by a replayed record that must also be applied to the live state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Touched {
+pub(crate) enum ReplayedChange {
     Nothing,
     /// An offset of the group was set.
     OffsetSet(Name),
@@ -120,7 +120,7 @@ impl DurableState {
         position: RecordPosition,
         key: &[u8],
         value: Option<&[u8]>,
-    ) -> Result<Touched, ReplayError> {
+    ) -> Result<ReplayedChange, ReplayError> {
         let offset = position.offset;
         let damaged = |error: DecodeError| ReplayError::Damaged { offset, what: error.to_string() };
         match records::decode_key(key).map_err(damaged)? {
@@ -133,18 +133,20 @@ impl DurableState {
                 if let Some(value) = value {
                     records::decode_group(value).map_err(damaged)?;
                 }
-                let new = value.map(|value| Kept { position: offset, value: Bytes::copy_from_slice(value) });
+                let new =
+                    value.map(|value| StoredGroup { position: offset, value: Bytes::copy_from_slice(value) });
                 let removed = new.is_none();
                 let previous = put(&mut self.groups, group.clone(), new);
                 self.journal.push_back((offset, Undo::Group(group.clone(), previous)));
-                Ok(if removed { Touched::GroupRemoved(group) } else { Touched::GroupSet })
+                Ok(if removed { ReplayedChange::GroupRemoved(group) } else { ReplayedChange::GroupSet })
             }
             Key::Foreign => {
-                let new = value.map(|value| Kept { position: offset, value: Bytes::copy_from_slice(value) });
+                let new =
+                    value.map(|value| StoredGroup { position: offset, value: Bytes::copy_from_slice(value) });
                 let key = Bytes::copy_from_slice(key);
                 let previous = put(&mut self.foreign, key.clone(), new);
                 self.journal.push_back((offset, Undo::Foreign(key, previous)));
-                Ok(Touched::Nothing)
+                Ok(ReplayedChange::Nothing)
             }
         }
     }
@@ -154,7 +156,7 @@ impl DurableState {
         position: RecordPosition,
         key: OffsetKey,
         new: Option<CommittedOffset>,
-    ) -> Touched {
+    ) -> ReplayedChange {
         let group = key.0.clone();
         let set = new.is_some();
         match (position.transactional_producer_id, new) {
@@ -170,7 +172,7 @@ impl DurableState {
                 self.journal.push_back((position.offset, Undo::Offset(key, previous)));
             }
         }
-        if set { Touched::OffsetSet(group) } else { Touched::Nothing }
+        if set { ReplayedChange::OffsetSet(group) } else { ReplayedChange::Nothing }
     }
 
     /// Removes the offsets that open transactions hold for the same partition: a tombstone covers these, too.
@@ -361,11 +363,14 @@ impl DurableState {
         found.into_iter().filter(|(_, is_of_topic)| *is_of_topic).map(|(key, _)| key)
     }
 
-    pub(crate) fn groups_after(&self, after: Option<&Name>) -> impl Iterator<Item = (&Name, &Kept)> {
+    pub(crate) fn groups_after(&self, after: Option<&Name>) -> impl Iterator<Item = (&Name, &StoredGroup)> {
         range_after(&self.groups, after)
     }
 
-    pub(crate) fn foreign_after(&self, after: Option<&Bytes>) -> impl Iterator<Item = (&Bytes, &Kept)> {
+    pub(crate) fn foreign_after(
+        &self,
+        after: Option<&Bytes>,
+    ) -> impl Iterator<Item = (&Bytes, &StoredGroup)> {
         range_after(&self.foreign, after)
     }
 

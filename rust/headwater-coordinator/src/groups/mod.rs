@@ -38,7 +38,7 @@ pub use admin::CLASSIC_GROUP_TYPE;
 use bytes::Bytes;
 pub use config::{GroupConfig, MEMBER_METADATA_BYTES_MAX};
 pub use durable::SnapshotCursor;
-use durable::{DurableState, Touched};
+use durable::{DurableState, ReplayedChange};
 pub use error::GroupError;
 use group::{Group, Member};
 pub use message::*;
@@ -332,10 +332,10 @@ impl Shard for GroupShard {
         let touched = self.durable.replay(position, key, value)?;
         if self.is_loaded {
             match touched {
-                Touched::OffsetSet(group_id) => self.ensure_live(&group_id, false),
-                Touched::GroupRemoved(group_id) => self.drop_live(&group_id),
+                ReplayedChange::OffsetSet(group_id) => self.ensure_live(&group_id, false),
+                ReplayedChange::GroupRemoved(group_id) => self.drop_live(&group_id),
                 // The request that wrote this record has already changed the live group.
-                Touched::GroupSet | Touched::Nothing => {}
+                ReplayedChange::GroupSet | ReplayedChange::Nothing => {}
             }
         }
         Ok(())

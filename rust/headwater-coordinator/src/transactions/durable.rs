@@ -14,7 +14,7 @@ use crate::shard::{Name, ReplayError, SnapshotChunk};
 
 /// The last record of a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Kept {
+struct StoredTransaction {
     position: i64,
     transaction: Transaction,
     /// Counts the distinct states of this id. A record that repeats the last state does not increase it.
@@ -23,11 +23,11 @@ struct Kept {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct DurableState {
-    ids: BTreeMap<Name, Kept>,
+    ids: BTreeMap<Name, StoredTransaction>,
     /// The offset of the first record of an unknown type. Compaction must keep the log from there on.
     foreign_from: Option<i64>,
     /// Uncommitted changes with the previous value, oldest first.
-    journal: VecDeque<(i64, Name, Option<Kept>)>,
+    journal: VecDeque<(i64, Name, Option<StoredTransaction>)>,
 }
 
 impl DurableState {
@@ -52,7 +52,11 @@ impl DurableState {
                     .ids
                     .get(&id)
                     .map_or((0, true), |kept| (kept.revision, kept.transaction != transaction));
-                Some(Kept { position: offset, transaction, revision: before + u64::from(is_new) })
+                Some(StoredTransaction {
+                    position: offset,
+                    transaction,
+                    revision: before + u64::from(is_new),
+                })
             }
             None => None,
         };
@@ -61,7 +65,7 @@ impl DurableState {
         Ok(Some(id))
     }
 
-    fn put(&mut self, id: &Name, new: Option<Kept>) -> Option<Kept> {
+    fn put(&mut self, id: &Name, new: Option<StoredTransaction>) -> Option<StoredTransaction> {
         match new {
             Some(new) => self.ids.insert(id.clone(), new),
             None => self.ids.remove(id),
@@ -128,8 +132,9 @@ impl DurableState {
         if !self.journal.iter().map(|(position, ..)| *position).is_sorted() {
             return Err("the journal is not sorted by offset".to_owned());
         }
-        let flaw =
-            |(id, kept): (&Name, &Kept)| kept.transaction.validate().map_err(|flaw| format!("{id}: {flaw}"));
+        let flaw = |(id, kept): (&Name, &StoredTransaction)| {
+            kept.transaction.validate().map_err(|flaw| format!("{id}: {flaw}"))
+        };
         self.ids.iter().try_for_each(flaw)
     }
 }

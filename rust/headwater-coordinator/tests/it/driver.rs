@@ -6,7 +6,7 @@ use std::collections::{HashMap, VecDeque};
 use headwater_coordinator::{Decision, Record, RecordPosition, Refusal, ReplyToken, Shard};
 
 /// How the driver creates and checks a shard.
-pub(crate) trait Driven: Shard<Reply: Clone> {
+pub(crate) trait TestShard: Shard<Reply: Clone> {
     type Config: Clone + Default;
     fn empty(config: Self::Config) -> Self;
     fn check(&self) -> Result<(), String>;
@@ -21,7 +21,7 @@ struct Write<S: Shard> {
     then: Option<S::Then>,
 }
 
-pub(crate) struct Driver<S: Driven> {
+pub(crate) struct Driver<S: TestShard> {
     pub(crate) shard: S,
     pub(crate) log: Vec<Record>,
     /// The producers of the records that were written in transactions, by offset.
@@ -39,7 +39,7 @@ pub(crate) struct Driver<S: Driven> {
     next_token: u64,
 }
 
-impl<S: Driven> Driver<S> {
+impl<S: TestShard> Driver<S> {
     pub(crate) fn new() -> Self {
         Driver::with(S::Config::default())
     }

@@ -7,7 +7,7 @@ use headwater_coordinator::{Name, Producer, Refusal, ReplyToken, Shard};
 use headwater_record::TopicPartition;
 use proptest::prelude::*;
 
-use crate::driver::{Driven, Driver as AnyDriver};
+use crate::driver::{Driver as AnyDriver, TestShard};
 
 type Driver = AnyDriver<TransactionShard>;
 type Changed = Result<Producer, TransactionError>;
@@ -16,7 +16,7 @@ const V1: TransactionVersion = TransactionVersion::V1;
 const V2: TransactionVersion = TransactionVersion::V2;
 const EPOCH_MAX: i16 = i16::MAX - 1;
 
-impl Driven for TransactionShard {
+impl TestShard for TransactionShard {
     type Config = TransactionConfig;
 
     fn empty(config: TransactionConfig) -> Self {

@@ -15,14 +15,14 @@ pub fn current_machine() -> Option<SimEnv> {
 
 /// Runs `work` as part of a task of `machine`. Nests.
 pub(super) fn within<T>(machine: &SimEnv, work: impl FnOnce() -> T) -> T {
-    let _outer = Outer(MACHINE.replace(Some(machine.clone())));
+    let _outer = RestoreOnDrop(MACHINE.replace(Some(machine.clone())));
     work()
 }
 
 /// Restores the previous machine, even if `work` panics.
-struct Outer(Option<SimEnv>);
+struct RestoreOnDrop(Option<SimEnv>);
 
-impl Drop for Outer {
+impl Drop for RestoreOnDrop {
     fn drop(&mut self) {
         MACHINE.set(self.0.take());
     }

@@ -19,10 +19,10 @@ const ROUNDS_MAX: u32 = 4;
 
 /// Generates random delays. Clones share one generator.
 #[derive(Debug, Clone)]
-pub(super) struct Schedule(Arc<Mutex<Draw>>);
+pub(super) struct Schedule(Arc<Mutex<DelayGenerator>>);
 
 #[derive(Debug)]
-struct Draw {
+struct DelayGenerator {
     random: SmallRng,
     /// Percentage of polls that are delayed.
     percent: u32,
@@ -32,7 +32,7 @@ impl Schedule {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
         let percent = [0, 5, 25, 60][random.random_range(0..4)];
-        Self(Arc::new(Mutex::new(Draw { random, percent })))
+        Self(Arc::new(Mutex::new(DelayGenerator { random, percent })))
     }
 
     /// Returns by how many rounds to delay the next poll; usually 0.
@@ -42,7 +42,7 @@ impl Schedule {
         if draw.random.random_range(0..100) < percent { draw.random.random_range(1..=ROUNDS_MAX) } else { 0 }
     }
 
-    fn draw(&self) -> MutexGuard<'_, Draw> {
+    fn draw(&self) -> MutexGuard<'_, DelayGenerator> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -66,11 +66,11 @@ struct JournalFile<E: Env> {
     is_named: bool,
     /// Whether a write has failed, so that an incomplete entry may follow.
     is_torn: bool,
-    logs: BTreeMap<TopicPartition, Covered<E>>,
+    logs: BTreeMap<TopicPartition, JournaledLog<E>>,
 }
 
 /// The entries of one log in a journal file.
-struct Covered<E: Env> {
+struct JournaledLog<E: Env> {
     log: Weak<Inner<E>>,
     /// Offset after the last record.
     end: i64,
@@ -78,7 +78,7 @@ struct Covered<E: Env> {
     oldest_base: i64,
 }
 
-impl<E: Env> Covered<E> {
+impl<E: Env> JournaledLog<E> {
     /// Returns the log if its files are not synced up to the last entry. A log that no longer exists needs no entries.
     fn unsynced(&self) -> Option<Log<E>> {
         self.log.upgrade().map(Log).filter(|log| log.recovery_point() < self.end)
@@ -138,7 +138,7 @@ impl<E: Env> Journal<E> {
                 .map_err(|error| crate::context::read_failed(log.folder(), error))?;
             entry::finish(buffer, start);
             // Noted before the write, because a failed write can leave complete entries.
-            let new = || Covered { log: Arc::downgrade(&log.0), end: *end, oldest_base: base_offset };
+            let new = || JournaledLog { log: Arc::downgrade(&log.0), end: *end, oldest_base: base_offset };
             current.logs.entry(partition).or_insert_with(new).end = *end;
         }
         let written = self.append(current, buffer);

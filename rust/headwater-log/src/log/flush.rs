@@ -287,7 +287,7 @@ impl<E: Env> Log<E> {
             (Arc::clone(&state.active), state.active.size().saturating_sub(state.snapshot_position))
         };
         self.sync_active_index(&active)?;
-        if unsnapshotted >= SNAPSHOT_INTERVAL_BYTES { self.snapshot_alone() } else { Ok(()) }
+        if unsnapshotted >= SNAPSHOT_INTERVAL_BYTES { self.snapshot_locked() } else { Ok(()) }
     }
 
     /// Writes a durable producer snapshot at the log end, which replaces the previous one of this kind. Blocking.
@@ -295,7 +295,7 @@ impl<E: Env> Log<E> {
     pub(crate) fn checkpoint_with_snapshot(&self) -> Result<(), StorageError> {
         let _alone = self.0.lock_flushing();
         self.0.check_open()?;
-        self.snapshot_alone()
+        self.snapshot_locked()
     }
 
     fn sync_active_index(&self, active: &Segment<E>) -> Result<(), StorageError> {
@@ -310,7 +310,7 @@ impl<E: Env> Log<E> {
 
     /// Recovery trusts all index entries below a snapshot. Both are therefore taken under the same lock, and the index
     /// is synced before the snapshot is written.
-    fn snapshot_alone(&self) -> Result<(), StorageError> {
+    fn snapshot_locked(&self) -> Result<(), StorageError> {
         let context = &self.0.context;
         let (active, offset, position, producers) = {
             let state = self.0.state();
@@ -373,7 +373,7 @@ impl<E: Env> Log<E> {
         active.write_indexes(&self.0.context, true)?;
         active.sync_indexes(&self.0.context)?;
         self.0.state().names += 1;
-        self.snapshot_alone()?;
+        self.snapshot_locked()?;
         self.flush_work(true)?;
         self.release();
         Ok(())

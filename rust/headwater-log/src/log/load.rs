@@ -359,7 +359,9 @@ fn load_state<E: Env>(
     let (snapshot_offset, active_base) = (loaded.snapshot_offset, loaded.active.base_offset());
     loaded.producers.set_now(now_ms);
     loaded.producers.remove_expired_in_snapshot(now_ms, config.producer_id_expiration_ms, active_base);
-    if let Err(error) = recall_traces(context, &loaded.segments, snapshot_offset, &mut loaded.producers) {
+    if let Err(error) =
+        restore_recent_batches(context, &loaded.segments, snapshot_offset, &mut loaded.producers)
+    {
         loaded.report.warnings.push(format!("cannot detect repeats of older producer batches: {error}"));
     }
     replay_tail(context, loaded, if known_epochs { snapshot_offset } else { -1 })?;
@@ -454,7 +456,7 @@ pub(super) fn replay<E: Env>(
 
 /// Restores the older batches of each producer from the log. A snapshot has only the last one, but a producer with
 /// several requests in flight may also repeat earlier ones. Call this before newer batches are replayed.
-pub(super) fn recall_traces<E: Env>(
+pub(super) fn restore_recent_batches<E: Env>(
     context: &Context<E>,
     segments: &[Arc<Segment<E>>],
     snapshot_offset: i64,
@@ -462,7 +464,7 @@ pub(super) fn recall_traces<E: Env>(
 ) -> Result<(), StorageError> {
     let (mut before, mut batches) = (snapshot_offset, 0);
     for _ in 0..RECALL_STEPS_MAX {
-        if batches >= RECALL_BATCHES_MAX || !producers.lacks_traces() {
+        if batches >= RECALL_BATCHES_MAX || !producers.lacks_older_batches() {
             break;
         }
         let headers = headers_before(context, segments, before)?;

@@ -98,7 +98,7 @@ struct State<E: Env> {
     /// Sealed segments that are not on stable storage yet, oldest first.
     unsynced: Vec<Arc<Segment<E>>>,
     /// Segments that retention has removed from the log, but possibly not from the disk yet.
-    doomed: Vec<Arc<Segment<E>>>,
+    pending_deletion: Vec<Arc<Segment<E>>>,
     /// Producer snapshots to write for the borders of unsynced segments: offset and content.
     unsynced_snapshots: Vec<(i64, Arc<[u8]>)>,
     /// Number of files created or removed; `names_synced` is its value at the last sync of the folder.
@@ -220,7 +220,7 @@ impl<E: Env> Log<E> {
             epochs: loaded.epochs,
             epochs_dirty: loaded.unflushed.epochs,
             unsynced: loaded.unflushed.segments,
-            doomed: Vec::new(),
+            pending_deletion: Vec::new(),
             unsynced_snapshots: loaded.unflushed.snapshots,
             names: u64::from(loaded.unflushed.names),
             names_synced: 0,

@@ -54,7 +54,7 @@ impl<E: Env> Log<E> {
         let config = self.0.config.load();
         self.0.state().producers.remove_expired(now_ms, config.producer_id_expiration_ms);
         // First delete what an earlier pass has left, because segments must be deleted from the oldest to the newest.
-        self.delete_doomed()?;
+        self.delete_pending_segments()?;
         let mut retired = Retired::default();
         let outcome = loop {
             let (count, whole_to) = self.retirable(now_ms);
@@ -134,7 +134,7 @@ impl<E: Env> Log<E> {
             let mut state = self.0.state();
             let stays = |segment: &Arc<Segment<E>>| !going.iter().any(|one| Arc::ptr_eq(one, segment));
             state.unsynced.retain(stays);
-            state.doomed.extend_from_slice(going);
+            state.pending_deletion.extend_from_slice(going);
             let mut kept = Vec::clone(&self.0.segments.load());
             kept.retain(stays);
             let mut published = self.0.published_mut();
@@ -143,28 +143,28 @@ impl<E: Env> Log<E> {
             drop(published);
             self.0.segments.store(Arc::new(kept));
         }
-        self.delete_doomed()
+        self.delete_pending_segments()
     }
 
     /// Durably deletes the files of removed segments. Readers that have a file open can still read it.
-    pub(super) fn delete_doomed(&self) -> Result<(), StorageError> {
+    pub(super) fn delete_pending_segments(&self) -> Result<(), StorageError> {
         let context = &self.0.context;
-        let doomed = self.0.state().doomed.clone();
-        if doomed.is_empty() {
+        let pending_deletion = self.0.state().pending_deletion.clone();
+        if pending_deletion.is_empty() {
             return Ok(());
         }
-        for segment in &doomed {
+        for segment in &pending_deletion {
             segment.release(context);
             remove_if_there(context, &segment.path(FileKind::Log))?;
         }
         // Sync before removing the other files: if a crash undid the removal of a log, its transaction index would be
         // missing. The next open removes index files that have no log.
         context.try_sync_dir(&self.0.folder)?;
-        for segment in &doomed {
+        for segment in &pending_deletion {
             remove_segment_files(context, &self.0.folder, segment.base_offset())?;
             remove_if_there(context, &snapshot_path(&self.0.folder, segment.base_offset()))?;
         }
-        self.0.state().doomed.clear();
+        self.0.state().pending_deletion.clear();
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
 
 use super::append::marker_of;
-use super::load::{read_snapshot, recall_traces, replay};
+use super::load::{read_snapshot, replay, restore_recent_batches};
 use super::repair::{remove_if_there, remove_segment_files};
 use super::{Inner, Log, Moved, Published, State};
 use crate::context::read_failed;
@@ -113,7 +113,7 @@ impl<E: Env> Log<E> {
         let alone = self.0.lock_flushing();
         self.0.check_open()?;
         // The new segment may have the same name as one that is waiting for deletion.
-        self.delete_doomed()?;
+        self.delete_pending_segments()?;
         // If the restart fails because the disk is full, the records must be in the segments. Syncing needs no space.
         let unsynced = {
             let state = self.0.state();
@@ -207,7 +207,7 @@ impl<E: Env> Log<E> {
         producers.set_now(now_ms);
         // Sets the arrival times. None is removed here, because the time of their last batch is not known.
         producers.remove_expired_in_snapshot(now_ms, i64::MAX, end);
-        if let Err(error) = recall_traces(context, segments, *from, producers) {
+        if let Err(error) = restore_recent_batches(context, segments, *from, producers) {
             tracing::warn!(partition = %self.0.identity.topic_partition(), %error, "cannot detect repeats of older producer batches");
         }
         replay(context, segments, *from, end, |_, header, view| {

@@ -31,7 +31,7 @@ pub(super) fn start<E: Env>(shared: &Arc<Shared<E>>) {
 }
 
 /// Why the housekeeping woke up.
-enum Woken {
+enum WakeReason {
     Checkpoint,
     Retention,
     Failed,
@@ -69,20 +69,20 @@ async fn housekeeping<E: Env>(mut task: Housekeeping<E>) {
     loop {
         let woken = tokio::select! {
             biased;
-            _ = task.closing.wait_for(|closing| *closing) => Woken::Stop,
-            Ok(_) = task.failed.wait_for(|failed| *failed), if !failure_reported => Woken::Failed,
-            () = sleep_until(checkpoint_at) => Woken::Checkpoint,
-            () = sleep_until(retention_at) => Woken::Retention,
+            _ = task.closing.wait_for(|closing| *closing) => WakeReason::Stop,
+            Ok(_) = task.failed.wait_for(|failed| *failed), if !failure_reported => WakeReason::Failed,
+            () = sleep_until(checkpoint_at) => WakeReason::Checkpoint,
+            () = sleep_until(retention_at) => WakeReason::Retention,
         };
         let Some(shared) = task.shared.upgrade() else { return };
         match woken {
-            Woken::Stop => return,
-            Woken::Failed => {
+            WakeReason::Stop => return,
+            WakeReason::Failed => {
                 failure_reported = true;
                 let logs: Vec<_> = shared.logs().values().cloned().collect();
                 logs.iter().for_each(|log| log.notify_failed());
             }
-            Woken::Checkpoint => {
+            WakeReason::Checkpoint => {
                 env.blocking(move || {
                     shared.checkpoint_logs();
                     report("checkpoint", shared.update_checkpoints(true));
@@ -90,7 +90,7 @@ async fn housekeeping<E: Env>(mut task: Housekeeping<E>) {
                 .await;
                 checkpoint_at = env.now() + task.checkpoint_interval;
             }
-            Woken::Retention => {
+            WakeReason::Retention => {
                 let now_ms = env.wall_ms();
                 env.blocking(move || shared.apply_retention(now_ms)).await;
                 retention_at = env.now() + task.retention_interval;

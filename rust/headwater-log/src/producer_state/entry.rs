@@ -120,7 +120,7 @@ impl ProducerEntry {
     }
 
     /// Returns whether the producer could repeat a batch that precedes the stored ones.
-    pub(super) fn lacks_traces(&self) -> bool {
+    pub(super) fn lacks_older_batches(&self) -> bool {
         self.trace_count < TRACES_MAX
             && self.traces().first().is_some_and(|oldest| oldest.first_sequence() > 0)
     }

@@ -54,7 +54,7 @@ pub(crate) struct Producers {
     /// Ended transactions whose marker is not below the high watermark yet: first offset to marker offset.
     unreplicated: BTreeMap<i64, i64>,
     /// Unknown producers whose transaction has not been confirmed yet. Not stored on disk.
-    awaited: BTreeMap<i64, Awaited>,
+    awaited: BTreeMap<i64, ExpectedFirstBatch>,
     /// Wall-clock time for batches that are being added, in ms.
     now_ms: i64,
 }
@@ -64,7 +64,7 @@ pub(crate) struct Producers {
 /// If several batches are in flight, the first may be rejected because the coordinator did not answer, while the
 /// second is confirmed. The second must then not be appended before the first has been retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Awaited {
+struct ExpectedFirstBatch {
     epoch: i16,
     lowest_sequence: i32,
     seen_ms: i64,
@@ -81,13 +81,13 @@ const IDLE_MAX: usize = 1_000_000;
 const _: () =
     assert!(IDLE_MAX * snapshot::ENTRY_SIZE < SNAPSHOT_SIZE_MAX / 2, "a snapshot has room for the others");
 
-impl Awaited {
-    fn with(known: Option<&Awaited>, header: &BatchHeader, now_ms: i64) -> Awaited {
+impl ExpectedFirstBatch {
+    fn with(known: Option<&ExpectedFirstBatch>, header: &BatchHeader, now_ms: i64) -> ExpectedFirstBatch {
         let same = known.filter(|known| known.epoch == header.producer_epoch);
         let lowest_sequence =
             same.map_or(header.base_sequence, |known| known.lowest_sequence.min(header.base_sequence));
         let seen_ms = same.map_or(now_ms, |known| known.seen_ms);
-        Awaited { epoch: header.producer_epoch, lowest_sequence, seen_ms }
+        ExpectedFirstBatch { epoch: header.producer_epoch, lowest_sequence, seen_ms }
     }
 }
 
@@ -149,7 +149,8 @@ impl Producers {
         if let Origin::ClientInTransaction(_) = origin
             && entry.epoch == NO_PRODUCER_EPOCH
         {
-            let awaited = Awaited::with(self.awaited.get(&header.producer_id), header, self.now_ms);
+            let awaited =
+                ExpectedFirstBatch::with(self.awaited.get(&header.producer_id), header, self.now_ms);
             if self.awaited.len() >= AWAITED_MAX {
                 // Has the same effect as a restart.
                 self.awaited.clear();
@@ -294,8 +295,8 @@ impl Producers {
     }
 
     /// Returns whether the log may have batches for [`Producers::recall`].
-    pub(crate) fn lacks_traces(&self) -> bool {
-        self.entries.values().any(ProducerEntry::lacks_traces)
+    pub(crate) fn lacks_older_batches(&self) -> bool {
+        self.entries.values().any(ProducerEntry::lacks_older_batches)
     }
 
     /// Restores an older batch of a producer from the log. Snapshots only have the last one.

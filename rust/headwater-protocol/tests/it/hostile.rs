@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use crate::allocations::peak;
 use crate::cases;
 use crate::entry::Entry;
-use crate::sample_messages::{Dice, Style, declaration, sample_message, unsigned_varint};
+use crate::sample_messages::{Random, Style, declaration, sample_message, unsigned_varint};
 use crate::table::MESSAGES;
 
 /// Decodes a message, and fails if that used more memory than allowed for the frame.
@@ -21,7 +21,7 @@ fn decode_within_limits(entry: &Entry, version: i16, bytes: Vec<u8>) -> Result<(
     Ok(())
 }
 
-fn mutate(bytes: &mut Vec<u8>, dice: &mut Dice) {
+fn mutate(bytes: &mut Vec<u8>, dice: &mut Random) {
     // Lengths that are huge, negative, or unterminated.
     const BAD_LENGTHS: [&[u8]; 7] = [
         &[0x7f, 0xff, 0xff, 0xff],
@@ -55,7 +55,7 @@ proptest! {
 
     #[test]
     fn damaged_messages(seed: u64) {
-        let mut dice = Dice(seed);
+        let mut dice = Random(seed);
         for entry in MESSAGES {
             let declaration = declaration(entry.name);
             for version in entry.versions.0..=entry.versions.1 {
@@ -68,7 +68,7 @@ proptest! {
 
     #[test]
     fn random_bytes(seed: u64) {
-        let mut dice = Dice(seed);
+        let mut dice = Random(seed);
         for entry in MESSAGES {
             for version in entry.versions.0..=entry.versions.1 {
                 let size = dice.below(200);

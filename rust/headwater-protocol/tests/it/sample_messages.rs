@@ -25,9 +25,9 @@ pub(crate) fn declarations() -> impl Iterator<Item = &'static Declaration> {
 
 /// A fast random number generator (splitmix64). A single seed reproduces a test case.
 #[derive(Clone)]
-pub(crate) struct Dice(pub(crate) u64);
+pub(crate) struct Random(pub(crate) u64);
 
-impl Dice {
+impl Random {
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -53,28 +53,28 @@ pub(crate) enum Style {
 
 /// Generates a message of `declaration` in `version`. The same seed yields the same values in both styles.
 pub(crate) fn sample_message(declaration: &Declaration, version: i16, seed: u64, style: Style) -> Vec<u8> {
-    let mut maker = Maker {
+    let mut maker = Generator {
         message: declaration,
         version,
         flexible: declaration.is_flexible(version),
-        dice: Dice(seed),
+        dice: Random(seed),
         // Allow small and large messages, but limit the growth of nested lists.
-        budget: 1 + Dice(seed ^ 1).below(120),
-        extra: (style == Style::UnknownTags).then(|| Dice(seed.rotate_left(7))),
+        budget: 1 + Random(seed ^ 1).below(120),
+        extra: (style == Style::UnknownTags).then(|| Random(seed.rotate_left(7))),
         bytes: Vec::new(),
     };
     maker.structure(&declaration.fields);
     maker.bytes
 }
 
-struct Maker<'a> {
+struct Generator<'a> {
     message: &'a Declaration,
     version: i16,
     flexible: bool,
-    dice: Dice,
+    dice: Random,
     /// Remaining number of list elements.
     budget: usize,
-    extra: Option<Dice>,
+    extra: Option<Random>,
     bytes: Vec<u8>,
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn unsigned_varint(mut value: u64, bytes: &mut Vec<u8>) {
     bytes.push(value as u8);
 }
 
-impl Maker<'_> {
+impl Generator<'_> {
     fn structure(&mut self, fields: &[Field]) {
         let version = self.version;
         let present = |field: &&Field| field.versions.contains(version);

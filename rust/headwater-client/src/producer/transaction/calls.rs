@@ -54,7 +54,7 @@ impl Limit {
 }
 
 /// Returns whether an error comes from the state machine, so that it changes nothing.
-fn is_known(error: &ClientError) -> bool {
+fn is_state_error(error: &ClientError) -> bool {
     matches!(
         error,
         ClientError::Closed
@@ -109,7 +109,7 @@ impl Transactions {
         let failed = self.change(|state| match operation {
             // The transaction ended before the response was processed.
             Operation::Addition(transaction) if transaction != state.transaction() => error,
-            _ if is_known(&error) => error,
+            _ if is_state_error(&error) => error,
             _ if errors::is_fatal(operation, &error) => state.stop(error),
             _ => state.fail(error, needs_new_epoch),
         });

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use headwater_record::TopicPartition;
 
 use crate::error::ClientError;
-use crate::producer::gate::Stamp;
+use crate::producer::gate::TransactionStamp;
 use crate::producer::sealed_batches::Identity;
 
 /// The phases of a transactional producer.
@@ -169,11 +169,11 @@ impl State {
     }
 
     /// Returns the transaction for new records, or the error if they are not accepted.
-    pub(super) fn produce(&self) -> Result<Stamp, ClientError> {
+    pub(super) fn produce(&self) -> Result<TransactionStamp, ClientError> {
         if self.phase != Phase::InTransaction {
             return Err(self.invalid_call("send records"));
         }
-        Ok(Stamp { transaction: self.transaction, identity: self.identity })
+        Ok(TransactionStamp { transaction: self.transaction, identity: self.identity })
     }
 
     /// Notes that these offsets are about to be added to the transaction, and returns its number.

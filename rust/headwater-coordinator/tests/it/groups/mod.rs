@@ -15,11 +15,11 @@ use bytes::Bytes;
 use headwater_coordinator::ReplyToken;
 use headwater_coordinator::groups::*;
 
-use crate::driver::Driven;
+use crate::driver::TestShard;
 
 type Driver = crate::driver::Driver<GroupShard>;
 
-impl Driven for GroupShard {
+impl TestShard for GroupShard {
     type Config = GroupConfig;
 
     fn empty(config: GroupConfig) -> Self {

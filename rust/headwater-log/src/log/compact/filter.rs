@@ -9,7 +9,7 @@ use headwater_record::{
 };
 
 use super::files::CleanedFiles;
-use super::keys::Newest;
+use super::keys::OffsetMap;
 use super::{BATCH_SIZE_MAX, Failure, Scope, for_each_batch};
 use crate::context::Context;
 use crate::descriptors::FileKind;
@@ -25,7 +25,7 @@ const WRITE_SIZE: usize = 256 << 10;
 /// Filters the batches of a log in order, from the log start.
 pub(super) struct SegmentFilter<'a, E: Env> {
     scope: &'a Scope<E>,
-    newest: &'a Newest,
+    newest: &'a OffsetMap,
     now_ms: i64,
     /// Tombstones and markers that are compacted for the first time are kept until this time.
     horizon_ms: i64,
@@ -42,7 +42,7 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
     pub(super) fn new(
         log: &Log<E>,
         scope: &'a Scope<E>,
-        newest: &'a Newest,
+        newest: &'a OffsetMap,
         now_ms: i64,
     ) -> Result<Self, StorageError> {
         Ok(SegmentFilter {

@@ -14,22 +14,22 @@ use crate::error::StorageError;
 use crate::log::Log;
 
 /// The newest offset of each key.
-pub(super) struct Newest {
+pub(super) struct OffsetMap {
     seed: [u8; 16],
     offsets: HashMap<[u64; 2], i64>,
     mapped_to: i64,
 }
 
-impl Newest {
+impl OffsetMap {
     /// Reads the keys of the part that was not compacted yet, up to about `keys_max` keys, but at least one batch.
     pub(super) fn read<E: Env>(
         log: &Log<E>,
         scope: &Scope<E>,
         keys_max: usize,
-    ) -> Result<Newest, StorageError> {
+    ) -> Result<OffsetMap, StorageError> {
         let mut seed = [0; 16];
         log.0.context.env.fill_random(&mut seed);
-        let mut newest = Newest { seed, offsets: HashMap::new(), mapped_to: scope.dirty_from };
+        let mut newest = OffsetMap { seed, offsets: HashMap::new(), mapped_to: scope.dirty_from };
         let mut is_full = false;
         for segment in &scope.segments {
             for_each_batch(log, segment, scope.dirty_from, |_, view, buffer| {

@@ -26,7 +26,7 @@ use std::sync::{Arc, PoisonError};
 use filter::SegmentFilter;
 use headwater_env::Env;
 use headwater_record::{BatchError, BatchHeader, BatchView, DecompressBuffer, FilterError};
-use keys::Newest;
+use keys::OffsetMap;
 
 use super::Log;
 use crate::context::read_failed;
@@ -85,7 +85,7 @@ impl<E: Env> Log<E> {
             return Ok(Compacted::default());
         }
         let generation = self.0.published().generation;
-        let compacted = self.compact_alone(now_ms, keys_max);
+        let compacted = self.compact_locked(now_ms, keys_max);
         if let Err(error) = &compacted {
             // If the log was deleted meanwhile, its missing files are not an error.
             self.check_not_closing()?;
@@ -113,9 +113,9 @@ impl<E: Env> Log<E> {
         }
     }
 
-    fn compact_alone(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
+    fn compact_locked(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
         let Some(scope) = self.compactable(now_ms)? else { return Ok(Compacted::default()) };
-        let newest = Newest::read(self, &scope, keys_max)?;
+        let newest = OffsetMap::read(self, &scope, keys_max)?;
         let mut filter = SegmentFilter::new(self, &scope, &newest, now_ms)?;
         let mut compacted = Compacted::default();
         let is_known = |segment: &&Arc<Segment<E>>| segment.base_offset() < newest.mapped_to();
