@@ -166,7 +166,7 @@ impl Client {
         let connection = self.connection(to, lane).await?;
         let version = connection.version_of::<R>(newest)?;
         let answer = connection.submit(&build(version), version, timeout)?;
-        // A request with a longer timeout than usual, such as a join, is late as soon as any other.
+        // Requests with a long timeout, such as JoinGroup, trigger a metadata refresh as early as other requests.
         let interval = timeout.min(self.config().request_timeout()) / 10;
         Ok(Reply { version, body: self.refresh_while_late(interval, answer).await? })
     }
@@ -377,7 +377,7 @@ impl Client {
             Box::pin(self.refresh_metadata(&[], self.config().request_timeout())).await?;
         }
         match self.metadata().controller {
-            // The next attempt needs the successor of a controller that has failed.
+            // If the controller has failed, the next attempt needs metadata that names the new one.
             Some(node) => self.node_connection(node, lane).await.inspect_err(|_| self.request_refresh()),
             // Every broker of a KRaft cluster forwards controller requests.
             None => self.any_connection(lane).await,

@@ -100,7 +100,7 @@ pub(crate) async fn list(
     while !open.is_empty() {
         let left = deadline.saturating_duration_since(client.runtime().now());
         let asked = tokio::time::timeout_at(deadline, list_once(client, &open, isolation, left)).await;
-        // Keep the error of an earlier round: it says more than this timeout.
+        // Keep the error of an earlier round: it is more informative than this timeout.
         let Ok(answered) = asked else {
             for partition in open.into_keys() {
                 let doing = format!("finding an offset of {partition}");

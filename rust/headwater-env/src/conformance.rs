@@ -114,7 +114,7 @@ pub fn writing<D: Disk>(disk: &D, root: &Path) {
     assert_eq!(content(&file), b"abXYeghi\0\0!", "sync does not change the content");
 }
 
-/// Direct writes are visible through other handles, also if they are not aligned.
+/// Direct writes are visible through other handles, even if they are not aligned.
 pub fn direct_io<D: Disk>(disk: &D, root: &Path) {
     let path = root.join("file");
     let file = write(disk, &path, b"");

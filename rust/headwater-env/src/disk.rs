@@ -44,8 +44,8 @@ pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge) || is_out_of_descriptors(error)
 }
 
-/// Returns whether a file could not be opened because the process (`ulimit -n`) or the machine has too many open
-/// files. A sync that fails like this has not lost anything.
+/// Returns whether a file could not be opened because the process (`ulimit -n`) or the machine has too many open files.
+/// A sync that fails with this error has not lost data.
 pub fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
@@ -153,8 +153,9 @@ pub trait DiskFile: Send + Sync + 'static {
     /// even if a second attempt succeeds. Stop using the file then.
     fn sync(&self) -> io::Result<()>;
 
-    /// Writes a range from the page cache to the disk and waits for it, or does nothing if the system cannot. This makes
-    /// the next [`DiskFile::sync`] shorter, but nothing durable. Treat an error like an error of `sync`.
+    /// Writes a range from the page cache to the disk and waits for it, or does nothing if the system cannot. This
+    /// shortens the next [`DiskFile::sync`], but does not make the data durable. Treat an error like an error of
+    /// `sync`.
     fn write_back(&self, position: u64, length: u64) -> io::Result<()>;
 
     /// Makes writes through this handle bypass the page cache, if the file system supports it. They then wait for the

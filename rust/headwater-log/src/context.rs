@@ -113,7 +113,8 @@ impl<E: Env> Context<E> {
     }
 }
 
-/// Converts a failure to open what is about to change. Like a full disk, a lack of descriptors is temporary.
+/// Converts a failure to open a file or folder before changing it. Like a full disk, a lack of descriptors is
+/// temporary.
 pub(crate) fn open_failed(path: &Path, error: io::Error) -> StorageError {
     if is_full(&error) {
         StorageError::StorageFull { path: path.to_owned(), error: Arc::new(error) }

@@ -23,10 +23,10 @@ use crate::error::StorageError;
 use crate::journal::{Journal, Written};
 use crate::log::{FlushPlan, Log, Moved, Tail};
 
-/// Maximum number of jobs on the blocking pool: files of a directory are synced in parallel. Syncing 16 files took 4.7 ms one by one
-/// and 1.7 ms eight at a time.
+/// Maximum number of jobs on the blocking pool: files of a directory are synced in parallel. Syncing 16 files took
+/// 4.7 ms one by one and 1.7 ms eight at a time.
 const JOBS_MAX: usize = 10;
-/// Bytes after which a round takes no further logs.
+/// A round stops adding logs once it has this many bytes.
 const ROUND_BYTES_MAX: u64 = 4 << 20;
 /// How long to wait before retrying a flush that failed because the disk was full.
 const FULL_RETRY: Duration = Duration::from_secs(1);
@@ -84,7 +84,7 @@ struct Queue<E: Env> {
 
 /// Work for the blocking pool.
 enum Job<E: Env> {
-    /// Rounds until no log is dirty.
+    /// Runs flush rounds until no log is dirty.
     Rounds,
     SyncOne(Log<E>),
     SyncJournaled(Vec<Log<E>>),
@@ -203,7 +203,7 @@ impl<E: Env> Flusher<E> {
             Job::SyncJournaled(logs) => {
                 for log in logs.into_iter().take_while(|_| !self.is_stopping()) {
                     if let Err(error @ StorageError::StorageFull { .. }) = log.sync_files() {
-                        // The periodic checkpoint repeats this. Until then, flushes may have to do without the journal.
+                        // The periodic checkpoint repeats this. Until then, flushes may bypass the journal.
                         tracing::warn!(%error, "failed to sync journaled records");
                     }
                 }

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! - [`Log`] appends, reads, truncates, recovers, deletes and compacts the records of one partition.
-//! - [`LogDir`] opens, creates and deletes logs, writes checkpoints, and makes new records of all logs durable together.
+//! - [`LogDir`] opens, creates and deletes logs, writes checkpoints, and flushes new records of all logs together.
 //! - [`ReadOnlyDir`] reads the directory of a stopped broker without writing to it.
 //! - [`verify`] checks the files of a stopped broker.
 //!

@@ -42,7 +42,7 @@ pub(crate) struct Segment<E: Env> {
     synced: AtomicU64,
     /// The open file while the segment is active or not yet synced.
     pinned: Mutex<Option<Arc<DiskFileOf<E>>>>,
-    /// Whether the files were closed for good, so that readers must not leave them in the descriptor cache.
+    /// Whether the files were closed permanently, so that readers must not leave them in the descriptor cache.
     is_released: AtomicBool,
     indexes: RwLock<Indexes>,
     checked_ranges: Mutex<CheckedRanges>,
@@ -165,8 +165,8 @@ impl<E: Env> Segment<E> {
         Segment::create_as(context, folder, base_offset, "")
     }
 
-    /// Like `create`, but the files have temporary names until [`Segment::move_into_place`], which needs neither space nor
-    /// file descriptors.
+    /// Like `create`, but the files have temporary names until [`Segment::move_into_place`], which needs neither space
+    /// nor file descriptors.
     pub(crate) fn create_temporary(
         context: &Context<E>,
         folder: &Arc<Path>,
@@ -194,8 +194,8 @@ impl<E: Env> Segment<E> {
         Ok(Segment::new(folder, base_offset, 0, 0, Some(file), indexes))
     }
 
-    /// Gives the files of a segment from [`Segment::create_temporary`] their names. After a failure, the data directory is
-    /// offline.
+    /// Gives the files of a segment from [`Segment::create_temporary`] their names. After a failure, the data directory
+    /// is offline.
     pub(crate) fn move_into_place(&self, context: &Context<E>) -> Result<(), StorageError> {
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::Log] {
             let (from, to) = (with_suffix(self.path(kind), TEMPORARY_SUFFIX), self.path(kind));

@@ -24,7 +24,7 @@ impl Admin {
         self.describe(true).await
     }
 
-    /// Removes a broker that does not return. One that is still running stops.
+    /// Unregisters a broker that is permanently gone. If the broker is still running, it stops.
     pub async fn unregister_broker(&self, node_id: i32) -> Result<(), ClientError> {
         let doing = || format!("removing broker {node_id}");
         let attempt = || async {

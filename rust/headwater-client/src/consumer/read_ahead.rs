@@ -78,7 +78,7 @@ pub struct ReadAhead<F: RecordFormat> {
 
 struct State<F: RecordFormat> {
     buffer: Buffer<F::Record>,
-    /// Where the records begin that the last call returned, unless they are in `buffer`.
+    /// The first offsets of the records that the last call returned, unless they are in `buffer`.
     last_returned: FirstOffsets,
     /// The offsets that the application has committed.
     committed: HashMap<TopicPartition, i64>,
@@ -310,7 +310,7 @@ impl<F: RecordFormat> ReadAhead<F> {
             let mut state = self.state();
             let mut unprocessed = std::mem::take(&mut state.last_returned);
             for (partition, offset) in &mut unprocessed.0 {
-                // After a seek back, the commit was about earlier reads of these records.
+                // Ignore a commit beyond the current position: it was made before a seek back.
                 let is_current =
                     |committed: &&i64| positions.get(partition).is_some_and(|at| **committed <= at.offset);
                 let committed = state.committed.get(partition).filter(is_current);

@@ -93,7 +93,7 @@ impl Session {
         self.sent.clear();
     }
 
-    /// Handles that the broker no longer has the session.
+    /// Forgets the session because the broker no longer has it.
     pub(super) fn unknown(&mut self) {
         self.id = 0;
         self.reset();

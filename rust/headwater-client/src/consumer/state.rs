@@ -425,7 +425,8 @@ impl State {
         partition.go_to(position);
         partition.fetch_end = fetch_end;
         if let Position::At(offset) = position {
-            // The records before a later position may still be processed. The next poll commits them.
+            // After a forward seek, the application may still be processing earlier records. They only become
+            // committable with the next poll.
             let before = committable.filter(|committable| committable.offset < offset);
             partition.committable = before.or(Some(OffsetAndEpoch { offset, leader_epoch: None }));
         }

@@ -349,7 +349,7 @@ fn a_truncated_log_only_moves_later_positions_back() {
     }
 }
 
-/// The broker would object to the later epoch in every fetch, and the consumer would never move on.
+/// With the later epoch, every fetch would report a divergence, and the consumer would make no progress.
 #[test]
 fn no_position_keeps_an_epoch_that_the_log_does_not_have() {
     let name = TopicPartition::new("t", 0);

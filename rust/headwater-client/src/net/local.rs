@@ -1,5 +1,5 @@
-//! Reads responses from a local socket. A response consists of bytes and of ranges of files that the broker lends, in
-//! the format of [`headwater_protocol::local_response`].
+//! Reads responses from a local socket. A response consists of bytes and of ranges of files whose descriptors the
+//! broker sends, in the format of [`headwater_protocol::local_response`].
 //!
 //! The result is the same frame that TCP would deliver. Every error in a response, including an unreadable file, is
 //! `InvalidData`; the pool then uses TCP for a while.
@@ -15,7 +15,7 @@ use headwater_record::Recycler;
 
 use super::transport::{LARGE_BYTES, RESERVE_BYTES_MAX, frame_length};
 
-/// Bytes per read; responses whose records are lent are small.
+/// Bytes per read; responses are small if their records arrive as file ranges.
 const READ_BYTES: usize = 16 * 1024;
 /// Maximum number of received files that are not read yet. Each part consumes its file before the next part is parsed.
 const FILES_MAX: usize = 1024;

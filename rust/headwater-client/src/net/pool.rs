@@ -27,8 +27,8 @@ const LOCAL_SETUP_MAX: Duration = Duration::from_secs(1);
 /// How long to use TCP after a local socket failed or sent invalid data.
 const LOCAL_PAUSE: Duration = Duration::from_secs(60);
 
-/// Requests of different lanes use separate connections. Responses arrive in order, so a long poll would delay all
-/// others.
+/// A class of requests that has its own connection to each broker. Responses arrive in order, so a long poll would
+/// delay all others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     /// All other requests.

@@ -1,4 +1,4 @@
-//! Transports of a connection: TCP with length-prefixed frames, a local socket whose responses may contain lent files,
+//! Transports of a connection: TCP with length-prefixed frames, a local socket whose responses may contain file ranges,
 //! and in-memory frames.
 
 use std::io::{self, IoSlice};

@@ -22,9 +22,9 @@ pub struct GroupConfig {
 /// The maximum size of the records for one commit, in bytes. The coordinator holds them in memory.
 pub(crate) const COMMIT_BYTES_MAX: usize = 16 << 20;
 
-/// The most that a member can send with a join, in bytes: the names of its protocols, and its metadata for each. Stays
-/// in memory until the member leaves or its session expires. The log accepts less than this, 1 MiB by default, for the
-/// whole group.
+/// The maximum size of a member's protocol names and metadata in a JoinGroup request, in bytes. They stay in memory
+/// until the member leaves or its session expires. The log accepts less than this, 1 MiB by default, for the whole
+/// group.
 pub const MEMBER_METADATA_BYTES_MAX: usize = 4 << 20;
 
 /// How long a new member may wait for the rebalance to end before it is removed.

@@ -65,7 +65,7 @@ impl GroupShard {
             size_of_val(name) + name.len() + size_of_val(metadata) + metadata.len()
         };
         if request.protocols.iter().map(size).sum::<usize>() > MEMBER_METADATA_BYTES_MAX {
-            // As in Kafka if the group does not fit into its log.
+            // Kafka returns the same error if the group's record is too large for the log.
             return Err(GroupError::UnknownServerError);
         }
         Ok(())
@@ -172,7 +172,8 @@ impl Step<'_> {
         }
     }
 
-    /// A static member joins without its member id: it replaces its former self, and the old member id is fenced.
+    /// A static member joins without its member id: it replaces the member with the same instance id, and the old
+    /// member id is fenced.
     fn replace_static_member(
         &mut self,
         token: ReplyToken,

@@ -111,7 +111,7 @@ impl TransactionVersion {
     }
 }
 
-/// Requests whether a partition is in the open transaction of a producer.
+/// Asks whether a partition is in the open transaction of a producer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct VerifyRequest {
     /// The transactional id.

@@ -461,7 +461,7 @@ fn a_timeout_is_retried_when_its_record_was_not_written() {
     let producer = driver.init(None).expect("a producer");
     driver.add(producer, &[0], V1).expect("added");
     driver.now += 60_000;
-    // A log that is full does not even take it to be replayed.
+    // Drop the decision without replaying its record, as happens when the log is full.
     drop(driver.shard.on_time(driver.now));
     driver.shard.check().expect("a valid shard");
     driver.advance(1_000);

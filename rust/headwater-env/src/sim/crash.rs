@@ -5,7 +5,7 @@
 //! | a write | lost, complete, a prefix, some of its 512-byte sectors, or only the new length, filled with zeros |
 //! | several writes | each independently, so a later one may survive without an earlier one |
 //! | a truncation | kept, or lost together with all later changes of the file (lengths are journalled in order) |
-//! | a name change | kept or lost independently; renames are atomic, and only kept with earlier renames of the same file |
+//! | a name change | kept or lost independently; renames are atomic, and only kept with earlier ones of that file |
 
 use std::collections::BTreeSet;
 

@@ -13,7 +13,7 @@ pub fn current_machine() -> Option<SimEnv> {
     MACHINE.with_borrow(Clone::clone)
 }
 
-/// Runs `work` as part of a task of `machine`. Nests.
+/// Runs `work` as part of a task of `machine`. Calls can be nested.
 pub(super) fn within<T>(machine: &SimEnv, work: impl FnOnce() -> T) -> T {
     let _outer = RestoreOnDrop(MACHINE.replace(Some(machine.clone())));
     work()

@@ -268,7 +268,7 @@ impl DiskFile for SimFile {
     }
 
     fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
-        // A power failure already keeps any part of the data that is not synced.
+        // Nothing to simulate: any part of the unsynced data may already survive a power failure.
         self.disk.world().map(drop)
     }
 

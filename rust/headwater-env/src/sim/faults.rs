@@ -90,7 +90,7 @@ const MUTATIONS: [Operation; 9] = [
 pub struct Fault {
     operation: Operation,
     kind: io::ErrorKind,
-    /// The code of an error that has no kind.
+    /// The OS error code, for errors that have no `ErrorKind`.
     code: Option<i32>,
     path_part: Option<String>,
     /// Number of matching calls that still succeed.

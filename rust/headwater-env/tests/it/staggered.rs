@@ -23,7 +23,7 @@ async fn attempt(peer: Peer) -> Result<u32, &'static str> {
     }
 }
 
-/// Returns the result, and how often the patience with a peer ended.
+/// Returns the result, and the elapsed time in multiples of the delay between attempts.
 async fn first(peers: &[Peer]) -> (Result<u32, &'static str>, u128) {
     let began = Instant::now();
     let result = first_success(peers.iter().copied(), PATIENCE, "no peers", attempt).await;

@@ -166,7 +166,7 @@ impl<'a, W: World> Run<'a, W> {
             53..57 => self.send_again(now_ms),
             57..61 => self.log().flush().map(|_| ()),
             61..65 => {
-                // The flusher and other tasks only run while this one waits. Let them get some way, but not to the end.
+                // The flusher and other tasks only run while this one waits. Let them do part of their work.
                 for _ in 0..self.random.below(16) {
                     tokio::task::yield_now().await;
                 }
@@ -434,7 +434,7 @@ impl<'a, W: World> Run<'a, W> {
         self.settle();
     }
 
-    /// Starts, and crashes in the middle of it.
+    /// Crashes during startup.
     async fn interrupt_start(&mut self) {
         self.world.crash_after(1 + self.random.below(30));
         self.try_open_directory().await.ok();

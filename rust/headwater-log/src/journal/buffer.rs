@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 
 use headwater_env::DIRECT_BLOCK_BYTES;
 
-/// More memory than this is not kept between two writes.
+/// Largest allocation that is kept for the next write, in bytes.
 const KEPT_BYTES_MAX: usize = 2 << 20;
 
 /// A growing buffer whose address is aligned for direct I/O. Unlike a `Vec`, it reuses memory without zeroing it.

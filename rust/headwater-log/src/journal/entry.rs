@@ -5,8 +5,8 @@
 //!           └─────────────────────────────── covered by the CRC-32C ──────────────────────────────────────────────┘
 //! ```
 //!
-//! Numbers are big-endian; `length` counts the bytes after it. The file number distinguishes entries from what an
-//! earlier use of the same disk space has left. The first invalid entry ends the file.
+//! Numbers are big-endian; `length` counts the bytes after it. The file number distinguishes current entries from stale
+//! data in reused disk space. The first invalid entry ends the file.
 
 use std::ops::Range;
 

@@ -8,12 +8,12 @@
 //! ```
 //!
 //! Without it, each round of flushes needs an fsync per partition, and file systems commit their own journal for each.
-//! With six partitions and batches of 16 KiB, this took eight times as much CPU time. Writes use direct I/O where possible,
-//! and are padded to whole blocks for it.
+//! With six partitions and batches of 16 KiB, this took eight times as much CPU time. Writes use direct I/O where
+//! possible, and are padded to whole blocks for it.
 //!
-//! Segments remain the only place that is read. An entry is needed until the segment's file is synced up to its end:
-//! until the log's recovery point passes it. Before a segment changes in any other way than by appending, its entries
-//! must be discarded ([`Journal::discard`]), because restoring them would undo the change.
+//! Only recovery reads the journal. An entry is needed until its bytes are synced in the segment's file, that is, until
+//! the log's recovery point passes it. Before a segment changes in any other way than by appending, its entries must be
+//! discarded ([`Journal::discard`]), because restoring them would undo the change.
 
 mod buffer;
 mod entry;
@@ -94,7 +94,7 @@ impl<E: Env> JournalFile<E> {
 
 /// The result of [`Journal::write`].
 pub(crate) enum Written<E: Env> {
-    /// The bytes are durable. A file is full: it can be reused once the files of these logs are synced.
+    /// The bytes are durable. If a journal file became full, `to_sync` lists the logs to sync before it can be reused.
     Durable { to_sync: Vec<Log<E>> },
     /// Nothing was written, because no file can be reused yet. Sync the files of the logs instead.
     Busy,
@@ -102,7 +102,8 @@ pub(crate) enum Written<E: Env> {
 
 impl<E: Env> Journal<E> {
     pub(crate) fn new(context: Context<E>, directory: &Path, file_bytes: u64) -> Journal<E> {
-        // A new file can show old content of the disk after a power failure. The clock makes its number unique.
+        // After a power failure, a new file can contain stale disk blocks. File numbers start at the current time, so
+        // that stale entries do not match.
         let next_number = context.env.wall_ms().unsigned_abs();
         let files = Files { files: VecDeque::new(), next_number, buffer: AlignedBuffer::default() };
         Journal { context, directory: directory.to_owned(), file_bytes, files: Mutex::new(files) }

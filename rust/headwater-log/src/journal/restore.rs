@@ -54,7 +54,7 @@ pub(crate) fn read_patches<D: Disk>(disk: &D, directory: &Path) -> io::Result<Ve
             }
         }
     }
-    // A name that is not that of a partition could lead out of the directory.
+    // Accept only partition names, to prevent path traversal.
     let is_partition =
         |folder: &str| !folder.contains('/') && TopicPartition::from_folder_name(folder).is_some();
     let patches = found.into_iter().filter(|((folder, _), _)| is_partition(folder));
@@ -82,7 +82,7 @@ impl SegmentPatch {
         file.sync()
     }
 
-    /// Writes the bytes that a reader would miss. A complete segment can be read without permission to change it.
+    /// Writes the bytes that a reader would miss. Needs no write permission if the segment is complete.
     fn apply_missing<D: Disk>(&self, disk: &D) -> io::Result<()> {
         let Some(file) = self.open(disk, OpenMode::Read)? else { return Ok(()) };
         let mut present = Vec::new();

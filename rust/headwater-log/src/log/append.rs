@@ -147,7 +147,7 @@ impl<E: Env> Log<E> {
         outcome?.ok_or_else(|| incomplete().into())
     }
 
-    /// Appends the batches and adds their number to `batch_count`, also if a later one fails.
+    /// Appends the batches and adds their number to `batch_count`, even if a later one fails.
     fn append_groups(&self, fetched: &[u8], batch_count: &mut u64) -> Result<Option<Appended>, AppendError> {
         let config = self.0.config.load();
         let mut rest = fetched;
@@ -246,7 +246,7 @@ impl<E: Env> Log<E> {
 
     fn after_append(&self, batch_count: u64) {
         self.0.unflushed_batches.fetch_add(batch_count, Ordering::Relaxed);
-        // Not the configuration from before the append: if it has changed since, nothing else would flush the record.
+        // Read the configuration again: if flushing was enabled during the append, nothing else would flush the record.
         if self.config().flush {
             self.0.wake_flusher(self);
         }

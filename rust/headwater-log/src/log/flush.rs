@@ -6,8 +6,8 @@
 //!                     ──► flushed = recovery point = end
 //! ```
 //!
-//! The recovery point only advances past a segment once the files and their directory entries are synced. A failed fsync
-//! takes the directory offline and is never retried.
+//! The recovery point only advances past a segment once the files and their directory entries are synced. A failed
+//! fsync takes the directory offline and is never retried.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -35,7 +35,7 @@ const REWRITTEN_BYTES: usize = 1 << 20;
 
 /// How to make the new records of a log durable.
 pub(crate) enum FlushPlan<E: Env> {
-    /// There are none.
+    /// There are no new records.
     Nothing,
     /// Only the end of its active segment is not durable: write it to the journal.
     Tail(Tail<E>),
@@ -124,11 +124,11 @@ impl<E: Env> Log<E> {
         Ok(FlushPlan::Tail(Tail { log: self.clone(), segment, file, range, end }))
     }
 
-    /// Flushes as much as the configuration requires. Without `headwater.flush` these are the sealed segments, which moves
-    /// the recovery point to the start of the active one.
+    /// Flushes as much as the configuration requires. Without `headwater.flush` these are the sealed segments, which
+    /// moves the recovery point to the start of the active one.
     ///
-    /// If the disk is full, the log waits for space until a retry of the flusher succeeds. Other flushes must not cause that
-    /// state: they are not retried, and a waiting follower appends nothing that would start another flush.
+    /// If the disk is full, the log waits for space until a retry of the flusher succeeds. Other flushes must not cause
+    /// that state: they are not retried, and a waiting follower appends nothing that would start another flush.
     pub(crate) fn flush_as_configured(&self) -> Result<i64, StorageError> {
         let _alone = self.0.lock_flushing();
         self.0.check_open()?;
@@ -141,8 +141,8 @@ impl<E: Env> Log<E> {
         outcome
     }
 
-    /// Writes the data that is not synced again, unchanged. Otherwise an fsync would ignore what an earlier one has failed to
-    /// write.
+    /// Rewrites the unsynced data to mark its pages dirty. Otherwise the next fsync would skip pages that an earlier
+    /// fsync failed to write.
     pub(crate) fn rewrite_unsynced(&self) -> Result<(), StorageError> {
         let segments = {
             let state = self.0.state();
@@ -220,7 +220,8 @@ impl<E: Env> Log<E> {
         }
     }
 
-    /// Counts the appended batches as flushed. Called under the state lock, so that these are the batches below the end.
+    /// Counts the appended batches as flushed. Called under the state lock, so that these are the batches below the
+    /// end.
     fn count_flushed_batches(&self) {
         let batches = self.0.unflushed_batches.swap(0, Ordering::Relaxed);
         Counters::add(&self.0.context.counters.batches, batches);
@@ -273,7 +274,7 @@ impl<E: Env> Log<E> {
         let indexed = self.checkpoint_indexes();
         let published = self.0.published();
         if published.synced < published.flushed {
-            // Also if the indexes could not be written because the disk is full.
+            // Sync even if the indexes could not be written because the disk is full.
             self.sync_files()?;
         }
         indexed

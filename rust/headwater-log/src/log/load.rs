@@ -38,7 +38,7 @@ use crate::types::{Cut, RecoveryReport};
 pub(crate) const SNAPSHOT_SIZE_MAX: usize = 256 << 20;
 /// How many bytes before a snapshot's offset are searched in one step for older batches of the producers.
 const RECALL_BYTES: u64 = 1 << 20;
-/// The search takes no further step after this many steps or batches. Retries only concern the newest batches.
+/// The search stops after this many steps or batches. Producers only retry their newest batches.
 const RECALL_STEPS_MAX: usize = 16;
 const RECALL_BATCHES_MAX: usize = 256;
 

@@ -65,8 +65,8 @@ pub(crate) struct Inner<E: Env> {
     published: Mutex<Published>,
     /// Allows one flush, truncation, checkpoint or close at a time.
     flushing: Mutex<()>,
-    /// Allows one compaction at a time. The value is whether one found damage; then no other is started. Locked before
-    /// all others.
+    /// Allows one compaction at a time. The value becomes `true` when a pass finds damage, which disables compaction.
+    /// Take this lock before all others.
     compacting: Mutex<bool>,
     /// The log has been compacted below this offset. The next compaction reads keys from here.
     cleaned: AtomicI64,

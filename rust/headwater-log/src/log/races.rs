@@ -1,4 +1,4 @@
-//! Tests of operations that overlap in time. Each calls the parts of one operation with another in between.
+//! Tests of operations that overlap in time. Each test runs one operation between two steps of another.
 
 use std::path::Path;
 use std::sync::Arc;

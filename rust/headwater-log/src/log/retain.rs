@@ -197,7 +197,7 @@ impl<E: Env> Log<E> {
             } else if indexes.max_timestamp >= 0 {
                 break;
             }
-            // Without timestamps, for example after compaction has emptied it, a segment only has the age of this
+            // Without timestamps, for example after compaction has emptied it, a segment's age restarts with the
             // process. It is deleted together with the next one that has expired.
         }
         (count, (count == segments.len()).then_some(published.log_end))

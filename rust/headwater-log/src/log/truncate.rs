@@ -54,7 +54,8 @@ impl<E: Env> Log<E> {
         let alone = self.0.lock_flushing();
         self.0.check_open()?;
         if offset < self.log_end() {
-            // The journal would restore what is removed here, so it must not be needed for the rest.
+            // Recovery would restore the truncated records from the journal. Sync the segments, so that all journal
+            // entries of this log can be discarded.
             self.flush_work(true)?;
             self.0.discard_journal(i64::MAX)?;
         }
@@ -138,7 +139,7 @@ impl<E: Env> Log<E> {
         let ordered = offset < before.log_end;
         if ordered {
             let first_base = self.0.segments.load().first().map_or(0, |segment| segment.base_offset());
-            // Together with the log start: a log without segments begins there.
+            // Lower the log start, too: if a crash leaves no segments, the log begins there.
             self.0.published_mut().log_start = before.log_start.min(offset);
             self.lower_recovery_point(offset.min(first_base), || Ok(()))
                 .inspect_err(|_| self.0.published_mut().log_start = before.log_start)?;
@@ -205,7 +206,7 @@ impl<E: Env> Log<E> {
         let Restored { producers, snapshot_offset: from } = &mut restored;
         let now_ms = context.env.wall_ms();
         producers.set_now(now_ms);
-        // Sets the arrival times. None is removed here, because the time of their last batch is not known.
+        // Only sets the arrival times. No producer expires here, because it is unknown when its last batch arrived.
         producers.remove_expired_in_snapshot(now_ms, i64::MAX, end);
         if let Err(error) = restore_recent_batches(context, segments, *from, producers) {
             tracing::warn!(partition = %self.0.identity.topic_partition(), %error, "cannot detect repeats of older producer batches");

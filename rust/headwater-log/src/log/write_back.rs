@@ -9,7 +9,7 @@ use crate::context::Counters;
 use crate::descriptors::FileKind;
 use crate::error::StorageError;
 
-/// Bytes that are sent to the disk at once. Writes of the journal, and with them all producers, wait behind each piece.
+/// Bytes per write-back call. Journal writes queue behind each piece on the disk, so larger pieces delay producers.
 const PIECE_BYTES: u64 = 512 << 10;
 
 impl<E: Env> Log<E> {

@@ -130,7 +130,7 @@ impl<E: Env> LogDir<E> {
         }
         let this = self.clone();
         shared.env.blocking(move || this.finish_loading()).await?;
-        // The flusher retries what a full disk prevented in `open_one`.
+        // The flusher retries flushes that failed in `open_one` because the disk was full.
         loaded
             .logs
             .iter()
@@ -140,7 +140,7 @@ impl<E: Env> LogDir<E> {
         Ok(loaded)
     }
 
-    /// Writes to the segments what only the journal has, and removes the journal.
+    /// Copies the journaled records to their segments, and removes the journal.
     async fn restore_journal(&self) -> Result<(), StorageError> {
         let shared = Arc::clone(&self.0);
         let read = move || {

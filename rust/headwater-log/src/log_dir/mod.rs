@@ -309,7 +309,8 @@ impl<E: Env> LogDir<E> {
         shared.journal.discard(&partition, i64::MAX)?;
         let opened = Log::open_in(shared.context(), &folder, identity, config, OpenHints::default());
         if opened.is_err() {
-            // The next attempt must not find an incomplete folder. If this fails, too, it reports the folder.
+            // The next attempt must not find an incomplete folder. If the removal fails, too, that attempt reports that
+            // the folder exists.
             let _ = self.delete_log(&partition);
         }
         let (log, _) = opened?;
@@ -336,13 +337,14 @@ impl<E: Env> LogDir<E> {
     /// [`StorageError`].
     pub fn set_aside(&self, partition: &TopicPartition) -> Result<Option<PathBuf>, StorageError> {
         if let Some(log) = self.log(partition) {
-            // The journal does not follow a renamed folder.
+            // Journal entries refer to the folder by name, so they cannot be restored after the rename.
             log.flush()?;
         }
         self.0.move_folder(partition, "stray")
     }
 
-    /// Writes all checkpoints, and what shortens the next recovery. Blocking. Also runs periodically.
+    /// Writes all checkpoints, and the indexes and snapshots that shorten the next recovery. Blocking. Also runs
+    /// periodically.
     ///
     /// # Errors
     /// [`StorageError`].
@@ -427,7 +429,8 @@ impl<E: Env> Shared<E> {
         }
     }
 
-    /// Durably writes the current recovery points and log starts. Of each log, only the lock of its offsets is taken.
+    /// Durably writes the current recovery points and log starts. Takes no lock of a log except the one for its
+    /// published offsets.
     pub(crate) fn write_checkpoints(&self) -> Result<(), StorageError> {
         self.update_checkpoints(false)
     }

@@ -152,7 +152,7 @@ impl Producers {
             let awaited =
                 ExpectedFirstBatch::with(self.awaited.get(&header.producer_id), header, self.now_ms);
             if self.awaited.len() >= AWAITED_MAX {
-                // Has the same effect as a restart.
+                // A broker restart also drops these entries.
                 self.awaited.clear();
             }
             self.awaited.insert(header.producer_id, awaited);

@@ -234,7 +234,7 @@ impl Member {
             }
             request
         };
-        // Not on the lane of the group, where a join may be waiting.
+        // Avoid the group's connection, which a pending JoinGroup may block.
         let to = Destination::Group(self.group.clone());
         let left = self.shared.client.call(&to, Lane::General, i16::MAX, LEAVE_TIMEOUT, build).await;
         if let Err(error) = left {

@@ -53,7 +53,7 @@ impl Limit {
     }
 }
 
-/// Returns whether an error comes from the state machine, so that it changes nothing.
+/// Returns whether an error only reports the producer's current state. Such errors cause no transition.
 fn is_state_error(error: &ClientError) -> bool {
     matches!(
         error,

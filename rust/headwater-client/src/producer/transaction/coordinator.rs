@@ -29,7 +29,7 @@ use crate::offsets::{GroupMetadata, OffsetAndMetadata, by_topic};
 use crate::producer::sealed_batches::Identity;
 
 const INIT_PRODUCER_ID_VERSION_MAX: i16 = 5;
-/// Later ones are for brokers.
+/// The newest AddPartitionsToTxn version for clients. Only brokers send later versions.
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 const ADD_OFFSETS_VERSION_MAX: i16 = 4;
 /// The first request versions that use the second version of transactions.

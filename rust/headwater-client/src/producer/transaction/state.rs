@@ -246,7 +246,7 @@ impl State {
         Ok(None)
     }
 
-    /// Handles that the coordinator has ended the transaction and assigned the identity for the next one.
+    /// Marks the transaction as ended, and stores the identity that the coordinator assigned for the next one.
     pub(super) fn ended(&mut self, next: Identity) {
         self.registered = Registered::No;
         self.needs_new_epoch &= next == self.identity;

@@ -94,10 +94,10 @@ impl<E: Env> Log<E> {
         compacted
     }
 
-    /// Returns whether an error means that the log is damaged. A segment that was truncated since `generation`, while
-    /// it was read, only looks like it.
+    /// Returns whether an error means that the log is damaged. Returns `false` if the log was truncated since
+    /// `generation`, because a concurrent truncation causes the same errors.
     pub(super) fn is_damage(&self, error: &StorageError, generation: u64) -> bool {
-        // Waits for the end of a truncation, which publishes its generation after the first change.
+        // Wait for a running truncation: it starts changing the log before it publishes the new generation.
         let _alone = self.0.lock_flushing();
         matches!(error, StorageError::Damaged(_)) && self.0.published().generation == generation
     }

@@ -261,7 +261,7 @@ impl Member {
             // first.
             drop(state.push_event(RebalanceKind::Assigned, &added));
         }
-        // Notices whether a topic is recreated from now on.
+        // Fetch the current topic ids, to detect if a topic is recreated later.
         self.shared.client.request_refresh();
         self.shared.wake_fetcher.notify_one();
         self.shared.changed.notify_waiters();
