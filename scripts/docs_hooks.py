@@ -74,7 +74,7 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
             relative = os.path.relpath(uri, PurePosixPath(here).parent)
             return f"{link['image']}[{link['text']}]({relative}{anchor})"
         if not (ROOT / path).exists():
-            log.warning("%s: the link to %s leads nowhere", source, target)
+            log.warning("%s: broken link to %s", source, target)
         if config.repo_url:
             return f"[{link['text']}]({config.repo_url.rstrip('/')}/blob/main/{path})"
         return link["text"] if path.rstrip("/") in link["text"] else f"{link['text']} (`{path}`)"
@@ -118,7 +118,7 @@ def protocol_versions() -> str:
     numbers = dict(found for schema in schemas for found in re.findall(r"^api (\w+) key (\d+)", schema.read_text()))
     rows = re.findall(r"^ +(\w+) +(\d+)\.\.=(\d+) +=> ", table, re.MULTILINE)
     if not rows:
-        log.warning("no APIs found; did the broker's table change its form?")
+        log.warning("no APIs found; did the format of the broker's API table change?")
     lines = [f"| {name} | {numbers.get(name, '')} | {first} | {last} |" for name, first, last in rows if name != "Peer"]
     return "\n".join(["| API | key | first version | last version |", "|---|---|---|---|", *lines])
 

@@ -48,7 +48,7 @@ def values(target: Target, topic: str, count: int, **settings: Any) -> list[Any]
 def test_unsupported_security_settings_are_rejected(
     client: Callable[..., Any], name: str, value: Any, broker: headwater.Broker
 ) -> None:
-    with pytest.raises(errors.KafkaConfigurationError, match=f"{name}=.* has no .* yet"):
+    with pytest.raises(errors.KafkaConfigurationError, match=f"{name}=.* does not support .* yet"):
         client(bootstrap_servers=broker, **{name: value})
 
 
@@ -70,7 +70,7 @@ def test_harmless_settings_are_ignored(client: Callable[..., Any], target: Targe
 def test_unsupported_calls_are_named(call: str, broker: headwater.Broker) -> None:
     with (
         KafkaAdminClient(bootstrap_servers=broker) as admin,
-        pytest.raises(errors.NotInHeadwaterError, match=f"headwater.kafka has no {call}"),
+        pytest.raises(errors.NotInHeadwaterError, match=f"headwater.kafka does not support {call}"),
     ):
         getattr(admin, call)("any", arguments=True)
     assert issubclass(errors.NotInHeadwaterError, NotImplementedError)
@@ -262,7 +262,7 @@ def test_a_forked_child_does_not_affect_the_parents_producer(broker: headwater.B
         f"producer.close()\n"
         f"assert future.succeeded()\n"
     )
-    assert "made before the process forked" in said
+    assert "created before the process forked" in said
     assert values(broker, topic, 1) == [b"v"]
 
 

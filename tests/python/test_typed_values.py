@@ -361,7 +361,7 @@ def test_only_selected_fields_are_decoded(broker: headwater.Broker, target: Targ
         pa.table(headwater.scan(topic, target, columns=["a"], **options))
     errors = pa.table(headwater.scan(topic, target, columns=["value_error"], bad_rows="column", **options))
     assert [bool(error) for error in errors.column("value_error").to_pylist()] == [True, True, True]
-    with pytest.raises(headwater.MisuseError, match=r"unknown column `c`; expected some of key, a, b, topic"):
+    with pytest.raises(headwater.MisuseError, match=r"unknown column `c`; available columns: key, a, b, topic"):
         headwater.scan(topic, target, columns=["c"], **options)
 
 

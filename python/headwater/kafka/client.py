@@ -74,7 +74,7 @@ the buffer sizes, client_dns_lookup, receive_message_max_bytes, metrics_num_samp
 _UNSUPPORTED = {
     "proxy_url": "proxies",
     "socks5_proxy": "proxies",
-    "kafka_client": "another network client",
+    "kafka_client": "custom network clients",
     "metric_reporters": "metric reporters",
 }
 
@@ -100,7 +100,8 @@ class Client:
             what = "encrypted or authenticated connections" if is_about_security else _UNSUPPORTED.get(name)
             if what is not None and self.config[name] != default:
                 raise errors.KafkaConfigurationError(
-                    f"{name}={self.config[name]!r}: headwater.kafka has no {what} yet; leave {name} at {default!r}"
+                    f"{name}={self.config[name]!r}: headwater.kafka does not support {what} yet; "
+                    f"leave {name} at {default!r}"
                 )
 
     def _connect(self, target: Broker | str) -> None:
@@ -229,10 +230,10 @@ def check_topic_name(topic: object) -> None:
     if not isinstance(topic, str):
         raise TypeError(f"a topic name must be a str, got {type(topic).__name__}")
     if topic in (".", "..") or not re.fullmatch(r"[a-zA-Z0-9._-]{1,249}", topic):
-        allowed = "1 to 249 letters, digits, '.', '_' and '-', and is not '.' or '..'"
-        raise ValueError(f"a topic name has {allowed}, got {topic!r}")
+        allowed = "1 to 249 letters, digits, '.', '_' or '-', and must not be '.' or '..'"
+        raise ValueError(f"a topic name must consist of {allowed}, got {topic!r}")
 
 
 def not_in_headwater(what: str, instead: str = "") -> NoReturn:
     """Raises `NotInHeadwaterError` for a feature of kafka-python, with a hint what to do `instead`."""
-    raise errors.NotInHeadwaterError(f"headwater.kafka has no {what}{f'; {instead}' if instead else ''}")
+    raise errors.NotInHeadwaterError(f"headwater.kafka does not support {what}{f'; {instead}' if instead else ''}")

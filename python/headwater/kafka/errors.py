@@ -50,7 +50,7 @@ class CommitFailedError(KafkaError):
     """The commit was rejected: the group has rebalanced and this member's partitions belong to others."""
 
     def __init__(self, *args: object) -> None:
-        super().__init__(*(args or ("the commit came too late: the group has rebalanced without this member",)))
+        super().__init__(*(args or ("the commit was rejected: the group has rebalanced without this member",)))
 
 
 class KafkaProtocolError(KafkaError):

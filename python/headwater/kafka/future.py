@@ -62,7 +62,7 @@ class Future(Generic[T]):
         """Sets the exception."""
         exception = e() if isinstance(e, type) else e
         if not isinstance(exception, BaseException):
-            raise TypeError(f"a future fails with an exception, got {type(exception).__name__}")
+            raise TypeError(f"failure() expects an exception, got {type(exception).__name__}")
         return self._set(None, exception)
 
     def _set(self, value: T | None, exception: BaseException | None) -> Self:

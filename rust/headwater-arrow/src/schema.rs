@@ -341,7 +341,7 @@ impl Projection {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProjectionError {
     /// There is no such column.
-    #[error("unknown column `{name}`; expected some of {expected}")]
+    #[error("unknown column `{name}`; available columns: {expected}")]
     Unknown {
         /// The requested name.
         name: String,

@@ -122,7 +122,9 @@ fn hint(error: &ClientError) -> Option<&'static str> {
                 "`headwater topic list` shows the topics, `headwater topic create` creates one"
             }
             ErrorCode::TopicAlreadyExists => "`--if-not-exists` accepts topics that already exist",
-            ErrorCode::InvalidReplicationFactor => "a topic can have as many replicas as there are brokers",
+            ErrorCode::InvalidReplicationFactor => {
+                "the replication factor must not exceed the number of brokers"
+            }
             ErrorCode::NonEmptyGroup => "stop its members first; `headwater group describe` shows them",
             ErrorCode::GroupIdNotFound => "`headwater group list` shows the groups",
             ErrorCode::MessageTooLarge => {

@@ -195,7 +195,9 @@ class ConfigAdmin(Client):
                 try:
                     node = int(name)
                 except ValueError:
-                    raise ValueError(f"a broker is named by its node id, got {resource.name!r}") from None
+                    raise ValueError(
+                        f"the name of a broker resource must be a node id, got {resource.name!r}"
+                    ) from None
                 return partial(admin.describe_broker_config, node), partial(admin.alter_broker_config, node=node)
             case other:
                 not_in_headwater(f"settings of a {other.name.lower()}")

@@ -90,7 +90,7 @@ class TopicAdmin(Client):
             `{"topics": [{name, topic_id, error_code, error_message, num_partitions, replication_factor, configs}]}`.
         """
         if validate_only and wait_for_metadata:
-            raise ValueError("validate_only and wait_for_metadata exclude each other")
+            raise ValueError("validate_only and wait_for_metadata are mutually exclusive")
 
         def create(topic: NewTopic) -> dict[str, Any]:
             name, partitions, replicas = str(topic.name), topic.num_partitions, topic.replication_factor

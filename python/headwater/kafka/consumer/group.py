@@ -39,8 +39,7 @@ T = TypeVar("T")
 # While an iteration waits, it interrupts the wait this often to run callbacks of commits and look for new topics.
 _ITERATION_SECONDS = 1.0
 _ONE_WAY = (
-    "a consumer takes its partitions in one way: subscribe(topics), subscribe(pattern=), or assign(partitions); "
-    "unsubscribe() first"
+    "subscribe(topics), subscribe(pattern=) and assign(partitions) are mutually exclusive; call unsubscribe() first"
 )
 
 
@@ -167,13 +166,13 @@ class KafkaConsumer(RecordClient):
             NoOffsetForPartitionError: there is no committed offset, and `auto_offset_reset` names no place to start.
         """
         if timeout_ms < 0:
-            raise ValueError(f"timeout_ms is not negative, got {timeout_ms}")
+            raise ValueError(f"timeout_ms must not be negative, got {timeout_ms}")
         if max_records is None:
             max_records = self.config["max_poll_records"]
         if not isinstance(max_records, int):
             raise TypeError(f"max_records expects an int, got {type(max_records).__name__}")
         if max_records <= 0:
-            raise ValueError(f"max_records is positive, got {max_records}")
+            raise ValueError(f"max_records must be positive, got {max_records}")
         if self._closed:
             raise IllegalStateError("the consumer is closed")
         self._read_ahead(max_records, timeout_ms / 1000)
@@ -249,7 +248,7 @@ class KafkaConsumer(RecordClient):
     def seek(self, partition: TopicPartition, offset: int) -> None:
         """Continues from `offset`."""
         if not isinstance(offset, int) or offset < 0:
-            raise ValueError(f"an offset is an int and not negative, got {offset!r}")
+            raise ValueError(f"offset must be a non-negative int, got {offset!r}")
         self._expect_assigned([partition], ValueError)
         self._call(self._consumer.seek, partition, offset)
 
@@ -372,7 +371,7 @@ class KafkaConsumer(RecordClient):
         times = {partition: int(time_ms) for partition, time_ms in timestamps.items()}
         for partition, time_ms in times.items():
             if time_ms < 0:
-                raise ValueError(f"the time for {partition} is {time_ms}, and cannot be negative")
+                raise ValueError(f"the timestamp for {partition} must not be negative, got {time_ms}")
         found = self._look_up(self._consumer.offsets_for_times, times, timeout_ms)
         return {
             partition: at and OffsetAndTimestamp(at.offset, at.timestamp, epoch_or_unknown(at.leader_epoch))

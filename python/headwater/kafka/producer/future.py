@@ -145,8 +145,8 @@ class Deliveries:
         # Before taking any lock: the thread that holds it may exist only in the parent.
         if self._process != os.getpid():
             raise RuntimeError(
-                "this KafkaProducer was made before the process forked and does not work in the child; "
-                "make a new KafkaProducer here"
+                "this KafkaProducer was created before the process forked and does not work in the child; "
+                "create a new KafkaProducer here"
             )
 
     def _is_inside_callback(self) -> bool:

@@ -265,7 +265,7 @@ class KafkaProducer(RecordClient):
         data = self._converters[part](topic, headers, data)
         if not isinstance(data, bytes | bytearray | memoryview | None):
             got = type(data).__name__
-            raise TypeError(f"a record's {part} is sent as bytes, got {got}; a {part}_serializer can convert it")
+            raise TypeError(f"a record's {part} must be bytes, got {got}; set {part}_serializer to convert it")
         return data
 
     def _choose_partition(self, topic: str, key: Any, key_bytes: Any, value: Any, value_bytes: Any) -> int | None:
@@ -327,5 +327,5 @@ def _checked_headers(headers: Any) -> list[tuple[str, bytes]]:
             case (str(), bytes()) if isinstance(header, tuple):
                 pass
             case _:
-                raise TypeError(f"a header is a tuple of str and bytes, got {header!r}")
+                raise TypeError(f"a header must be a tuple of str and bytes, got {header!r}")
     return headers

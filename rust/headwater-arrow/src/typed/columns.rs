@@ -137,7 +137,7 @@ impl<O: OffsetSizeTrait> Offsets<O> {
 
     /// Adds a row whose last element is before `end`.
     pub(super) fn add(&mut self, end: usize) -> Result<(), String> {
-        self.ends.push(O::from_usize(end).ok_or("too large together with the values before it")?);
+        self.ends.push(O::from_usize(end).ok_or("too much data for one column of a batch")?);
         Ok(())
     }
 

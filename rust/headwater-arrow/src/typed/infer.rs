@@ -64,7 +64,7 @@ pub enum InferError {
     /// The objects have too many fields.
     #[error(
         "no schema can be inferred: the values have more than {FIELDS_MAX} different fields; give a value schema, \
-         with `map<string, …>` for objects whose names are data"
+         with `map<string, …>` for objects with arbitrary keys"
     )]
     TooMany,
     /// The inferred schema is invalid.

@@ -57,7 +57,7 @@ impl Format {
                 Some(other) => {
                     return Err(format!("there is no placeholder `%{other}`; `%%` is a percent sign"));
                 }
-                None => return Err("a `%` at the end; `%%` is a percent sign".to_owned()),
+                None => return Err("the format ends with a single `%`; `%%` is a percent sign".to_owned()),
             });
             rest = &rest[place + 1 + letter.map_or(0, char::len_utf8)..];
         }

@@ -205,7 +205,9 @@ enum HeaderForms {
 impl<'de> Deserialize<'de> for HeaderList {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let forms = HeaderForms::deserialize(deserializer).map_err(|_| {
-            D::Error::custom("`headers` must be a list of {\"key\":…,\"value\":…} or an object of texts")
+            D::Error::custom(
+                "`headers` must be a list of {\"key\":…,\"value\":…} or an object with string values",
+            )
         })?;
         let headers = match forms {
             HeaderForms::None(()) => Vec::new(),

@@ -69,11 +69,11 @@ def parse_strategies(given: Any) -> list[type[AbstractPartitionAssignor]]:
         name = one if isinstance(one, str) else getattr(one, "name", None)
         if name not in _BY_NAME:
             raise KafkaConfigurationError(
-                f"partition_assignment_strategy expects some of {', '.join(_BY_NAME)} or their classes, got {one!r}"
+                f"partition_assignment_strategy expects any of {', '.join(_BY_NAME)} or their classes, got {one!r}"
             )
         chosen.append(_BY_NAME[name])
     if len({strategy.protocol for strategy in chosen}) != 1:
         raise KafkaConfigurationError(
-            "partition_assignment_strategy expects at least one strategy, and either eager or cooperative ones"
+            "partition_assignment_strategy expects at least one strategy and cannot mix eager and cooperative ones"
         )
     return chosen
