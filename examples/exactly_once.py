@@ -1,8 +1,8 @@
 """Process each message exactly once with a transaction.
 
 The invoices and the position in the orders are committed together. If the
-program fails in between, neither counts, and the next run starts again with the
-same orders.
+program fails in between, neither is committed, and the next run starts again
+with the same orders.
 
 Prints:
 

@@ -4,7 +4,7 @@
 - A line `<!-- generated: NAME -->` in a page is replaced with what the function `NAME` in `GENERATORS` returns.
 - Wide tables of settings are folded into two columns: the name with its properties, and the text.
 - A link to a file that is not a page becomes plain text, or a link to the repository if `repo_url` is set. A link to a
-  file that does not exist is a warning, which ends the build.
+  file that does not exist is a warning, which fails the build.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PAGES = {
 }
 SOURCES = {page: source for source, page in PAGES.items()}
 
-# Pages without the columns at the sides.
+# Pages without sidebars.
 WIDE = {"index.md": ["navigation", "toc"]}
 # Pages whose tables have a column for each property of a setting, too many to fit beside each other.
 FOLDED = ["configuration.md", "spark-options.md"]
@@ -79,7 +79,7 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
             return f"[{link['text']}]({config.repo_url.rstrip('/')}/blob/main/{path})"
         return link["text"] if path.rstrip("/") in link["text"] else f"{link['text']} (`{path}`)"
 
-    # Links are not looked for within code.
+    # Skip links inside code blocks.
     parts, end = [], 0
     for code in _CODE.finditer(markdown):
         parts += [_LINK.sub(resolve, markdown[end : code.start()]), code[0]]
@@ -112,7 +112,7 @@ def command_line() -> str:
 
 
 def protocol_versions() -> str:
-    """The table of APIs and versions, from the broker's own."""
+    """The table of APIs and versions, generated from the broker's source."""
     table = (ROOT / "rust/headwater-broker/src/handlers/table.rs").read_text()
     schemas = (ROOT / "rust/headwater-protocol/schema/messages").glob("*.schema")
     numbers = dict(found for schema in schemas for found in re.findall(r"^api (\w+) key (\d+)", schema.read_text()))

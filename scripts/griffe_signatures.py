@@ -58,7 +58,7 @@ def spell_out(annotation: str, module: griffe.Module) -> str:
 
     def value(name: re.Match[str]) -> str:
         alias = module.members.get(name[0])
-        # A call creates a type variable, which stands for itself.
+        # A call creates a type variable, which is not expanded.
         if isinstance(alias, griffe.Attribute) and not isinstance(alias.value, griffe.ExprCall | None):
             return spell_out(str(alias.value).strip("\"'"), module)
         return name[1]

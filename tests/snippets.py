@@ -107,7 +107,7 @@ def run_example(example: Path) -> None:
 
 
 def compare(expected: str, printed: str, where: str) -> None:
-    """Fails unless the output is the expected one, white space aside."""
+    """Fails unless the output is the expected one, ignoring whitespace."""
     flags = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
     example = doctest.Example("", expected)
     same = _CHECKER.check_output(expected, printed, flags)

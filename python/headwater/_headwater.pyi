@@ -169,7 +169,8 @@ class Producer:
             timestamp: milliseconds since the epoch, or a datetime with a time zone; default: now. `retention.ms` of the
                 topic counts from this time, so old timestamps need `retention.ms=-1`.
             on_delivery: called with (error or None, metadata) when the record is delivered or has failed, on a thread
-                that calls `produce`, `poll`, `flush` or `close`. The next of the last three raises its exceptions.
+                that calls `produce`, `poll`, `flush` or `close`. If the callback raises, the next `poll`, `flush` or
+                `close` raises that exception.
 
         `flush` and `close` report failed records that have no `on_delivery`.
         """
@@ -470,7 +471,7 @@ class Consumer:
     def __iter__(self) -> Iterator[Record]: ...
     def __next__(self) -> Record: ...
     def _read_ahead(self, max_records: int, timeout: float | None) -> None:
-        """Polls for `_take_ahead`, unless there are records left."""
+        """Refills the buffer that `_take_ahead` reads from, if it is empty."""
     def _take_ahead(self) -> Record | None:
         """Returns the next record that was read ahead; None if there is none."""
     def position(self, partition: _Partition, *, timeout: float | None = None) -> int:
@@ -506,7 +507,7 @@ class Consumer:
     def offsets_for_times(
         self, times: Mapping[_Partition, int | datetime], *, timeout: float | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
-        """For each partition, the first record from a time (a datetime, or ms) on; None if there is none."""
+        """For each partition, the first record at or after a time (a datetime, or ms); None if there is none."""
     def beginning_offsets(
         self, partitions: Iterable[_Partition], *, timeout: float | None = None
     ) -> dict[TopicPartition, int]:

@@ -12,7 +12,7 @@ from headwater import _html
 
 def notebook_bar(label: str) -> NotebookBar | None:
     """Returns a progress bar if this code runs in a notebook (IPython with a kernel), otherwise None."""
-    # Do not import IPython: if it is not loaded, this is no notebook.
+    # Do not import IPython: if it is not loaded, this is not a notebook.
     ipython = sys.modules.get("IPython")
     shell = ipython.get_ipython() if ipython is not None else None
     return NotebookBar(label) if getattr(shell, "kernel", None) is not None else None

@@ -82,7 +82,7 @@ class _Brokers:
 
 
 def _named(topic: str, parts: dict[int, OffsetRange]) -> str:
-    # Keeps the message short: the core's own message names the partition if it matters.
+    # Keeps the message short: the error from `headwater` names the partition if it matters.
     first = " and ".join(map(str, list(parts.values())[:2]))
     return first if len(parts) <= 2 else f"{first} and {len(parts) - 2} more partitions of {topic}"
 

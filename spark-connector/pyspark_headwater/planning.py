@@ -41,7 +41,7 @@ class OffsetRange:
 
 @dataclass(frozen=True)
 class Task(InputPartition):
-    """The ranges that one task reads, in this order. Each is from another partition."""
+    """The ranges that one task reads, in this order. Each is from a different partition."""
 
     ranges: tuple[OffsetRange, ...]
 

@@ -1,7 +1,7 @@
 """The columns of DataFrames, and the conversion of Headwater's Arrow batches to them.
 
 Spark only accepts batches whose Arrow schema matches the DataFrame exactly: plain binary, timestamps in microseconds,
-all columns nullable. Buffers are passed on without a copy wherever the types match. "The core" is `headwater.scan`.
+all columns nullable. Buffers are passed on without a copy wherever the types match.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ __all__ = ["HEADERS", "Layout", "fixed_schema", "typed_schema"]
 
 HEADERS = ArrayType(StructType([StructField("key", StringType()), StructField("value", BinaryType())]))
 
-#: The columns of spark-sql-kafka, in its order, and their names in the core.
+#: The columns of spark-sql-kafka, in its order, and their names in `headwater.scan`.
 _RECORD: dict[str, tuple[str, DataType]] = {
     "key": ("key", BinaryType()),
     "value": ("value", BinaryType()),
@@ -48,7 +48,7 @@ _RECORD: dict[str, tuple[str, DataType]] = {
     "timestampType": ("timestamp_type", IntegerType()),
     "headers": ("headers", HEADERS),
 }
-#: Column names of the core. It adds the prefix `value_` to fields of the value with one of these names.
+#: Column names of `headwater.scan`. It adds the prefix `value_` to fields of the value with one of these names.
 _RESERVED = {core for core, _ in _RECORD.values()} | {"value_error"}
 #: Key in the metadata of a column, or of a field inside it: its name in the JSON objects, if that does not follow from
 #: the column name. This way the inferred schema of one query can be passed to another.
@@ -66,7 +66,7 @@ def typed_schema(values: pa.Schema, fields: pa.Schema, read: ReadOptions) -> Str
     """Returns the columns of a read with `valueFormat` and without a schema from the user.
 
     Args:
-        values: the columns that the core creates from the values.
+        values: the columns that `headwater.scan` creates from the values.
         fields: the same columns, named as in the JSON objects.
     """
     found = []
@@ -84,7 +84,7 @@ def typed_schema(values: pa.Schema, fields: pa.Schema, read: ReadOptions) -> Str
 
 
 def _rename_timestamp_type(name: str, names: list[str]) -> str:
-    """Renames a field called `timestampType`. The core does not, because its own column is called `timestamp_type`."""
+    """Renames a field called `timestampType`. A scan does not, because its own column is called `timestamp_type`."""
     if name.lower() == "timestamptype":
         taken = {other.lower() for other in names}
         while name.lower() in taken:
@@ -123,11 +123,11 @@ def _map_fields(kind: Any, other: Any, change: Callable[[StructField, StructFiel
 
 @dataclass(frozen=True)
 class Layout:
-    """Maps the columns of the core to those of a DataFrame."""
+    """Maps the columns of `headwater.scan` to those of a DataFrame."""
 
     #: The schema of the batches that Spark expects.
     arrow: pa.Schema
-    #: For each column of `arrow`: its name in the core, or the index of its field in `values`.
+    #: For each column of `arrow`: its name in `headwater.scan`, or the index of its field in `values`.
     core: tuple[str | int, ...]
     #: The fields of the values, named as in the JSON objects; None if the values are not decoded.
     values: pa.Schema | None
@@ -163,7 +163,7 @@ class Layout:
 
     @property
     def columns(self) -> list[str]:
-        """The columns to request from the core. Always includes partition and offset, to detect gaps."""
+        """The columns to request from `headwater.scan`. Always includes partition and offset, to detect gaps."""
         names = [name for name in self.core if isinstance(name, str) and name != "value_error"]
         names += [name for name in ("partition", "offset") if name not in names]
         # `value` selects all fields in order, followed by value_error if there is one.
@@ -177,7 +177,7 @@ class Layout:
         return pa.schema([field.with_type(in_zone(field.type, zone)) for field in self.values])
 
     def to_spark(self, batch: pa.RecordBatch) -> pa.RecordBatch:
-        """Converts a batch of the core to the schema that Spark expects."""
+        """Converts a batch from `headwater.scan` to the schema that Spark expects."""
         first_field = len(self.columns) - 1
         arrays = []
         for column, kind in zip(self.core, self.arrow.types, strict=True):

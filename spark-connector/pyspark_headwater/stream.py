@@ -228,19 +228,19 @@ class FailingStreamReader(SentToWorkers, DataSourceStreamReader):
         raise AssertionError
 
     def initialOffset(self) -> dict[str, Any]:
-        """Raises the reason."""
+        """Raises the stored error."""
         self._fail()
 
     def latestOffset(self) -> dict[str, Any]:  # type: ignore[override]
-        """Raises the reason."""
+        """Raises the stored error."""
         self._fail()
 
     def partitions(self, start: dict[str, Any], end: dict[str, Any]) -> list[InputPartition]:
-        """Raises the reason."""
+        """Raises the stored error."""
         self._fail()
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
-        """Raises the reason."""
+        """Raises the stored error."""
         self._fail()
 
 

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 from cluster import Machine
 
-# Each machine knows the others by this name of its interface.
+# The name of the network interface on every machine.
 INTERFACE = "eth0"
 # No machine has this hardware address, so frames to it are lost.
 UNUSED_ADDRESS = "02:00:00:00:00:00"
@@ -42,7 +42,7 @@ def create_machines(count: int) -> tuple[Machine, list[Machine]]:
 
 @contextmanager
 def cut(machine: Machine, others: Iterable[Machine]) -> Iterator[None]:
-    """Loses all packets between a machine and others during the block. Connections stay open, as in a real network."""
+    """Drops all packets between a machine and others during the block. Connections stay open, as in a real network."""
     pairs = [pair for other in others for pair in [(machine, other), (other, machine)]]
     for sender, receiver in pairs:
         run(

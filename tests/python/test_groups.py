@@ -201,7 +201,8 @@ def test_a_consumer_dropped_without_close_leaves_its_group(target: Target, topic
     settings = {"group": topic, "auto_offset_reset": "earliest"}
     consumer = headwater.Consumer(target, topic, **settings)
     assert drain(consumer, 20) == [0, 1]
-    # The new member joins first, as if a cell of a notebook runs again. It would have to wait for 45 s.
+    # The new member joins first, as when a notebook cell runs again. If the old one did not leave the group, the new
+    # one would wait for the session timeout of 45 s.
     consumer = headwater.Consumer(target, topic, **settings)
     assert drain(consumer, 20) == [0, 1], "the program may not have processed them"
     consumer.close()

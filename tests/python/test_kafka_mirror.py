@@ -18,7 +18,7 @@ import pytest
 TESTS = Path(__file__).parents[1]
 EXAMPLES = mirror.load()
 CONFIG = {
-    # Examples send records of 1970.
+    # Examples send records with timestamps in 1970.
     "log.retention.ms": "-1",
     # Do not wait for more members.
     "group.initial.rebalance.delay.ms": "0",

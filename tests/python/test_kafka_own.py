@@ -282,7 +282,7 @@ def test_import_without_type_checking_libraries() -> None:
 
 
 def test_kafka_python_import_paths() -> None:
-    # A submodule replaces the name that its package has for it, such as `json` in `serializer`.
+    # Importing a submodule shadows the same name in its package, such as `json` in `serializer`.
     code = "import pkgutil, importlib, headwater.kafka as kafka\n"
     code += "for found in pkgutil.walk_packages(kafka.__path__, 'headwater.kafka.'):\n"
     code += "    importlib.import_module(found.name)\n"

@@ -19,7 +19,7 @@ Names, arguments, defaults, results and errors are those of kafka-python 3.0; bo
 names them.
 
 All clients raise `KafkaConfigurationError` for arguments that are unknown (`KafkaProducer`: `ValueError`), that
-contradict each other, or that need what does not exist here: encryption, authentication, proxies, custom assignors.
+contradict each other, or that need an unsupported feature: encryption, authentication, proxies, custom assignors.
 They raise `KafkaTimeoutError` if no broker responds within `bootstrap_timeout_ms`.
 """
 

@@ -70,7 +70,7 @@ Accepted without effect, because Headwater's client handles these things itself:
 the buffer sizes, client_dns_lookup, receive_message_max_bytes, metrics_num_samples, metrics_sample_window_ms.
 """
 
-# Rejected rather than ignored, as all arguments about security: the caller would assume something that does not exist.
+# Rejected rather than ignored, like the security arguments, so that callers never rely on a missing feature.
 _UNSUPPORTED = {
     "proxy_url": "proxies",
     "socks5_proxy": "proxies",
@@ -78,13 +78,13 @@ _UNSUPPORTED = {
     "metric_reporters": "metric reporters",
 }
 
-# kafka-python sends any object as text here.
+# kafka-python accepts any object for these settings and converts it to a string.
 _TEXTS = frozenset({"client_id", "client_rack", "group_instance_id", "transactional_id"})
 _INT_MAX = 2**31 - 1
 
 
 class Client:
-    """A client with kafka-python's settings that calls Headwater's."""
+    """Base class of the clients: accepts kafka-python's settings and delegates to Headwater's client."""
 
     DEFAULT_CONFIG: dict[str, Any]
     config: dict[str, Any]
@@ -128,8 +128,8 @@ class Client:
     ) -> list[tuple[Item, T | None, HeadwaterError | None]]:
         """Returns each item with the result of `call(item)` or its error.
 
-        Raises errors at once that are not about the item: those without a code, or with none of `codes` if there are
-        any. With `raise_errors`, raises the first error after all items were tried.
+        An error that is not specific to the item is raised immediately: it has no code, or `codes` is given and does
+        not contain it. With `raise_errors`, raises the first error after all items were tried.
         """
         results: list[tuple[Item, T | None, HeadwaterError | None]] = []
         for item in items:
@@ -203,7 +203,7 @@ def seconds(timeout_ms: float | None) -> float | None:
 
 
 def bootstrap_target(bootstrap_servers: Any) -> Broker | str:
-    """Returns a given `headwater.Broker`, or `"host:port,…"` for one or several texts; the port defaults to 9092."""
+    """Returns a given `headwater.Broker`, or `"host:port,…"` for one or more addresses; the port defaults to 9092."""
     if isinstance(bootstrap_servers, list | tuple) and len(bootstrap_servers) == 1:
         bootstrap_servers = bootstrap_servers[0]
     if isinstance(bootstrap_servers, Broker):
@@ -235,5 +235,5 @@ def check_topic_name(topic: object) -> None:
 
 
 def not_in_headwater(what: str, instead: str = "") -> NoReturn:
-    """Raises `NotInHeadwaterError` for a feature of kafka-python, with a hint what to do `instead`."""
+    """Raises `NotInHeadwaterError` for a feature of kafka-python, with `instead` as the suggested alternative."""
     raise errors.NotInHeadwaterError(f"headwater.kafka does not support {what}{f'; {instead}' if instead else ''}")

@@ -105,7 +105,7 @@ class BrokerResponseError(KafkaError):
         cls.description = cls.__doc__
         if errno is not None:
             cls.errno = errno
-            # Nearly all names are those of the class: `TopicAlreadyExistsError` is `TOPIC_ALREADY_EXISTS`.
+            # Derived from the class name by default: `TopicAlreadyExistsError` becomes `TOPIC_ALREADY_EXISTS`.
             cls.message = message or re.sub(r"\B(?=[A-Z])", "_", cls.__name__.removesuffix("Error")).upper()
             kafka_errors[errno] = cls
 
@@ -117,7 +117,7 @@ class AuthorizationError(BrokerResponseError):
     """The client is not allowed to do this."""
 
 
-# Tables without blank lines.
+# Formatting is off to keep these lists of classes compact.
 # fmt: off
 
 class Cancelled(RetriableError):

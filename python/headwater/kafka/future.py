@@ -24,7 +24,7 @@ class Future(Generic[T]):
     Attributes:
         is_done: whether there is a value or an exception.
         value: the result.
-        exception: why there is no value.
+        exception: the error, if the future failed.
     """
 
     __slots__ = ("_arrived", "_callbacks", "_lock", "exception", "is_done", "value")
@@ -36,7 +36,7 @@ class Future(Generic[T]):
         self.is_done = False
         self.value: T | None = None
         self.exception: BaseException | None = None
-        # Each with whether it is for an exception.
+        # Pairs of (callback, whether it is an errback).
         self._callbacks: list[tuple[Callable[..., object], bool]] = []
         self._lock = threading.Lock()
         # Created by the first `wait`: a program rarely waits for each result separately.
@@ -114,7 +114,7 @@ class Future(Generic[T]):
         return self.add_callback(future.success).add_errback(future.failure)
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Waits up to `timeout` seconds (None: without a limit); returns whether the result is there."""
+        """Waits up to `timeout` seconds (None: without a limit); returns whether the future is done."""
         with self._lock:
             if self.is_done:
                 return True
@@ -127,8 +127,8 @@ class Future(Generic[T]):
         """Waits up to `timeout` seconds for the value and returns it.
 
         Raises:
-            KafkaTimeoutError: there is none yet.
-            KafkaError: why there will be none.
+            KafkaTimeoutError: the future did not complete in time.
+            KafkaError: the future failed.
         """
         if not self.wait(timeout):
             raise KafkaTimeoutError(f"there is no result after {timeout} s")

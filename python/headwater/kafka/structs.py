@@ -80,7 +80,7 @@ class OffsetTimestamp(int):
 
 
 def parse_enum(kind: type[AnyEnum], value: object) -> AnyEnum:
-    """Returns the member that `value` is, or whose value or name it is; names in any case, with `-` or `_`."""
+    """Converts a member, value or name to an enum member. Names are case-insensitive and may use `-` for `_`."""
     name = str(value).strip().upper().replace("-", "_")
     for member in kind:
         if value in (member, member.value) or name == member.name:

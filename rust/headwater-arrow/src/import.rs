@@ -2,7 +2,7 @@
 //!
 //! The specification gives an array of type `Null` no buffers, but Polars exports it with one (a null pointer), which
 //! early versions of Arrow C++ required. `arrow-array` rejects such arrays. A struct without fields may have this
-//! buffer and holds just as little, so `Null` is imported as an empty struct and then converted.
+//! buffer and holds no data either, so `Null` is imported as an empty struct and then converted.
 
 use std::ffi::CStr;
 
@@ -20,7 +20,7 @@ use crate::retype::{map_types, with_type};
 /// The array does not have the layout of its type, or the type is not known.
 ///
 /// # Safety
-/// The array is valid, and one of `data_type`.
+/// The array must be valid and have the type `data_type`.
 pub unsafe fn import_array(array: FFI_ArrowArray, data_type: &DataType) -> Result<ArrayRef, ArrowError> {
     let importable = map_types(data_type, &|data_type| match data_type {
         DataType::Null => DataType::Struct(Fields::empty()),
@@ -41,10 +41,10 @@ impl ImportedStream {
     /// Imports a stream and reads its schema.
     ///
     /// # Errors
-    /// The producer's own, or the elements of the stream are not structs.
+    /// The stream's producer reports an error, or the elements of the stream are not structs.
     ///
     /// # Safety
-    /// The stream is valid, and not used by anything else.
+    /// The stream must be valid and not used by anything else.
     pub unsafe fn new(mut stream: FFI_ArrowArrayStream) -> Result<ImportedStream, ArrowError> {
         let Some(get_schema) = stream.get_schema() else {
             return Err(failed("the stream has been consumed already"));

@@ -588,9 +588,9 @@ impl Drop for Consumer {
         if *self.closed.get_mut() || self.inner.config().group_id.is_none() {
             return;
         }
-        // Leave the group; otherwise its next member waits until the session expires. Without partitions, closing
-        // commits no records that may be unprocessed. Waiting with the GIL held cannot deadlock, because runtime
-        // threads never need it.
+        // Leave the group; otherwise its next member waits until the session expires. Clear the assignment first,
+        // so that `close` does not commit unprocessed records. Waiting with the GIL held cannot deadlock, because
+        // runtime threads never need it.
         if let (Ok(()), Ok(runtime)) = (self.inner.assign(&[]), runtime())
             && let Err(error) = runtime.block_on(self.inner.close(DROP_TIMEOUT))
         {

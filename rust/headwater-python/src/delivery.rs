@@ -61,7 +61,7 @@ pub(crate) struct Reports {
     arrived: Notify,
     /// The threads that are running callbacks.
     running: Mutex<Vec<ThreadId>>,
-    /// An exception that [`run_between`](Self::run_between) has not raised.
+    /// A callback's exception that [`run_between`](Self::run_between) deferred.
     exception: Mutex<Option<PyErr>>,
 }
 
@@ -148,8 +148,8 @@ impl Reports {
     /// Runs pending callbacks during a call that sends records, unless the call comes from a callback: callbacks run
     /// one after the other.
     ///
-    /// The next [`run_callbacks`](Self::run_callbacks) returns their exception. Here it would look as if the record had
-    /// not been sent, and the program would send it again. Only Ctrl-C ends the call.
+    /// The next [`run_callbacks`](Self::run_callbacks) returns their exception. Raising it here would suggest that the
+    /// record was not sent, and the program would send it again. Only Ctrl-C ends the call.
     pub(crate) fn run_between(&self, py: Python<'_>) -> PyResult<()> {
         if !self.waiting() || self.running().contains(&thread::current().id()) {
             return Ok(());

@@ -25,7 +25,7 @@ class KafkaAdminClient(TopicAdmin, ConfigAdmin, GroupAdmin):
 
     Takes kafka-python's arguments by name, see `DEFAULT_CONFIG`; `bootstrap_servers` may also be a `headwater.Broker`.
 
-    Calls with `raise_errors` raise the first error after they have tried everything; with `raise_errors=False`, errors
+    Calls with `raise_errors` raise the first error after attempting every item; with `raise_errors=False`, errors
     are only part of the result. With `validate_only`, brokers only check a change. Calls are limited by
     `request_timeout_ms`; the `timeout_ms` of calls that change something has no effect.
     """

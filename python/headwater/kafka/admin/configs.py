@@ -19,7 +19,7 @@ T = TypeVar("T")
 SUMMARY = ("value", "config_source", "read_only", "is_sensitive")
 """kafka-python's names for the first fields of a `ConfigValue`, which are all that `create_topics` returns."""
 Changes: TypeAlias = dict[str, dict[str, Any]]
-"""New values (`changes`, None: the default), and what to `append` to lists or `subtract` from them, by setting."""
+"""Keyword arguments of `alter_config`: `changes` (None resets a setting), `append` and `subtract`, each by setting."""
 
 
 class AlterConfigOp(IntEnum):
@@ -81,7 +81,7 @@ class ConfigSourceType(IntEnum):
     DYNAMIC_GROUP_CONFIG = 8
 
     def is_modified(self) -> bool:
-        """Whether the value was set for this very resource."""
+        """Whether the value was set directly on this resource."""
         return self.name not in ("DYNAMIC_DEFAULT_BROKER_CONFIG", "STATIC_BROKER_CONFIG", "DEFAULT_CONFIG")
 
 
@@ -103,7 +103,7 @@ class ConfigResource:
 
 
 class ConfigAdmin(Client):
-    """The calls about settings."""
+    """Admin methods for settings."""
 
     def describe_configs(
         self,

@@ -60,7 +60,7 @@ class MemberToRemove:
 
 
 class GroupAdmin(Client):
-    """The calls about groups, also by their names in kafka-python 2."""
+    """Admin methods for groups, including their kafka-python 2 aliases."""
 
     def list_groups(
         self,
@@ -89,7 +89,7 @@ class GroupAdmin(Client):
         group_coordinator_id: int | None = None,
         include_authorized_operations: bool = False,
     ) -> dict[str, dict[str, Any]]:
-        """Returns groups and their members, by group; `error` is None or why there is no description."""
+        """Returns groups and their members, by group; `error` is set if a group could not be described."""
         described = self._call_each(self._admin.describe_group, map(str, group_ids))
         return {
             group: _describe(found or GroupDescription(group, "Dead", "", "", []))

@@ -65,7 +65,7 @@ class CreatePartitionsResponse(NamedTuple):
 
 
 class TopicAdmin(Client):
-    """The calls about topics and partitions."""
+    """Admin methods for topics and partitions."""
 
     def list_topics(self) -> list[str]:
         """Returns the names of all topics, including internal ones."""
@@ -84,7 +84,7 @@ class TopicAdmin(Client):
         Args:
             new_topics: names; or `{name: {num_partitions, replication_factor, assignments, configs}}`, all of them
                 optional; or a list of `NewTopic`.
-            wait_for_metadata: without effect; the call always waits.
+            wait_for_metadata: ignored; the call always waits.
 
         Returns:
             `{"topics": [{name, topic_id, error_code, error_message, num_partitions, replication_factor, configs}]}`.
@@ -110,7 +110,7 @@ class TopicAdmin(Client):
         return {"topics": [_result(topic.name, error) | (about or nothing) for topic, about, error in created]}
 
     def _describe_new(self, name: str) -> dict[str, Any]:
-        """Describes a new topic, which not all brokers of other Kafka clusters know at once."""
+        """Describes a new topic. Retries, because other Kafka clusters take time to propagate it to all brokers."""
         deadline = time.monotonic() + self.config["request_timeout_ms"] / 1000
         while True:
             try:
@@ -219,7 +219,7 @@ class TopicAdmin(Client):
         isolation_level: IsolationLevel | str | int = IsolationLevel.READ_UNCOMMITTED,
         timeout_ms: float | None = None,
     ) -> dict[TopicPartition, OffsetAndTimestamp]:
-        """Looks up offsets, each at an `OffsetSpec`, or of the first record not older than a time (ms).
+        """Looks up offsets by `OffsetSpec` or by timestamp (the first record at or after it, in ms).
 
         An offset of -1 means that there is no such record.
         """
@@ -231,7 +231,7 @@ class TopicAdmin(Client):
         return {partition: OffsetAndTimestamp(*(at or (-1, -1, None))) for partition, at in found.items()}
 
     def _expect_known(self, partitions: Iterable[TopicPartition]) -> None:
-        """Rejects unknown partitions at once, where the lookups would wait for them to be created."""
+        """Rejects unknown partitions immediately; an offset lookup would wait for them to be created."""
         known = {
             TopicPartition(topic, at.partition)
             for topic in {partition.topic for partition in partitions}

@@ -36,7 +36,7 @@ class Commits:
         if not offsets:
             return
         if as_member and self._consumer.membership is None:
-            # The broker would accept the commit, and overwrite those of the members.
+            # The broker would accept the commit and overwrite the offsets of the group's members.
             raise CommitFailedError("the consumer is not a member of its group: it has not polled yet, or was removed")
         try:
             self._consumer.commit(

@@ -36,7 +36,7 @@ from headwater.kafka.structs import (
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-# While an iteration waits, it interrupts the wait this often to run callbacks of commits and look for new topics.
+# How often a blocked iterator wakes up to run commit callbacks and look for new topics.
 _ITERATION_SECONDS = 1.0
 _ONE_WAY = (
     "subscribe(topics), subscribe(pattern=) and assign(partitions) are mutually exclusive; call unsubscribe() first"
@@ -44,10 +44,10 @@ _ONE_WAY = (
 
 
 class KafkaConsumer(RecordClient):
-    """Reads records, alone or as a member of a group; to be used by one thread.
+    """Reads records, alone or as a member of a group. Not thread-safe.
 
-    Calls without a result after `timeout_ms` (default: `request_timeout_ms`) raise a `KafkaTimeoutError`; a partition
-    that does not exist has none.
+    Calls that do not complete within `timeout_ms` (default: `request_timeout_ms`) raise `KafkaTimeoutError`. This
+    includes lookups for a partition that does not exist.
 
     Args:
         topics: topics to subscribe to.
@@ -163,7 +163,7 @@ class KafkaConsumer(RecordClient):
 
         Raises:
             IllegalStateError: the consumer is closed.
-            NoOffsetForPartitionError: there is no committed offset, and `auto_offset_reset` names no place to start.
+            NoOffsetForPartitionError: no offset is committed, and `auto_offset_reset` does not say where to start.
         """
         if timeout_ms < 0:
             raise ValueError(f"timeout_ms must not be negative, got {timeout_ms}")
@@ -206,7 +206,7 @@ class KafkaConsumer(RecordClient):
         raise StopIteration
 
     def _read_ahead(self, max_records: int, timeout: float) -> None:
-        """Polls for `_take`, unless there are records left."""
+        """Refills the buffer that `_take` reads from, if it is empty."""
         self._commits.run_callbacks()
         if self._topics is None and not self.assignment():
             # There is nothing to read, which is not an error in kafka-python.
@@ -273,7 +273,7 @@ class KafkaConsumer(RecordClient):
         self._call(self._consumer.pause, partitions)
 
     def resume(self, *partitions: TopicPartition) -> None:
-        """Ends a pause."""
+        """Resumes paused partitions."""
         self._expect_assigned(partitions, KeyError)
         self._call(self._consumer.resume, partitions)
 
@@ -367,7 +367,7 @@ class KafkaConsumer(RecordClient):
     def offsets_for_times(
         self, timestamps: Mapping[TopicPartition, int], timeout_ms: float | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
-        """For each partition, the first record not older than a time (ms); None if there is none."""
+        """For each partition, the first record at or after a timestamp (ms); None if there is none."""
         times = {partition: int(time_ms) for partition, time_ms in timestamps.items()}
         for partition, time_ms in times.items():
             if time_ms < 0:
@@ -421,7 +421,7 @@ class KafkaConsumer(RecordClient):
         self._commits.close()
         limit = self.config["request_timeout_ms"] if timeout_ms is None else timeout_ms
         if not autocommit and self._auto_commits:
-            # Without partitions there are no positions for closing to commit.
+            # Clear the assignment, so that `close` has nothing to commit.
             self._call(self._consumer.assign, [])
         try:
             self._call(self._consumer.close, limit / 1000)

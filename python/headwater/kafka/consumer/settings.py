@@ -59,7 +59,7 @@ _RESETS = {"earliest": "earliest", "smallest": "earliest", "latest": "latest", "
 def translate(config: dict[str, Any]) -> tuple[dict[str, Any], bool]:
     """Returns the settings for Headwater's consumer, and whether all partitions are revoked before a rebalance.
 
-    Gives `auto_offset_reset` in `config` its current name.
+    Also replaces a deprecated value of `auto_offset_reset` in `config` with its current equivalent.
     """
     if not config["fetch_max_wait_ms"] < config["request_timeout_ms"] < config["connections_max_idle_ms"]:
         got = f"{config['fetch_max_wait_ms']}, {config['request_timeout_ms']}, {config['connections_max_idle_ms']}"

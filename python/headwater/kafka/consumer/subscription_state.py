@@ -32,7 +32,7 @@ class ConsumerRebalanceListener(ABC):
 
 
 class AsyncConsumerRebalanceListener(ConsumerRebalanceListener):
-    """The same with coroutines, which run to completion inside `poll`."""
+    """A rebalance listener whose methods are coroutines. They run to completion inside `poll`."""
 
 
 class ListenerCalls:

@@ -20,7 +20,7 @@ from headwater.kafka.structs import TopicPartition
 
 log = logging.getLogger(__name__)
 
-# Closing waits for the thread, which is inside one such call.
+# Timeout of each poll on the delivery thread. Short, because `close` waits for the current poll to return.
 _POLL_SECONDS = 0.1
 
 

@@ -70,7 +70,7 @@ def is_function(by: Any) -> bool:
 
 
 def converter(by: Any, method: str) -> Converter:
-    """Returns what converts the data of each record: `by` itself or its `method`; if `by` is None, nothing changes."""
+    """Returns a converter that calls the function `by` or its `method`; if `by` is None, data passes unchanged."""
     if by is None:
         return lambda topic, headers, data: data
     if is_function(by):

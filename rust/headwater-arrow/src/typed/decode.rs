@@ -10,7 +10,7 @@ use super::json::{Json, Malformed};
 use super::row::{Problems, Row};
 use super::{BadRows, TypedValues};
 
-/// Maximum number of characters of a reason: names can be long, and problems many.
+/// Maximum length of an error reason in characters: field names can be long, and a row can have many errors.
 const REASON_CHARS: usize = 300;
 
 /// A row that cannot be decoded. Rows are counted from the first value of the batch.

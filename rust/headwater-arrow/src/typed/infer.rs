@@ -236,7 +236,7 @@ impl Objects {
 }
 
 impl Shape {
-    /// The shape of the next value. Below [`DEPTH_MAX`], where everything stays text, nothing is looked at.
+    /// Reads the shape of the next value. Values nested deeper than [`DEPTH_MAX`] are treated as text.
     fn read(json: &mut Json<'_>, depth: usize) -> Result<Shape, Malformed> {
         if depth > DEPTH_MAX {
             return json.value().map(|_| Shape::Text);

@@ -19,7 +19,7 @@ use serde_json::value::RawValue;
 
 use super::{LocatedRecord, OwnedHeader};
 
-/// A JSON line has at most this many times the bytes of its record: a header with an empty name and a null value takes
+/// Maximum size of a JSON line relative to its record. Worst case: a header with an empty name and a null value takes
 /// 2 bytes in a record and 24 in a line.
 const JSON_EXPANSION_MAX: usize = 12;
 /// Room for the names of the fields, the name of the topic and the numbers.
