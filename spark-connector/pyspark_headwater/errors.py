@@ -65,13 +65,13 @@ def without_traceback(doing: str) -> Iterator[None]:
         _hide_traceback()
         raise error.with_traceback(None) from None
     except Exception as error:
-        if not _from_the_core(error):
+        if not _is_headwater_error(error):
             raise
         _hide_traceback()
         raise SourceError(f"{doing}: {str(error).removeprefix('External error: ')}") from None
 
 
-def _from_the_core(error: Exception) -> bool:
+def _is_headwater_error(error: Exception) -> bool:
     core = sys.modules.get("headwater")
     if core is not None and isinstance(error, core.HeadwaterError):
         return True

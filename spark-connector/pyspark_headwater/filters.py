@@ -27,7 +27,7 @@ from pyspark.sql.datasource import (
 from pyspark_headwater.offsets import Offsets
 from pyspark_headwater.subscription import TopicPartition
 
-__all__ = ["Pushed"]
+__all__ = ["PushedFilters"]
 
 _NEVER_NULL = ("topic", "partition", "offset", "timestamp", "timestampType")
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -55,7 +55,7 @@ class _Range:
 
 
 @dataclass
-class Pushed:
+class PushedFilters:
     """The limits of a read, from the filters that were pushed down."""
 
     topics: set[str] | None = None
@@ -65,7 +65,7 @@ class Pushed:
     since_ms: int | None = None
 
     @classmethod
-    def take(cls, filters: Iterable[Filter]) -> tuple[Pushed, list[Filter]]:
+    def take(cls, filters: Iterable[Filter]) -> tuple[PushedFilters, list[Filter]]:
         """Reads the limits from a conjunction of filters. Also returns the filters that Spark must still apply."""
         pushed = cls()
         left = [one for one in filters if not pushed._take(one)]

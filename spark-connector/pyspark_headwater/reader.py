@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
     from pyspark.sql.datasource import Filter
 
-    from pyspark_headwater.filters import Pushed
+    from pyspark_headwater.filters import PushedFilters
 
 __all__ = ["BatchReader", "FilteringReader"]
 
@@ -31,7 +31,7 @@ class BatchReader(SentToWorkers, DataSourceReader):
     def __init__(self, layout: Layout, read: ReadOptions) -> None:
         self.read_options = read
         self.layout = layout
-        self.pushed: Pushed | None = None
+        self.pushed: PushedFilters | None = None
 
     def partitions(self) -> list[InputPartition]:
         """Returns one task per partition, or more according to `minPartitions` and `maxRecordsPerPartition`."""
@@ -85,7 +85,7 @@ class FilteringReader(BatchReader):
 
     def pushFilters(self, filters: list[Filter]) -> Iterable[Filter]:
         """Converts filters to partitions and offsets. Returns the filters that Spark must still apply to each row."""
-        from pyspark_headwater.filters import Pushed
+        from pyspark_headwater.filters import PushedFilters
 
-        self.pushed, left = Pushed.take(filters)
+        self.pushed, left = PushedFilters.take(filters)
         return left

@@ -49,7 +49,7 @@ _RECORD: dict[str, tuple[str, DataType]] = {
     "headers": ("headers", HEADERS),
 }
 #: Column names of `headwater.scan`. It adds the prefix `value_` to fields of the value with one of these names.
-_RESERVED = {core for core, _ in _RECORD.values()} | {"value_error"}
+_RESERVED = {name for name, _ in _RECORD.values()} | {"value_error"}
 #: Key in the metadata of a column, or of a field inside it: its name in the JSON objects, if that does not follow from
 #: the column name. This way the inferred schema of one query can be passed to another.
 _JSON_NAME = "headwater.json.name"
@@ -128,7 +128,7 @@ class Layout:
     #: The schema of the batches that Spark expects.
     arrow: pa.Schema
     #: For each column of `arrow`: its name in `headwater.scan`, or the index of its field in `values`.
-    core: tuple[str | int, ...]
+    sources: tuple[str | int, ...]
     #: The fields of the values, named as in the JSON objects; None if the values are not decoded.
     values: pa.Schema | None
     #: The session's time zone, unless it is configured.
@@ -148,23 +148,23 @@ class Layout:
                     "a schema can only be given with the option valueFormat=json; without it the columns are fixed"
                 )
             return cls(_arrow(schema), tuple(_RECORD[name][0] for name in schema.names), None)
-        core: list[str | int] = []
+        sources: list[str | int] = []
         fields: list[StructField] = []
         for column in schema:
             if column.name.lower() in _BY_LOWER_NAME:
-                core.append(_record_column(column))
+                sources.append(_record_column(column))
             elif column.name.lower() == "value_error" and read.bad_rows == "column":
-                core.append("value_error")
+                sources.append("value_error")
             else:
-                core.append(len(fields))
+                sources.append(len(fields))
                 fields.append(_json_field(column, _default_json_name(column.name)))
-        values = _arrow(StructType(fields)) if fields or "value_error" in core else None
-        return cls(_arrow(schema), tuple(core), values)
+        values = _arrow(StructType(fields)) if fields or "value_error" in sources else None
+        return cls(_arrow(schema), tuple(sources), values)
 
     @property
     def columns(self) -> list[str]:
         """The columns to request from `headwater.scan`. Always includes partition and offset, to detect gaps."""
-        names = [name for name in self.core if isinstance(name, str) and name != "value_error"]
+        names = [name for name in self.sources if isinstance(name, str) and name != "value_error"]
         names += [name for name in ("partition", "offset") if name not in names]
         # `value` selects all fields in order, followed by value_error if there is one.
         return names if self.values is None else [*names, "value"]
@@ -180,7 +180,7 @@ class Layout:
         """Converts a batch from `headwater.scan` to the schema that Spark expects."""
         first_field = len(self.columns) - 1
         arrays = []
-        for column, kind in zip(self.core, self.arrow.types, strict=True):
+        for column, kind in zip(self.sources, self.arrow.types, strict=True):
             if isinstance(column, int):
                 # The types only differ in names of nested fields and in time zones, which do not change the data.
                 arrays.append(batch.column(first_field + column).view(kind))
@@ -202,8 +202,8 @@ def _arrow(schema: StructType) -> pa.Schema:
 
 
 def _record_column(field: StructField) -> str:
-    core, kind = _BY_LOWER_NAME[field.name.lower()]
-    if core == "value":
+    scan_name, kind = _BY_LOWER_NAME[field.name.lower()]
+    if scan_name == "value":
         raise OptionError(
             "valueFormat=json replaces the column value with its fields: remove value from the schema, or use the name "
             "value_value to select a field called value"
@@ -213,7 +213,7 @@ def _record_column(field: StructField) -> str:
             f"the column {field.name} of the schema is a record column with the type {kind.simpleString()}: use the "
             f"name value_{field.name} to select a field of the value called {field.name}"
         )
-    return core
+    return scan_name
 
 
 def _cast(array: pa.Array, kind: pa.DataType) -> pa.Array:

@@ -61,10 +61,10 @@ def session_zone(default: str) -> str:
     # Spark sends the session's settings with every task, but only explicitly set ones.
     settings = (lambda name: None) if task is None else task.getLocalProperty
     of_java = re.search(r"-Duser\.timezone=([^\s'\"]+)", settings("spark.driver.extraJavaOptions") or "")
-    return core_name(settings("spark.sql.session.timeZone") or (of_java[1] if of_java else default))
+    return arrow_zone_name(settings("spark.sql.session.timeZone") or (of_java[1] if of_java else default))
 
 
-def core_name(zone: str) -> str:
+def arrow_zone_name(zone: str) -> str:
     """Converts a Java time zone name: `UTC+3` becomes `+03:00`."""
     offset = _OFFSET.fullmatch(zone)
     if offset is None:

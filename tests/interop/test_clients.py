@@ -63,7 +63,7 @@ def test_a_group_of_two_reads_text_of_every_client_and_codec(
 
 
 @pytest.mark.parametrize("client", [c for c in CLIENTS if c.CAN_PRODUCE_BINARY], ids=name)
-def test_a_group_of_two_reads_every_corner_of_a_record(
+def test_a_group_of_two_reads_all_record_edge_cases(
     client: ModuleType, bootstrap: str, binary_topics: dict[str, list[Event]], fresh: Callable[[str], str]
 ) -> None:
     check(client, bootstrap, binary_topics, fresh(f"group-{name(client)}"), with_timestamp=True)

@@ -159,9 +159,9 @@ def configs(kafka: Any, at: Any) -> Any:
 
 
 @example
-def configs_by_the_older_request(kafka: Any, at: Any) -> Any:
+def non_incremental_alter_configs(kafka: Any, at: Any) -> Any:
     resource = kafka.admin.ConfigResource
-    topic = create(kafka, at, "configs_by_the_older_request", retention_ms="1000")
+    topic = create(kafka, at, "non_incremental_alter_configs", retention_ms="1000")
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
 
         def asked(configs: Any) -> list[Any]:
@@ -249,8 +249,8 @@ def configs_of_a_group(kafka: Any, at: Any) -> Any:
 
 
 @example
-def offsets_of_a_group_are_forgotten(kafka: Any, at: Any) -> Any:
-    group = "offsets_are_forgotten"
+def group_offsets_are_deleted(kafka: Any, at: Any) -> Any:
+    group = "group_offsets_are_deleted"
     read, other = (create(kafka, at, f"{group}.{name}", 2) for name in ("read", "other"))
     partitions = [kafka.TopicPartition(topic, n) for topic in (read, other) for n in range(2)]
     consumer = kafka.KafkaConsumer(read, bootstrap_servers=at, group_id=group, enable_auto_commit=False)

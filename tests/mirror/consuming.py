@@ -37,8 +37,8 @@ def poll_gives_records_by_partition(kafka: Any, at: Any) -> Any:
 
 
 @example
-def poll_hands_out_so_many(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "poll_hands_out_so_many")
+def poll_respects_max_records(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "poll_respects_max_records")
     fill(kafka, at, topic, 10)
     consumer, partition = assigned(kafka, at, topic, max_poll_records=4)
     counts: list[int] = []
@@ -57,8 +57,8 @@ def poll_hands_out_so_many(kafka: Any, at: Any) -> Any:
 
 
 @example
-def poll_without_a_step(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "poll_without_a_step")
+def poll_without_updating_offsets(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "poll_without_updating_offsets")
     fill(kafka, at, topic, 3)
     consumer, partition = assigned(kafka, at, topic)
     seen: list[Any] = []
@@ -331,10 +331,10 @@ def highwater(kafka: Any, at: Any) -> Any:
 
 
 @example
-def time_enough(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "time_enough")
+def calls_within_their_timeout(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "calls_within_their_timeout")
     fill(kafka, at, topic, 10)
-    consumer, partition = assigned(kafka, at, topic, group_id="time_enough")
+    consumer, partition = assigned(kafka, at, topic, group_id="calls_within_their_timeout")
     limit = {"timeout_ms": 20_000}
     answers = [
         consumer.position(partition, **limit),
@@ -349,9 +349,9 @@ def time_enough(kafka: Any, at: Any) -> Any:
 
 
 @example
-def too_little_time(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "too_little_time")
-    consumer, partition = assigned(kafka, at, topic, 5, group_id="too_little_time", fetch_max_wait_ms=100)
+def calls_that_time_out(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "calls_that_time_out")
+    consumer, partition = assigned(kafka, at, topic, 5, group_id="calls_that_time_out", fetch_max_wait_ms=100)
     began = time.monotonic()
     answers = [
         consumer.position(partition, timeout_ms=200),
@@ -384,8 +384,8 @@ def topics_and_partitions(kafka: Any, at: Any) -> Any:
 
 
 @example
-def one_way_at_a_time(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "one_way_at_a_time", 2)
+def subscribe_and_assign_are_exclusive(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "subscribe_and_assign_are_exclusive", 2)
     partition = kafka.TopicPartition(topic, 0)
     consumer = kafka.KafkaConsumer(bootstrap_servers=at)
     states = [(consumer.assignment(), consumer.subscription())]
@@ -460,10 +460,10 @@ def latest_is_the_default(kafka: Any, at: Any) -> Any:
 
 
 @example
-def no_place_to_start(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "no_place_to_start")
+def no_offset_and_no_reset_policy(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "no_offset_and_no_reset_policy")
     fill(kafka, at, topic, 3)
-    settings = {"auto_offset_reset": "none", "group_id": "no_place_to_start"}
+    settings = {"auto_offset_reset": "none", "group_id": "no_offset_and_no_reset_policy"}
     consumer, partition = assigned(kafka, at, topic, **settings)
     answers: list[Any] = []
 
@@ -496,7 +496,7 @@ def out_of_range(kafka: Any, at: Any) -> Any:
 def deserializers(kafka: Any, at: Any) -> Any:
     seen: list[Any] = []
 
-    class Noting(kafka.Deserializer):  # type: ignore[name-defined, misc]
+    class Recording(kafka.Deserializer):  # type: ignore[name-defined, misc]
         def deserialize(self, topic: str, headers: Any, data: Any) -> Any:
             seen.append((topic, headers, data))
             return None if data is None else data.decode().upper()
@@ -507,7 +507,7 @@ def deserializers(kafka: Any, at: Any) -> Any:
     with kafka.KafkaProducer(bootstrap_servers=at) as producer:
         producer.send("deserializers", b'{"n": 1}', headers=[("h", b"1")], timestamp_ms=1)
         producer.send("deserializers", b"[2]", key=b"k", timestamp_ms=1)
-    settings = {"key_deserializer": Noting(), "value_deserializer": json.loads}
+    settings = {"key_deserializer": Recording(), "value_deserializer": json.loads}
     consumer, _ = assigned(kafka, at, "deserializers", **settings)
     records = poll(consumer, 2)
     consumer.close()

@@ -7,17 +7,17 @@ from typing import Any
 from mirror import create, example, fill, outcome, poll, sub, until
 
 
-def noting(kafka: Any, events: list[Any]) -> Any:
+def recording_listener(kafka: Any, events: list[Any]) -> Any:
     """Returns a listener that adds its calls to `events`."""
 
-    class Noting(kafka.ConsumerRebalanceListener):  # type: ignore[name-defined, misc]
+    class Recording(kafka.ConsumerRebalanceListener):  # type: ignore[name-defined, misc]
         def on_partitions_revoked(self, revoked: Any) -> None:
             events.append(("revoked", revoked))
 
         def on_partitions_assigned(self, assigned: Any) -> None:
             events.append(("assigned", assigned))
 
-    return Noting()
+    return Recording()
 
 
 def settled(events: list[Any]) -> Any:
@@ -46,7 +46,7 @@ def a_listener(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "a_listener", 3)
     events: list[Any] = []
     consumer = member(kafka, at, topic)
-    consumer.subscribe([topic], listener=noting(kafka, events))
+    consumer.subscribe([topic], listener=recording_listener(kafka, events))
     until(consumer.assignment, lambda: consumer.poll(timeout_ms=100))
     before = list(events)
     metadata = consumer.group_metadata()
@@ -145,7 +145,7 @@ def a_listener_of_coroutines(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "a_listener_of_coroutines", 2)
     events: list[Any] = []
 
-    class Noting(kafka.AsyncConsumerRebalanceListener):  # type: ignore[name-defined, misc]
+    class Recording(kafka.AsyncConsumerRebalanceListener):  # type: ignore[name-defined, misc]
         async def on_partitions_revoked(self, revoked: Any) -> None:
             events.append(("revoked", revoked))
 
@@ -153,7 +153,7 @@ def a_listener_of_coroutines(kafka: Any, at: Any) -> Any:
             events.append(("assigned", assigned))
 
     consumer = member(kafka, at, topic)
-    consumer.subscribe([topic], listener=Noting())
+    consumer.subscribe([topic], listener=Recording())
     until(consumer.assignment, lambda: consumer.poll(timeout_ms=100))
     consumer.close()
     return settled(events)
@@ -167,7 +167,7 @@ def share(kafka: Any, at: Any, name: str, **settings: Any) -> Any:
     events: list[Any] = []
     first = member(kafka, at, topic, client_id="first", **settings)
     second = member(kafka, at, topic, client_id="second", **settings)
-    first.subscribe([topic], listener=noting(kafka, events))
+    first.subscribe([topic], listener=recording_listener(kafka, events))
     seen: list[Any] = []
 
     def step(*members: Any) -> None:
@@ -253,12 +253,12 @@ def a_static_member(kafka: Any, at: Any) -> Any:
 
 
 @example
-def a_topic_that_comes_later(kafka: Any, at: Any) -> Any:
-    consumer = member(kafka, at, "a_topic_that_comes_later", metadata_max_age_ms=200)
-    consumer.subscribe(["a_topic_that_comes_later"])
+def a_topic_created_later(kafka: Any, at: Any) -> Any:
+    consumer = member(kafka, at, "a_topic_created_later", metadata_max_age_ms=200)
+    consumer.subscribe(["a_topic_created_later"])
     consumer.poll(timeout_ms=50)
     with kafka.KafkaProducer(bootstrap_servers=at) as producer:
-        producer.send("a_topic_that_comes_later", b"v", timestamp_ms=1)
+        producer.send("a_topic_created_later", b"v", timestamp_ms=1)
     values = [record.value for record in poll(consumer, 1)]
     consumer.close()
     return values

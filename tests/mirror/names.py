@@ -10,8 +10,8 @@ NOTES = (1_700_000_000_000, b"x", 0, None, 1.5, True, ("a", 1))
 
 
 @example
-def notes_of_any_type(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "notes_of_any_type")
+def commit_metadata_of_any_type(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "commit_metadata_of_any_type")
     partition = kafka.TopicPartition(topic, 0)
     with kafka.KafkaConsumer(bootstrap_servers=at, group_id=topic, enable_auto_commit=False) as consumer:
         consumer.assign([partition])

@@ -39,19 +39,19 @@ def every_part_of_a_record(kafka: Any, at: Any) -> Any:
 
 
 @example
-def time_of_sending(kafka: Any, at: Any) -> Any:
+def create_time_timestamps(kafka: Any, at: Any) -> Any:
     begin = int(time.time() * 1000)
     with kafka.KafkaProducer(bootstrap_servers=at) as producer:
-        metadata = producer.send("time_of_sending", b"now").get(30)
-    with reader(kafka, at, "time_of_sending") as consumer:
+        metadata = producer.send("create_time_timestamps", b"now").get(30)
+    with reader(kafka, at, "create_time_timestamps") as consumer:
         record = poll(consumer, 1)[0]
     end = int(time.time() * 1000)
     return begin <= metadata.timestamp <= end, record.timestamp == metadata.timestamp, record.timestamp_type
 
 
 @example
-def time_of_appending(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "time_of_appending", message_timestamp_type="LogAppendTime")
+def log_append_time_timestamps(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "log_append_time_timestamps", message_timestamp_type="LogAppendTime")
     begin = int(time.time() * 1000)
     with kafka.KafkaProducer(bootstrap_servers=at) as producer:
         metadata = producer.send(topic, b"then", timestamp_ms=1).get(30)
@@ -80,8 +80,8 @@ def records_without_a_key_are_spread(kafka: Any, at: Any) -> Any:
 
 
 @example
-def a_partitioner_of_ones_own(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "a_partitioner_of_ones_own", 4)
+def a_custom_partitioner(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "a_custom_partitioner", 4)
     asked = []
 
     class Last(kafka.partitioner.Partitioner):  # type: ignore[name-defined, misc]
@@ -124,18 +124,18 @@ def futures(kafka: Any, at: Any) -> Any:
 
 
 @example
-def callbacks_need_no_call_of_the_program(kafka: Any, at: Any) -> Any:
+def callbacks_run_in_the_background(kafka: Any, at: Any) -> Any:
     called = threading.Event()
     with kafka.KafkaProducer(bootstrap_servers=at) as producer:
-        producer.send("callbacks_need_no_call", b"v").add_callback(lambda _: called.set())
+        producer.send("callbacks_run_in_the_background", b"v").add_callback(lambda _: called.set())
         return called.wait(30)
 
 
 @example
-def a_future_that_is_not_there_yet(kafka: Any, at: Any) -> Any:
+def a_pending_future(kafka: Any, at: Any) -> Any:
     producer = kafka.KafkaProducer(bootstrap_servers=at, linger_ms=20_000)
-    producer.partitions_for("a_future_that_is_not_there_yet")
-    future = producer.send("a_future_that_is_not_there_yet", b"v")
+    producer.partitions_for("a_pending_future")
+    future = producer.send("a_pending_future", b"v")
     early = outcome(future.get, timeout=0.01)
     before = future.is_done, future.value, future.exception, future.succeeded(), future.failed()
     producer.flush()
@@ -224,10 +224,10 @@ def a_serializer_that_raises(kafka: Any, at: Any) -> Any:
 
 
 @example
-def serializers_see_what_is_missing(kafka: Any, at: Any) -> Any:
+def serializers_receive_none(kafka: Any, at: Any) -> Any:
     seen: list[Any] = []
 
-    class Noting(kafka.Serializer):  # type: ignore[name-defined, misc]
+    class Recording(kafka.Serializer):  # type: ignore[name-defined, misc]
         def serialize(self, topic: str, headers: Any, data: Any) -> bytes:
             seen.append((topic, headers, data))
             return repr(data).encode()
@@ -235,10 +235,12 @@ def serializers_see_what_is_missing(kafka: Any, at: Any) -> Any:
         def close(self) -> None:
             seen.append("closed")
 
-    with kafka.KafkaProducer(bootstrap_servers=at, key_serializer=Noting(), value_serializer=Noting()) as producer:
-        producer.send("serializers_see", 1, headers=[("h", b"1")])
-        producer.send("serializers_see", key=2)
-    with reader(kafka, at, "serializers_see") as consumer:
+    with kafka.KafkaProducer(
+        bootstrap_servers=at, key_serializer=Recording(), value_serializer=Recording()
+    ) as producer:
+        producer.send("serializers_receive_none", 1, headers=[("h", b"1")])
+        producer.send("serializers_receive_none", key=2)
+    with reader(kafka, at, "serializers_receive_none") as consumer:
         return seen, [(record.key, record.value) for record in take(consumer, 2)]
 
 
@@ -286,7 +288,7 @@ def settings_that_are_refused(kafka: Any, at: Any) -> Any:
 
 
 @example
-def idempotence_gives_way(kafka: Any, at: Any) -> Any:
+def conflicting_settings_disable_idempotence(kafka: Any, at: Any) -> Any:
     answers = []
     for settings in ({}, {"retries": 0}, {"max_in_flight_requests_per_connection": 6}, {"enable_idempotence": False}):
         with kafka.KafkaProducer(bootstrap_servers=at, **settings) as producer:

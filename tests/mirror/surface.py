@@ -64,7 +64,7 @@ OLDER = {
     "delete_consumer_groups",
 }
 # Concerns the record format of brokers before 0.11.
-FORGOTTEN = {"max_usable_produce_magic"}
+OBSOLETE = {"max_usable_produce_magic"}
 
 
 @example
@@ -86,7 +86,7 @@ def methods_and_their_arguments(kafka: Any, at: Any) -> Any:
     for name in CLIENTS:
         of = getattr(kafka, name)
         for method in dir(of):
-            if method.startswith("_") or method in OLDER | FORGOTTEN or not callable(getattr(of, method)):
+            if method.startswith("_") or method in OLDER | OBSOLETE or not callable(getattr(of, method)):
                 continue
             parameters = inspect.signature(getattr(of, method)).parameters.values()
             arguments = [(one.name, one.default, one.kind) for one in parameters]
@@ -161,7 +161,7 @@ def what_can_be_imported(kafka: Any, at: Any) -> Any:
 
 
 @example
-def families_of_errors(kafka: Any, at: Any) -> Any:
+def error_hierarchy(kafka: Any, at: Any) -> Any:
     errors = sub(kafka, "errors")
     ours_alone = {"NoBrokersAvailable", "NotInHeadwaterError"}
     return {
@@ -178,7 +178,7 @@ def families_of_errors(kafka: Any, at: Any) -> Any:
 
 
 @example
-def named_numbers(kafka: Any, at: Any) -> Any:
+def enum_values(kafka: Any, at: Any) -> Any:
     kinds = [kafka.IsolationLevel, kafka.OffsetSpec] + [
         getattr(kafka.admin, name)
         for name in ("AlterConfigOp", "ConfigResourceType", "ConfigType", "ConfigSourceType", "GroupState", "GroupType")

@@ -164,7 +164,7 @@ def a_record_that_fails(kafka: Any, at: Any) -> Any:
 
 
 @example
-def settings_that_do_not_go_with_transactions(kafka: Any, at: Any) -> Any:
+def settings_that_conflict_with_transactions(kafka: Any, at: Any) -> Any:
     producer = kafka.KafkaProducer(bootstrap_servers=at, transactional_id="mine", client_id="me")
     config = {
         name: producer.config[name] for name in ("transactional_id", "transaction_timeout_ms", "enable_idempotence")

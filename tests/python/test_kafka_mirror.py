@@ -76,7 +76,7 @@ def in_memory() -> Iterator[headwater.Broker]:
 
 @pytest.mark.parametrize("target", ["tcp", "memory"])
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_an_example_comes_out_the_same(
+def test_an_example_matches_kafka_python(
     name: str, target: str, original: Original, over_tcp: headwater.Broker, in_memory: headwater.Broker
 ) -> None:
     at = over_tcp.bootstrap_servers if target == "tcp" else in_memory

@@ -204,7 +204,7 @@ def test_a_limit_is_shared_in_proportion_to_the_backlog() -> None:
 def test_filters() -> None:
     # Filter pushdown exists since Spark 4.1.
     from pyspark.sql import datasource
-    from pyspark_headwater.filters import Pushed
+    from pyspark_headwater.filters import PushedFilters
 
     at = datetime(2024, 1, 1, tzinfo=timezone.utc) + timedelta(microseconds=1)
     taken = [
@@ -221,7 +221,7 @@ def test_filters() -> None:
         datasource.Not(datasource.EqualTo(("partition",), 1)),
         datasource.EqualTo(("headers", "key"), "k"),
     ]
-    pushed, returned = Pushed.take([*taken, *left])
+    pushed, returned = PushedFilters.take([*taken, *left])
     assert returned == left
     assert pushed.since_ms == 1_704_067_200_001
 

@@ -289,9 +289,9 @@ impl FillContext<'_> {
             let taken = take_run(columns, limits, range, &mut records, &mut run)?;
             columns.append(&run, taken.size, block);
             match taken.stopped {
-                Stopped::RunFull => {}
-                Stopped::BatchEnd => return Ok(Filled::UsedUp),
-                Stopped::Limit(position) => {
+                StopReason::RunFull => {}
+                StopReason::BatchEnd => return Ok(Filled::UsedUp),
+                StopReason::Limit(position) => {
                     open.position = Some(position);
                     return Ok(Filled::Full);
                 }
@@ -303,12 +303,12 @@ impl FillContext<'_> {
 /// Records appended to the columns at once: as many 100-byte records as fit into the L1 cache.
 const RUN_LENGTH: usize = 64;
 
-struct Taken {
+struct TakenRun {
     size: usize,
-    stopped: Stopped,
+    stopped: StopReason,
 }
 
-enum Stopped {
+enum StopReason {
     RunFull,
     BatchEnd,
     /// The record at this position must wait for the next Arrow batch.
@@ -322,7 +322,7 @@ fn take_run<'a>(
     range: &Range<i64>,
     records: &mut RecordIter<'a>,
     run: &mut Vec<RecordView<'a>>,
-) -> Result<Taken, BatchError> {
+) -> Result<TakenRun, BatchError> {
     run.clear();
     let (rows, bytes) = (columns.rows(), columns.bytes());
     let mut size = 0;
@@ -330,7 +330,7 @@ fn take_run<'a>(
         let before = records.mark();
         let Some(record) = records.next_record() else {
             records.finish()?;
-            return Ok(Taken { size, stopped: Stopped::BatchEnd });
+            return Ok(TakenRun { size, stopped: StopReason::BatchEnd });
         };
         if record.offset < range.start || record.offset >= range.end {
             continue;
@@ -338,12 +338,12 @@ fn take_run<'a>(
         let grown = size + columns.size_of(&record);
         let row = rows + run.len();
         if row >= limits.rows || (row > 0 && bytes + grown > limits.bytes) {
-            return Ok(Taken { size, stopped: Stopped::Limit(before) });
+            return Ok(TakenRun { size, stopped: StopReason::Limit(before) });
         }
         size = grown;
         run.push(record);
     }
-    Ok(Taken { size, stopped: Stopped::RunFull })
+    Ok(TakenRun { size, stopped: StopReason::RunFull })
 }
 
 /// Returns the block that views of these records point into.

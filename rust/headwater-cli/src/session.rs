@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
 use crate::arguments::{Arguments, Command};
-use crate::commands::Work;
+use crate::commands::PreparedCommand;
 use crate::failure::{DONE, Failure};
 use crate::output::Output;
 
@@ -75,7 +75,7 @@ pub(crate) fn run(arguments: Arguments) -> i32 {
 }
 
 fn prepare_and_run(command: Command) -> Result<(), Failure> {
-    let work = Work::prepare(command)?;
+    let work = PreparedCommand::prepare(command)?;
     let mut builder = Builder::new_multi_thread();
     if let Some(threads) = work.worker_threads() {
         builder.worker_threads(threads);

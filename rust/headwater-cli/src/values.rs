@@ -17,7 +17,7 @@ pub(crate) enum ValueFormat {
 
 /// What to do with values that do not match the schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum WhenBad {
+pub(crate) enum BadRowsMode {
     Fail,
     Column,
 }
@@ -40,7 +40,7 @@ pub(crate) struct ValueFlags {
         hide_possible_values = true,
         requires = "value_format"
     )]
-    bad_rows: WhenBad,
+    bad_rows: BadRowsMode,
     /// Number of records to infer the fields from
     #[arg(
         long,
@@ -91,8 +91,8 @@ impl ValueFlags {
         let names = (!names.is_empty()).then_some(names);
         let layout = BytesLayout::Binary;
         let bad_rows = match self.bad_rows {
-            WhenBad::Fail => BadRows::Fail,
-            WhenBad::Column => BadRows::Column,
+            BadRowsMode::Fail => BadRows::Fail,
+            BadRowsMode::Column => BadRows::Column,
         };
         let chosen = match (schema, names) {
             (None, None) => Ok(Projection::all(layout)),

@@ -68,14 +68,14 @@ impl Admin {
             configs: text_map(config)?,
         };
         let created = wait(py, self.inner.create_topics(&[topic], validate_only))?;
-        every(py, created).map(|_| ())
+        all_or_error(py, created).map(|_| ())
     }
 
     fn delete_topics(&self, py: Python<'_>, names: &Bound<'_, PyAny>) -> PyResult<()> {
         self.owner.check("Admin")?;
         let names = one_or_many(names)?;
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        every(py, wait(py, self.inner.delete_topics(&names))?).map(|_| ())
+        all_or_error(py, wait(py, self.inner.delete_topics(&names))?).map(|_| ())
     }
 
     #[pyo3(signature = (*, internal=false))]
@@ -87,7 +87,7 @@ impl Admin {
 
     fn describe_topic<'py>(&self, py: Python<'py>, name: &str) -> PyResult<Bound<'py, PyAny>> {
         self.owner.check("Admin")?;
-        let described = every(py, wait(py, self.inner.describe_topics(&[name]))?)?;
+        let described = all_or_error(py, wait(py, self.inner.describe_topics(&[name]))?)?;
         topic_description(py, only(py, described)?)
     }
 
@@ -102,7 +102,7 @@ impl Admin {
     ) -> PyResult<()> {
         self.owner.check("Admin")?;
         let wanted = BTreeMap::from([(topic, NewPartitions { count, assignment })]);
-        every(py, wait(py, self.inner.create_partitions(&wanted, validate_only))?).map(|_| ())
+        all_or_error(py, wait(py, self.inner.create_partitions(&wanted, validate_only))?).map(|_| ())
     }
 
     fn delete_records<'py>(
@@ -115,7 +115,7 @@ impl Admin {
             .iter()
             .map(|(partition, offset)| Ok((read_partition(&partition)?, offset.extract()?)))
             .collect::<PyResult<BTreeMap<TopicPartition, i64>>>()?;
-        let starts = every(py, wait(py, self.inner.delete_records(&before))?)?;
+        let starts = all_or_error(py, wait(py, self.inner.delete_records(&before))?)?;
         by_partition(py, starts, |start| Ok(start.into_pyobject(py)?.into_any()))
     }
 
@@ -202,7 +202,7 @@ impl Admin {
 
     fn lag<'py>(&self, py: Python<'py>, group: &str) -> PyResult<Bound<'py, PyAny>> {
         self.owner.check("Admin")?;
-        let described = only(py, every(py, wait(py, self.inner.describe_groups(&[group]))?)?)?;
+        let described = only(py, all_or_error(py, wait(py, self.inner.describe_groups(&[group]))?)?)?;
         let mut rows = Vec::new();
         for row in wait(py, self.inner.group_lag(&described))? {
             let lag = row.lag();
@@ -216,7 +216,7 @@ impl Admin {
 
     fn describe_group<'py>(&self, py: Python<'py>, group: &str) -> PyResult<Bound<'py, PyAny>> {
         self.owner.check("Admin")?;
-        let described = every(py, wait(py, self.inner.describe_groups(&[group]))?)?;
+        let described = all_or_error(py, wait(py, self.inner.describe_groups(&[group]))?)?;
         group_description(py, only(py, described)?)
     }
 
@@ -224,7 +224,7 @@ impl Admin {
         self.owner.check("Admin")?;
         let groups = one_or_many(groups)?;
         let groups: Vec<&str> = groups.iter().map(String::as_str).collect();
-        every(py, wait(py, self.inner.delete_groups(&groups))?).map(|_| ())
+        all_or_error(py, wait(py, self.inner.delete_groups(&groups))?).map(|_| ())
     }
 
     #[pyo3(signature = (group, members=None, *, instances=None, reason="removed by an administrator"))]
@@ -247,7 +247,7 @@ impl Admin {
         if names.is_empty() {
             return Err(misuse(py, "remove_group_members expects members or instances"));
         }
-        every(py, wait(py, self.inner.remove_group_members(group, &names, reason))?).map(|_| ())
+        all_or_error(py, wait(py, self.inner.remove_group_members(group, &names, reason))?).map(|_| ())
     }
 
     #[pyo3(signature = (group, partitions=None))]
@@ -281,7 +281,7 @@ impl Admin {
             );
             return Err(ExceptionClass::Broker.error(py, &message, Some("UNKNOWN_MEMBER_ID"), false, false));
         }
-        every(py, outcomes).map(|_| ())
+        all_or_error(py, outcomes).map(|_| ())
     }
 
     fn delete_group_offsets(
@@ -292,7 +292,7 @@ impl Admin {
     ) -> PyResult<()> {
         self.owner.check("Admin")?;
         let partitions = read_partitions(partitions)?;
-        every(py, wait(py, self.inner.delete_group_offsets(group, &partitions))?).map(|_| ())
+        all_or_error(py, wait(py, self.inner.delete_group_offsets(group, &partitions))?).map(|_| ())
     }
 
     #[pyo3(signature = (partitions, *, at=None), text_signature = "(self, partitions, *, at='latest')")]
@@ -305,7 +305,8 @@ impl Admin {
         self.owner.check("Admin")?;
         let spec = at.map_or(Ok(OffsetSpec::Latest), |at| read_offset_spec("at", at))?;
         let specs = read_partitions(partitions)?.into_iter().map(|partition| (partition, spec)).collect();
-        let offsets = every(py, wait(py, self.inner.list_offsets(&specs, IsolationLevel::ReadUncommitted))?)?;
+        let offsets =
+            all_or_error(py, wait(py, self.inner.list_offsets(&specs, IsolationLevel::ReadUncommitted))?)?;
         by_partition(py, offsets, |found| Ok(found.map(|found| found.offset).into_pyobject(py)?.into_any()))
     }
 
@@ -325,7 +326,7 @@ impl Admin {
             .collect::<PyResult<BTreeMap<TopicPartition, OffsetSpec>>>()?;
         let limited = seconds(py, timeout)?.map(|limit| self.inner.within(limit));
         let admin = limited.as_ref().unwrap_or(&self.inner);
-        let found = every(py, wait(py, admin.list_offsets(&specs, isolation))?)?;
+        let found = all_or_error(py, wait(py, admin.list_offsets(&specs, isolation))?)?;
         by_partition(py, found, |found| match found {
             Some(found) => tuples::offset_and_timestamp(py, &found),
             None => Ok(py.None().into_bound(py)),
@@ -401,12 +402,12 @@ impl Admin {
     ) -> PyResult<()> {
         self.owner.check("Admin")?;
         let changes = BTreeMap::from([(resource, changes)]);
-        every(py, wait(py, self.inner.alter_configs(&changes, validate_only))?).map(|_| ())
+        all_or_error(py, wait(py, self.inner.alter_configs(&changes, validate_only))?).map(|_| ())
     }
 
     fn describe<'py>(&self, py: Python<'py>, resource: ConfigResource) -> PyResult<Bound<'py, PyDict>> {
         self.owner.check("Admin")?;
-        let described = every(py, wait(py, self.inner.describe_configs(&[resource]))?)?;
+        let described = all_or_error(py, wait(py, self.inner.describe_configs(&[resource]))?)?;
         let values = PyDict::new(py);
         for entry in only(py, described)? {
             let name = entry.name.clone();
@@ -426,7 +427,7 @@ impl Drop for Admin {
 }
 
 /// Returns all values, or the first error together with the number of failures.
-fn every<K: Ord, T>(py: Python<'_>, outcomes: Each<K, T>) -> PyResult<BTreeMap<K, T>> {
+fn all_or_error<K: Ord, T>(py: Python<'_>, outcomes: Each<K, T>) -> PyResult<BTreeMap<K, T>> {
     let count = outcomes.len();
     let mut done = BTreeMap::new();
     let mut failed: Vec<ClientError> = Vec::new();

@@ -61,7 +61,7 @@ pub(crate) struct Reports {
     arrived: Notify,
     /// The threads that are running callbacks.
     running: Mutex<Vec<ThreadId>>,
-    /// A callback's exception that [`run_between`](Self::run_between) deferred.
+    /// A callback's exception that [`run_while_sending`](Self::run_while_sending) deferred.
     exception: Mutex<Option<PyErr>>,
 }
 
@@ -150,7 +150,7 @@ impl Reports {
     ///
     /// The next [`run_callbacks`](Self::run_callbacks) returns their exception. Raising it here would suggest that the
     /// record was not sent, and the program would send it again. Only Ctrl-C ends the call.
-    pub(crate) fn run_between(&self, py: Python<'_>) -> PyResult<()> {
+    pub(crate) fn run_while_sending(&self, py: Python<'_>) -> PyResult<()> {
         if !self.waiting() || self.running().contains(&thread::current().id()) {
             return Ok(());
         }

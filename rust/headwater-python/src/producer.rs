@@ -51,7 +51,7 @@ struct Topics {
 }
 
 /// One record's arguments after serialization.
-struct Parts<'a> {
+struct RecordArguments<'a> {
     key: Option<Cow<'a, [u8]>>,
     value: Option<Cow<'a, [u8]>>,
     headers: OwnedHeaders,
@@ -104,9 +104,9 @@ impl Producer {
         let topic = self.topic(topic)?;
         let (key, value) = self.serialized(py, key, value)?;
         let timestamp = timestamp.map(|at| read_timestamp("timestamp", at)).transpose()?;
-        let parts = Parts::new(key.as_ref(), value.as_ref(), headers, partition, timestamp)?;
+        let parts = RecordArguments::new(key.as_ref(), value.as_ref(), headers, partition, timestamp)?;
         self.append(py, &topic, &parts, on_delivery)?;
-        self.reports.run_between(py)
+        self.reports.run_while_sending(py)
     }
 
     #[pyo3(signature = (topic, value=None, *, key=None, headers=None, partition=None, timestamp=None))]
@@ -125,7 +125,7 @@ impl Producer {
         let topic = self.topic(topic)?;
         let (key, value) = self.serialized(py, key, value)?;
         let timestamp = timestamp.map(|at| read_timestamp("timestamp", at)).transpose()?;
-        let parts = Parts::new(key.as_ref(), value.as_ref(), headers, partition, timestamp)?;
+        let parts = RecordArguments::new(key.as_ref(), value.as_ref(), headers, partition, timestamp)?;
         let borrowed = parts.borrow_headers();
         let record = parts.record(&borrowed, None);
         let handle = self.retried(py, &topic, &record, || self.inner.produce_tracked(&topic, &record))?;
@@ -154,7 +154,7 @@ impl Producer {
                 _ => None,
             };
             let (key, value) = self.serialized(py, key, Some(value?))?;
-            let parts = Parts::new(key.as_ref(), value.as_ref(), None, partition, timestamp)?;
+            let parts = RecordArguments::new(key.as_ref(), value.as_ref(), None, partition, timestamp)?;
             self.append(py, &topic, &parts, None)?;
             count += 1;
         }
@@ -181,7 +181,7 @@ impl Producer {
         let value_format = send_arrow::value_format(py, value_format)?;
         let columns = SendColumns { topic, key, value, value_format, headers, partition, timestamp };
         let sent = send_arrow::run(&self.inner, &self.reports, data, &columns)?;
-        self.reports.run_between(py)?;
+        self.reports.run_while_sending(py)?;
         Ok(sent)
     }
 
@@ -212,7 +212,7 @@ impl Producer {
         let flushed = wait(py, self.inner.flush(timeout));
         self.reports.run_callbacks(py)?;
         flushed?;
-        self.unclaimed(py)
+        self.raise_unclaimed_failures(py)
     }
 
     fn transaction<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
@@ -267,7 +267,7 @@ impl Producer {
         let closed = wait(py, self.inner.close(timeout));
         self.reports.run_callbacks(py)?;
         closed?;
-        self.unclaimed(py)
+        self.raise_unclaimed_failures(py)
     }
 
     #[getter]
@@ -355,7 +355,7 @@ impl Producer {
         &self,
         py: Python<'_>,
         topic: &TopicHandle,
-        parts: &Parts<'_>,
+        parts: &RecordArguments<'_>,
         on_delivery: Option<Py<PyAny>>,
     ) -> PyResult<()> {
         let borrowed = parts.borrow_headers();
@@ -384,7 +384,7 @@ impl Producer {
                 Ok(done) => return Ok(done),
                 Err(ProduceError::WouldBlock(_)) => {
                     wait(py, self.inner.ready(topic, record))?;
-                    self.reports.run_between(py)?;
+                    self.reports.run_while_sending(py)?;
                 }
                 Err(error) => return Err(error.into_py_err(py)),
             }
@@ -432,7 +432,7 @@ impl Producer {
     }
 
     /// Reports failed records that have neither a callback nor a `Delivery`.
-    fn unclaimed(&self, py: Python<'_>) -> PyResult<()> {
+    fn raise_unclaimed_failures(&self, py: Python<'_>) -> PyResult<()> {
         match self.inner.take_unclaimed_failures() {
             None => Ok(()),
             Some((count, error)) => {
@@ -476,7 +476,7 @@ impl Drop for Producer {
     }
 }
 
-impl<'a> Parts<'a> {
+impl<'a> RecordArguments<'a> {
     fn new(
         key: Option<&'a Bound<'_, PyAny>>,
         value: Option<&'a Bound<'_, PyAny>>,

@@ -227,7 +227,8 @@ pub(crate) fn decode(
     let mut current: Option<(i64, Arc<Batch>)> = None;
     let mut cursor = fetched.records();
     loop {
-        let Some(found) = cursor.next_record().map_err(|error| error.into_py_err(py))?.map(Found::new) else {
+        let Some(found) = cursor.next_record().map_err(|error| error.into_py_err(py))?.map(RecordLayout::new)
+        else {
             return Ok(());
         };
         let Some((header, block)) = cursor.batch_header().zip(cursor.block()) else { return Ok(()) };
@@ -247,7 +248,7 @@ pub(crate) fn decode(
 type Address = Option<(usize, usize)>;
 
 /// A record without borrowed data, so that the cursor can be used again.
-struct Found {
+struct RecordLayout {
     offset: i64,
     timestamp: i64,
     key: Address,
@@ -255,7 +256,7 @@ struct Found {
     headers: Vec<(Address, Address)>,
 }
 
-impl Found {
+impl RecordLayout {
     fn new(record: RecordView<'_>) -> Self {
         let address = |part: Option<&[u8]>| part.map(|part| (part.as_ptr() as usize, part.len()));
         Self {

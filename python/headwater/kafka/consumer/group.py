@@ -38,7 +38,7 @@ T = TypeVar("T")
 
 # How often a blocked iterator wakes up to run commit callbacks and look for new topics.
 _ITERATION_SECONDS = 1.0
-_ONE_WAY = (
+_SUBSCRIPTION_CONFLICT = (
     "subscribe(topics), subscribe(pattern=) and assign(partitions) are mutually exclusive; call unsubscribe() first"
 )
 
@@ -92,7 +92,7 @@ class KafkaConsumer(RecordClient):
             raise ValueError("subscribe expects topics or pattern=")
         is_other_way = self.assignment() if self._topics is None else bool(pattern) != (self._pattern is not None)
         if (topics and pattern) or is_other_way:
-            raise IllegalStateError(_ONE_WAY)
+            raise IllegalStateError(_SUBSCRIPTION_CONFLICT)
         if topics and (isinstance(topics, str) or not isinstance(topics, Sequence)):
             raise TypeError(f"topics expects a list of names, got {type(topics).__name__}")
         if not isinstance(listener, ConsumerRebalanceListener | None):
@@ -146,7 +146,7 @@ class KafkaConsumer(RecordClient):
             self.unsubscribe()
             return
         if self._topics is not None:
-            raise IllegalStateError(_ONE_WAY)
+            raise IllegalStateError(_SUBSCRIPTION_CONFLICT)
         self._call(self._consumer.assign, partitions)
 
     def assignment(self) -> set[TopicPartition]:

@@ -221,24 +221,25 @@ fn write_partitions<D: Disk>(
 ) -> Result<Vec<PartitionReport>, ExportError> {
     let scans = begin_all(plan, sources)?;
     let length = |scan: &PartitionScan| (scan.range().end - scan.range().start) as u64;
-    let mut meter = Meter { rows: 0, before: 0, total: scans.iter().map(length).sum(), progress };
+    let mut reporter =
+        ProgressReporter { rows: 0, before: 0, total: scans.iter().map(length).sum(), progress };
     let mut reports = Vec::with_capacity(scans.len());
     for scan in scans {
         let passed = length(&scan);
-        reports.push(write_partition(disk, plan, scan, staging, options, &mut meter)?);
-        meter.before += passed;
+        reports.push(write_partition(disk, plan, scan, staging, options, &mut reporter)?);
+        reporter.before += passed;
     }
     Ok(reports)
 }
 
-struct Meter<'a> {
+struct ProgressReporter<'a> {
     rows: u64,
     before: u64,
     total: u64,
     progress: &'a mut dyn FnMut(ExportProgress),
 }
 
-impl Meter<'_> {
+impl ProgressReporter<'_> {
     fn report(&mut self, scan: &PartitionScan) {
         let here = (scan.position() - scan.range().start) as u64;
         (self.progress)(ExportProgress {
@@ -256,7 +257,7 @@ fn write_partition<D: Disk>(
     mut scan: PartitionScan,
     staging: &Staging<'_, D>,
     options: &ExportOptions,
-    meter: &mut Meter<'_>,
+    reporter: &mut ProgressReporter<'_>,
 ) -> Result<PartitionReport, ExportError> {
     let folder = PathBuf::from(format!("partition={}", scan.partition()));
     let directory = staging.create_folder(&folder)?;
@@ -264,20 +265,20 @@ fn write_partition<D: Disk>(
     let path = staging.path().join(&relative);
     let properties = properties::writer_properties(&scan, &plan.projection, options)?;
     let mut file = PartitionFile::create(disk, &path, plan.projection.schema(), properties)?;
-    let rows_before = meter.rows;
+    let rows_before = reporter.rows;
     while let Some(batch) = scan.next_batch()? {
         file.write(&batch)?;
-        meter.rows += batch.num_rows() as u64;
-        meter.report(&scan);
+        reporter.rows += batch.num_rows() as u64;
+        reporter.report(&scan);
     }
     let bytes_written = file.finish()?;
     disk.sync_dir(&directory).map_err(|error| ExportError::write(&directory, error))?;
-    meter.report(&scan);
+    reporter.report(&scan);
     Ok(PartitionReport {
         partition: scan.partition(),
         start: scan.range().start,
         end: scan.range().end,
-        rows: meter.rows - rows_before,
+        rows: reporter.rows - rows_before,
         bytes_read: scan.bytes(),
         bytes_written,
         file: relative,

@@ -115,8 +115,8 @@ fn interruption_ends_a_scan_between_batches() {
 #[test]
 fn a_source_without_progress_is_an_error() {
     let whole = partition("t", 0, 0, &[simple("v", 10, 0, Compression::None)]).0;
-    struct Cut(MemorySource);
-    impl PartitionSource for Cut {
+    struct TruncatingSource(MemorySource);
+    impl PartitionSource for TruncatingSource {
         fn topic(&self) -> &Arc<str> {
             self.0.topic()
         }
@@ -139,7 +139,7 @@ fn a_source_without_progress_is_an_error() {
             Ok(RawBatches { bytes: raw.bytes.slice(..raw.bytes.len() - 1), ..raw })
         }
     }
-    let cut = Cut(MemorySource::new("t", 0, whole));
+    let cut = TruncatingSource(MemorySource::new("t", 0, whole));
     let mut scan = Scan::new(ScanPlan::default(), vec![Box::new(cut)]).unwrap();
     let error = scan.next().unwrap().unwrap_err().to_string();
     assert!(error.contains("t-0: the batch at offset 0 is damaged"), "{error}");

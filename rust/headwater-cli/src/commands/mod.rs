@@ -18,12 +18,12 @@ use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 
 /// A command after the checks that need no runtime.
-pub(crate) enum Work {
+pub(crate) enum PreparedCommand {
     Serve(start::Server),
     Other(Other),
 }
 
-impl Work {
+impl PreparedCommand {
     pub(crate) fn prepare(command: Command) -> Result<Self, Failure> {
         match command {
             Command::Start(start) => start.prepare().map(Self::Serve),

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Done, Server, TIMEOUT, run};
+use crate::support::{CommandResult, Server, TIMEOUT, run};
 
 /// Polls the cluster status until `is_reached` accepts it.
 fn status_when(server: &Server, is_reached: impl Fn(&Value) -> bool) -> Value {
@@ -26,7 +26,7 @@ fn states(status: &Value) -> Vec<&str> {
     status["nodes"].as_array().unwrap().iter().map(|node| node["state"].as_str().unwrap()).collect()
 }
 
-fn verify(directories: &[PathBuf]) -> Done {
+fn verify(directories: &[PathBuf]) -> CommandResult {
     let directories = directories.iter().map(|directory| directory.to_str().unwrap());
     run(&["verify", "--json"].into_iter().chain(directories).collect::<Vec<_>>())
 }

@@ -16,13 +16,13 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a command.
 #[derive(Debug)]
-pub(crate) struct Done {
+pub(crate) struct CommandResult {
     pub(crate) code: Option<i32>,
     pub(crate) stdout: Vec<u8>,
     pub(crate) stderr: String,
 }
 
-impl Done {
+impl CommandResult {
     pub(crate) fn text(&self) -> &str {
         std::str::from_utf8(&self.stdout).expect("stdout is text")
     }
@@ -33,7 +33,7 @@ impl Done {
 
     /// Fails the test unless the exit code is 0.
     #[track_caller]
-    pub(crate) fn ok(self) -> Done {
+    pub(crate) fn ok(self) -> CommandResult {
         assert_eq!(self.code, Some(0), "{self:?}");
         self
     }
@@ -48,7 +48,7 @@ pub(crate) fn headwater() -> Command {
 }
 
 /// Runs the command with `stdin` as its input and waits for it.
-pub(crate) fn run_with(arguments: &[&str], stdin: &[u8]) -> Done {
+pub(crate) fn run_with(arguments: &[&str], stdin: &[u8]) -> CommandResult {
     let mut child = headwater().args(arguments).stdin(Stdio::piped()).spawn().unwrap();
     let mut pipe = child.stdin.take().unwrap();
     let stdin = stdin.to_vec();
@@ -56,14 +56,14 @@ pub(crate) fn run_with(arguments: &[&str], stdin: &[u8]) -> Done {
     let writer = std::thread::spawn(move || drop(pipe.write_all(&stdin)));
     let output = child.wait_with_output().unwrap();
     writer.join().unwrap();
-    Done {
+    CommandResult {
         code: output.status.code(),
         stdout: output.stdout,
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
 }
 
-pub(crate) fn run(arguments: &[&str]) -> Done {
+pub(crate) fn run(arguments: &[&str]) -> CommandResult {
     run_with(arguments, b"")
 }
 
@@ -143,11 +143,11 @@ impl Server {
     }
 
     /// Runs a command against this server.
-    pub(crate) fn run(&self, arguments: &[&str]) -> Done {
+    pub(crate) fn run(&self, arguments: &[&str]) -> CommandResult {
         self.run_with(arguments, b"")
     }
 
-    pub(crate) fn run_with(&self, arguments: &[&str], stdin: &[u8]) -> Done {
+    pub(crate) fn run_with(&self, arguments: &[&str], stdin: &[u8]) -> CommandResult {
         run_with(&[arguments, &["--bootstrap", &self.bootstrap]].concat(), stdin)
     }
 
