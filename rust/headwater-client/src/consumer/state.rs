@@ -245,7 +245,7 @@ pub(super) struct State {
     /// Notified when the queued events are handled; one sender per event in `events`.
     acknowledge: Vec<oneshot::Sender<()>>,
     /// The same for events that a poll has returned.
-    handed_out: Vec<oneshot::Sender<()>>,
+    acknowledge_returned: Vec<oneshot::Sender<()>>,
     errors: VecDeque<ClientError>,
     /// Index of the partition where the next poll starts, so that no partition starves.
     turn: usize,
@@ -447,7 +447,7 @@ impl State {
         {
             former.notice = LossEventState::Handled;
         }
-        for waiting in self.handed_out.drain(..) {
+        for waiting in self.acknowledge_returned.drain(..) {
             // The group task may have stopped waiting.
             waiting.send(()).ok();
         }
@@ -503,7 +503,7 @@ impl State {
             let notice = if first.is_some() { LossEventState::Delivered } else { LossEventState::Handled };
             self.former.iter_mut().for_each(|former| former.notice = notice);
         }
-        self.handed_out.extend(self.acknowledge.drain(..count));
+        self.acknowledge_returned.extend(self.acknowledge.drain(..count));
         self.events.drain(..count).collect()
     }
 
