@@ -555,6 +555,20 @@ def test_an_exception_of_a_callback_ends_the_call(broker: headwater.Broker, topi
     assert re.fullmatch(r"row \d+ \((the (\d+ rows|row) before it (were|was) sent|nothing was sent)\)", note)
 
 
+def test_sending_from_a_callback_runs_no_other_callbacks(broker: headwater.Broker, topic: str) -> None:
+    events: list[str] = []
+
+    def send_table(error: object, metadata: object) -> None:
+        producer.produce(topic, b"second", on_delivery=lambda error, metadata: events.append("second"))
+        producer.send_arrow(topic, pa.table({"v": ["x" * 100] * 5_000}), value="v")
+        events.append("first")
+
+    with headwater.Producer(broker, buffer_memory=65_536, batch_size=8_192, linger_ms=0) as producer:
+        producer.produce(topic, b"first", on_delivery=send_table)
+        producer.flush()
+    assert events == ["first", "second"]
+
+
 def interrupted(code: str) -> subprocess.CompletedProcess[str]:
     """Runs code and interrupts it when it prints `ready`."""
     process = subprocess.Popen(

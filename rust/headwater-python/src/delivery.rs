@@ -145,16 +145,20 @@ impl Reports {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Runs pending callbacks during a call that sends records, unless the call comes from a callback: callbacks run
-    /// one after the other.
+    /// Runs pending callbacks, unless this thread is inside one: callbacks run one after the other.
+    pub(crate) fn run_unless_nested(&self, py: Python<'_>) -> PyResult<()> {
+        if !self.waiting() || self.running().contains(&thread::current().id()) {
+            return Ok(());
+        }
+        self.run_callbacks(py)
+    }
+
+    /// Runs pending callbacks during a call that sends records, and keeps their exception for later.
     ///
     /// The next [`run_callbacks`](Self::run_callbacks) returns their exception. Raising it here would suggest that the
     /// record was not sent, and the program would send it again. Only Ctrl-C ends the call.
     pub(crate) fn run_while_sending(&self, py: Python<'_>) -> PyResult<()> {
-        if !self.waiting() || self.running().contains(&thread::current().id()) {
-            return Ok(());
-        }
-        match self.run_callbacks(py) {
+        match self.run_unless_nested(py) {
             Err(error) if error.is_instance_of::<PyException>(py) => *self.exception() = Some(error),
             done => return done,
         }

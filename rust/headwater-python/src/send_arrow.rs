@@ -89,7 +89,7 @@ impl<E: Env> RecordSink for Sink<'_, E> {
                 Ok(_) => return Ok(()),
                 Err(ProduceError::WouldBlock(_)) => Python::attach(|py| {
                     wait(py, self.producer.ready(topic, record))?;
-                    self.reports.run_callbacks(py)
+                    self.reports.run_unless_nested(py)
                 })?,
                 Err(error) => return Err(Python::attach(|py| error.into_py_err(py))),
             }
@@ -104,7 +104,7 @@ impl<E: Env> RecordSink for Sink<'_, E> {
         self.attached = now;
         Python::attach(|py| {
             py.check_signals()?;
-            if self.reports.waiting() { self.reports.run_callbacks(py) } else { Ok(()) }
+            self.reports.run_unless_nested(py)
         })
     }
 }
