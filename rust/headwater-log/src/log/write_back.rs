@@ -26,11 +26,12 @@ impl<E: Env> Log<E> {
         let context = &self.0.context;
         let active = Arc::clone(&self.0.state().active);
         let unsynced = active.synced()..active.size();
-        if unsynced.end < unsynced.start + PIECE_BYTES {
+        // Linux reports a failed write once per open file. With the segment's own handle, this thread could take the
+        // error from a concurrent flush, which would then acknowledge lost records. Other systems may report it only
+        // once for all handles.
+        if unsynced.end < unsynced.start + PIECE_BYTES || !cfg!(target_os = "linux") {
             return Ok(());
         }
-        // Linux reports a failed write once per open file. With the segment's own handle, this thread could take the
-        // error from a concurrent flush, which would then acknowledge lost records.
         let path = active.path(FileKind::Log);
         let Ok(file) = context.env.disk().open(&path, OpenMode::ReadWrite) else { return Ok(()) };
         let mut pieces = unsynced.step_by(PIECE_BYTES as usize);

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
-use headwater_env::{Disk, Env};
+use headwater_env::{Disk, DiskFile, Env, OpenMode};
 use headwater_log::{
     Log, LogConfig, LogDir, LogDirOptions, LogIdentity, OpenDirError, Origin, Placement, StorageError,
 };
@@ -86,6 +86,18 @@ fn a_new_partition_does_not_get_records_of_a_deleted_one_with_its_name() {
             assert!(read_all(&loaded.logs[0].0, 0) == expected);
         });
     }
+}
+
+#[test]
+fn the_journal_is_written_in_whole_blocks() {
+    sim::run(1, |env| async move {
+        let (directory, _) = start(&env).await;
+        let _log = create_journaled(&directory).await;
+        let entries = env.disk().read_dir(directory.path()).unwrap();
+        let journal = entries.iter().find(|entry| entry.name.ends_with(".journal")).unwrap();
+        let file = env.disk().open(&directory.path().join(&journal.name), OpenMode::Read).unwrap();
+        assert_eq!(file.len().unwrap() % file.enable_direct_io() as u64, 0);
+    });
 }
 
 #[test]
