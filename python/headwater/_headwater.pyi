@@ -170,7 +170,7 @@ class Producer:
                 topic counts from this time, so old timestamps need `retention.ms=-1`.
             on_delivery: called with (error or None, metadata) when the record is delivered or has failed, on a thread
                 that calls `produce`, `poll`, `flush` or `close`. If the callback raises, the next `poll`, `flush` or
-                `close` raises that exception.
+                `close` raises that exception. `send_arrow` also runs callbacks and raises their exceptions.
 
         `flush` and `close` report failed records that have no `on_delivery`.
         """
