@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use buffer::AlignedBuffer;
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
+use headwater_env::{Disk, DiskFile, Env, OpenMode, is_full};
 use headwater_record::TopicPartition;
 pub(crate) use restore::{read_patches, restore_for_reading};
 
@@ -36,6 +36,8 @@ use crate::types::DiskFileOf;
 
 /// Maximum number of journal files. While the segments of the older ones are not synced, flushes bypass the journal.
 const FILES_MAX: usize = 3;
+/// Blocks that are allocated at once for small writes.
+const PREALLOCATED_BLOCKS: usize = 64;
 
 const PREFIX: &str = "headwater-";
 const SUFFIX: &str = ".journal";
@@ -61,7 +63,10 @@ struct JournalFile<E: Env> {
     file: DiskFileOf<E>,
     /// Each write is padded to a multiple of this.
     block_bytes: usize,
+    /// Bytes of entries.
     length: u64,
+    /// Bytes that can be written without allocating disk space.
+    allocated: u64,
     /// Whether the file's name is durable.
     is_named: bool,
     /// Whether a write has failed, so that an incomplete entry may follow.
@@ -89,6 +94,24 @@ impl<E: Env> JournalFile<E> {
     /// Returns whether no entry is needed, so that the file can be reused.
     fn is_free(&self) -> bool {
         self.logs.values().all(|covered| covered.unsynced().is_none())
+    }
+
+    /// Appends zeros after a small write up to `end` has made the file longer. The fsyncs of the next writes are then
+    /// faster, because they need not change the file's metadata.
+    fn preallocate(&mut self, end: u64) -> io::Result<()> {
+        let step = PREALLOCATED_BLOCKS * self.block_bytes;
+        if end <= self.allocated || end - self.length > step as u64 / 8 {
+            self.allocated = self.allocated.max(end);
+            return Ok(());
+        }
+        let mut zeros = AlignedBuffer::default();
+        zeros.grow(step).fill(0);
+        self.allocated = end + step as u64;
+        match self.file.write_all_at(&zeros, end) {
+            // The entries are complete, and any number of zeros may follow them.
+            Err(error) if is_full(&error) => Ok(()),
+            outcome => outcome,
+        }
     }
 }
 
@@ -182,7 +205,7 @@ impl<E: Env> Journal<E> {
         let disk = self.context.env.disk();
         let number = *next_number;
         let path = file_path(&self.directory, number);
-        let file = if files.front().is_some_and(JournalFile::is_free)
+        let (file, allocated) = if files.front().is_some_and(JournalFile::is_free)
             && let Some(oldest) = files.pop_front()
         {
             let before = file_path(&self.directory, oldest.number);
@@ -190,10 +213,10 @@ impl<E: Env> Journal<E> {
                 files.push_front(oldest);
                 return Err(self.context.write_failed(&before, "rename", error));
             }
-            oldest.file
+            (oldest.file, oldest.allocated)
         } else {
-            disk.open(&path, OpenMode::CreateNew)
-                .map_err(|error| self.context.write_failed(&path, "create", error))?
+            let file = disk.open(&path, OpenMode::CreateNew);
+            (file.map_err(|error| self.context.write_failed(&path, "create", error))?, 0)
         };
         *next_number += 1;
         let (block_bytes, logs) = (file.enable_direct_io(), BTreeMap::new());
@@ -202,6 +225,7 @@ impl<E: Env> Journal<E> {
             file,
             block_bytes,
             length: 0,
+            allocated,
             is_named: false,
             is_torn: false,
             logs,
@@ -211,7 +235,8 @@ impl<E: Env> Journal<E> {
 
     fn append(&self, current: &mut JournalFile<E>, bytes: &mut AlignedBuffer) -> Result<(), StorageError> {
         entry::pad(bytes, current.number, current.block_bytes);
-        let path = || file_path(&self.directory, current.number);
+        let number = current.number;
+        let path = || file_path(&self.directory, number);
         if !current.is_named {
             self.context.try_sync_dir(&self.directory)?;
             current.is_named = true;
@@ -219,12 +244,15 @@ impl<E: Env> Journal<E> {
         if current.is_torn {
             let cut = current.file.set_len(current.length);
             cut.map_err(|error| self.context.write_failed(&path(), "truncate", error))?;
+            current.allocated = current.length;
         }
         let written = current.file.write_all_at(bytes, current.length);
         current.is_torn = written.is_err();
         written.map_err(|error| self.context.write_failed(&path(), "write", error))?;
+        let end = current.length + bytes.len() as u64;
+        current.preallocate(end).map_err(|error| self.context.write_failed(&path(), "write", error))?;
         current.file.sync().map_err(|error| self.context.fsync_failed(&path(), error))?;
-        current.length += bytes.len() as u64;
+        current.length = end;
         Counters::add(&self.context.counters.fsyncs, 1);
         Ok(())
     }

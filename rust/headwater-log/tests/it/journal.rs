@@ -89,14 +89,22 @@ fn a_new_partition_does_not_get_records_of_a_deleted_one_with_its_name() {
 }
 
 #[test]
-fn the_journal_is_written_in_whole_blocks() {
+fn the_journal_grows_by_several_whole_blocks() {
     sim::run(1, |env| async move {
         let (directory, _) = start(&env).await;
-        let _log = create_journaled(&directory).await;
+        let log = create_journaled(&directory).await;
         let entries = env.disk().read_dir(directory.path()).unwrap();
         let journal = entries.iter().find(|entry| entry.name.ends_with(".journal")).unwrap();
         let file = env.disk().open(&directory.path().join(&journal.name), OpenMode::Read).unwrap();
-        assert_eq!(file.len().unwrap() % file.enable_direct_io() as u64, 0);
+        let mut lengths = Vec::new();
+        for _ in 0..3 {
+            log.append_as_leader(batch(1000, 1), 0, Origin::Client, 0).unwrap();
+            settle().await;
+            lengths.push(file.len().unwrap());
+        }
+        assert!(log.recovery_point() < log.flushed());
+        assert_eq!(lengths, [lengths[0]; 3]);
+        assert_eq!(lengths[0] % file.enable_direct_io() as u64, 0);
     });
 }
 
