@@ -7,6 +7,7 @@ use headwater_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetch
 use headwater_protocol::messages::produce::ProduceRequest;
 use headwater_protocol::{ErrorCode, Reader, Str};
 use proptest::prelude::*;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::client::Client;
 use crate::support::*;
@@ -149,9 +150,13 @@ async fn a_client_that_reads_no_responses_cannot_accumulate_them() {
 
     let request = headwater_protocol::frame::encode_request(&all_topics(), 12, 1, None).unwrap().into_bytes();
     let framed = [&headwater_protocol::frame::length_prefix(request.len()).unwrap()[..], &request].concat();
-    client.send_bytes(&framed.repeat(REQUESTS)).await;
-    let response = client.receive_frame().await.unwrap();
-    assert!(response.len() * REQUESTS > 10 << 20, "sockets could buffer all responses");
+    // Without a fixed size, Linux may grow the receive buffer to 32 MiB, which holds all responses.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(64 << 10).unwrap();
+    let mut offender = socket.connect(server.broker.local_address().unwrap()).await.unwrap();
+    offender.write_all(&framed.repeat(REQUESTS)).await.unwrap();
+    let response_bytes = offender.read_u32().await.unwrap() as usize;
+    assert!(response_bytes * REQUESTS > 10 << 20, "sockets could buffer all responses");
     let everything = format!("headwater_requests_total{{api=\"Metadata\",version=\"12\"}} {REQUESTS}\n");
     assert!(!server.broker.metrics().encode().contains(&everything), "all responses are in memory");
 }
