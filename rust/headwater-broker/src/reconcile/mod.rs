@@ -109,18 +109,11 @@ enum Loaded<E: Env> {
     Unreadable,
 }
 
-/// Logs the results of opening the logs, and returns them by partition.
+/// Reports the logs that could not be opened, and returns all results by partition.
 fn report<E: Env>(loaded: LoadedLogs<E>) -> Logs<E> {
     let mut logs = HashMap::new();
-    for (log, report) in loaded.logs {
-        let partition = log.identity().topic_partition();
-        for warning in &report.warnings {
-            tracing::warn!(%partition, warning, "opened a log with a warning");
-        }
-        if let Some(cut) = &report.cut {
-            tracing::warn!(%partition, bytes = cut.bytes, at = %cut.at, "truncated a torn log tail");
-        }
-        logs.insert(partition, Loaded::Log(log));
+    for (log, _) in loaded.logs {
+        logs.insert(log.identity().topic_partition(), Loaded::Log(log));
     }
     for failure in loaded.failed {
         tracing::error!(partition = %failure.topic_partition, error = %failure.error, "cannot open the log");

@@ -230,7 +230,9 @@ fn open_one<E: Env>(
             if let Some(cut) = &report.cut {
                 tracing::warn!(at = %cut.at, bytes = cut.bytes, segments = cut.segments, "truncated incomplete log tail");
             }
-            report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            for warning in &report.warnings {
+                tracing::warn!(partition = %found.topic_partition, "{warning}");
+            }
         }
         Err(error) => tracing::error!(partition = %found.topic_partition, %error, "partition is offline"),
     }
