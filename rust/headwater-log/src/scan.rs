@@ -69,6 +69,9 @@ impl<'f, F: DiskFile> Walk<'f, F> {
         self.fill(wanted).map_err(WalkError::Read)?;
         let at = (position - self.window_start) as usize;
         let bytes = self.window.get(at..self.window_length).unwrap_or_default();
+        if bytes.iter().take(wanted).all(|byte| *byte == 0) && !bytes.is_empty() {
+            return Err(bad("zeros instead of a batch".to_owned()));
+        }
         let header = BatchHeader::parse(bytes).map_err(|error| bad(error.to_string()))?;
         if header.size() as u64 > remaining {
             return Err(bad(format!("a batch of {} bytes, but only {remaining} are left", header.size())));

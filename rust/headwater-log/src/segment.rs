@@ -34,7 +34,8 @@ pub(crate) struct Segment<E: Env> {
     id: u64,
     base_offset: i64,
     folder: Arc<Path>,
-    /// Bytes of complete batches. The file is only longer during an append, or after a read-only open with a torn tail.
+    /// Bytes of complete batches. The file is longer during an append, with preallocated zeros, or after a read-only
+    /// open with a torn tail.
     size: AtomicU64,
     /// Bytes on stable storage, in the file or in the journal. Only maintained while the segment is active.
     durable: AtomicU64,

@@ -107,7 +107,7 @@ impl<E: Env> Log<E> {
             self.roll(state, first_offset)?;
         }
         assign(bytes, first_offset, leader_epoch)?;
-        self.write(&state.active, bytes)?;
+        self.write(state, bytes)?;
         if state.epochs.assign(leader_epoch, first_offset) {
             state.epochs_dirty = true;
         }
@@ -187,7 +187,7 @@ impl<E: Env> Log<E> {
             self.roll(state, published.log_end)?;
         }
         state.producers.set_now(now_ms);
-        self.write(&state.active, group.bytes)?;
+        self.write(state, group.bytes)?;
         let active = Arc::clone(&state.active);
         self.index(&active, group.bytes, config);
         let mut indexes = active.indexes_mut();
@@ -213,10 +213,11 @@ impl<E: Env> Log<E> {
     }
 
     /// Appends bytes to the file of the active segment, or leaves it unchanged.
-    fn write(&self, active: &Segment<E>, bytes: &[u8]) -> Result<(), StorageError> {
-        let context = &self.0.context;
+    fn write(&self, state: &mut State<E>, bytes: &[u8]) -> Result<(), StorageError> {
+        let position = state.active.size();
+        self.preallocate(state, position..position + bytes.len() as u64)?;
+        let (context, active) = (&self.0.context, &state.active);
         let file = active.pin(context)?;
-        let position = active.size();
         let Err(error) = file.write_all_at(bytes, position) else { return Ok(()) };
         let path = active.path(FileKind::Log);
         match file.set_len(position) {
@@ -262,6 +263,7 @@ impl<E: Env> Log<E> {
             context.try_sync_dir(&self.0.folder)?;
             state.names_synced = state.names;
         }
+        self.trim(state)?;
         state.active.write_indexes(context, true)?;
         let segment = Arc::new(Segment::create(context, &self.0.folder, base_offset)?);
         state.names += 1;

@@ -158,6 +158,9 @@ impl<E: Env> Log<E> {
                 file.write_all_at(&bytes[..length], start)
                     .map_err(|error| self.0.context.write_failed(&path, "write", error))?;
             }
+            // The failed fsync may also have lost the removal of preallocated zeros.
+            file.set_len(segment.size())
+                .map_err(|error| self.0.context.write_failed(&path, "truncate", error))?;
         }
         Ok(())
     }
@@ -370,21 +373,27 @@ impl<E: Env> Log<E> {
             // Set under the lock, so that no append can follow the last flush.
             self.0.closed.store(true, Ordering::Release);
         }
+        self.trim(&mut self.0.state())?;
         let active = Arc::clone(&self.0.state().active);
         active.write_indexes(&self.0.context, true)?;
         active.sync_indexes(&self.0.context)?;
         self.0.state().names += 1;
         self.snapshot_locked()?;
         self.flush_work(true)?;
+        // After a clean shutdown, zeros would count as damage. Always sync: an earlier process may have trimmed them.
+        active.sync_log(&self.0.context)?;
         self.release();
         Ok(())
     }
 
-    /// Closes the log without writing anything, because it is being deleted.
+    /// Closes the log without flushing it, because it is being deleted or set aside.
     pub(crate) fn abandon(&self) {
         let _alone = self.0.lock_flushing();
-        let _state = self.0.state();
+        let mut state = self.0.state();
         self.0.closed.store(true, Ordering::Release);
+        if let Err(error) = self.trim(&mut state) {
+            tracing::debug!(%error, "failed to trim a preallocated segment");
+        }
         {
             // The journal keeps entries up to the recovery point, and nothing will be synced any more.
             let mut published = self.0.published_mut();

@@ -13,6 +13,7 @@ mod append;
 mod compact;
 mod flush;
 mod load;
+mod preallocate;
 #[cfg(test)]
 mod races;
 mod read;
@@ -33,6 +34,8 @@ pub use compact::Compacted;
 pub(crate) use flush::{FlushPlan, Tail};
 use headwater_env::Env;
 pub(crate) use load::{LoadedLog, SNAPSHOT_SIZE_MAX, load, parse_name};
+use preallocate::Preallocation;
+pub(crate) use preallocate::TRIM_DELAY;
 pub(crate) use repair::{METADATA_FILE, read_topic_id};
 use tokio::sync::watch;
 
@@ -90,6 +93,7 @@ pub(crate) struct Inner<E: Env> {
 /// The state that appends change, under the log's lock.
 struct State<E: Env> {
     active: Arc<Segment<E>>,
+    preallocation: Preallocation,
     producers: Producers,
     draft: Draft,
     epochs: EpochCache,
@@ -215,6 +219,7 @@ impl<E: Env> Log<E> {
         let snapshot_position = if loaded.snapshot_offset == loaded.log_end { active.size() } else { 0 };
         let state = State {
             active,
+            preallocation: Preallocation::default(),
             producers: loaded.producers,
             draft: Draft::default(),
             epochs: loaded.epochs,

@@ -22,7 +22,7 @@ impl<E: Env> Log<E> {
 
     /// Writes the active segment to the disk in pieces and without the flush lock, so that the next flush has little to
     /// do. Durability does not depend on this.
-    fn write_back(&self) -> Result<(), StorageError> {
+    pub(super) fn write_back(&self) -> Result<(), StorageError> {
         let context = &self.0.context;
         let active = Arc::clone(&self.0.state().active);
         let unsynced = active.synced()..active.size();

@@ -1,6 +1,6 @@
 //! The background work of a data directory: flushing, checkpoints, retention, compaction, and removing deleted folders.
 //!
-//! There are three tasks per directory, regardless of the number of logs. They hold weak references, so that dropping
+//! There are four tasks per directory, regardless of the number of logs. They hold weak references, so that dropping
 //! the directory ends them. Simulated crashes rely on this.
 
 use std::path::PathBuf;
@@ -8,11 +8,12 @@ use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use headwater_env::{Disk, Env};
-use tokio::sync::watch;
-use tokio::time::sleep_until;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, sleep_until};
 
 use super::Shared;
 use crate::error::StorageError;
+use crate::log::TRIM_DELAY;
 
 /// Starts the tasks.
 pub(super) fn start<E: Env>(shared: &Arc<Shared<E>>) {
@@ -26,7 +27,10 @@ pub(super) fn start<E: Env>(shared: &Arc<Shared<E>>) {
             compaction(Arc::downgrade(shared), shared.env.clone(), closing, interval),
         )
     });
-    let tasks = [flushing, housekeeping].into_iter().chain(compacting);
+    let trimming =
+        trimming(Arc::downgrade(shared), shared.closing.subscribe(), Arc::clone(&shared.preallocated));
+    let trimming = shared.env.spawn("log-trimming", trimming);
+    let tasks = [flushing, housekeeping, trimming].into_iter().chain(compacting);
     shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).extend(tasks);
 }
 
@@ -119,6 +123,31 @@ async fn compaction<E: Env>(
         let now_ms = env.wall_ms();
         env.blocking(move || shared.compact(now_ms)).await;
         last_check = env.now();
+    }
+}
+
+/// Removes the preallocated zeros of logs that are no longer busy. Sleeps while no log has any.
+async fn trimming<E: Env>(
+    shared: Weak<Shared<E>>,
+    mut closing: watch::Receiver<bool>,
+    preallocated: Arc<Notify>,
+) {
+    loop {
+        let due = async {
+            preallocated.notified().await;
+            sleep(TRIM_DELAY).await;
+        };
+        tokio::select! {
+            biased;
+            _ = closing.wait_for(|closing| *closing) => return,
+            () = due => {}
+        }
+        let Some(shared) = shared.upgrade() else { return };
+        let logs: Vec<_> = shared.logs().values().cloned().collect();
+        let untrimmed = shared.env.blocking(move || logs.iter().filter(|log| log.trim_if_idle()).count());
+        if untrimmed.await > 0 {
+            preallocated.notify_one();
+        }
     }
 }
 

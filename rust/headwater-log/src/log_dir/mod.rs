@@ -31,7 +31,7 @@ pub(crate) use offsets::{CLEAN_MARKER, read as read_offsets};
 use offsets::{Offsets, Written};
 pub use read_only::{ReadOnlyDir, ReadOnlyLog};
 pub use temporary::{LIVENESS_MARK, LOCK_FILE, lock_to_keep};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::config::{LogConfig, LogIdentity, OpenHints};
 use crate::context::{Context, Counters, Health};
@@ -157,6 +157,8 @@ pub(crate) struct Shared<E: Env> {
     health: Arc<Health>,
     descriptors: Arc<DescriptorCache<E>>,
     counters: Arc<Counters>,
+    /// Notified when a log has preallocated zeros, which must be trimmed later.
+    pub(crate) preallocated: Arc<Notify>,
     pub(crate) flusher: Arc<Flusher<E>>,
     pub(crate) journal: Arc<Journal<E>>,
     logs: Mutex<BTreeMap<TopicPartition, Log<E>>>,
@@ -213,6 +215,7 @@ impl<E: Env> LogDir<E> {
             is_loaded: AtomicBool::new(false),
             health,
             descriptors,
+            preallocated: Arc::default(),
             flusher: Arc::new(Flusher::new(Arc::clone(&journal), Arc::clone(&counters))),
             journal,
             counters,

@@ -9,6 +9,7 @@ mod faults;
 mod golden;
 mod invariants;
 mod journal;
+mod preallocation;
 mod reading;
 mod recovery;
 mod replicas;
