@@ -276,6 +276,9 @@ impl<F: RecordFormat> ReadAhead<F> {
     /// Seeks back to records that were not returned, so that a later commit does not skip them. Ignores partitions that
     /// have been revoked in the meantime, or that have moved to an earlier position because their topic was recreated.
     pub fn rewind(&self, to: &FirstOffsets) -> Result<(), ClientError> {
+        if to.0.is_empty() {
+            return Ok(());
+        }
         for (partition, position) in self.consumer.positions() {
             if let Some(offset) = to.0.get(&partition).filter(|offset| **offset < position.offset) {
                 self.consumer.seek(&partition, *offset)?;
