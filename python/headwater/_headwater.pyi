@@ -3,7 +3,7 @@ from contextlib import AbstractContextManager
 from datetime import datetime
 from os import PathLike
 from types import TracebackType
-from typing import Any, Literal, Protocol, TypeAlias, final
+from typing import Any, Literal, Protocol, TypeAlias, TypeVar, final
 
 from typing_extensions import Self
 
@@ -53,6 +53,8 @@ __version__: str
 _BytesLike = bytes | bytearray | memoryview | str
 _Headers = Sequence[tuple[str, _BytesLike | None]] | Mapping[str, _BytesLike | None]
 _Partition = TopicPartition | tuple[str, int]
+# Keys of a `Mapping` are invariant: `Mapping[_Partition, int]` would reject a `dict[TopicPartition, int]`.
+_PartitionKey = TypeVar("_PartitionKey", bound=_Partition)
 _Listener = Callable[[list[TopicPartition]], object]
 _Place: TypeAlias = Literal["earliest", "latest", "max_timestamp", "earliest_local", "latest_tiered"] | datetime | int
 _Bound = int | datetime | Mapping[int, int]
@@ -287,7 +289,7 @@ class Producer:
         """Begins a transaction. A transactional producer can only produce within one."""
     def send_offsets_to_transaction(
         self,
-        offsets: Mapping[_Partition, int | OffsetAndMetadata],
+        offsets: Mapping[_PartitionKey, int | OffsetAndMetadata],
         consumer: Consumer | GroupMetadata,
         timeout: float | None = None,
     ) -> None:
@@ -497,7 +499,7 @@ class Consumer:
     def paused(self) -> list[TopicPartition]:
         """The paused partitions, sorted."""
     def commit(
-        self, offsets: Mapping[_Partition, int | OffsetAndMetadata] | None = None, *, timeout: float | None = None
+        self, offsets: Mapping[_PartitionKey, int | OffsetAndMetadata] | None = None, *, timeout: float | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
         """Commits these offsets, by default those after the last returned records. Returns the committed offsets."""
     def committed(
@@ -505,7 +507,7 @@ class Consumer:
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """The committed offsets of the group; None for partitions without one."""
     def offsets_for_times(
-        self, times: Mapping[_Partition, int | datetime], *, timeout: float | None = None
+        self, times: Mapping[_PartitionKey, int | datetime], *, timeout: float | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
         """For each partition, the first record at or after a time (a datetime, or ms); None if there is none."""
     def beginning_offsets(
@@ -590,7 +592,7 @@ class Admin:
             assignment: node ids of the replicas of each new partition.
             validate_only: only check whether the partitions could be added.
         """
-    def delete_records(self, before: Mapping[_Partition, int]) -> dict[TopicPartition, int]:
+    def delete_records(self, before: Mapping[_PartitionKey, int]) -> dict[TopicPartition, int]:
         """Deletes all records before these offsets (-1: up to the high watermark); returns the new first offsets."""
     def describe_config(self, topic: str) -> dict[str, ConfigValue]:
         """All settings of a topic."""
@@ -670,7 +672,7 @@ class Admin:
         self, group: str, partitions: Iterable[_Partition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """The committed offsets of a group, by default for all partitions."""
-    def alter_group_offsets(self, group: str, offsets: Mapping[_Partition, int | OffsetAndMetadata]) -> None:
+    def alter_group_offsets(self, group: str, offsets: Mapping[_PartitionKey, int | OffsetAndMetadata]) -> None:
         """Sets committed offsets of a group without members."""
     def delete_group_offsets(self, group: str, partitions: Iterable[_Partition]) -> None:
         """Deletes committed offsets of a group. Its members must not be subscribed to these topics."""
@@ -685,7 +687,7 @@ class Admin:
         """
     def find_offsets(
         self,
-        places: Mapping[_Partition, _Place],
+        places: Mapping[_PartitionKey, _Place],
         *,
         isolation_level: Literal["read_uncommitted", "read_committed"] = "read_uncommitted",
         timeout: float | None = None,
