@@ -16,7 +16,7 @@ import time
 import zipfile
 import zlib
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -31,12 +31,12 @@ TOPIC = "flights"
 PARTITIONS = 6
 
 
-class Flight(NamedTuple):
-    """One event of the topic."""
+class Flights(NamedTuple):
+    """Events of the topic, as columns."""
 
-    key: bytes
-    value: bytes
-    timestamp_ms: int
+    keys: list[bytes]
+    values: list[bytes]
+    timestamps_ms: list[int]
 
 
 class Summary:
@@ -47,11 +47,16 @@ class Summary:
         self.checksum = 0
         self.per_carrier: Counter[bytes] = Counter()
 
-    def add(self, key: bytes, value: bytes, timestamp_ms: int) -> None:
-        """Adds one event."""
-        self.count += 1
-        self.checksum += zlib.crc32(value, zlib.crc32(key, timestamp_ms & 0xFFFFFFFF))
-        self.per_carrier[key] += 1
+    def add(self, flights: Flights) -> None:
+        """Adds events. The checksum of each is the CRC of its key and value, starting from its timestamp."""
+        self.count += len(flights.keys)
+        seeds = [timestamp_ms & 0xFFFFFFFF for timestamp_ms in flights.timestamps_ms]
+        self.checksum += sum(map(zlib.crc32, flights.values, map(zlib.crc32, flights.keys, seeds)))
+        self.per_carrier.update(flights.keys)
+
+    def add_records(self, records: Sequence[headwater.Record]) -> None:
+        """Adds the events that a consumer has read."""
+        self.add(Flights([r.key for r in records], [r.value for r in records], [r.timestamp for r in records]))
 
     def merge(self, other: Summary) -> None:
         """Adds the events of another summary."""
@@ -90,16 +95,15 @@ def to_json(table: Any) -> Any:
     return pc.binary_join_element_wise(*parts, "}", "")
 
 
-def load() -> tuple[list[Flight], Summary, dict[bytes, float]]:
+def load() -> tuple[Flights, Summary, dict[bytes, float]]:
     """Returns all flights, their summary, and the mean departure delay of each carrier in minutes."""
     table = read_csv()
     hours = pc.strptime(table["time_hour"], format="%Y-%m-%dT%H:%M:%SZ", unit="ms").cast(pa.int64())
     departures_ms = pc.add(hours, pc.multiply(table["minute"], 60_000))
     columns = table["carrier"].cast(pa.binary()), to_json(table).cast(pa.binary()), departures_ms
-    flights = [Flight(*row) for row in zip(*(column.to_pylist() for column in columns), strict=True)]
+    flights = Flights(*(column.to_pylist() for column in columns))
     summary = Summary()
-    for flight in flights:
-        summary.add(*flight)
+    summary.add(flights)
     return flights, summary, mean_delays(table)
 
 
@@ -135,10 +139,10 @@ def step(label: str, total: int, size: int, work: Callable[[Progress], object]) 
     print(f"  {label:<28} {total:>9,} records {total / seconds:>12,.0f} records/s {size / seconds / 1e6:>8,.0f} MB/s")
 
 
-def produce(broker: headwater.Broker, flights: list[Flight], progress: Progress) -> None:
+def produce(broker: headwater.Broker, flights: Flights, progress: Progress) -> None:
     """Produces the flights with one call per event."""
     with headwater.Producer(broker) as producer:
-        for number, (key, value, timestamp_ms) in enumerate(flights):
+        for number, (key, value, timestamp_ms) in enumerate(zip(*flights, strict=True)):
             producer.produce(TOPIC, value, key=key, timestamp=timestamp_ms)
             if number % Progress.STEP == 0:
                 progress.at(number)
@@ -150,8 +154,7 @@ def consume(broker: headwater.Broker, expected: Summary, progress: Progress) -> 
     seen = Summary()
     with headwater.Consumer(broker, [TOPIC]) as consumer:
         while seen.count < expected.count:
-            for record in consumer.poll(max_records=10_000, timeout=10):
-                seen.add(record.key, record.value, record.timestamp)
+            seen.add_records(consumer.poll(max_records=10_000, timeout=10))
             progress.at(seen.count)
     return seen
 
@@ -166,8 +169,7 @@ def consume_in_group(broker: headwater.Broker, expected: Summary, progress: Prog
         try:
             with headwater.Consumer(broker, [TOPIC], group="readers", auto_offset_reset="earliest") as consumer:
                 while sum(m.count for m in members) < expected.count and time.monotonic() < deadline and not errors:
-                    for record in consumer.poll(max_records=10_000, timeout=0.1):
-                        mine.add(record.key, record.value, record.timestamp)
+                    mine.add_records(consumer.poll(max_records=10_000, timeout=0.1))
                     progress.at(sum(m.count for m in members))
         except BaseException as error:
             errors.append(error)
@@ -190,8 +192,7 @@ def summarize_arrow(table: Any) -> Summary:
     seen = Summary()
     for batch in table.select(["key", "value", "timestamp"]).to_batches():
         key, value, timestamp = batch.columns
-        for row in zip(key.to_pylist(), value.to_pylist(), timestamp.cast("int64").to_pylist(), strict=True):
-            seen.add(*row)
+        seen.add(Flights(key.to_pylist(), value.to_pylist(), timestamp.cast("int64").to_pylist()))
     return seen
 
 
@@ -211,7 +212,7 @@ def run(data: Path) -> None:
     shutil.rmtree(data, ignore_errors=True)
     print("reading the CSV …")
     flights, expected, expected_delays = load()
-    total, size = expected.count, sum(len(f.key) + len(f.value) for f in flights)
+    total, size = expected.count, sum(map(len, flights.keys + flights.values))
     print(f"{total:,} departures of 2013, {size / 1e6:,.0f} MB of keys and values\n")
 
     with headwater.Broker(data / "broker") as broker:
