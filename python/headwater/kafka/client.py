@@ -1,14 +1,14 @@
-"""What `KafkaProducer`, `KafkaConsumer` and `KafkaAdminClient` share: settings, connecting, and error translation."""
+"""What `KafkaProducer`, `KafkaConsumer` and `KafkaAdminClient` share: settings and connecting."""
 
 from __future__ import annotations
 
 import re
 import selectors
 import socket
-from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any, NoReturn
 
-from headwater._headwater import Admin, Broker
+from headwater._headwater import Admin, Broker, __version__
 from headwater.errors import HeadwaterError
 from headwater.kafka import errors
 from headwater.kafka.serializer import is_function
@@ -16,9 +16,6 @@ from headwater.kafka.structs import as_text
 
 if TYPE_CHECKING:
     from typing_extensions import Self
-
-T = TypeVar("T")
-Item = TypeVar("Item")
 
 # Settings that Headwater's client has under the same name.
 _PASSED_ON: dict[str, Any] = {
@@ -33,6 +30,7 @@ _PASSED_ON: dict[str, Any] = {
 COMMON: dict[str, Any] = {
     **_PASSED_ON,
     "bootstrap_servers": "localhost",
+    "client_id": f"headwater-kafka-{__version__}",
     "max_in_flight_requests_per_connection": 5,
     "receive_message_max_bytes": 100_000_000,
     "receive_buffer_bytes": None,
@@ -40,29 +38,17 @@ COMMON: dict[str, Any] = {
     "socket_options": [(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)],
     "client_dns_lookup": "use_all_dns_ips",
     "security_protocol": "PLAINTEXT",
-    "ssl_context": None,
     "ssl_check_hostname": True,
-    "ssl_cafile": None,
-    "ssl_certfile": None,
-    "ssl_keyfile": None,
-    "ssl_password": None,
-    "ssl_crlfile": None,
+    **dict.fromkeys(["ssl_context", "ssl_cafile", "ssl_certfile", "ssl_keyfile", "ssl_password", "ssl_crlfile"]),
     "api_version": None,
     "bootstrap_timeout_ms": 30000,
     "selector": selectors.DefaultSelector,
-    "sasl_mechanism": None,
-    "sasl_plain_username": None,
-    "sasl_plain_password": None,
-    "sasl_kerberos_name": None,
     "sasl_kerberos_service_name": "kafka",
-    "sasl_kerberos_domain_name": None,
-    "sasl_oauth_token_provider": None,
-    "proxy_url": None,
-    "socks5_proxy": None,
+    **dict.fromkeys(["sasl_mechanism", "sasl_plain_username", "sasl_plain_password", "sasl_oauth_token_provider"]),
+    **dict.fromkeys(["sasl_kerberos_name", "sasl_kerberos_domain_name", "proxy_url", "socks5_proxy", "kafka_client"]),
     "metric_reporters": [],
     "metrics_num_samples": 2,
     "metrics_sample_window_ms": 30000,
-    "kafka_client": None,
 }
 """Arguments of all three clients with their defaults.
 
@@ -108,41 +94,14 @@ class Client:
         """Creates the admin client, and waits up to `bootstrap_timeout_ms` until a broker responds."""
         settings = native_settings(self.config)
         limit_ms = max(1, int(min(self.config["bootstrap_timeout_ms"], _INT_MAX)))
-        self._admin = Admin(target, **settings, default_api_timeout_ms=settings["request_timeout_ms"])
+        self._admin = errors.translating(
+            Admin, target, **settings, default_api_timeout_ms=settings["request_timeout_ms"]
+        )
         try:
             Admin(target, **settings, default_api_timeout_ms=limit_ms).describe_cluster()
         except HeadwaterError as error:
             where = target if isinstance(target, str) else "the broker of this process"
             raise errors.KafkaTimeoutError(f"no broker answered at {where} within {limit_ms} ms: {error}") from error
-
-    @staticmethod
-    def _call(call: Callable[..., T], *args: Any, **kwargs: Any) -> T:
-        """Calls Headwater and raises its errors as kafka-python's."""
-        try:
-            return call(*args, **kwargs)
-        except HeadwaterError as error:
-            raise errors.from_headwater(error) from error
-
-    def _call_each(
-        self, call: Callable[[Item], T], items: Iterable[Item], raise_errors: bool = False, codes: Collection[str] = ()
-    ) -> list[tuple[Item, T | None, HeadwaterError | None]]:
-        """Returns each item with the result of `call(item)` or its error.
-
-        An error that is not specific to the item is raised immediately: it has no code, or `codes` is given and does
-        not contain it. With `raise_errors`, raises the first error after all items were tried.
-        """
-        results: list[tuple[Item, T | None, HeadwaterError | None]] = []
-        for item in items:
-            try:
-                results.append((item, call(item), None))
-            except HeadwaterError as error:
-                if error.code is None or (codes and error.code not in codes):
-                    raise errors.from_headwater(error) from error
-                results.append((item, None, error))
-        for _, _, failure in results if raise_errors else ():
-            if failure is not None:
-                raise errors.from_headwater(failure) from failure
-        return results
 
     def close(self) -> None:
         """Closes all connections."""

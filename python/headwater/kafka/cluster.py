@@ -1,7 +1,5 @@
 """What a partitioner can ask about the cluster."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable

@@ -1,16 +1,19 @@
 """kafka-python's exceptions: the same names, error codes and base classes.
 
-There is one class for each of Kafka's error codes. Most are created from the table of Headwater's protocol, where
+There is one class for each of Kafka's error codes. They are created from the table of Headwater's protocol, where
 `NOT_COORDINATOR` becomes `NotCoordinatorError`. The module ends with the translation from Headwater's own exceptions.
 """
 
 from __future__ import annotations
 
-import re
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from headwater import errors as _headwater
 from headwater._headwater import error_codes as _error_codes
+
+_T = TypeVar("_T")
 
 
 class KafkaError(Exception):
@@ -84,10 +87,6 @@ class TransactionAbortedError(KafkaError):
     message = "TRANSACTION_ABORTED"
 
 
-kafka_errors: dict[int, type[BrokerResponseError]] = {}
-"""Error classes by Kafka's error code."""
-
-
 class BrokerResponseError(KafkaError):
     """A broker rejected the request.
 
@@ -100,14 +99,6 @@ class BrokerResponseError(KafkaError):
     errno: int | None = None
     message: str | None = None
     description: str | None = None
-
-    def __init_subclass__(cls, errno: int | None = None, message: str | None = None) -> None:
-        cls.description = cls.__doc__
-        if errno is not None:
-            cls.errno = errno
-            # Derived from the class name by default: `TopicAlreadyExistsError` becomes `TOPIC_ALREADY_EXISTS`.
-            cls.message = message or re.sub(r"\B(?=[A-Z])", "_", cls.__name__.removesuffix("Error")).upper()
-            kafka_errors[errno] = cls
 
     def __str__(self) -> str:
         return f"[Error {self.errno}] {super().__str__()}"
@@ -155,91 +146,66 @@ class UnsupportedCodecError(KafkaError):
 class NotInHeadwaterError(KafkaError, NotImplementedError):
     """kafka-python has this feature and `headwater.kafka` does not; the message names it."""
 
-# Error codes that programs often catch, so that editors know them, and those that kafka-python defines differently.
-class UnknownError(BrokerResponseError, errno=-1):
-    """The server failed unexpectedly."""
-class NoError(BrokerResponseError, errno=0, message="NO_ERROR"):
-    """No error."""
-class OffsetOutOfRangeError(BrokerResponseError, errno=1):
-    """The offset is outside the range that the partition holds."""
-class CorruptRecordError(BrokerResponseError, errno=2, message="CORRUPT_MESSAGE"):
-    """The record batch is damaged: wrong checksum or structure."""
-class UnknownTopicOrPartitionError(InvalidMetadataError, BrokerResponseError, errno=3):
-    """This broker does not have the topic or partition."""
-class InvalidFetchRequestError(BrokerResponseError, errno=4, message="INVALID_FETCH_SIZE"):
-    """The size to fetch is not valid."""
-class LeaderNotAvailableError(InvalidMetadataError, BrokerResponseError, errno=5):
-    """The partition has no leader at the moment."""
-class NotLeaderForPartitionError(InvalidMetadataError, BrokerResponseError, errno=6):
-    """This broker is not the leader of the partition, or has no replica of it."""
-class RequestTimedOutError(RetriableError, BrokerResponseError, errno=7):
-    """The request was not completed in time."""
-class MessageSizeTooLargeError(BrokerResponseError, errno=10):
-    """The record or batch is larger than the topic allows."""
-class InvalidTopicError(BrokerResponseError, errno=17):
-    """The topic name is invalid, or the operation is not allowed on this topic."""
-class NotEnoughReplicasError(RetriableError, BrokerResponseError, errno=19):
-    """Fewer replicas are in sync than `min.insync.replicas` requires."""
-class IllegalGenerationError(BrokerResponseError, errno=22):
-    """The generation is not the group's current one."""
-class UnknownMemberIdError(BrokerResponseError, errno=25):
-    """The group has no such member."""
-class RebalanceInProgressError(BrokerResponseError, errno=27):
-    """The group is rebalancing; the member has to rejoin."""
-class TopicAuthorizationFailedError(AuthorizationError, errno=29):
-    """Not authorized for the topic."""
-class GroupAuthorizationFailedError(AuthorizationError, errno=30):
-    """Not authorized for the group."""
-class UnsupportedVersionError(BrokerResponseError, errno=35):
-    """The version of the request is not supported."""
-class TopicAlreadyExistsError(BrokerResponseError, errno=36):
-    """A topic with this name already exists."""
-class InvalidPartitionsError(BrokerResponseError, errno=37):
-    """The number of partitions is not valid."""
-class InvalidReplicationFactorError(BrokerResponseError, errno=38):
-    """The replication factor is below one or above the number of brokers."""
-class InvalidReplicationAssignmentError(BrokerResponseError, errno=39):
-    """The assignment of replicas is not valid."""
-class InvalidConfigurationError(BrokerResponseError, errno=40, message="INVALID_CONFIG"):
-    """The configuration is not valid."""
-class NonEmptyGroupError(BrokerResponseError, errno=68):
-    """The group still has members."""
-class GroupIdNotFoundError(BrokerResponseError, errno=69):
-    """There is no such group."""
-class ProducerFencedError(BrokerResponseError, errno=90):
-    """A newer producer with the same transactional id has taken over."""
+if TYPE_CHECKING:
+    # Editors and type checkers cannot see the classes that are created below. These are the commonly used ones.
+    class UnknownError(BrokerResponseError): ...
+    class NoError(BrokerResponseError): ...
+    class CorruptRecordError(BrokerResponseError): ...
+    class MessageSizeTooLargeError(BrokerResponseError): ...
+    class UnsupportedVersionError(BrokerResponseError): ...
+    class OffsetOutOfRangeError(BrokerResponseError): ...
+    class UnknownTopicOrPartitionError(InvalidMetadataError, BrokerResponseError): ...
+    class LeaderNotAvailableError(InvalidMetadataError, BrokerResponseError): ...
+    class RequestTimedOutError(RetriableError, BrokerResponseError): ...
+    class NotEnoughReplicasError(RetriableError, BrokerResponseError): ...
+    class IllegalGenerationError(BrokerResponseError): ...
+    class UnknownMemberIdError(BrokerResponseError): ...
+    class RebalanceInProgressError(BrokerResponseError): ...
+    class TopicAuthorizationFailedError(AuthorizationError): ...
+    class GroupAuthorizationFailedError(AuthorizationError): ...
+    class TopicAlreadyExistsError(BrokerResponseError): ...
+    class InvalidPartitionsError(BrokerResponseError): ...
+    class InvalidReplicationFactorError(BrokerResponseError): ...
+    class NonEmptyGroupError(BrokerResponseError): ...
+    class GroupIdNotFoundError(BrokerResponseError): ...
+    class ProducerFencedError(BrokerResponseError): ...
+    def __getattr__(name: str) -> type[BrokerResponseError]: ...
+
+# fmt: on
+
+# The codes for which kafka-python has another name than the protocol, and the classes that are not named after it.
+_MESSAGES = {-1: "UNKNOWN", 0: "NO_ERROR", 6: "NOT_LEADER_FOR_PARTITION", 10: "MESSAGE_SIZE_TOO_LARGE"}
+_MESSAGES |= {17: "INVALID_TOPIC", 39: "INVALID_REPLICATION_ASSIGNMENT"}
+_NAMES = {2: "CorruptRecordError", 4: "InvalidFetchRequestError", 40: "InvalidConfigurationError"}
+# kafka-python has no classes for newer codes.
+_ERRNO_MAX = 127
+# The codes after which kafka-python refreshes its metadata.
+_INVALID_METADATA = {3, 5, 6, 9, 13, 56, 72, 74, 75, 80, 83, 84, 100, 103}
+
+
+def _define(errno: int, code: str, is_retriable: bool, meaning: str) -> type[BrokerResponseError]:
+    bases: list[type] = [AuthorizationError if code.endswith("AUTHORIZATION_FAILED") else BrokerResponseError]
+    if is_retriable and code != "CORRUPT_MESSAGE":
+        bases.insert(0, InvalidMetadataError if errno in _INVALID_METADATA else RetriableError)
+    message, text = _MESSAGES.get(errno, code), f"{meaning[0].upper()}{meaning[1:]}."
+    name = _NAMES.get(errno, message.removesuffix("_ERROR").title().replace("_", "") + "Error")
+    return type(name, tuple(bases), {"__doc__": text, "description": text, "errno": errno, "message": message})
+
+
+kafka_errors = {row[0]: _define(*row) for row in _error_codes() if row[0] <= _ERRNO_MAX}
+"""Error classes by Kafka's error code."""
+globals().update({error.__name__: error for error in kafka_errors.values()})
+
+
 class IncompatibleBrokerVersion(UnsupportedVersionError):
     """The broker does not support the request that this call needs."""
 
-# fmt: on
 
 CorruptRecordException = CorruptRecordError
 """An older name of the same class."""
 
-# kafka-python has no classes for newer codes.
-_ERRNO_MAX = 127
-# The remaining codes after which kafka-python refreshes its metadata.
-_INVALID_METADATA = {9, 13, 56, 72, 74, 75, 80, 83, 84, 100, 103}
-
-
-def _define_remaining_classes() -> None:
-    for errno, code, is_retriable, meaning in _error_codes():
-        if errno in kafka_errors or errno > _ERRNO_MAX:
-            continue
-        bases: list[type] = [AuthorizationError if code.endswith("AUTHORIZATION_FAILED") else BrokerResponseError]
-        if is_retriable:
-            bases.insert(0, InvalidMetadataError if errno in _INVALID_METADATA else RetriableError)
-        name = code.removesuffix("_ERROR").title().replace("_", "") + "Error"
-        description = f"{meaning[0].upper()}{meaning[1:]}."
-        globals()[name] = type(name, tuple(bases), {"__doc__": description}, errno=errno, message=code)
-
-
-_define_remaining_classes()
-
-if TYPE_CHECKING:
-    # Type checkers cannot see classes that are created in a loop.
-    def __getattr__(name: str) -> type[BrokerResponseError]: ...
-
+REBALANCED = (UnknownMemberIdError, IllegalGenerationError, RebalanceInProgressError)
+"""The errors that a commit reports as `CommitFailedError`."""
 
 _ERRNO_BY_NAME = {code: errno for errno, code, _, _ in _error_codes()}
 
@@ -260,9 +226,9 @@ def for_code(error_code: int) -> type[BrokerResponseError]:
     return known or type("UnrecognizedBrokerError", (UnknownError,), {"errno": error_code})
 
 
-def errno_of(error: _headwater.HeadwaterError | None) -> int:
-    """Returns Kafka's error code of a Headwater exception, -1 if it has none; 0 without an exception."""
-    return 0 if error is None else _ERRNO_BY_NAME.get(error.code or "", -1)
+def errno_of(error: _headwater.HeadwaterError) -> int:
+    """Returns Kafka's error code of a Headwater exception, -1 if it has none."""
+    return _ERRNO_BY_NAME.get(error.code or "", -1)
 
 
 def from_headwater(error: _headwater.HeadwaterError) -> KafkaError:
@@ -272,9 +238,23 @@ def from_headwater(error: _headwater.HeadwaterError) -> KafkaError:
     return for_code(errno_of(error))(str(error))
 
 
-def commit_error(error: _headwater.HeadwaterError) -> KafkaError:
-    """Like `from_headwater`, but a `CommitFailedError` if the group has rebalanced without this member."""
-    failure = from_headwater(error)
-    if isinstance(failure, UnknownMemberIdError | IllegalGenerationError | RebalanceInProgressError):
-        return CommitFailedError(str(failure))
-    return failure
+def translating(client: Callable[..., _T], *args: Any, **kwargs: Any) -> _T:
+    """Creates one of Headwater's clients that raises kafka-python's exceptions, with Headwater's as `__cause__`."""
+    return cast(_T, _Translating(_call(client, *args, **kwargs)))
+
+
+class _Translating:
+    def __init__(self, client: object) -> None:
+        self._client = client
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._client, name)
+        # Methods are cached, properties are not.
+        return vars(self).setdefault(name, partial(_call, found)) if callable(found) else found
+
+
+def _call(function: Callable[..., _T], /, *args: Any, **kwargs: Any) -> _T:
+    try:
+        return function(*args, **kwargs)
+    except _headwater.HeadwaterError as error:
+        raise from_headwater(error) from error

@@ -120,8 +120,7 @@ class Future(Generic[T]):
                 return True
             if self._arrived is None:
                 self._arrived = threading.Event()
-            arrived = self._arrived
-        return arrived.wait(timeout)
+        return self._arrived.wait(timeout)
 
     def get(self, timeout: float | None = None) -> T:
         """Waits up to `timeout` seconds for the value and returns it.

@@ -1,7 +1,6 @@
 """Tuples and enums that calls take and return, and their conversion to Headwater's own."""
 
-from __future__ import annotations
-
+from collections.abc import Mapping
 from enum import Enum, IntEnum
 from typing import Any, NamedTuple, TypeVar
 
@@ -9,6 +8,7 @@ from headwater import _types
 from headwater._types import TopicPartition as TopicPartition
 
 AnyEnum = TypeVar("AnyEnum", bound=Enum)
+Offsets = Mapping[TopicPartition, "OffsetAndMetadata"]
 
 
 class TopicPartitionReplica(NamedTuple):
@@ -88,11 +88,6 @@ def parse_enum(kind: type[AnyEnum], value: object) -> AnyEnum:
     raise ValueError(f"{kind.__name__} expects one of {', '.join(kind.__members__)}, got {value!r}")
 
 
-def renamed(value: tuple[Any, ...], *names: str) -> dict[str, Any]:
-    """Returns the fields of one of Headwater's tuples by kafka-python's names, given in the order of the fields."""
-    return dict(zip(names, value, strict=True))
-
-
 def as_text(value: object) -> str | None:
     """Returns `str(value)`, which is what kafka-python sends for names that are not text; None stays None."""
     return None if value is None else str(value)
@@ -115,12 +110,7 @@ def to_committed(wanted: OffsetAndMetadata) -> _types.OffsetAndMetadata:
 
 
 def to_lookup(partition: TopicPartition, spec: Any) -> Any:
-    """Converts an `OffsetSpec`, its number, or a time in milliseconds for Headwater's admin client.
-
-    Raises:
-        TypeError: it is none of them.
-        ValueError: a negative number that is not an `OffsetSpec`.
-    """
+    """Converts an `OffsetSpec`, its number, or a time in milliseconds for Headwater's admin client."""
     if not isinstance(spec, int):
         raise TypeError(f"{partition}: expected an OffsetSpec or a time in milliseconds, got {spec!r}")
     return OffsetSpec(spec).name.lower() if spec < 0 else int(spec)

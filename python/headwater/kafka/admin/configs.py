@@ -3,42 +3,25 @@
 Not supported: settings of loggers and of client metrics, and changes that reset all settings they do not name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import IntEnum
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
 
 from headwater._types import ConfigValue
+from headwater.kafka.admin.calls import call_each, convert
 from headwater.kafka.client import Client, not_in_headwater
-from headwater.kafka.errors import from_headwater
-from headwater.kafka.structs import parse_enum, renamed
+from headwater.kafka.structs import parse_enum
 
 T = TypeVar("T")
-SUMMARY = ("value", "config_source", "read_only", "is_sensitive")
-"""kafka-python's names for the first fields of a `ConfigValue`, which are all that `create_topics` returns."""
+ByResource: TypeAlias = dict[str, dict[str, T]]
+"""Results by resource type and resource name."""
 Changes: TypeAlias = dict[str, dict[str, Any]]
 """Keyword arguments of `alter_config`: `changes` (None resets a setting), `append` and `subtract`, each by setting."""
 
-
-class AlterConfigOp(IntEnum):
-    """How to change a setting."""
-
-    SET = 0
-    DELETE = 1
-    APPEND = 2
-    SUBTRACT = 3
-
-
-class ConfigFilterType(IntEnum):
-    """Which settings to return."""
-
-    ALL = 0
-    DYNAMIC = 1
-    MODIFIED = 2
-    DEFAULT = 3
-    STATIC = 4
+AlterConfigOp = IntEnum("AlterConfigOp", {"SET": 0, "DELETE": 1, "APPEND": 2, "SUBTRACT": 3})
+ConfigFilterType = IntEnum("ConfigFilterType", {"ALL": 0, "DYNAMIC": 1, "MODIFIED": 2, "DEFAULT": 3, "STATIC": 4})
+ConfigType = IntEnum("ConfigType", "UNKNOWN BOOLEAN STRING INT SHORT LONG DOUBLE LIST CLASS PASSWORD", start=0)
 
 
 class ConfigResourceType(IntEnum):
@@ -50,21 +33,6 @@ class ConfigResourceType(IntEnum):
     BROKER_LOGGER = 8
     CLIENT_METRICS = 16
     GROUP = 32
-
-
-class ConfigType(IntEnum):
-    """The type of a setting."""
-
-    UNKNOWN = 0
-    BOOLEAN = 1
-    STRING = 2
-    INT = 3
-    SHORT = 4
-    LONG = 5
-    DOUBLE = 6
-    LIST = 7
-    CLASS = 8
-    PASSWORD = 9
 
 
 class ConfigSourceType(IntEnum):
@@ -110,19 +78,17 @@ class ConfigAdmin(Client):
         config_resources: Sequence[ConfigResource],
         include_synonyms: bool = False,
         config_filter: ConfigFilterType | str = "modified",
-    ) -> dict[str, dict[str, dict[str, dict[str, Any]]]]:
+    ) -> ByResource[dict[str, dict[str, Any]]]:
         """Returns settings by resource type, resource name and setting name; by default those that were changed.
 
         Each has `value`, `config_source`, `read_only`, `is_sensitive`, `config_type`, `synonyms` (with
-        `include_synonyms`) and `documentation`, which is None.
-
-        Raises an error where kafka-python returns no settings.
+        `include_synonyms`) and `documentation`, which is None. Raises an error where kafka-python returns no settings.
         """
         wanted = parse_enum(ConfigFilterType, config_filter)
 
         def describe(resource: ConfigResource) -> dict[str, dict[str, Any]]:
             return {
-                name: _describe(value, include_synonyms)
+                name: convert(value._replace(documentation=None, synonyms=value.synonyms if include_synonyms else []))
                 for name, value in self._config_values(resource).items()
                 if _is_wanted(value, wanted) and (resource.configs is None or name in resource.configs)
             }
@@ -135,11 +101,10 @@ class ConfigAdmin(Client):
         validate_only: bool = False,
         raise_on_unknown: bool = True,
         incremental: bool | None = None,
-    ) -> dict[str, dict[str, str]]:
+    ) -> ByResource[str]:
         """Changes single settings: `{name: value}` or `{name: (AlterConfigOp, value)}`.
 
         Other settings keep their values, also with `incremental=False`, which only allows `AlterConfigOp.SET`.
-
         Returns `OK` or the error, by resource type and resource name.
 
         Raises:
@@ -155,7 +120,7 @@ class ConfigAdmin(Client):
         validate_only: bool = False,
         raise_on_unknown: bool = True,
         incremental: bool | None = None,
-    ) -> dict[str, dict[str, str]]:
+    ) -> ByResource[str]:
         """Resets the named settings to their defaults; without names, all that were changed."""
         changes: dict[ConfigResource, Changes] = {}
         for resource in config_resources:
@@ -164,24 +129,16 @@ class ConfigAdmin(Client):
             changes[resource] = {"changes": dict.fromkeys(resource.configs or modified)}
         return self._alter(changes, validate_only, raise_on_unknown)
 
-    def _alter(
-        self, changes: Mapping[ConfigResource, Changes], validate_only: bool, raise_on_unknown: bool
-    ) -> dict[str, dict[str, str]]:
-        for resource, change in changes.items() if raise_on_unknown else ():
+    def _alter(self, changes: Mapping[ConfigResource, Changes], validate_only: bool, check: bool) -> ByResource[str]:
+        for resource, change in changes.items() if check else ():
             known = {name for name, value in self._config_values(resource).items() if not value.read_only}
             if unknown := {name for settings in change.values() for name in settings} - known:
                 raise ValueError(f"Unrecognized configs: {unknown}")
-
-        def alter(resource: ConfigResource) -> None:
-            self._calls(resource)[1](**changes[resource], validate_only=validate_only)
-
-        return _by_resource(
-            (resource, str(from_headwater(error)) if error else "OK")
-            for resource, _, error in self._call_each(alter, changes)
-        )
+        altered = call_each(lambda one: self._calls(one)[1](**changes[one], validate_only=validate_only), changes)
+        return _by_resource((one.item, str(one.error or "OK")) for one in altered)
 
     def _config_values(self, resource: ConfigResource) -> dict[str, ConfigValue]:
-        return self._call(self._calls(resource)[0])
+        return self._calls(resource)[0]()
 
     def _calls(self, resource: ConfigResource) -> tuple[Callable[[], dict[str, ConfigValue]], Callable[..., None]]:
         """Returns Headwater's calls that describe and alter the settings of a resource."""
@@ -195,26 +152,17 @@ class ConfigAdmin(Client):
                 try:
                     node = int(name)
                 except ValueError:
-                    raise ValueError(
-                        f"the name of a broker resource must be a node id, got {resource.name!r}"
-                    ) from None
+                    raise ValueError(f"the name of a broker resource must be a node id, got {name!r}") from None
                 return partial(admin.describe_broker_config, node), partial(admin.alter_broker_config, node=node)
             case other:
                 not_in_headwater(f"settings of a {other.name.lower()}")
 
 
-def _by_resource(answers: Iterable[tuple[ConfigResource, T]]) -> dict[str, dict[str, T]]:
-    """Returns answers by resource type and resource name."""
-    found: dict[str, dict[str, T]] = {}
+def _by_resource(answers: Iterable[tuple[ConfigResource, T]]) -> ByResource[T]:
+    found: ByResource[T] = {}
     for resource, answer in answers:
         found.setdefault(resource.resource_type.name.lower(), {})[str(resource.name)] = answer
     return found
-
-
-def _describe(value: ConfigValue, with_synonyms: bool) -> dict[str, Any]:
-    synonyms = [renamed(synonym, "name", "value", "source") for synonym in value.synonyms if with_synonyms]
-    described = renamed(value, *SUMMARY, "documentation", "config_type", "synonyms")
-    return described | {"documentation": None, "synonyms": synonyms}
 
 
 def _is_wanted(value: ConfigValue, wanted: ConfigFilterType) -> bool:

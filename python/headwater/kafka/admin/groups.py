@@ -1,27 +1,15 @@
 """Groups, their members and their committed offsets."""
 
-from __future__ import annotations
-
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
-from headwater._types import GroupDescription, MemberDescription
-from headwater.kafka import errors
-from headwater.kafka.client import Client, Item, not_in_headwater
-from headwater.kafka.structs import (
-    OffsetAndMetadata,
-    OffsetSpec,
-    OffsetTimestamp,
-    TopicPartition,
-    as_text,
-    from_committed,
-    parse_enum,
-    renamed,
-    to_committed,
-    to_lookup,
-)
+from headwater._types import GroupDescription
+from headwater.kafka import errors, structs
+from headwater.kafka.admin.calls import call_each, convert, error_classes
+from headwater.kafka.client import Client, not_in_headwater
+from headwater.kafka.structs import OffsetAndMetadata, Offsets, OffsetSpec, OffsetTimestamp, TopicPartition, as_text
 
 # Errors about one partition or one member; all others are about the whole group.
 _PARTITION_ERRORS = ("GROUP_SUBSCRIBED_TO_TOPIC", "TOPIC_AUTHORIZATION_FAILED", "UNKNOWN_TOPIC_OR_PARTITION")
@@ -71,11 +59,11 @@ class GroupAdmin(Client):
         """Returns all groups: dicts with `group_id`, `protocol_type`, `group_state` and `group_type`."""
         if broker_ids is not None:
             not_in_headwater("list_groups(broker_ids=)")
-        states = {parse_enum(GroupState, state).value for state in states_filter or ()}
-        types = {parse_enum(GroupType, kind).value for kind in types_filter or ()}
+        states = {structs.parse_enum(GroupState, state).value for state in states_filter or ()}
+        types = {structs.parse_enum(GroupType, kind).value for kind in types_filter or ()}
         return [
-            renamed(group, "group_id", "protocol_type", "group_state", "group_type")
-            for group in self._call(self._admin.list_groups)
+            convert(group)
+            for group in self._admin.list_groups()
             if (not states or group.state in states) and (not types or group.group_type in types)
         ]
 
@@ -90,11 +78,9 @@ class GroupAdmin(Client):
         include_authorized_operations: bool = False,
     ) -> dict[str, dict[str, Any]]:
         """Returns groups and their members, by group; `error` is set if a group could not be described."""
-        described = self._call_each(self._admin.describe_group, map(str, group_ids))
         return {
-            group: _describe(found or GroupDescription(group, "Dead", "", "", []))
-            | {"error": error and str(errors.from_headwater(error))}
-            for group, found, error in described
+            group: convert(found or GroupDescription(group, "Dead", "", "", [])) | {"error": error and str(error)}
+            for group, found, error, *_ in call_each(self._admin.describe_group, map(str, group_ids))
         }
 
     def describe_consumer_groups(
@@ -108,8 +94,8 @@ class GroupAdmin(Client):
 
     def delete_groups(self, group_ids: Iterable[str], group_coordinator_id: int | None = None) -> dict[str, str]:
         """Deletes groups without members; returns `OK` or the name of the error, by group."""
-        deleted = self._call_each(self._admin.delete_groups, map(str, group_ids))
-        return {group: type(errors.from_headwater(error)).__name__ if error else "OK" for group, _, error in deleted}
+        deleted = call_each(self._admin.delete_groups, map(str, group_ids))
+        return {one.item: type(one.error).__name__ if one.error else "OK" for one in deleted}
 
     def delete_consumer_groups(
         self, group_ids: Iterable[str], group_coordinator_id: int | None = None
@@ -128,57 +114,42 @@ class GroupAdmin(Client):
             group_specs = [group_specs]
         if not isinstance(group_specs, Mapping):
             group_specs = dict.fromkeys(group_specs)
-        none = OffsetAndMetadata(-1, "", -1)
-        return {
-            str(group_id): {
-                partition: none if found is None else from_committed(found)
-                for partition, found in self._call(self._admin.list_group_offsets, str(group_id), partitions).items()
-            }
-            for group_id, partitions in group_specs.items()
-        }
+        return {str(group): self.list_consumer_group_offsets(group, None, at) for group, at in group_specs.items()}
 
     def list_consumer_group_offsets(
         self, group_id: str, group_coordinator_id: int | None = None, partitions: Iterable[TopicPartition] | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
         """Returns the committed offsets of one group."""
-        return self.list_group_offsets({group_id: None if partitions is None else list(partitions)})[group_id]
+        found = self._admin.list_group_offsets(str(group_id), partitions)
+        return {at: structs.from_committed(one) if one else OffsetAndMetadata(-1) for at, one in found.items()}
 
     def alter_group_offsets(
-        self,
-        group_id: str,
-        offsets: Mapping[TopicPartition, OffsetAndMetadata],
-        group_coordinator_id: int | None = None,
+        self, group_id: str, offsets: Offsets, group_coordinator_id: int | None = None
     ) -> dict[TopicPartition, type[errors.BrokerResponseError]]:
         """Sets committed offsets of a group without members; returns the error class (`NoError`) by partition."""
-        alter = self._admin.alter_group_offsets
-        return self._outcomes(lambda at: alter(str(group_id), {at: to_committed(offsets[at])}), offsets)
+        alter, group = self._admin.alter_group_offsets, str(group_id)
+        return error_classes(call_each(lambda at: alter(group, {at: structs.to_committed(offsets[at])}), offsets))
 
     def reset_group_offsets(
-        self,
-        group_id: str,
-        offset_specs: Mapping[TopicPartition, OffsetSpec | OffsetTimestamp | int],
-        group_coordinator_id: int | None = None,
+        self, group_id: str, offset_specs: Mapping[TopicPartition, int], group_coordinator_id: int | None = None
     ) -> dict[TopicPartition, dict[str, Any]]:
-        """Sets committed offsets of a group without members to an `OffsetSpec`, a time or an offset.
+        """Sets committed offsets of a group without members to an `OffsetSpec`, an `OffsetTimestamp` or an offset.
 
         An offset outside the partition is moved to its nearest end. Returns `error` and `offset` by partition.
         """
         targets: dict[TopicPartition, OffsetAndMetadata] = {}
-        first, last = (self._call(self._admin.list_offsets, offset_specs, at=end) for end in ("earliest", "latest"))
+        first, last = self._admin.list_offsets(offset_specs, at="earliest"), self._admin.list_offsets(offset_specs)
         for partition, spec in offset_specs.items():
             wanted: int | None = spec
             if isinstance(spec, OffsetSpec | OffsetTimestamp):
-                place = to_lookup(partition, spec)
-                wanted = self._call(self._admin.list_offsets, [partition], at=place)[partition]
+                wanted = self._admin.list_offsets([partition], at=structs.to_lookup(partition, spec))[partition]
             elif not isinstance(spec, int):
                 raise TypeError(f"{partition}: expected an OffsetSpec, an OffsetTimestamp or an offset, got {spec!r}")
             low, high = first[partition] or 0, last[partition] or 0
             at = high if wanted is None or wanted < 0 else min(max(wanted, low), high)
             targets[partition] = OffsetAndMetadata(at, "", -1)
         outcomes = self.alter_group_offsets(group_id, targets)
-        return {
-            partition: {"error": error, "offset": targets[partition].offset} for partition, error in outcomes.items()
-        }
+        return {at: {"error": error, "offset": targets[at].offset} for at, error in outcomes.items()}
 
     def delete_group_offsets(
         self, group_id: str, partitions: Iterable[TopicPartition], group_coordinator_id: int | None = None
@@ -188,7 +159,7 @@ class GroupAdmin(Client):
         Errors about the whole group are raised, here and in `remove_group_members`.
         """
         delete = self._admin.delete_group_offsets
-        return self._outcomes(lambda at: delete(str(group_id), [at]), partitions, _PARTITION_ERRORS)
+        return error_classes(call_each(lambda at: delete(str(group_id), [at]), partitions, codes=_PARTITION_ERRORS))
 
     def remove_group_members(
         self, group_id: str, members: Iterable[MemberToRemove], group_coordinator_id: int | None = None
@@ -202,25 +173,5 @@ class GroupAdmin(Client):
             else:
                 self._admin.remove_group_members(str(group_id), as_text(member.member_id), **reason)
 
-        removed = self._outcomes(remove, members, _MEMBER_ERRORS)
+        removed = error_classes(call_each(remove, members, codes=_MEMBER_ERRORS))
         return {as_text(one.member_id) or as_text(one.group_instance_id) or "": error for one, error in removed.items()}
-
-    def _outcomes(
-        self, call: Callable[[Item], None], items: Iterable[Item], codes: Collection[str] = ()
-    ) -> dict[Item, type[errors.BrokerResponseError]]:
-        outcomes = self._call_each(call, items, codes=codes)
-        return {item: errors.for_code(errors.errno_of(error)) for item, _, error in outcomes}
-
-
-def _describe(group: GroupDescription) -> dict[str, Any]:
-    described = renamed(group, "group_id", "group_state", "protocol_type", "protocol_data", "members")
-    return described | {"members": [_describe_member(member) for member in group.members]}
-
-
-def _describe_member(member: MemberDescription) -> dict[str, Any]:
-    topics: dict[str, list[int]] = {}
-    for topic, partition in member.assignment:
-        topics.setdefault(topic, []).append(partition)
-    assigned = [{"topic": topic, "partitions": partitions} for topic, partitions in topics.items()]
-    described = renamed(member, "member_id", "group_instance_id", "client_id", "client_host", "member_assignment")
-    return described | {"member_assignment": {"assigned_partitions": assigned}}

@@ -1,27 +1,17 @@
 """Topics, their partitions, and offsets in them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 from uuid import UUID
 
-from headwater._types import PartitionDescription
-from headwater.errors import HeadwaterError
 from headwater.kafka import errors
-from headwater.kafka.admin.configs import SUMMARY
+from headwater.kafka.admin.calls import call_each, convert, topic_results
 from headwater.kafka.client import Client, not_in_headwater, seconds
-from headwater.kafka.structs import (
-    IsolationLevel,
-    OffsetAndTimestamp,
-    OffsetSpec,
-    TopicPartition,
-    parse_enum,
-    renamed,
-    to_lookup,
-)
+from headwater.kafka.structs import IsolationLevel, OffsetAndTimestamp, TopicPartition, parse_enum, to_lookup
+
+_CONFIG_SUMMARY = ("value", "config_source", "read_only", "is_sensitive")
 
 
 @dataclass(eq=False)
@@ -69,7 +59,7 @@ class TopicAdmin(Client):
 
     def list_topics(self) -> list[str]:
         """Returns the names of all topics, including internal ones."""
-        return self._call(self._admin.list_topics, internal=True)
+        return self._admin.list_topics(internal=True)
 
     def create_topics(
         self,
@@ -91,26 +81,23 @@ class TopicAdmin(Client):
         """
         if validate_only and wait_for_metadata:
             raise ValueError("validate_only and wait_for_metadata are mutually exclusive")
+        created = call_each(lambda topic: self._create(topic, validate_only), _parse_topics(new_topics), raise_errors)
+        named = [one._replace(item=one.item.name) for one in created]
+        return topic_results(named, num_partitions=-1, replication_factor=-1)
 
-        def create(topic: NewTopic) -> dict[str, Any]:
-            name, partitions, replicas = str(topic.name), topic.num_partitions, topic.replication_factor
-            self._admin.create_topic(
-                name,
-                partitions=None if partitions == -1 else partitions,
-                replication_factor=None if replicas == -1 else replicas,
-                assignment=topic.replica_assignments,
-                config=topic.topic_configs,
-                validate_only=validate_only,
-            )
-            about = {"num_partitions": partitions, "replication_factor": replicas}
-            return about if validate_only else about | self._describe_new(name)
-
-        nothing = {"num_partitions": -1, "replication_factor": -1}
-        created = self._call_each(create, _parse_topics(new_topics), raise_errors)
-        return {"topics": [_result(topic.name, error) | (about or nothing) for topic, about, error in created]}
-
-    def _describe_new(self, name: str) -> dict[str, Any]:
-        """Describes a new topic. Retries, because other Kafka clusters take time to propagate it to all brokers."""
+    def _create(self, topic: NewTopic, validate_only: bool) -> dict[str, Any]:
+        name, partitions, replicas = str(topic.name), topic.num_partitions, topic.replication_factor
+        self._admin.create_topic(
+            name,
+            partitions=None if partitions == -1 else partitions,
+            replication_factor=None if replicas == -1 else replicas,
+            assignment=topic.replica_assignments,
+            config=topic.topic_configs,
+            validate_only=validate_only,
+        )
+        if validate_only:
+            return {"num_partitions": partitions, "replication_factor": replicas}
+        # Retry, because Apache Kafka takes time to propagate a new topic to all brokers.
         deadline = time.monotonic() + self.config["request_timeout_ms"] / 1000
         while True:
             try:
@@ -119,19 +106,15 @@ class TopicAdmin(Client):
                     "topic_id": found.topic_id,
                     "num_partitions": len(found.partitions),
                     "replication_factor": len(found.partitions[0].replicas),
-                    "configs": {name: renamed(value[: len(SUMMARY)], *SUMMARY) for name, value in configs.items()},
+                    "configs": {name: dict(zip(_CONFIG_SUMMARY, one, strict=False)) for name, one in configs.items()},
                 }
-            except HeadwaterError as error:
-                if error.code != "UNKNOWN_TOPIC_OR_PARTITION" or time.monotonic() >= deadline:
+            except errors.UnknownTopicOrPartitionError:
+                if time.monotonic() >= deadline:
                     raise
             time.sleep(self.config["retry_backoff_ms"] / 1000)
 
     def wait_for_topics(self, topic_names: Sequence[str], timeout_ms: float = 10000) -> None:
-        """Waits until all partitions of these topics have a leader.
-
-        Raises:
-            KafkaTimeoutError: some have none after `timeout_ms`.
-        """
+        """Waits until all partitions of these topics have a leader; raises `KafkaTimeoutError` after `timeout_ms`."""
         deadline = time.monotonic() + timeout_ms / 1000
         while pending := [topic["name"] for topic in self.describe_topics(topic_names) if not _has_leaders(topic)]:
             if time.monotonic() >= deadline:
@@ -143,30 +126,19 @@ class TopicAdmin(Client):
     ) -> dict[str, Any]:
         """Deletes topics and their records, one after the other."""
 
-        def delete(topic: str) -> str:
+        def delete(topic: str) -> dict[str, str]:
             topic_id = self._admin.describe_topic(topic).topic_id
             self._admin.delete_topics(topic)
-            return topic_id
+            return {"topic_id": topic_id}
 
-        deleted = self._call_each(delete, map(_topic_name, topics), raise_errors)
-        return {"topics": [_result(topic, error) | {"topic_id": topic_id} for topic, topic_id, error in deleted]}
+        return topic_results(call_each(delete, map(_topic_name, topics), raise_errors))
 
     def describe_topics(self, topics: Sequence[str] | None = None) -> list[dict[str, Any]]:
-        """Returns partitions, leaders and replicas of these topics, or of all.
-
-        Each is a dict with `error_code`, `name`, `topic_id`, `is_internal` and `partitions`.
-        """
-
-        def describe(name: str) -> dict[str, Any]:
-            topic = renamed(self._admin.describe_topic(name), "name", "topic_id", "is_internal", "partitions")
-            return topic | {"partitions": [_describe_partition(at) for at in topic["partitions"]]}
-
-        unknown: dict[str, Any] = {"topic_id": None, "is_internal": False, "partitions": []}
+        """Returns `error_code`, `name`, `topic_id`, `is_internal` and `partitions` of these topics, or of all."""
         names = map(_topic_name, self.list_topics() if topics is None else topics)
-        return [
-            {"error_code": errors.errno_of(error), "name": name} | (topic or unknown)
-            for name, topic, error in self._call_each(describe, names)
-        ]
+        found = call_each(lambda name: convert(self._admin.describe_topic(name)), names)
+        unknown: dict[str, Any] = {"topic_id": None, "is_internal": False, "partitions": []}
+        return [{"error_code": one.code, "name": one.item} | (one.value or unknown) for one in found]
 
     def create_partitions(
         self,
@@ -191,13 +163,9 @@ class TopicAdmin(Client):
             count, assignment = int(wanted.total_count), wanted.new_assignments
             self._admin.create_partitions(str(topic), count, assignment=assignment, validate_only=validate_only)
 
-        created = self._call_each(create, topic_partitions, raise_errors)
-        return CreatePartitionsResponse(
-            [
-                CreatePartitionsTopicResult(str(topic), errors.errno_of(error), None if error is None else str(error))
-                for topic, _, error in created
-            ]
-        )
+        created = call_each(create, topic_partitions, raise_errors)
+        results = [CreatePartitionsTopicResult(str(one.item), one.code, one.message) for one in created]
+        return CreatePartitionsResponse(results)
 
     def delete_records(
         self,
@@ -207,36 +175,26 @@ class TopicAdmin(Client):
     ) -> dict[TopicPartition, dict[str, int]]:
         """Deletes all records before these offsets (-1: all records); `low_watermark` is the new first offset."""
         self._expect_known(records_to_delete)
-        starts = self._call(self._admin.delete_records, dict(records_to_delete))
-        return {
-            partition: {"partition_index": partition.partition, "low_watermark": start, "error_code": 0}
-            for partition, start in starts.items()
-        }
+        starts = self._admin.delete_records(dict(records_to_delete))
+        return {at: {"partition_index": at.partition, "low_watermark": starts[at], "error_code": 0} for at in starts}
 
     def list_partition_offsets(
         self,
-        topic_partition_specs: Mapping[TopicPartition, OffsetSpec | int],
+        topic_partition_specs: Mapping[TopicPartition, int],
         isolation_level: IsolationLevel | str | int = IsolationLevel.READ_UNCOMMITTED,
         timeout_ms: float | None = None,
     ) -> dict[TopicPartition, OffsetAndTimestamp]:
-        """Looks up offsets by `OffsetSpec` or by timestamp (the first record at or after it, in ms).
-
-        An offset of -1 means that there is no such record.
-        """
-        isolation = parse_enum(IsolationLevel, isolation_level).name.lower()
+        """Looks up an `OffsetSpec`, or the first record at or after a time in ms; offset -1 if there is none."""
+        isolation: Any = parse_enum(IsolationLevel, isolation_level).name.lower()
         places = {partition: to_lookup(partition, spec) for partition, spec in topic_partition_specs.items()}
         self._expect_known(places)
-        timeout = seconds(timeout_ms)
-        found = self._call(self._admin.find_offsets, places, isolation_level=isolation, timeout=timeout)
+        found = self._admin.find_offsets(places, isolation_level=isolation, timeout=seconds(timeout_ms))
         return {partition: OffsetAndTimestamp(*(at or (-1, -1, None))) for partition, at in found.items()}
 
     def _expect_known(self, partitions: Iterable[TopicPartition]) -> None:
         """Rejects unknown partitions immediately; an offset lookup would wait for them to be created."""
-        known = {
-            TopicPartition(topic, at.partition)
-            for topic in {partition.topic for partition in partitions}
-            for at in self._call(self._admin.describe_topic, topic).partitions
-        }
+        topics = map(self._admin.describe_topic, {partition.topic for partition in partitions})
+        known = {TopicPartition(topic.name, at.partition) for topic in topics for at in topic.partitions}
         if unknown := set(partitions) - known:
             raise errors.UnknownTopicOrPartitionError(f"unknown partitions: {sorted(unknown)}")
 
@@ -247,17 +205,6 @@ def _topic_name(topic: object) -> str:
     return str(topic)
 
 
-def _result(topic: object, error: HeadwaterError | None) -> dict[str, Any]:
-    code, message = errors.errno_of(error), None if error is None else str(error)
-    return {"name": str(topic), "topic_id": None, "error_code": code, "error_message": message}
-
-
-def _describe_partition(at: PartitionDescription) -> dict[str, Any]:
-    code, leader = (errors.LeaderNotAvailableError.errno, -1) if at.leader is None else (0, at.leader)
-    names = ("partition_index", "leader_id", "leader_epoch", "replica_nodes", "isr_nodes")
-    return {"error_code": code, **renamed(at._replace(leader=leader), *names)}
-
-
 def _has_leaders(topic: dict[str, Any]) -> bool:
     return bool(topic["partitions"]) and not any(at["error_code"] for at in topic["partitions"])
 
@@ -265,10 +212,7 @@ def _has_leaders(topic: dict[str, Any]) -> bool:
 def _parse_topics(given: Any) -> list[NewTopic]:
     if isinstance(given, Mapping):
         options = {"num_partitions": -1, "replication_factor": -1, "assignments": None, "configs": None}
-        topics = [
-            NewTopic(name, *(wanted.get(option, default) for option, default in options.items()))
-            for name, wanted in given.items()
-        ]
+        topics = [NewTopic(name, *map(wanted.get, options, options.values())) for name, wanted in given.items()]
     else:
         topics = [NewTopic(topic) if isinstance(topic, str) else topic for topic in given]
     if not topics or not all(isinstance(topic, NewTopic) for topic in topics):

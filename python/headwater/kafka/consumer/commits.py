@@ -1,21 +1,17 @@
 """Commits, in the foreground or on a background thread."""
 
-from __future__ import annotations
-
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from headwater._headwater import Consumer
 from headwater._types import GroupMetadata
-from headwater.errors import HeadwaterError
 from headwater.kafka.client import seconds
-from headwater.kafka.errors import CommitFailedError, commit_error
+from headwater.kafka.errors import REBALANCED, CommitFailedError
 from headwater.kafka.future import Future
-from headwater.kafka.structs import OffsetAndMetadata, TopicPartition, to_committed
+from headwater.kafka.structs import Offsets, to_committed
 
-Offsets = Mapping[TopicPartition, OffsetAndMetadata]
 Callback = Callable[[Offsets, Any], object]
 
 
@@ -29,21 +25,16 @@ class Commits:
         self._completed: deque[tuple[Callback, Offsets, Any]] = deque()
 
     def commit(self, offsets: Offsets, as_member: bool, timeout_ms: float | None = None) -> None:
-        """Commits these offsets and waits for the response; `as_member` is false for partitions assigned by hand.
-
-        Raises the errors of `KafkaConsumer.commit`.
-        """
+        """Commits these offsets and waits for the response; `as_member` is false for partitions assigned by hand."""
         if not offsets:
             return
         if as_member and self._consumer.membership is None:
             # The broker would accept the commit and overwrite the offsets of the group's members.
             raise CommitFailedError("the consumer is not a member of its group: it has not polled yet, or was removed")
         try:
-            self._consumer.commit(
-                {at: to_committed(offset) for at, offset in offsets.items()}, timeout=seconds(timeout_ms)
-            )
-        except HeadwaterError as error:
-            raise commit_error(error) from error
+            self._consumer.commit({at: to_committed(offsets[at]) for at in offsets}, timeout=seconds(timeout_ms))
+        except REBALANCED as error:
+            raise CommitFailedError(str(error)) from error.__cause__
 
     def start(self, offsets: Offsets, as_member: bool, callback: Callback) -> Future[None]:
         """Starts a commit in the background."""

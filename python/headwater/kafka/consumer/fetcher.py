@@ -1,7 +1,5 @@
 """Conversion of Headwater's records to kafka-python's."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any, NamedTuple
 

@@ -13,25 +13,16 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from headwater._headwater import Consumer
-from headwater.errors import HeadwaterError
+from headwater.kafka import structs
 from headwater.kafka.client import RecordClient, bootstrap_target, check_topic_name, seconds
-from headwater.kafka.consumer.commits import Callback, Commits, Offsets
+from headwater.kafka.consumer.commits import Callback, Commits
 from headwater.kafka.consumer.fetcher import ConsumerRecord, deserialize
 from headwater.kafka.consumer.settings import DEFAULT_CONFIG, translate
 from headwater.kafka.consumer.subscription_state import ConsumerRebalanceListener, ListenerCalls
-from headwater.kafka.errors import IllegalStateError, KafkaTimeoutError, from_headwater
+from headwater.kafka.errors import IllegalStateError, KafkaError, KafkaTimeoutError, translating
 from headwater.kafka.future import Future
 from headwater.kafka.serializer import converter
-from headwater.kafka.structs import (
-    ConsumerGroupMetadata,
-    MemberState,
-    OffsetAndMetadata,
-    OffsetAndTimestamp,
-    TopicPartition,
-    as_text,
-    epoch_or_unknown,
-    from_committed,
-)
+from headwater.kafka.structs import ConsumerGroupMetadata, MemberState, OffsetAndMetadata, Offsets, TopicPartition
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -63,7 +54,7 @@ class KafkaConsumer(RecordClient):
         settings, self._is_eager = translate(self.config)
         self._auto_commits: bool = settings["enable_auto_commit"]
         target = bootstrap_target(self.config["bootstrap_servers"])
-        self._consumer = self._call(Consumer, target, group=as_text(self.config["group_id"]), **settings)
+        self._consumer = translating(Consumer, target, group=structs.as_text(self.config["group_id"]), **settings)
         self._connect(target)
         self._commits = Commits(self._consumer)
         self._listener: ListenerCalls | None = None
@@ -114,11 +105,11 @@ class KafkaConsumer(RecordClient):
     def _subscribe(self, **what: Any) -> None:
         if (calls := self._listener) is not None:
             what |= {"on_assign": calls.assigned, "on_revoke": calls.revoked, "on_lost": calls.lost}
-        self._call(self._consumer.subscribe, **what)
+        self._consumer.subscribe(**what)
 
     def _look_for_topics(self, pattern: re.Pattern[str], is_new: bool = False) -> None:
         self._next_topic_lookup = time.monotonic() + self.config["metadata_max_age_ms"] / 1000
-        names = self._call(self._admin.list_topics, internal=not self.config["exclude_internal_topics"])
+        names = self._admin.list_topics(internal=not self.config["exclude_internal_topics"])
         matching = {name for name in names if pattern.match(name)}
         if is_new or matching != self._topics:
             self._topics = matching
@@ -132,22 +123,18 @@ class KafkaConsumer(RecordClient):
 
     def unsubscribe(self) -> None:
         """Commits if auto-commit is on, leaves the group and removes all partitions."""
-        self._call(self._consumer.unsubscribe)
+        self._consumer.unsubscribe()
         self._topics = self._pattern = self._listener = None
 
     def assign(self, partitions: Iterable[TopicPartition]) -> None:
-        """Reads exactly these partitions, without a group's assignment.
-
-        Raises:
-            IllegalStateError: there is a subscription.
-        """
+        """Reads exactly these partitions, without a group. Raises `IllegalStateError` if there is a subscription."""
         partitions = list(partitions)
         if not partitions:
             self.unsubscribe()
-            return
-        if self._topics is not None:
+        elif self._topics is not None:
             raise IllegalStateError(_SUBSCRIPTION_CONFLICT)
-        self._call(self._consumer.assign, partitions)
+        else:
+            self._consumer.assign(partitions)
 
     def assignment(self) -> set[TopicPartition]:
         """The partitions that are currently read."""
@@ -214,7 +201,7 @@ class KafkaConsumer(RecordClient):
             return
         if self._pattern is not None and time.monotonic() >= self._next_topic_lookup:
             self._look_for_topics(self._pattern)
-        self._call(self._consumer._read_ahead, max_records, None if math.isinf(timeout) else timeout)
+        self._consumer._read_ahead(max_records, None if math.isinf(timeout) else timeout)
         if self._listener is not None:
             self._listener.raise_failure()
 
@@ -233,13 +220,13 @@ class KafkaConsumer(RecordClient):
 
     def _rewind(self, partition: TopicPartition, offset: int) -> None:
         if partition in self.assignment():
-            self._call(self._consumer.seek, partition, offset)
+            self._consumer.seek(partition, offset)
 
     def position(self, partition: TopicPartition, timeout_ms: float | None = None) -> int | None:
         """Offset of the next record to be returned; None if it is unknown after `timeout_ms`."""
         self._expect_assigned([partition], IllegalStateError)
         try:
-            return self._call(self._consumer.position, partition, timeout=seconds(timeout_ms))
+            return self._consumer.position(partition, timeout=seconds(timeout_ms))
         except KafkaTimeoutError:
             if timeout_ms is None:
                 raise
@@ -250,32 +237,29 @@ class KafkaConsumer(RecordClient):
         if not isinstance(offset, int) or offset < 0:
             raise ValueError(f"offset must be a non-negative int, got {offset!r}")
         self._expect_assigned([partition], ValueError)
-        self._call(self._consumer.seek, partition, offset)
+        self._consumer.seek(partition, offset)
 
     def seek_to_beginning(self, *partitions: TopicPartition) -> None:
         """Continues from the first retained record, by default in all assigned partitions."""
-        self._seek_to(self._consumer.seek_to_beginning, partitions)
+        self._consumer.seek_to_beginning(self._to_seek(partitions))
 
     def seek_to_end(self, *partitions: TopicPartition) -> None:
         """Continues after the last record, by default in all assigned partitions."""
-        self._seek_to(self._consumer.seek_to_end, partitions)
+        self._consumer.seek_to_end(self._to_seek(partitions))
 
-    def _seek_to(self, seek: Callable[[list[TopicPartition]], None], partitions: tuple[TopicPartition, ...]) -> None:
-        self._expect_assigned(partitions, ValueError)
-        chosen = partitions or self.assignment()
+    def _to_seek(self, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
+        chosen = self._expect_assigned(partitions, ValueError) or self.assignment()
         if not chosen:
             raise ValueError("no partitions are assigned to this consumer")
-        self._call(seek, list(chosen))
+        return list(chosen)
 
     def pause(self, *partitions: TopicPartition) -> None:
         """Returns no records of these partitions until `resume`."""
-        self._expect_assigned(partitions, KeyError)
-        self._call(self._consumer.pause, partitions)
+        self._consumer.pause(self._expect_assigned(partitions, KeyError))
 
     def resume(self, *partitions: TopicPartition) -> None:
         """Resumes paused partitions."""
-        self._expect_assigned(partitions, KeyError)
-        self._call(self._consumer.resume, partitions)
+        self._consumer.resume(self._expect_assigned(partitions, KeyError))
 
     def paused(self) -> set[TopicPartition]:
         """The paused partitions."""
@@ -286,12 +270,13 @@ class KafkaConsumer(RecordClient):
         self._expect_assigned([partition], IllegalStateError)
         return self._consumer.high_watermark(partition)
 
-    def _expect_assigned(self, partitions: Collection[TopicPartition], error: type[Exception]) -> None:
+    def _expect_assigned(self, partitions: Collection[TopicPartition], error: type[Exception]) -> list[TopicPartition]:
         _expect_partitions(partitions)
         for partition in set(partitions) - self.assignment():
             raise error(f"{partition} is not assigned to this consumer")
+        return list(partitions)
 
-    def commit(self, offsets: Mapping[TopicPartition, Any] | None = None, timeout_ms: float | None = None) -> None:
+    def commit(self, offsets: Offsets | None = None, timeout_ms: float | None = None) -> None:
         """Commits these offsets (`{partition: OffsetAndMetadata}`), or the positions after the records returned so far.
 
         Raises:
@@ -301,19 +286,17 @@ class KafkaConsumer(RecordClient):
         """
         self._commits.commit(self._to_commit(offsets), self._topics is not None, timeout_ms)
 
-    def commit_async(
-        self, offsets: Mapping[TopicPartition, Any] | None = None, callback: Callback | None = None
-    ) -> Future[None]:
+    def commit_async(self, offsets: Offsets | None = None, callback: Callback | None = None) -> Future[None]:
         """Like `commit`, in the background. `callback(offsets, None or the exception)` runs during a later call."""
         self._commits.run_callbacks()
         callback = callback or self.config["default_offset_commit_callback"]
         return self._commits.start(self._to_commit(offsets), self._topics is not None, callback)
 
-    def _to_commit(self, offsets: Mapping[TopicPartition, Any] | None) -> Offsets:
+    def _to_commit(self, offsets: Offsets | None) -> Offsets:
         self._expect_group()
         if offsets is None:
-            positions = self._call(self._consumer.positions)
-            offsets = {partition: from_committed(position) for partition, position in positions.items()}
+            positions = self._consumer.positions()
+            offsets = {partition: structs.from_committed(position) for partition, position in positions.items()}
         _expect_partitions(offsets)
         for offset in offsets.values():
             if not isinstance(offset, OffsetAndMetadata):
@@ -333,7 +316,7 @@ class KafkaConsumer(RecordClient):
         found = self._look_up(self._consumer.committed, [partition], timeout_ms)[partition]
         if found is None:
             return None
-        return from_committed(found) if metadata else found.offset
+        return structs.from_committed(found) if metadata else found.offset
 
     def group_metadata(self) -> ConsumerGroupMetadata:
         """This consumer's membership in its group."""
@@ -346,11 +329,11 @@ class KafkaConsumer(RecordClient):
 
     def topics(self) -> set[str]:
         """Names of all topics except internal ones."""
-        return set(self._call(self._admin.list_topics))
+        return set(self._admin.list_topics())
 
     def partitions_for_topic(self, topic: str) -> set[int]:
         """The partitions of a topic; empty if it does not exist."""
-        return set(self._call(self._consumer.partitions_for, topic) or ())
+        return set(self._consumer.partitions_for(topic) or ())
 
     def beginning_offsets(
         self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
@@ -366,7 +349,7 @@ class KafkaConsumer(RecordClient):
 
     def offsets_for_times(
         self, timestamps: Mapping[TopicPartition, int], timeout_ms: float | None = None
-    ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
+    ) -> dict[TopicPartition, structs.OffsetAndTimestamp | None]:
         """For each partition, the first record at or after a timestamp (ms); None if there is none."""
         times = {partition: int(time_ms) for partition, time_ms in timestamps.items()}
         for partition, time_ms in times.items():
@@ -374,23 +357,23 @@ class KafkaConsumer(RecordClient):
                 raise ValueError(f"the timestamp for {partition} must not be negative, got {time_ms}")
         found = self._look_up(self._consumer.offsets_for_times, times, timeout_ms)
         return {
-            partition: at and OffsetAndTimestamp(at.offset, at.timestamp, epoch_or_unknown(at.leader_epoch))
+            partition: at and structs.OffsetAndTimestamp(*at[:2], structs.epoch_or_unknown(at.leader_epoch))
             for partition, at in found.items()
         }
 
-    def _look_up(
-        self, call: Callable[..., dict[TopicPartition, T]], what: Any, timeout_ms: float | None
-    ) -> dict[TopicPartition, T]:
+    def _look_up(self, call: Callable[..., dict[Any, T]], what: Any, timeout_ms: float | None) -> dict[Any, T]:
         try:
             return call(what, timeout=seconds(timeout_ms)) if what else {}
-        except HeadwaterError as error:
+        except KafkaError as error:
             # Headwater has retried until the timeout.
-            raise (KafkaTimeoutError(str(error)) if error.retriable else from_headwater(error)) from error
+            if getattr(error.__cause__, "retriable", False):
+                raise KafkaTimeoutError(str(error.__cause__)) from error.__cause__
+            raise
 
     def bootstrap(self, timeout_ms: float | None = None, refresh: bool = False) -> None:
         """Contacts the cluster again if `refresh` is set; a new consumer has already done so."""
         if refresh:
-            self._call(self._admin.describe_cluster)
+            self._admin.describe_cluster()
 
     def _count(self) -> dict[str, dict[str, float]]:
         prefix = self.config["metric_group_prefix"]
@@ -422,9 +405,9 @@ class KafkaConsumer(RecordClient):
         limit = self.config["request_timeout_ms"] if timeout_ms is None else timeout_ms
         if not autocommit and self._auto_commits:
             # Clear the assignment, so that `close` has nothing to commit.
-            self._call(self._consumer.assign, [])
+            self._consumer.assign([])
         try:
-            self._call(self._consumer.close, limit / 1000)
+            self._consumer.close(limit / 1000)
         except KafkaTimeoutError as error:
             log.warning("%s; the group removes this consumer after its session timeout", error)
         self._admin.close()

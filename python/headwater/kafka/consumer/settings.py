@@ -1,17 +1,9 @@
 """The arguments of `KafkaConsumer`, and their translation for Headwater's consumer."""
 
-from __future__ import annotations
-
 from typing import Any
 
-from headwater._headwater import __version__
 from headwater.kafka.client import COMMON, native_settings
-from headwater.kafka.coordinator.assignors import (
-    RangePartitionAssignor,
-    RebalanceProtocol,
-    RoundRobinPartitionAssignor,
-    parse_strategies,
-)
+from headwater.kafka.coordinator import assignors
 from headwater.kafka.errors import KafkaConfigurationError
 from headwater.kafka.structs import IsolationLevel, parse_enum
 
@@ -36,7 +28,6 @@ _PASSED_ON: dict[str, Any] = {
 DEFAULT_CONFIG: dict[str, Any] = {
     **COMMON,
     **_PASSED_ON,
-    "client_id": f"headwater-kafka-{__version__}",
     "group_id": None,
     "key_deserializer": None,
     "value_deserializer": None,
@@ -45,7 +36,7 @@ DEFAULT_CONFIG: dict[str, Any] = {
     "enable_auto_commit": True,
     "default_offset_commit_callback": lambda offsets, response: True,
     "isolation_level": "read_uncommitted",
-    "partition_assignment_strategy": (RangePartitionAssignor, RoundRobinPartitionAssignor),
+    "partition_assignment_strategy": (assignors.RangePartitionAssignor, assignors.RoundRobinPartitionAssignor),
     "consumer_timeout_ms": float("inf"),
     "ssl_ciphers": None,
     "metrics_enabled": True,
@@ -73,7 +64,7 @@ def translate(config: dict[str, Any]) -> tuple[dict[str, Any], bool]:
         isolation = parse_enum(IsolationLevel, config["isolation_level"])
     except ValueError as error:
         raise KafkaConfigurationError(str(error)) from error
-    strategies = parse_strategies(config["partition_assignment_strategy"])
+    strategies = assignors.parse_strategies(config["partition_assignment_strategy"])
     settings = native_settings(config, _PASSED_ON)
     settings |= {
         # As in kafka-python, any other value means that there is no default position.
@@ -83,4 +74,4 @@ def translate(config: dict[str, Any]) -> tuple[dict[str, Any], bool]:
         "isolation_level": isolation.name.lower(),
         "partition_assignment_strategy": [strategy.name for strategy in strategies],
     }
-    return settings, strategies[0].protocol is RebalanceProtocol.EAGER
+    return settings, strategies[0].protocol is assignors.RebalanceProtocol.EAGER

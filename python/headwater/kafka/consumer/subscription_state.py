@@ -1,7 +1,5 @@
 """Listeners for rebalances."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

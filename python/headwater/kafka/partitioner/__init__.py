@@ -1,7 +1,5 @@
 """Choice of the partition that a record is sent to."""
 
-from __future__ import annotations
-
 import random
 import threading
 from abc import ABC, abstractmethod

@@ -4,8 +4,6 @@ Headwater's producer runs callbacks only on threads that call it, and a program 
 thread in this module calls the producer while records are in flight, and sleeps otherwise.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import threading
@@ -14,7 +12,7 @@ from typing import NamedTuple
 
 from headwater import _headwater
 from headwater.errors import HeadwaterError
-from headwater.kafka.errors import KafkaTimeoutError, from_headwater
+from headwater.kafka.errors import KafkaError, KafkaTimeoutError, from_headwater
 from headwater.kafka.future import Future
 from headwater.kafka.structs import TopicPartition
 
@@ -113,10 +111,7 @@ class Deliveries:
         deadline = None if timeout is None else time.monotonic() + timeout
         with self._changed:
             sent = set(self._pending)
-        try:
-            self._producer.flush(timeout)
-        except HeadwaterError as error:
-            raise from_headwater(error) from error
+        self._producer.flush(timeout)
         # The delivery thread may still be running callbacks. A callback that flushes must not wait for itself.
         if not self._is_inside_callback():
             left = None if deadline is None else deadline - time.monotonic()
@@ -134,7 +129,7 @@ class Deliveries:
         self._is_closed = True
         try:
             self._producer.close(timeout)
-        except HeadwaterError:
+        except KafkaError:
             log.warning("closed the producer before all records were delivered", exc_info=True)
         with self._changed:
             self._changed.notify_all()

@@ -1,26 +1,24 @@
 """`KafkaProducer`, based on `headwater.Producer`."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import logging
 import threading
 import time
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
 from headwater._headwater import Producer
 from headwater._types import GroupMetadata
-from headwater.errors import HeadwaterError, MisuseError
+from headwater.errors import MisuseError
 from headwater.kafka import errors
 from headwater.kafka.client import COMMON, RecordClient, bootstrap_target, check_topic_name, native_settings
 from headwater.kafka.cluster import ClusterMetadata
 from headwater.kafka.partitioner import DefaultPartitioner, Partitioner, StickyPartitioner
 from headwater.kafka.producer.future import Deliveries, FutureRecordMetadata
 from headwater.kafka.serializer import converter, sizes
-from headwater.kafka.structs import ConsumerGroupMetadata, OffsetAndMetadata, TopicPartition, as_text, to_committed
+from headwater.kafka.structs import ConsumerGroupMetadata, Offsets, as_text, to_committed
 
 log = logging.getLogger(__name__)
 
@@ -79,7 +77,8 @@ class KafkaProducer(RecordClient):
             part: converter(self.config[f"{part}_serializer"], "serialize") for part in ("key", "value")
         }
         target = bootstrap_target(self.config["bootstrap_servers"])
-        self._producer = self._call(Producer, target, **native_settings(self.config, [*_PASSED_ON, _IN_FLIGHT]))
+        settings = native_settings(self.config, [*_PASSED_ON, _IN_FLIGHT])
+        self._producer = errors.translating(Producer, target, **settings)
         self._connect(target)
         self._metadata = ClusterMetadata(self._fetch_partitions, self.config["metadata_max_age_ms"] / 1000)
         self._deliveries = Deliveries(self._producer)
@@ -166,8 +165,11 @@ class KafkaProducer(RecordClient):
             )
         except BaseException as error:
             self._deliveries.settle(future)
-            if isinstance(error, HeadwaterError):
-                raise self._send_error(error) from error
+            cause = error.__cause__
+            if self.config["transactional_id"] is not None and isinstance(cause, MisuseError) and cause.code is None:
+                raise errors.IllegalStateError(str(cause)) from cause  # No transaction is open.
+            if isinstance(error, errors.UnknownTopicOrPartitionError):
+                raise ValueError(str(cause)) from cause  # The partition does not exist.
             raise
         return future
 
@@ -191,9 +193,7 @@ class KafkaProducer(RecordClient):
         """Begins a transaction; records can only be sent inside one."""
         self._transact(self._producer.begin_transaction)
 
-    def send_offsets_to_transaction(
-        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], group_metadata: ConsumerGroupMetadata | str
-    ) -> None:
+    def send_offsets_to_transaction(self, offsets: Offsets, group_metadata: ConsumerGroupMetadata | str) -> None:
         """Commits offsets of a group together with the transaction.
 
         Args:
@@ -225,19 +225,16 @@ class KafkaProducer(RecordClient):
             raise errors.IllegalStateError("transactions need a producer with a transactional_id")
         try:
             call(*arguments)
-        except HeadwaterError as error:
-            raise errors.commit_error(error) from error
+        except errors.REBALANCED as error:
+            raise errors.CommitFailedError(str(error)) from error.__cause__
         finally:
             if is_end:
                 # Every record has a result by now; its future gets it before this returns.
                 self._deliveries.flush(None)
 
     def _count(self) -> dict[str, dict[str, float]]:
-        counts = {
-            "record-send-total": float(self._deliveries.sent),
-            "record-error-total": float(self._deliveries.failed),
-        }
-        return {"producer-metrics": counts}
+        sent, failed = float(self._deliveries.sent), float(self._deliveries.failed)
+        return {"producer-metrics": {"record-send-total": sent, "record-error-total": failed}}
 
     def __str__(self) -> str:
         client, transactional = self.config["client_id"], self.config["transactional_id"]
@@ -246,20 +243,15 @@ class KafkaProducer(RecordClient):
     def _fetch_partitions(self, topic: str) -> list[int]:
         limit = self.config["max_block_ms"] / 1000
         deadline = time.monotonic() + limit
-        unknown = errors.KafkaTimeoutError(f"topic {topic} is still unknown after {limit} s")
         try:
-            if not self.config["allow_auto_create_topics"]:
-                # Not through the producer, whose request would create the topic.
-                while topic not in self._admin.list_topics(internal=True):
-                    left = deadline - time.monotonic()
-                    if left <= 0:
-                        raise unknown
-                    time.sleep(min(left, self.config["retry_backoff_ms"] / 1000))
+            # Not through the producer, whose request would create the topic.
+            while not self.config["allow_auto_create_topics"] and topic not in self._admin.list_topics(internal=True):
+                if (left := deadline - time.monotonic()) <= 0:
+                    raise errors.UnknownTopicOrPartitionError(topic)
+                time.sleep(min(left, self.config["retry_backoff_ms"] / 1000))
             return self._producer.partitions_for(topic)
-        except HeadwaterError as error:
-            failure = errors.from_headwater(error)
-            is_unknown = isinstance(failure, errors.KafkaTimeoutError | errors.UnknownTopicOrPartitionError)
-            raise (unknown if is_unknown else failure) from error
+        except (errors.KafkaTimeoutError, errors.UnknownTopicOrPartitionError) as error:
+            raise errors.KafkaTimeoutError(f"topic {topic} is still unknown after {limit} s") from error.__cause__
 
     def _serialize(self, part: str, topic: str, headers: list[tuple[str, bytes]], data: Any) -> Any:
         data = self._converters[part](topic, headers, data)
@@ -287,14 +279,6 @@ class KafkaProducer(RecordClient):
         if chosen is None:
             raise ValueError(f"the partitioner chose no partition of topic {topic}")
         return int(chosen)
-
-    def _send_error(self, error: HeadwaterError) -> Exception:
-        if self.config["transactional_id"] is not None and isinstance(error, MisuseError) and error.code is None:
-            # No transaction is open.
-            return errors.IllegalStateError(str(error))
-        failure = errors.from_headwater(error)
-        # The partition does not exist.
-        return ValueError(str(error)) if isinstance(failure, errors.UnknownTopicOrPartitionError) else failure
 
 
 def _check(config: dict[str, Any], given: dict[str, Any]) -> None:

@@ -1,7 +1,5 @@
 """Conversion between your objects and bytes."""
 
-from __future__ import annotations
-
 import inspect
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ Here they are only names for `partition_assignment_strategy`: Headwater's consum
 custom assignors are rejected.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Any
 
