@@ -5,6 +5,8 @@
 //!                                 └─ no ──▶ Transport ──▶ the leader's decider ──▶ wait for the image here ──▶ answer
 //! ```
 
+mod submit;
+
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,11 +15,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_env::{Disk, Env, TaskHandle};
 use headwater_record::Uuid;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster_monitor::{BrokerLiveness, ClusterMonitor};
-use crate::command::{self, Command, Reply, RequestId};
+use crate::command::{self, Command, Reply};
 use crate::decide::brokers::BrokerRegistration;
 use crate::decide::configs::{AcceptAnyConfig, ConfigChange, ConfigPolicy};
 use crate::decide::election::Election;
@@ -25,16 +27,16 @@ use crate::decide::isr::{AlterPartition, LostReplica};
 use crate::decide::members::{JoiningNode, Membership};
 use crate::decide::reassign::Reassignment;
 use crate::decide::topics::{NewPartitions, NewTopic, TopicRef, TopicSummary};
-use crate::decider::{Decided, Decider, Submission};
+use crate::decider::{Decider, Submission};
 use crate::draft::IdSource;
 use crate::error::{
     BrokerError, ConfigError, ElectionError, FeatureError, JoinError, OpenError, PartitionError,
     ProducerIdError, ProposeError, TopicError,
 };
 use crate::image::{BrokerState, MetadataImage};
-use crate::peer::{self, Forwarded, Message, Outcome, PeerError, QuorumView, Session, SessionReply};
+use crate::peer::{self, Message, PeerError, QuorumView, Session, SessionReply};
 use crate::quorum::{Quorum, QuorumLeader, QuorumOptions};
-use crate::transport::{Lane, NoTransport, Peer, Transport, TransportError};
+use crate::transport::{Lane, NoTransport, Transport};
 
 /// The metadata folder in a data directory. It cannot conflict with a topic partition, whose folder name ends with `-`
 /// and a number.
@@ -42,12 +44,8 @@ pub const METADATA_DIRECTORY: &str = "__cluster_metadata";
 
 /// Capacity of the decider's queue; further callers wait until there is space.
 const QUEUED_COMMANDS_MAX: usize = 1024;
-/// How long a command is retried until a leader executes it.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a node may take to execute a command that was forwarded to it.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause before the next attempt to reach a leader.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Options for opening a controller.
 #[derive(Clone)]
@@ -552,120 +550,6 @@ impl<E: Env> Controller<E> {
         match self.submit(Command::UpdateFeature { name, level }).await? {
             Reply::Feature(outcome) => outcome,
             other => Err(unexpected(&other).into()),
-        }
-    }
-
-    /// Executes a command on the leader, on whichever node that is, and waits until the image here contains the result.
-    async fn submit(&self, command: Command) -> Result<Reply, ProposeError> {
-        let request_id = crate::quorum::random_uuid(&self.inner.env);
-        let command = Arc::new(command);
-        let deadline = self.inner.env.now() + COMMAND_TIMEOUT;
-        loop {
-            let lead = self.inner.quorum.lead();
-            let attempt = async {
-                match &lead {
-                    QuorumLeader::Here { .. } => self.decide_here(request_id, command.clone()).await,
-                    QuorumLeader::At(peer) => self.forward(peer, request_id, &command).await,
-                    QuorumLeader::Unknown => Err(ProposeError::NotLeader { leader: None }),
-                }
-            };
-            // A leader without a majority waits until it can reach the others again.
-            let outcome =
-                tokio::time::timeout_at(deadline, attempt).await.unwrap_or(Err(ProposeError::NoQuorum));
-            match outcome {
-                Ok(decided) => return self.wait_for(decided).await,
-                Err(ProposeError::NotLeader { .. }) if self.inner.env.now() < deadline => {}
-                Err(ProposeError::NotLeader { .. }) => return Err(ProposeError::NoQuorum),
-                Err(error) => return Err(error),
-            }
-            tokio::select! {
-                biased;
-                () = self.inner.stop.cancelled() => return Err(ProposeError::Stopped),
-                // Ending this wait early is harmless: the next attempt just starts sooner.
-                _ = tokio::time::timeout(RETRY_PAUSE, self.inner.quorum.lead_changed(&lead)) => {}
-            }
-            if lead == self.inner.quorum.lead() && lead == QuorumLeader::Unknown {
-                let changed = self.inner.quorum.lead_changed(&lead);
-                tokio::select! {
-                    biased;
-                    () = self.inner.stop.cancelled() => return Err(ProposeError::Stopped),
-                    _ = tokio::time::timeout_at(deadline, changed) => {}
-                }
-            }
-        }
-    }
-
-    async fn decide_here(
-        &self,
-        request_id: RequestId,
-        command: Arc<Command>,
-    ) -> Result<Decided, ProposeError> {
-        if let Command::SetBrokerState { node_id, .. } = *command {
-            // Start the session now, because the broker's first heartbeat may come much later.
-            self.inner.liveness.start_session(node_id, self.inner.env.now());
-        }
-        if let Some(leaving) = command.leaving_broker() {
-            let Inner { env, transport, liveness, .. } = &*self.inner;
-            liveness.probe_others((env, &**transport), &self.image(), leaving).await;
-        }
-        let (answer, answered) = oneshot::channel();
-        let submission = Submission { request_id, command, answer };
-        self.inner.commands.send(submission).await.map_err(|_| ProposeError::Stopped)?;
-        answered.await.map_err(|_| ProposeError::Stopped)?
-    }
-
-    async fn forward(
-        &self,
-        leader: &Peer,
-        request_id: RequestId,
-        command: &Command,
-    ) -> Result<Decided, ProposeError> {
-        let message = Forwarded { request_id, command: command::encode(command)? }.encode()?;
-        let called = self.inner.transport.call(leader, Lane::Command, message, FORWARD_TIMEOUT).await;
-        let answer = called.map_err(|error: TransportError| {
-            tracing::debug!(%error, "the leader of the metadata quorum did not answer");
-            ProposeError::NotLeader { leader: None }
-        })?;
-        match command::decode(&answer).ok_or(ProposeError::UnknownCommand)? {
-            Outcome::Done { index, reply } => {
-                let reply = command::decode(&reply).ok_or(ProposeError::UnknownCommand)?;
-                Ok(Decided { index, reply })
-            }
-            Outcome::Failed(ProposeError::Stopped) => Err(ProposeError::NotLeader { leader: None }),
-            Outcome::Failed(error) => Err(error),
-        }
-    }
-
-    /// Executes a command that another node has forwarded.
-    async fn carry_out(&self, forwarded: Forwarded) -> Outcome {
-        let Some(command) = command::decode(&forwarded.command) else {
-            return Outcome::Failed(ProposeError::UnknownCommand);
-        };
-        let decided = self.decide_here(forwarded.request_id, Arc::new(command)).await;
-        let encoded = decided.and_then(|decided| Ok((decided.index, command::encode(&decided.reply)?)));
-        match encoded {
-            Ok((index, reply)) => Outcome::Done { index, reply },
-            Err(error) => Outcome::Failed(error),
-        }
-    }
-
-    /// Returns the reply once the image here has reached its index.
-    async fn wait_for(&self, Decided { index, reply }: Decided) -> Result<Reply, ProposeError> {
-        // A machine that was replaced receives no more images.
-        let is_replaced = matches!(reply, Reply::Broker(Err(BrokerError::Replaced(_))));
-        if is_replaced || self.image().index >= index {
-            return Ok(reply);
-        }
-        if let Some(defect) = self.defect() {
-            return Err(ProposeError::Storage(defect));
-        }
-        let mut images = self.watch();
-        tokio::select! {
-            biased;
-            () = self.inner.stop.cancelled() => Err(ProposeError::Stopped),
-            found = images.wait_for(|image| image.index >= index) => {
-                found.map(|_| reply).map_err(|_| ProposeError::Stopped)
-            }
         }
     }
 }

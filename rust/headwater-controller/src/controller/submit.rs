@@ -1,0 +1,136 @@
+//! Passes a command to the leader, on this node or another one, and waits for its result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_env::Env;
+use tokio::sync::oneshot;
+
+use super::{Controller, FORWARD_TIMEOUT, Inner};
+use crate::command::{self, Command, Reply, RequestId};
+use crate::decider::{Decided, Submission};
+use crate::error::{BrokerError, ProposeError};
+use crate::peer::{Forwarded, Outcome};
+use crate::quorum::QuorumLeader;
+use crate::transport::{Lane, Peer, TransportError};
+
+/// How long a command is retried until a leader executes it.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
+/// The pause before the next attempt to reach a leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+impl<E: Env> Controller<E> {
+    /// Executes a command on the leader, on whichever node that is, and waits until the image here contains the result.
+    pub(super) async fn submit(&self, command: Command) -> Result<Reply, ProposeError> {
+        let request_id = crate::quorum::random_uuid(&self.inner.env);
+        let command = Arc::new(command);
+        let deadline = self.inner.env.now() + COMMAND_TIMEOUT;
+        loop {
+            let lead = self.inner.quorum.lead();
+            let attempt = async {
+                match &lead {
+                    QuorumLeader::Here { .. } => self.decide_here(request_id, command.clone()).await,
+                    QuorumLeader::At(peer) => self.forward(peer, request_id, &command).await,
+                    QuorumLeader::Unknown => Err(ProposeError::NotLeader { leader: None }),
+                }
+            };
+            // A leader without a majority waits until it can reach the others again.
+            let outcome =
+                tokio::time::timeout_at(deadline, attempt).await.unwrap_or(Err(ProposeError::NoQuorum));
+            match outcome {
+                Ok(decided) => return self.wait_for(decided).await,
+                Err(ProposeError::NotLeader { .. }) if self.inner.env.now() < deadline => {}
+                Err(ProposeError::NotLeader { .. }) => return Err(ProposeError::NoQuorum),
+                Err(error) => return Err(error),
+            }
+            tokio::select! {
+                biased;
+                () = self.inner.stop.cancelled() => return Err(ProposeError::Stopped),
+                // Ending this wait early is harmless: the next attempt just starts sooner.
+                _ = tokio::time::timeout(RETRY_PAUSE, self.inner.quorum.lead_changed(&lead)) => {}
+            }
+            if lead == self.inner.quorum.lead() && lead == QuorumLeader::Unknown {
+                let changed = self.inner.quorum.lead_changed(&lead);
+                tokio::select! {
+                    biased;
+                    () = self.inner.stop.cancelled() => return Err(ProposeError::Stopped),
+                    _ = tokio::time::timeout_at(deadline, changed) => {}
+                }
+            }
+        }
+    }
+
+    async fn decide_here(
+        &self,
+        request_id: RequestId,
+        command: Arc<Command>,
+    ) -> Result<Decided, ProposeError> {
+        if let Command::SetBrokerState { node_id, .. } = *command {
+            // Start the session now, because the broker's first heartbeat may come much later.
+            self.inner.liveness.start_session(node_id, self.inner.env.now());
+        }
+        if let Some(leaving) = command.leaving_broker() {
+            let Inner { env, transport, liveness, .. } = &*self.inner;
+            liveness.probe_others((env, &**transport), &self.image(), leaving).await;
+        }
+        let (answer, answered) = oneshot::channel();
+        let submission = Submission { request_id, command, answer };
+        self.inner.commands.send(submission).await.map_err(|_| ProposeError::Stopped)?;
+        answered.await.map_err(|_| ProposeError::Stopped)?
+    }
+
+    async fn forward(
+        &self,
+        leader: &Peer,
+        request_id: RequestId,
+        command: &Command,
+    ) -> Result<Decided, ProposeError> {
+        let message = Forwarded { request_id, command: command::encode(command)? }.encode()?;
+        let called = self.inner.transport.call(leader, Lane::Command, message, FORWARD_TIMEOUT).await;
+        let answer = called.map_err(|error: TransportError| {
+            tracing::debug!(%error, "the leader of the metadata quorum did not answer");
+            ProposeError::NotLeader { leader: None }
+        })?;
+        match command::decode(&answer).ok_or(ProposeError::UnknownCommand)? {
+            Outcome::Done { index, reply } => {
+                let reply = command::decode(&reply).ok_or(ProposeError::UnknownCommand)?;
+                Ok(Decided { index, reply })
+            }
+            Outcome::Failed(ProposeError::Stopped) => Err(ProposeError::NotLeader { leader: None }),
+            Outcome::Failed(error) => Err(error),
+        }
+    }
+
+    /// Executes a command that another node has forwarded.
+    pub(super) async fn carry_out(&self, forwarded: Forwarded) -> Outcome {
+        let Some(command) = command::decode(&forwarded.command) else {
+            return Outcome::Failed(ProposeError::UnknownCommand);
+        };
+        let decided = self.decide_here(forwarded.request_id, Arc::new(command)).await;
+        let encoded = decided.and_then(|decided| Ok((decided.index, command::encode(&decided.reply)?)));
+        match encoded {
+            Ok((index, reply)) => Outcome::Done { index, reply },
+            Err(error) => Outcome::Failed(error),
+        }
+    }
+
+    /// Returns the reply once the image here has reached its index.
+    async fn wait_for(&self, Decided { index, reply }: Decided) -> Result<Reply, ProposeError> {
+        // A machine that was replaced receives no more images.
+        let is_replaced = matches!(reply, Reply::Broker(Err(BrokerError::Replaced(_))));
+        if is_replaced || self.image().index >= index {
+            return Ok(reply);
+        }
+        if let Some(defect) = self.defect() {
+            return Err(ProposeError::Storage(defect));
+        }
+        let mut images = self.watch();
+        tokio::select! {
+            biased;
+            () = self.inner.stop.cancelled() => Err(ProposeError::Stopped),
+            found = images.wait_for(|image| image.index >= index) => {
+                found.map(|_| reply).map_err(|_| ProposeError::Stopped)
+            }
+        }
+    }
+}
