@@ -107,6 +107,6 @@ def take(consumer: Any, count: int) -> list[Any]:
 
 def load() -> dict[str, Example]:
     """Imports all examples and returns them by name."""
-    for name in ("course", "producing", "consuming", "groups", "transactions", "admin", "names", "surface"):
+    for name in ("course", "producing", "consuming", "commits", "groups", "transactions", "admin", "names", "surface"):
         importlib.import_module(f"mirror.{name}")
     return EXAMPLES

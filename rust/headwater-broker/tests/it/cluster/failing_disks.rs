@@ -1,0 +1,78 @@
+//! A broker whose disk is full or fails.
+
+use super::*;
+
+#[test]
+fn a_replica_that_cannot_be_opened_does_not_lead() {
+    for seed in 0..3 {
+        sim::run(seed, |env| async move {
+            let mut cluster = Cluster::found(&env).await;
+            cluster.create_topic().await;
+            produce_soon(&cluster.producer(&env.new_machine()), 0).await;
+            for index in 0..3 {
+                cluster.cut_power(index).await;
+            }
+            let fault = Fault::new(Operation::Open, ErrorKind::Other).on("/t-").lasting();
+            cluster.machines[0].env.disk().fail(fault);
+            cluster.start(&[0, 1, 2]).await;
+            let producer = cluster.producer(&env.new_machine());
+            for partition in 0..PARTITIONS {
+                produce_soon(&producer, partition).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn others_lead_while_a_log_cannot_be_created() {
+    sim::run(1, |env| async move {
+        let cluster = Cluster::found(&env).await;
+        // The disk is full after the folder was created.
+        let full = Fault::new(Operation::Create, ErrorKind::StorageFull).on("/t-").lasting();
+        cluster.machines[0].env.disk().fail(full);
+        // Each broker is the preferred leader of one partition.
+        cluster.create_topic_with(3).await;
+        let producer = cluster.producer(&env.new_machine());
+        for partition in 0..3 {
+            produce_soon(&producer, partition).await;
+        }
+        cluster.machines[0].env.disk().clear_faults();
+        wait_for_full_isrs(&cluster).await;
+    });
+}
+
+#[test]
+fn a_follower_that_cannot_flush_leaves_the_isr_and_returns() {
+    sim::run(1, |env| async move {
+        let cluster = Cluster::found(&env).await;
+        cluster.create_topic().await;
+        let leader = cluster.wait_for_leader(0).await;
+        let follower = &cluster.machines[(leader + 1) % 3].env;
+        // Records fit into the log, but the first one of an epoch also changes this file.
+        let full =
+            Fault::new(Operation::Create, ErrorKind::StorageFull).on("leader-epoch-checkpoint").lasting();
+        follower.disk().fail(full);
+        let producer = cluster.producer(&env.new_machine());
+        produce_soon(&producer, 0).await;
+        follower.disk().clear_faults();
+        produce_soon(&producer, 0).await;
+        wait_for_full_isrs(&cluster).await;
+    });
+}
+
+#[test]
+fn a_leader_whose_disk_is_full_hands_over() {
+    sim::run(1, |env| async move {
+        let cluster = Cluster::found(&env).await;
+        cluster.create_topic().await;
+        let producer = cluster.producer(&env.new_machine());
+        produce_soon(&producer, 0).await;
+        let leader = cluster.wait_for_leader(0).await;
+        let full = Fault::new(Operation::Write, ErrorKind::StorageFull).on("/t-").lasting();
+        cluster.machines[leader].env.disk().fail(full);
+        produce_soon(&producer, 0).await;
+        assert_ne!(cluster.wait_for_leader(0).await, leader);
+        cluster.machines[leader].env.disk().clear_faults();
+        wait_for_full_isrs(&cluster).await;
+    });
+}
