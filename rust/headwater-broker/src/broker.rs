@@ -85,7 +85,7 @@ impl Broker {
         let config = &identity.config;
         let log_dir = {
             let (env, path) = (env.clone(), config.data_dir().to_owned());
-            let millis = |name| Duration::from_millis(u64::try_from(config.long(name)).unwrap_or(1).max(1));
+            let millis = |name| config.duration(name).max(Duration::from_millis(1));
             let options = LogDirOptions {
                 cluster_id: identity.cluster_id,
                 retention_check_interval: millis("log.retention.check.interval.ms"),

@@ -7,7 +7,6 @@
 //! A broker that can no longer be part of its cluster stops; see [`BrokerFailure`].
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use headwater_controller::{BrokerError, BrokerState};
 use headwater_env::Env;
@@ -33,8 +32,8 @@ impl<E: Env> Heartbeats<E> {
     /// Sends heartbeats until the future is dropped or the broker fails.
     pub(crate) async fn run(self) {
         let cluster = &self.cluster;
-        let millis = |name| Duration::from_millis(u64::try_from(self.config.long(name)).unwrap_or(0));
-        let interval = millis("broker.heartbeat.interval.ms").min(millis("broker.session.timeout.ms") / 4);
+        let session_timeout = self.config.duration("broker.session.timeout.ms");
+        let interval = self.config.duration("broker.heartbeat.interval.ms").min(session_timeout / 4);
         let mut failed = self.log_dir.watch_failure();
         let mut images = cluster.controller.watch();
         let mut clock = ClockCheck::default();

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use headwater_controller::{Controller, ControllerOptions, METADATA_DIRECTORY, OpenError};
@@ -59,7 +58,7 @@ impl<E: Env> Node<E> {
         let sender = Sender { cluster_id: log_dir.cluster_id(), node_id, incarnation };
         let peers =
             Peers::new(env.clone(), sender, membership::listener_between_nodes(&config), tasks.stop.clone());
-        let session_timeout = Duration::from_millis(config.count("broker.session.timeout.ms") as u64);
+        let session_timeout = config.duration("broker.session.timeout.ms");
         let options = ControllerOptions {
             cluster_id: Some(log_dir.cluster_id()),
             config_policy: Arc::new(TablePolicy::new(config.clone())),

@@ -7,9 +7,14 @@ use headwater_controller::{ConfigResourceKind, MetadataImage};
 use super::{BrokerConfig, Layers, TopicSettings};
 
 impl BrokerConfig {
+    /// Returns a setting that is given in milliseconds; zero if it is negative.
+    pub(crate) fn duration(&self, name: &str) -> Duration {
+        Duration::from_millis(u64::try_from(self.long(name)).unwrap_or(0))
+    }
+
     /// Returns how long a follower may lag before it leaves the ISR.
     pub(crate) fn replica_lag_max(&self) -> Duration {
-        Duration::from_millis(u64::try_from(self.long("replica.lag.time.max.ms")).unwrap_or(0))
+        self.duration("replica.lag.time.max.ms")
     }
 
     /// Returns how often the data directory looks for logs to compact.
