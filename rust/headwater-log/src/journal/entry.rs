@@ -42,6 +42,8 @@ pub(super) enum Entry<'a> {
     Discard { folder: &'a str, below: i64 },
     /// Fills the last block of a write.
     Padding,
+    /// A valid entry that only a newer version understands.
+    Unknown { kind: u8 },
 }
 
 /// Starts a [`Entry::Write`] in `buffer` and returns its start. The caller appends the data and calls [`finish`].
@@ -141,14 +143,18 @@ fn decode(file: &[u8], start: usize, number: u64) -> Option<(Entry<'_>, usize)> 
         },
         DISCARD => Entry::Discard { folder, below: offset },
         PADDING => Entry::Padding,
-        _ => return None,
+        kind => Entry::Unknown { kind },
     };
     Some((entry, end))
 }
 
 #[cfg(test)]
 mod tests {
+    use headwater_env::crashsafe;
+    use headwater_env::real::RealDisk;
+
     use super::*;
+    use crate::journal::{file_path, read_patches};
 
     fn example() -> (Vec<u8>, usize) {
         let mut file = AlignedBuffer::default();
@@ -183,6 +189,17 @@ mod tests {
             push_discard(&mut file, 7, "last", 2);
             assert_eq!(entries(&file, 7).last(), Some(Entry::Discard { folder: "last", below: 2 }));
         }
+    }
+
+    #[test]
+    fn a_journal_with_an_unknown_entry_is_rejected() {
+        let mut file = AlignedBuffer::default();
+        let start = begin(&mut file, 7, 99, "", 0, 0);
+        finish(&mut file, start);
+        let folder = tempfile::tempdir().unwrap();
+        crashsafe::write_file(&RealDisk, &file_path(folder.path(), 7), &file).unwrap();
+        let error = read_patches(&RealDisk, folder.path()).err().unwrap();
+        assert!(error.to_string().contains("unknown kind 99"), "{error}");
     }
 
     #[test]

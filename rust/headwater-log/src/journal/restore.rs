@@ -51,6 +51,12 @@ pub(crate) fn read_patches<D: Disk>(disk: &D, directory: &Path) -> io::Result<Ve
                     found.retain(|(of, base_offset), _| of != folder || *base_offset >= below);
                 }
                 Entry::Padding => {}
+                // Ignoring it, or the entries after it, could lose acknowledged records.
+                Entry::Unknown { kind } => {
+                    let (journal, hint) = (journal.display(), "use the version of Headwater that wrote it");
+                    let message = format!("{journal} has an entry of unknown kind {kind}; {hint}");
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+                }
             }
         }
     }
