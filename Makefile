@@ -101,6 +101,12 @@ bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with A
 	@$(PY) benches/compare_apache_kafka.py $(BENCH_ARGS)
 	@$(PY) benches/compare_apache_kafka.py --nodes 3 $(BENCH_ARGS)
 
+.PHONY: bench-minimal
+bench-minimal: .venv/tools.stamp kafka-jars ## compare Headwater and Kafka with a server that does almost nothing, to find the limits of this machine
+	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
+	@$(STEP) "minimal server" cargo build --release --locked -p headwater-protocol --example minimal_server
+	@$(PY) benches/minimal_server.py $(BENCH_ARGS)
+
 .PHONY: bench-spark
 bench-spark: .venv/release.stamp .venv/spark.stamp kafka-jars spark-versions ## compare the Spark connector with spark-sql-kafka, Parquet and in-memory batches
 	@$(PY) benches/spark.py $(BENCH_ARGS)
