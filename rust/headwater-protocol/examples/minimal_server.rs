@@ -57,7 +57,9 @@ fn serve(mut client: TcpStream, mut broker: TcpStream, folder: Option<&Path>) ->
             }
             let request = received.slice(start + prefix.len()..end);
             if request.starts_with(&(ApiKey::Produce as i16).to_be_bytes()) {
-                responses.extend_from_slice(&produce(request, folder, &mut files)?);
+                let response = produce(request, folder, &mut files)?;
+                responses.extend(frame::length_prefix(response.len())?);
+                responses.extend_from_slice(&response);
             } else {
                 forward(&received[start..end], &mut broker, &mut responses)?;
             }
