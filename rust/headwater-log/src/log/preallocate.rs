@@ -30,7 +30,7 @@ pub(crate) const TRIM_DELAY: Duration = Duration::from_millis(500);
 pub(super) struct Preallocation {
     /// When an append last entered a new block.
     entered_at: Option<Instant>,
-    /// The position after the last block of zeros; 0 once they are trimmed.
+    /// The file has no preallocated zeros beyond this position.
     end: u64,
 }
 
@@ -45,15 +45,15 @@ impl<E: Env> State<E> {
 }
 
 impl<E: Env> Log<E> {
-    /// Fills the block that an append to these positions enters, if the log is busy. Call this before the write.
+    /// Writes a block of zeros if the log is busy and a small append is about to start that block.
     pub(super) fn preallocate(&self, state: &mut State<E>, append: Range<u64>) -> Result<(), StorageError> {
         let (context, config) = (&self.0.context, self.0.config.load());
         let segment_bytes = u64::from(config.segment_bytes);
         let block_bytes = (segment_bytes / BLOCKS_MIN).clamp(1, ZEROS.len() as u64);
         let block_start = append.start.next_multiple_of(block_bytes);
         let is_small = append.end - append.start <= block_bytes / 2;
-        // Some file systems write all dirty pages when a file is truncated. So there are no zeros in logs that are not
-        // flushed, and none in the last block, where the append that seals the segment would have to trim them.
+        // Some file systems write all dirty pages when a file is truncated. So skip logs that are not flushed, which
+        // have many. Also skip the last block of a segment, so that a roll rarely has to trim.
         let is_cheap_to_trim = config.flush && block_start + 2 * block_bytes <= segment_bytes;
         if block_start >= append.end || !is_small || !is_cheap_to_trim {
             return Ok(());
@@ -64,7 +64,7 @@ impl<E: Env> Log<E> {
         // A log without a directory has no task that would trim it.
         let Some(directory) = context.directory.upgrade().filter(|_| is_busy) else { return Ok(()) };
         directory.preallocated.notify_one();
-        state.preallocation.end = block_start + block_bytes;
+        state.preallocation.end = state.preallocation.end.max(block_start + block_bytes);
         let written = state.active.pin(context)?.write_all_at(&ZEROS[..block_bytes as usize], block_start);
         match written.map_err(|error| context.write_failed(&state.active.path(FileKind::Log), "write", error))
         {
@@ -89,8 +89,9 @@ impl<E: Env> Log<E> {
     pub(crate) fn trim_if_idle(&self) -> bool {
         let has_zeros = |state: &State<E>| state.has_zeros() && self.0.check_open().is_ok();
         let is_due = |state: &State<E>| has_zeros(state) && !state.is_busy(self.0.context.env.now());
-        // Write dirty pages without the lock, so that a new append does not wait for them.
-        let is_written = is_due(&self.0.state()) && self.write_back().is_ok();
+        let was_due = is_due(&self.0.state());
+        // Write most dirty pages before taking the lock, so that a new append does not wait for them.
+        let is_written = was_due && self.write_back().is_ok();
         let mut state = self.0.state();
         if is_written
             && is_due(&state)
