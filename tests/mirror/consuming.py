@@ -1,4 +1,4 @@
-"""`KafkaConsumer`, without consumer groups."""
+"""`KafkaConsumer`: polling, iteration, seeks and settings."""
 
 from __future__ import annotations
 

@@ -173,7 +173,7 @@ if TYPE_CHECKING:
 
 # fmt: on
 
-# The codes for which kafka-python has another name than the protocol, and the classes that are not named after it.
+# Where kafka-python's names differ from the protocol's: `_MESSAGES` for codes, `_NAMES` for classes.
 _MESSAGES = {-1: "UNKNOWN", 0: "NO_ERROR", 6: "NOT_LEADER_FOR_PARTITION", 10: "MESSAGE_SIZE_TOO_LARGE"}
 _MESSAGES |= {17: "INVALID_TOPIC", 39: "INVALID_REPLICATION_ASSIGNMENT"}
 _NAMES = {2: "CorruptRecordError", 4: "InvalidFetchRequestError", 40: "InvalidConfigurationError"}
@@ -209,7 +209,7 @@ REBALANCED = (UnknownMemberIdError, IllegalGenerationError, RebalanceInProgressE
 
 _ERRNO_BY_NAME = {code: errno for errno, code, _, _ in _error_codes()}
 
-# kafka-python's classes for errors without a code, and for the two that it raises without Kafka's code.
+# kafka-python's classes for errors without a code, and for all connection failures and timeouts.
 _CLASSES: dict[type[_headwater.HeadwaterError], type[KafkaError]] = {
     _headwater.ClosedError: IllegalStateError,
     _headwater.ConfigError: KafkaConfigurationError,
@@ -239,7 +239,7 @@ def from_headwater(error: _headwater.HeadwaterError) -> KafkaError:
 
 
 def translating(client: Callable[..., _T], *args: Any, **kwargs: Any) -> _T:
-    """Creates one of Headwater's clients that raises kafka-python's exceptions, with Headwater's as `__cause__`."""
+    """Creates a Headwater client whose methods raise kafka-python's exceptions. `__cause__` is the original error."""
     return cast(_T, _Translating(_call(client, *args, **kwargs)))
 
 

@@ -413,7 +413,7 @@ impl<E: Env> Controller<E> {
         }
     }
 
-    /// Unfences a broker (it leads what it can), fences it (others lead), or starts its controlled shutdown.
+    /// Fences or unfences a broker, or starts its controlled shutdown. A fenced broker leads no partitions.
     pub async fn set_broker_state(
         &self,
         node_id: i32,

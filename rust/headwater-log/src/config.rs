@@ -64,8 +64,8 @@ pub struct LogConfig {
     pub cleanup_policy: CleanupPolicy,
     /// `retention.ms`: segments whose newest record is older are deleted. -1 disables this. Default 7 days.
     pub retention_ms: i64,
-    /// `retention.bytes`: the oldest segments are deleted as long as this many bytes remain. -1 (the default) disables
-    /// this.
+    /// `retention.bytes`: the oldest segments are deleted as long as at least this many bytes would remain. -1 (the
+    /// default) disables this.
     pub retention_bytes: i64,
     /// `min.cleanable.dirty.ratio`: compaction starts when this share of the log has not been compacted yet. Default
     /// 0.5.

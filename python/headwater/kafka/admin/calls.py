@@ -64,9 +64,9 @@ class Outcome(NamedTuple):
 def call_each(
     call: Callable[[Any], Any], items: Iterable[Any], raise_errors: bool = False, codes: Collection[str] = ()
 ) -> list[Outcome]:
-    """Calls `call(item)` for all items. With `raise_errors`, then raises the first error.
+    """Calls `call(item)` for all items. With `raise_errors`, raises the first error after trying all of them.
 
-    An error that is not specific to the item is raised immediately: it has no code, or none of the given `codes`.
+    An error without a Kafka error code is raised immediately. If `codes` is given, so is an error with any other code.
     """
     outcomes = []
     for item in items:

@@ -73,5 +73,5 @@ class StickyPartitioner(DefaultPartitioner):
 
 
 def murmur2(data: bytes | bytearray | memoryview) -> int:
-    """Returns the hash that all Kafka clients use for keys, as an unsigned 32-bit number."""
+    """Returns the hash that Kafka's Java client uses for keys, as an unsigned 32-bit number."""
     return _headwater.murmur2(bytes(data))

@@ -286,7 +286,9 @@ def _check(config: dict[str, Any], given: dict[str, Any]) -> None:
     if config["transactional_id"] and not config["enable_idempotence"]:
         raise errors.KafkaConfigurationError("transactional_id needs enable_idempotence=True")
     if config["compression_type"] not in (None, "gzip", "snappy", "lz4", "zstd"):
-        raise ValueError(f"Not supported codec: {config['compression_type']}")
+        raise ValueError(
+            f"compression_type expects gzip, snappy, lz4, zstd or None, got {config['compression_type']!r}"
+        )
     if config["acks"] == "all":
         config["acks"] = -1
     if config["delivery_timeout_ms"] < config["linger_ms"] + config["request_timeout_ms"]:

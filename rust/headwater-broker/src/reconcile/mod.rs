@@ -344,7 +344,7 @@ impl<E: Env> Reconciler<E> {
                 if !self.report_lost(topic, request.index).await {
                     return Slot::Offline;
                 }
-                tracing::warn!(topic = %topic.name, partition = request.index, "the log is copied from another node");
+                tracing::warn!(topic = %topic.name, partition = request.index, "copying the lost log from another node");
                 let created = self.create_log(topic, request.index, settings).await;
                 if created.is_none() {
                     return Slot::Missing;

@@ -1,8 +1,8 @@
 //! The fetch task of a consumer: looks up positions and fetches ahead of the polls.
 //!
-//! Each broker has one fetch in flight, a long poll in its own fetch session. A partition is left out while its share
-//! of `headwater.queued.bytes.max` waits to be polled. Such a fetch only waits briefly at the broker, so that the
-//! partition is included again soon after it has been polled empty.
+//! Each broker has one fetch in flight, a long poll in its own fetch session. A fetch skips partitions whose unread
+//! records fill their share of `headwater.queued.bytes.max`. Such a fetch only waits briefly at the broker, so that a
+//! partition is included again soon after its records were polled.
 //!
 //! Responses arrive in order, so a fetch that waits for new records would delay the first fetch after a seek or a
 //! resume. It is cancelled then, by closing its connection.

@@ -380,7 +380,8 @@ impl<E: Env> Log<E> {
         self.0.state().names += 1;
         self.snapshot_locked()?;
         self.flush_work(true)?;
-        // After a clean shutdown, zeros would count as damage. Always sync: an earlier process may have trimmed them.
+        // After a clean shutdown, zeros would count as damage. Sync even if nothing was trimmed here: an earlier
+        // process may have trimmed the file without syncing it.
         active.sync_log(&self.0.context)?;
         self.release();
         Ok(())

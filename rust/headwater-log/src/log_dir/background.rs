@@ -1,7 +1,8 @@
-//! The background work of a data directory: flushing, checkpoints, retention, compaction, and removing deleted folders.
+//! The background work of a data directory: flushing, checkpoints, retention, compaction, trimming preallocated zeros,
+//! and removing deleted folders.
 //!
-//! There are four tasks per directory, regardless of the number of logs. They hold weak references, so that dropping
-//! the directory ends them. Simulated crashes rely on this.
+//! The number of permanent tasks does not depend on the number of logs. They hold weak references, so that dropping the
+//! directory ends them. Simulated crashes rely on this.
 
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, Weak};

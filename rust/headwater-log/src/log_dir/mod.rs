@@ -4,6 +4,8 @@
 //!   open ──► lock, meta.properties          task `log-flusher`      syncs dirty logs
 //!   load ──► checkpoints, every log,        task `log-housekeeping` checkpoints, retention
 //!            marker removed, tasks started  task `log-delete`       empties a deleted folder, then ends
+//!                                           task `log-compaction`   compacts logs
+//!                                           task `log-trimming`     removes preallocated zeros
 //!   close ─► tasks end, logs close, checkpoints, marker, lock released
 //! ```
 //!

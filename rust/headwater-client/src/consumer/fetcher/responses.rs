@@ -1,4 +1,4 @@
-//! Applies the responses of the fetch task: committed offsets, looked-up offsets, records and errors.
+//! Handles the responses that the fetch task receives: committed offsets, looked-up offsets, records and errors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -229,7 +229,7 @@ impl Fetcher {
             return state.fail(ClientError::OffsetOutOfRange { topic, partition, offset });
         }
         if is_lost {
-            tracing::warn!(%name, offset, end = end.offset, "records were lost in the log, continuing at its end");
+            tracing::warn!(%name, offset, end = end.offset, "the log was truncated, continuing where it diverges");
         }
         partition.truncate(end);
     }
