@@ -228,7 +228,8 @@ fn open_one<E: Env>(
                 tracing::warn!(partition = %found.topic_partition, %error, "failed to flush recovered records");
             }
             if let Some(cut) = &report.cut {
-                tracing::warn!(at = %cut.at, bytes = cut.bytes, segments = cut.segments, "truncated incomplete log tail");
+                let (file, position, reason) = (cut.at.file.display(), cut.at.position, &cut.at.reason);
+                tracing::warn!(%file, position, reason, bytes = cut.bytes, segments = cut.segments, "truncated incomplete log tail");
             }
             for warning in &report.warnings {
                 tracing::warn!(partition = %found.topic_partition, "{warning}");
