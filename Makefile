@@ -2,6 +2,8 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
+# Without built-in rules, which make would try for every source file.
+.SUFFIXES:
 VENV := $(CURDIR)/.venv
 PY := $(VENV)/bin/python
 STEP := scripts/step

@@ -8,6 +8,7 @@ counts, a checksum and the mean delays with the CSV, and exits with an error if 
 from __future__ import annotations
 
 import argparse
+import gc
 import importlib.util
 import shutil
 import sys
@@ -212,6 +213,8 @@ def run(data: Path) -> None:
     shutil.rmtree(data, ignore_errors=True)
     print("reading the CSV …")
     flights, expected, expected_delays = load()
+    # The garbage collector would otherwise scan these lists during the timed steps.
+    gc.freeze()
     total, size = expected.count, sum(map(len, flights.keys + flights.values))
     print(f"{total:,} departures of 2013, {size / 1e6:,.0f} MB of keys and values\n")
 
