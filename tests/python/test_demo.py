@@ -23,8 +23,8 @@ def test_rows_become_json_objects():
 
 def test_different_summaries_end_the_demo():
     written, seen = demo.Summary(), demo.Summary()
-    written.add(b"UA", b"{}", 1)
-    seen.add(b"UA", b"{}", 2)
+    written.add(demo.Flights([b"UA"], [b"{}"], [1]))
+    seen.add(demo.Flights([b"UA"], [b"{}"], [2]))
     with pytest.raises(SystemExit, match="checksum"):
         seen.check("consume", written)
 
