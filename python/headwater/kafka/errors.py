@@ -200,6 +200,8 @@ globals().update({error.__name__: error for error in kafka_errors.values()})
 class IncompatibleBrokerVersion(UnsupportedVersionError):
     """The broker does not support the request that this call needs."""
 
+    description = __doc__
+
 
 CorruptRecordException = CorruptRecordError
 """An older name of the same class."""

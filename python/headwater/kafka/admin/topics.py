@@ -6,12 +6,14 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from headwater._types import ConfigValue
 from headwater.kafka import errors
-from headwater.kafka.admin.calls import call_each, convert, topic_results
+from headwater.kafka.admin.calls import FIELDS, call_each, convert, topic_results
 from headwater.kafka.client import Client, not_in_headwater, seconds
 from headwater.kafka.structs import IsolationLevel, OffsetAndTimestamp, TopicPartition, parse_enum, to_lookup
 
-_CONFIG_SUMMARY = ("value", "config_source", "read_only", "is_sensitive")
+# `create_topics` only returns the first fields of each setting.
+_CONFIG_SUMMARY = FIELDS[ConfigValue].split()[:4]
 
 
 @dataclass(eq=False)
