@@ -3,8 +3,8 @@
 Format: notebooks are committed without outputs, in a normalized layout that `--strip` produces. They begin with a title
 and what they teach. An exercise is three cells in a row that share a name:
 
-    exercise-NAME  (code, tag `exercise`)      what the student fills in: runs as it is, has a placeholder `...`
-    check-NAME     (code, tag `check`)         says right or wrong, with a hint in words, through `course.check`
+    exercise-NAME  (code, tag `exercise`)      the student replaces its placeholder `...`; must run unchanged
+    check-NAME     (code, tag `check`)         checks the answer with `course.check` and gives a hint
     solution-NAME  (markdown, tag `solution`)  `<details>` around one block of Python that replaces the exercise
 
 The solution is text, so "Run all" never overwrites the student's answer.
@@ -61,7 +61,7 @@ KAFKA_VARIABLE = "HEADWATER_COURSE_KAFKA"
 
 
 class Broken(Exception):
-    """A notebook does not do what it should; the message says where."""
+    """A notebook is invalid or failed to run; the message says where."""
 
 
 def read(path: Path) -> nbformat.NotebookNode:
@@ -100,17 +100,17 @@ def canonical(notebook: nbformat.NotebookNode) -> str:
     metadata = dict(NOTEBOOK_METADATA)
     if "headwater" in notebook.metadata:
         metadata["headwater"] = notebook.metadata["headwater"]
-    whole = {"cells": cells, "metadata": metadata, "nbformat": 4, "nbformat_minor": 5}
-    return json.dumps(whole, indent=1, sort_keys=True, ensure_ascii=False) + "\n"
+    document = {"cells": cells, "metadata": metadata, "nbformat": 4, "nbformat_minor": 5}
+    return json.dumps(document, indent=1, sort_keys=True, ensure_ascii=False) + "\n"
 
 
 def part(cell: nbformat.NotebookNode) -> str | None:
-    """Which part of an exercise a cell is, by its tag."""
+    """Returns the cell's tag from `PARTS`, or None if it is not part of an exercise."""
     return next((tag for tag in cell.metadata.get("tags", []) if tag in PARTS), None)
 
 
 def solution(cell: nbformat.NotebookNode) -> str:
-    """The code of a solution."""
+    """Returns the code in a solution cell."""
     found = SOLUTION.fullmatch(cell.source.strip())
     if found is None:
         raise Broken(f"cell `{cell.id}`: a solution is <details>, <summary> and one block of Python, nothing else")
@@ -118,7 +118,7 @@ def solution(cell: nbformat.NotebookNode) -> str:
 
 
 def faults(path: Path) -> Iterator[str]:
-    """What is wrong with the form of a notebook."""
+    """Yields a message for each format error in a notebook."""
     try:
         notebook = read(path)
     except Broken as broken:
@@ -152,7 +152,7 @@ def faults(path: Path) -> Iterator[str]:
 
 
 def exercise_faults(cells: list[nbformat.NotebookNode]) -> Iterator[str]:
-    """What is wrong with the exercises of a notebook."""
+    """Yields a message for each format error in the exercises."""
     parts = [part(cell) for cell in cells]
     if parts.count("exercise") < EXERCISES_MIN:
         yield f"has {parts.count('exercise')} exercises; {EXERCISES_MIN} at least"
@@ -184,7 +184,7 @@ def exercise_faults(cells: list[nbformat.NotebookNode]) -> Iterator[str]:
 
 
 def without_results(exercise: str, solved: str) -> str:
-    """A program that leaves None where the solution, unlike the exercise, has results."""
+    """Returns code in which each variable that the solution adds is None, and each function it adds returns None."""
     given = {ast.dump(statement) for statement in ast.parse(exercise).body}
     lines = []
     for statement in ast.parse(solved).body:
@@ -199,14 +199,14 @@ def without_results(exercise: str, solved: str) -> str:
 
 
 class ThisInterpreter(KernelSpecManager):
-    """The kernel of the interpreter that runs this script, whatever kernels are installed for the user."""
+    """Uses the interpreter that runs this script as the kernel, and ignores the user's installed kernels."""
 
     def get_kernel_spec(self, kernel_name: str) -> KernelSpec:
         return KernelSpec(resource_dir="", **get_kernel_dict())
 
 
 class Run:
-    """One notebook on its way through a kernel."""
+    """One execution of a notebook in a kernel."""
 
     def __init__(self, notebook: nbformat.NotebookNode, directory: Path, environment: dict[str, str]) -> None:
         self.notebook = notebook
@@ -220,11 +220,11 @@ class Run:
         self.client = NotebookClient(notebook, km=manager, timeout=CELL_SECONDS_MAX, resources=resources)
         self.environment = environment
 
-    def through(self) -> None:
+    def execute_all(self) -> None:
         """Runs all cells, solutions in place of exercises.
 
         Raises:
-            Broken: a cell failed, or a check did not tell wrong from right.
+            Broken: a cell failed, or a check accepted a wrong answer.
         """
         # Errors of cells arrive as messages. On a busy machine, the kernel also logs errors about its sockets.
         with self.client.setup_kernel(env=self.environment, stderr=subprocess.DEVNULL, cleanup_kc=True):
@@ -239,26 +239,26 @@ class Run:
                     self.execute(cell, index)
 
     def check(self, index: int) -> None:
-        """The check after a placeholder that is not filled in, after results that are None, and after the solution."""
+        """Runs a check on the unsolved exercise and on results of None, which must fail, then on the solution."""
         cells = self.notebook.cells
         exercise, check, solved = cells[index - 1], cells[index], solution(cells[index + 1])
-        self.refuse(index, "the unsolved exercise")
+        self.expect_rejection(index, "the unsolved exercise")
         if forgotten := without_results(exercise.source, solved):
             exercise.source = forgotten
             self.execute(exercise, index - 1)
-            self.refuse(index, "results that are None")
+            self.expect_rejection(index, "results that are None")
         exercise.source = solved
         self.execute(exercise, index - 1)
         self.execute(check, index)
 
-    def refuse(self, index: int, what: str) -> None:
-        """Expects that a check says "not yet" of `what`."""
+    def expect_rejection(self, index: int, what: str) -> None:
+        """Runs a check that must raise `NotYet`. `what` describes the wrong answer in error messages."""
         check = self.notebook.cells[index]
-        refused = self.attempt(check, index)
-        if refused is None:
+        error = self.attempt(check, index)
+        if error is None:
             raise Broken(f"cell `{check.id}` accepts {what}")
-        if refused.ename != "NotYet":
-            raise Broken(f"cell `{check.id}` broke on {what}: {plain(refused)}")
+        if error.ename != "NotYet":
+            raise Broken(f"cell `{check.id}` broke on {what}: {plain(error)}")
 
     def execute(self, cell: nbformat.NotebookNode, index: int) -> None:
         failed = self.attempt(cell, index)
@@ -266,7 +266,7 @@ class Run:
             raise Broken(f"cell `{cell.id}` failed: {plain(failed)}")
 
     def attempt(self, cell: nbformat.NotebookNode, index: int) -> CellExecutionError | None:
-        """Runs a cell; returns how it failed, if it did."""
+        """Runs a cell; returns its error, or None if it succeeded."""
         try:
             self.client.execute_cell(cell, index)
         except CellExecutionError as error:
@@ -277,14 +277,14 @@ class Run:
 
 
 def plain(error: Exception) -> str:
-    """An error of a kernel without its colours."""
+    """Returns the text of a kernel error without colour codes."""
     return COLOUR.sub("", str(error))
 
 
 def free_port_pair() -> int:
-    """A port that is free, and the next one too: the script wants one for the broker and one for its controller.
+    """Returns the first of two consecutive free ports, for Kafka's broker and its controller.
 
-    Below 32768, where the system takes none for outgoing connections in between.
+    Both are below the ephemeral range, so outgoing connections cannot take them before Kafka starts.
     """
     for port in range(20_000, 32_000, 2):
         with ExitStack() as sockets:
@@ -299,7 +299,7 @@ def free_port_pair() -> int:
 
 @contextmanager
 def apache_kafka(directory: Path) -> Iterator[str | None]:
-    """The address of an Apache Kafka of our own; None where the JDK or the jars' downloader is missing."""
+    """Starts Apache Kafka and yields its address; yields None without a JDK, or without both the JARs and Maven."""
     script = ROOT / "tests" / "kafka" / "kafka.sh"
     jars = Path(os.environ.get("KAFKA_HOME", ROOT / ".cache" / "apache-kafka"))
     if not shutil.which("java") or not ((jars / ".complete").exists() or shutil.which("mvn")):
@@ -319,35 +319,35 @@ def apache_kafka(directory: Path) -> Iterator[str | None]:
 
 
 def run(path: Path, keep: Path | None) -> str:
-    """Runs one notebook; returns what to say of it."""
+    """Runs one notebook; returns a summary for the report."""
     notebook = read(path)
     exercises = sum(part(cell) == "exercise" for cell in notebook.cells)
     with ExitStack() as stack:
-        place = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="headwater-notebook-")))
-        directory, temporary = place / "work", place / "tmp"
+        root = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="headwater-notebook-")))
+        directory, temporary = root / "work", root / "tmp"
         directory.mkdir()
         temporary.mkdir()
         inherited = os.environ.get("PYTHONPATH", "")
         environment = os.environ | {
             "PYTHONPATH": os.pathsep.join(filter(None, [str(HERE), inherited])),
-            # A notebook that fails leaves its broker's data behind: here they go away with the run.
+            # A failed notebook leaves its broker's data behind; this directory is removed after the run.
             "TMPDIR": str(temporary),
         }
-        said = f"{exercises} exercises"
+        summary = f"{exercises} exercises"
         if notebook.metadata.get("headwater", {}).get("kafka") and KAFKA_VARIABLE not in environment:
-            address = stack.enter_context(apache_kafka(place / "kafka"))
-            said += ", against Apache Kafka" if address else ", no Apache Kafka here: against Headwater"
+            address = stack.enter_context(apache_kafka(root / "kafka"))
+            summary += ", against Apache Kafka" if address else ", no Apache Kafka here: against Headwater"
             environment |= {KAFKA_VARIABLE: address} if address else {}
         try:
-            Run(notebook, directory, environment).through()
+            Run(notebook, directory, environment).execute_all()
         finally:
             if keep is not None:
                 nbformat.write(notebook, keep / path.name)
-    return said
+    return summary
 
 
 def strip(paths: list[Path]) -> int:
-    """Brings notebooks into their canonical writing; those that are none stay as they are."""
+    """Rewrites notebooks in the normalized layout. Reports invalid files and leaves them unchanged."""
     failed = 0
     for path in paths:
         try:
@@ -359,35 +359,37 @@ def strip(paths: list[Path]) -> int:
 
 
 def main() -> int:
-    """The command line."""
+    """Parses the command line and returns the exit code."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n", 1)[0])
-    parser.add_argument("names", nargs="*", help="notebooks, by the beginning of their names, such as 03; default: all")
+    parser.add_argument("names", nargs="*", help="prefixes of notebook names, such as 03; default: all")
     parser.add_argument("--strip", action="store_true", help="remove outputs and needless metadata, run nothing")
-    parser.add_argument("--form", action="store_true", help="check the form alone, run nothing")
-    parser.add_argument("--keep", type=Path, metavar="DIR", help="write the executed notebooks there")
-    asked = parser.parse_args()
-    paths = [p for p in sorted(HERE.glob("*.ipynb")) if not asked.names or p.name.startswith(tuple(asked.names))]
+    parser.add_argument("--form", action="store_true", help="only check the format, run nothing")
+    parser.add_argument("--keep", type=Path, metavar="DIR", help="save the executed notebooks in DIR")
+    arguments = parser.parse_args()
+    paths = [
+        p for p in sorted(HERE.glob("*.ipynb")) if not arguments.names or p.name.startswith(tuple(arguments.names))
+    ]
     if not paths:
-        parser.error(f"no notebook in {HERE} begins with {' or '.join(asked.names)}")
-    if asked.strip:
+        parser.error(f"no notebook in {HERE} begins with {' or '.join(arguments.names)}")
+    if arguments.strip:
         return strip(paths)
-    wrong = [f"{path.name}: {fault}" for path in paths for fault in faults(path)]
-    for fault in wrong:
+    problems = [f"{path.name}: {fault}" for path in paths for fault in faults(path)]
+    for fault in problems:
         print(f"error: {fault}", file=sys.stderr)
-    if wrong or asked.form:
-        return bool(wrong)
-    if asked.keep:
-        asked.keep.mkdir(parents=True, exist_ok=True)
+    if problems or arguments.form:
+        return bool(problems)
+    if arguments.keep:
+        arguments.keep.mkdir(parents=True, exist_ok=True)
     failed = 0
     for path in paths:
         began = time.monotonic()
         try:
-            said = run(path, asked.keep)
+            summary = run(path, arguments.keep)
         except Broken as error:
             failed += 1
             print(f"error: {path.name}: {error}", file=sys.stderr)
-            said = "FAILED"
-        print(f"{path.name:<32} {time.monotonic() - began:6.1f} s  {said}", flush=True)
+            summary = "FAILED"
+        print(f"{path.name:<32} {time.monotonic() - began:6.1f} s  {summary}", flush=True)
     return bool(failed)
 
 

@@ -1,7 +1,7 @@
-"""A network that can lose one answer, for notebook 6: what a producer makes of silence.
+"""A TCP proxy that can drop a response. Notebook 6 uses it to show how a producer retries.
 
-It stands between clients and a broker and passes Kafka's frames on (a length of four bytes, then that many bytes).
-Of the frames it looks at one thing only: whether a request is Produce.
+It forwards Kafka's frames (a four-byte length, then that many bytes) between clients and a broker.
+It only reads the API key of each request, to recognize Produce requests.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ PRODUCE = 0
 
 
 class LossyNetwork:
-    """Listens at `address`, and passes everything on to the broker that it leads to.
+    """Listens at `address` and forwards all traffic to the broker set with `lead_to`.
 
-    The broker must advertise `address` as its own, or clients would go around the network once they know better.
+    The broker must advertise `address` as its own, or clients would bypass the proxy after their first request.
     """
 
     def __init__(self) -> None:
@@ -33,12 +33,12 @@ class LossyNetwork:
         threading.Thread(target=self._accept, daemon=True).start()
 
     def lead_to(self, address: str) -> None:
-        """Says where the broker is."""
+        """Sets the address of the broker."""
         host, port = address.rsplit(":", 1)
         self._broker = (host, int(port))
 
     def lose_next_answer(self) -> None:
-        """The next answer to a Produce request does not arrive: the connection breaks instead."""
+        """Drops the next Produce response and closes its connection."""
         with self._lock:
             self._to_lose += 1
 
@@ -51,24 +51,25 @@ class LossyNetwork:
             broker = socket.create_connection(self._broker)
             for end in (client, broker):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            asked: deque[int] = deque()  # what each request was whose answer is still to come; answers keep the order
-            for work in (self._requests, self._answers):
-                threading.Thread(target=work, args=(client, broker, asked), daemon=True).start()
+            pending: deque[int] = deque()  # API keys of unanswered requests; responses arrive in the same order
+            for work in (self._forward_requests, self._forward_responses):
+                threading.Thread(target=work, args=(client, broker, pending), daemon=True).start()
 
-    def _requests(self, client: socket.socket, broker: socket.socket, asked: deque[int]) -> None:
-        while frame := _frame(client):
-            asked.append(struct.unpack_from(">h", frame, 4)[0])
+    def _forward_requests(self, client: socket.socket, broker: socket.socket, pending: deque[int]) -> None:
+        while frame := _read_frame(client):
+            pending.append(struct.unpack_from(">h", frame, 4)[0])
             broker.sendall(frame)
         _close(client, broker)
 
-    def _answers(self, client: socket.socket, broker: socket.socket, asked: deque[int]) -> None:
-        while frame := _frame(broker):
-            if asked.popleft() == PRODUCE and self._lose():
+    def _forward_responses(self, client: socket.socket, broker: socket.socket, pending: deque[int]) -> None:
+        while frame := _read_frame(broker):
+            if pending.popleft() == PRODUCE and self._take_loss():
                 break
             client.sendall(frame)
         _close(client, broker)
 
-    def _lose(self) -> bool:
+    def _take_loss(self) -> bool:
+        """Returns whether to drop this response, and counts it if so."""
         with self._lock:
             if self._to_lose == 0:
                 return False
@@ -77,13 +78,13 @@ class LossyNetwork:
             return True
 
 
-def _frame(source: socket.socket) -> bytes:
-    """One frame with its length; empty at the end of the connection."""
-    length = _exactly(source, 4)
-    return length + _exactly(source, struct.unpack(">i", length)[0]) if length else b""
+def _read_frame(source: socket.socket) -> bytes:
+    """Reads one frame, including its length; returns no bytes if the connection is closed."""
+    length = _read_exactly(source, 4)
+    return length + _read_exactly(source, struct.unpack(">i", length)[0]) if length else b""
 
 
-def _exactly(source: socket.socket, count: int) -> bytes:
+def _read_exactly(source: socket.socket, count: int) -> bytes:
     data = b""
     while len(data) < count:
         try:
@@ -98,6 +99,6 @@ def _exactly(source: socket.socket, count: int) -> bytes:
 
 def _close(*ends: socket.socket) -> None:
     for end in ends:
-        with contextlib.suppress(OSError):  # the other direction was first
+        with contextlib.suppress(OSError):  # the thread of the other direction has already closed it
             end.shutdown(socket.SHUT_RDWR)
         end.close()

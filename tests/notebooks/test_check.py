@@ -40,12 +40,12 @@ def solved(code: str) -> str:
     return f"<details>\n<summary>Solution</summary>\n\n```python\n{code}\n```\n\n</details>"
 
 
-def exercise(name: str, placeholder: str, says: str, solution: str) -> list[NotebookNode]:
+def exercise(name: str, placeholder: str, check_source: str, solution: str) -> list[NotebookNode]:
     """The text and the three cells of an exercise."""
     cells = [
         text(f"task-{name}", f"**Exercise {name}.** Fill it in."),
         code(f"exercise-{name}", placeholder),
-        code(f"check-{name}", says),
+        code(f"check-{name}", check_source),
         text(f"solution-{name}", solved(solution)),
     ]
     for cell, tag in zip(cells[1:], check.PARTS, strict=True):
@@ -87,7 +87,7 @@ def write(course: Path, notebook: NotebookNode, name: str = "01-numbers.ipynb") 
     return path
 
 
-# --- the form --------------------------------------------------------------------------------------------------------
+# --- the format -----------------------------------------------------------------------------------------------------
 
 
 def test_a_valid_notebook(course: Path) -> None:
@@ -143,7 +143,7 @@ def another_type(name: str, make: Callable[[str, str], NotebookNode]) -> Callabl
 
 TITLE = "must begin with a text cell: `# NUMBER. Title`, and a list after **You will learn**"
 ORPHANS = "has checks or solutions that belong to no exercise"
-FOLLOWED = "cell `exercise-two` must be followed by check-two and solution-two with their tags"
+WRONG_ORDER = "cell `exercise-two` must be followed by check-two and solution-two with their tags"
 FORM = "a solution is <details>, <summary> and one block of Python, nothing else"
 
 
@@ -173,13 +173,13 @@ def wrong_cell(name: str, tag: str) -> str:
         (another_type("check-two", text), [wrong_cell("check-two", "check")]),
         (another_type("solution-two", code), [wrong_cell("solution-two", "solution")]),
         # The other two cells are found by the exercise's name.
-        (renamed("check-two", "two-check"), [FOLLOWED, wrong_cell("two-check", "check")]),
-        (swapped("check-two", "solution-two"), [FOLLOWED]),
-        (swapped("check-one", "check-two"), [FOLLOWED.replace("two", "one"), FOLLOWED]),
-        (tagged("check-two"), [FOLLOWED, ORPHANS]),
-        (tagged("solution-two"), [FOLLOWED, ORPHANS]),
-        (without("check-two"), [FOLLOWED, ORPHANS]),
-        (without("solution-two"), [FOLLOWED, ORPHANS]),
+        (renamed("check-two", "two-check"), [WRONG_ORDER, wrong_cell("two-check", "check")]),
+        (swapped("check-two", "solution-two"), [WRONG_ORDER]),
+        (swapped("check-one", "check-two"), [WRONG_ORDER.replace("two", "one"), WRONG_ORDER]),
+        (tagged("check-two"), [WRONG_ORDER, ORPHANS]),
+        (tagged("solution-two"), [WRONG_ORDER, ORPHANS]),
+        (without("check-two"), [WRONG_ORDER, ORPHANS]),
+        (without("solution-two"), [WRONG_ORDER, ORPHANS]),
         (tagged("exercise-two"), ["has 1 exercises; 2 at least", ORPHANS]),
         (
             source("task-two", "Fill it in."),
@@ -307,7 +307,7 @@ def test_the_canonical_form_keeps_the_metadata_of_the_course(course: Path) -> No
 def run(notebook: NotebookNode, work: Path) -> None:
     """Runs a notebook in a kernel that can import the modules of the course."""
     (work / "work").mkdir(parents=True)
-    check.Run(notebook, work / "work", os.environ | {"PYTHONPATH": str(NOTEBOOKS)}).through()
+    check.Run(notebook, work / "work", os.environ | {"PYTHONPATH": str(NOTEBOOKS)}).execute_all()
 
 
 def test_a_check_must_reject_the_placeholder(tmp_path: Path) -> None:
@@ -402,10 +402,10 @@ def test_notebooks_that_run_and_one_that_fails(course: Path, tmp_path: Path) -> 
     cell(failing, "title").source = cell(failing, "title").source.replace("1", "2")
     cell(failing, "sum").source = "assert one + two == 4"
     write(course, failing, "02-failing.ipynb")
-    looking = lesson()
-    looking.metadata["headwater"] = {"kafka": True}
-    cell(looking, "title").source = cell(looking, "title").source.replace("1", "3")
-    cell(looking, "sum").source = "\n".join(
+    inspecting = lesson()
+    inspecting.metadata["headwater"] = {"kafka": True}
+    cell(inspecting, "title").source = cell(inspecting, "title").source.replace("1", "3")
+    cell(inspecting, "sum").source = "\n".join(
         [
             "import os, sys, tempfile",
             "from pathlib import Path",
@@ -418,7 +418,7 @@ def test_notebooks_that_run_and_one_that_fails(course: Path, tmp_path: Path) -> 
             f"Path({str(tmp_path / 'where')!r}).write_text(os.getcwd())",
         ]
     )
-    write(course, looking, "03-looking.ipynb")
+    write(course, inspecting, "03-looking.ipynb")
     committed = {path: path.read_bytes() for path in course.glob("*.ipynb")}
     done = checker(course, "--keep", str(tmp_path / "kept"))
     assert outcomes(done.stdout) == [
@@ -464,7 +464,7 @@ def test_an_invalid_notebook_prevents_the_run(course: Path) -> None:
         assert (done.returncode, done.stdout) == (1, "")
 
 
-def test_only_the_form_of_selected_notebooks(course: Path) -> None:
+def test_only_the_format_of_selected_notebooks_is_checked(course: Path) -> None:
     write(course, lesson())
     (course / "02-numbers.ipynb").write_text("{")
     done = checker(course, "--form", "01")
