@@ -53,11 +53,11 @@ def import_headwater() -> ModuleType:
 
 
 @contextmanager
-def without_traceback(doing: str) -> Iterator[None]:
+def without_traceback(operation: str) -> Iterator[None]:
     """Converts errors of `headwater` to a `SourceError` and makes Spark omit the traceback.
 
     Args:
-        doing: the current operation, for example "reading flights-2 at offset 17"; becomes the start of the message.
+        operation: what is running, for example "reading flights-2 at offset 17"; becomes the start of the message.
     """
     try:
         yield
@@ -68,7 +68,7 @@ def without_traceback(doing: str) -> Iterator[None]:
         if not _is_headwater_error(error):
             raise
         _hide_traceback()
-        raise SourceError(f"{doing}: {str(error).removeprefix('External error: ')}") from None
+        raise SourceError(f"{operation}: {str(error).removeprefix('External error: ')}") from None
 
 
 def _is_headwater_error(error: Exception) -> bool:

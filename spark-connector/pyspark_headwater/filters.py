@@ -68,7 +68,7 @@ class PushedFilters:
     def take(cls, filters: Iterable[Filter]) -> tuple[PushedFilters, list[Filter]]:
         """Reads the limits from a conjunction of filters. Also returns the filters that Spark must still apply."""
         pushed = cls()
-        left = [one for one in filters if not pushed._take(one)]
+        left = [condition for condition in filters if not pushed._take(condition)]
         return pushed, left
 
     def narrow(self, start: Offsets, end: Offsets, brokers: Any) -> tuple[Offsets, Offsets]:
@@ -99,34 +99,34 @@ class PushedFilters:
             and number in self.partition
         )
 
-    def _take(self, one: Filter) -> bool:
+    def _take(self, condition: Filter) -> bool:
         """Reads the limits from one filter. Returns whether they cover it completely."""
-        column: tuple[str, ...] = getattr(one, "attribute", ())
+        column: tuple[str, ...] = getattr(condition, "attribute", ())
         if len(column) != 1:
             return False
         name = column[0]
-        if isinstance(one, IsNotNull):
+        if isinstance(condition, IsNotNull):
             return name in _NEVER_NULL
-        value = getattr(one, "value", None)
+        value = getattr(condition, "value", None)
         if name == "timestamp" and isinstance(value, datetime):
-            self._take_time(one, value)
+            self._take_time(condition, value)
             return False
         if name == "topic":
-            return self._take_topic(one, value)
+            return self._take_topic(condition, value)
         if name in ("partition", "offset"):
-            return self._take_number(one, name, value)
+            return self._take_number(condition, name, value)
         return False
 
-    def _take_topic(self, one: Filter, value: Any) -> bool:
-        values: Collection[Any] = value if isinstance(one, In) else (value,)
-        if not isinstance(one, (EqualTo, EqualNullSafe, In)) or not all(isinstance(each, str) for each in values):
+    def _take_topic(self, condition: Filter, value: Any) -> bool:
+        values: Collection[Any] = value if isinstance(condition, In) else (value,)
+        if not isinstance(condition, (EqualTo, EqualNullSafe, In)) or not all(isinstance(each, str) for each in values):
             return False
         self.topics = set(values) if self.topics is None else self.topics & set(values)
         return True
 
-    def _take_number(self, one: Filter, name: str, value: Any) -> bool:
+    def _take_number(self, condition: Filter, name: str, value: Any) -> bool:
         limits = self.partition if name == "partition" else self.offset
-        if isinstance(one, In):
+        if isinstance(condition, In):
             numbers = set(value)
             if not numbers or not all(type(each) is int for each in numbers):
                 return False
@@ -139,27 +139,27 @@ class PushedFilters:
             return False
         if type(value) is not int:
             return False
-        return _limit(limits, one, value)
+        return _limit(limits, condition, value)
 
-    def _take_time(self, one: Filter, value: datetime) -> None:
-        if isinstance(one, (EqualTo, EqualNullSafe, GreaterThan, GreaterThanOrEqual)):
+    def _take_time(self, condition: Filter, value: datetime) -> None:
+        if isinstance(condition, (EqualTo, EqualNullSafe, GreaterThan, GreaterThanOrEqual)):
             aware = value if value.tzinfo is not None else value.replace(tzinfo=timezone.utc)
             # Round up: records of the previous millisecond are older than the limit.
             ms = -((_EPOCH - aware) // timedelta(milliseconds=1))
             self.since_ms = ms if self.since_ms is None else max(self.since_ms, ms)
 
 
-def _limit(limits: _Range, one: Filter, value: int) -> bool:
-    if isinstance(one, (EqualTo, EqualNullSafe)):
+def _limit(limits: _Range, condition: Filter, value: int) -> bool:
+    if isinstance(condition, (EqualTo, EqualNullSafe)):
         limits.at_least(value)
         limits.before(value + 1)
-    elif isinstance(one, GreaterThan):
+    elif isinstance(condition, GreaterThan):
         limits.at_least(value + 1)
-    elif isinstance(one, GreaterThanOrEqual):
+    elif isinstance(condition, GreaterThanOrEqual):
         limits.at_least(value)
-    elif isinstance(one, LessThan):
+    elif isinstance(condition, LessThan):
         limits.before(value)
-    elif isinstance(one, LessThanOrEqual):
+    elif isinstance(condition, LessThanOrEqual):
         limits.before(value + 1)
     else:
         return False

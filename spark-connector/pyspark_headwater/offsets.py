@@ -103,11 +103,11 @@ def named(partition: TopicPartition) -> str:
     return f"{partition[0]}-{partition[1]}"
 
 
-def partition_numbers(option: str, text: str, *, least: int) -> dict[TopicPartition, int]:
+def partition_numbers(option: str, text: str, *, minimum: int) -> dict[TopicPartition, int]:
     """Parses `{"topic": {"0": 17}}`: a number for each partition.
 
     Args:
-        least: the smallest number allowed.
+        minimum: the smallest number allowed.
 
     Raises:
         OptionError: the text has another form.
@@ -122,7 +122,7 @@ def partition_numbers(option: str, text: str, *, least: int) -> dict[TopicPartit
     numbers = {}
     for topic, partitions in topics.items():
         for partition, number in partitions.items():
-            if not partition.isdecimal() or type(number) is not int or number < least:
+            if not partition.isdecimal() or type(number) is not int or number < minimum:
                 raise OptionError(f'{expected}, got "{partition}": {json.dumps(number)} for topic {topic}')
             numbers[topic, int(partition)] = number
     return numbers
@@ -140,12 +140,12 @@ def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Broke
     if isinstance(bound, Latest):
         return brokers.end(partitions)
     if isinstance(bound, AtOffsets):
-        _same_partitions(bound.option, bound.offsets, partitions)
+        _check_same_partitions(bound.option, bound.offsets, partitions)
         return _resolve_special(bound.offsets, brokers)
     if isinstance(bound, AtTime):
         times: Mapping[TopicPartition, int] = dict.fromkeys(partitions, bound.ms)
     else:
-        _same_partitions(bound.option, bound.times, partitions)
+        _check_same_partitions(bound.option, bound.times, partitions)
         times = bound.times
     found = brokers.at_times(times)
     late = [partition for partition, offset in found.items() if offset is None]
@@ -163,7 +163,7 @@ def _resolve_special(offsets: Mapping[TopicPartition, int], brokers: Brokers) ->
     return {**offsets, **brokers.beginning(first), **brokers.end(last)}
 
 
-def _same_partitions(option: str, given: Iterable[TopicPartition], read: Iterable[TopicPartition]) -> None:
+def _check_same_partitions(option: str, given: Iterable[TopicPartition], read: Iterable[TopicPartition]) -> None:
     missing, unread = sorted(set(read) - set(given)), sorted(set(given) - set(read))
     if missing:
         raise OptionError(f"option {option} must name every partition that is read, {named(missing[0])} is missing")

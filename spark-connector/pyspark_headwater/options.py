@@ -340,7 +340,7 @@ class ReadOptions:
         Raises:
             OptionError: an option is missing, unknown, not supported or has an invalid value.
         """
-        _only_known(options, use)
+        _check_known(options, use)
         strategy = _one_of(options, "startingOffsetsByTimestampStrategy", ("error", "latest"))
         default_start: Bound = Latest() if Use.STREAM in use else Earliest()
         read = cls(
@@ -355,7 +355,7 @@ class ReadOptions:
             max_records_per_partition=_count(options, "maxRecordsPerPartition"),
             max_offsets_per_trigger=_count(options, "maxOffsetsPerTrigger"),
             # 0 means no minimum, as in spark-sql-kafka.
-            min_offsets_per_trigger=_count(options, "minOffsetsPerTrigger", least=0) or None,
+            min_offsets_per_trigger=_count(options, "minOffsetsPerTrigger", minimum=0) or None,
             max_trigger_delay_ms=_duration_ms(options, "maxTriggerDelay", "15m"),
             value_format=_one_of(options, "valueFormat", ("json",)),
             value_schema=options.get("valueSchema"),
@@ -365,9 +365,11 @@ class ReadOptions:
         return read
 
     def _validate(self, options: Mapping[str, str], use: Use) -> None:
-        least, most = self.min_offsets_per_trigger, self.max_offsets_per_trigger
-        if least is not None and most is not None and least > most:
-            raise OptionError(f"option minOffsetsPerTrigger ({least}) must not exceed maxOffsetsPerTrigger ({most})")
+        minimum, maximum = self.min_offsets_per_trigger, self.max_offsets_per_trigger
+        if minimum is not None and maximum is not None and minimum > maximum:
+            raise OptionError(
+                f"option minOffsetsPerTrigger ({minimum}) must not exceed maxOffsetsPerTrigger ({maximum})"
+            )
         for name in ("valueSchema", "badRows"):
             if self.value_format is None and name in options:
                 raise OptionError(f"option {name} needs valueFormat=json")
@@ -401,7 +403,7 @@ class WriteOptions:
         Raises:
             OptionError: an option is missing, unknown, not supported or has an invalid value.
         """
-        _only_known(options, Use.WRITE)
+        _check_known(options, Use.WRITE)
         _flag(options, "includeHeaders", default=False)
         topic = options.get("topic")
         return cls(
@@ -412,7 +414,7 @@ class WriteOptions:
         )
 
 
-def _only_known(options: Mapping[str, str], use: Use) -> None:
+def _check_known(options: Mapping[str, str], use: Use) -> None:
     if "provider" in {name.lower() for name in options}:
         # Spark sets this option only for catalog tables. Without this check, the error would be about missing options.
         raise OptionError(
@@ -427,8 +429,10 @@ def _only_known(options: Mapping[str, str], use: Use) -> None:
             raise OptionError("set the topic with the option subscribe (reading) or topic (writing), not with a path")
         option = _KNOWN.get(lower)
         if option is None:
-            near = difflib.get_close_matches(lower, _KNOWN, n=1)
-            hint = f"did you mean {_KNOWN[near[0]].name}?" if near else "see docs/spark-options.md for all options"
+            similar = difflib.get_close_matches(lower, _KNOWN, n=1)
+            hint = (
+                f"did you mean {_KNOWN[similar[0]].name}?" if similar else "see docs/spark-options.md for all options"
+            )
             raise OptionError(f"option {name} is unknown; {hint}")
         if use == Use.STREAM and use not in option.use and option.use & Use.BATCH:
             raise OptionError(f"option {option.name} is for batch reads; a stream has no end")
@@ -449,7 +453,7 @@ def _bound(options: Mapping[str, str], side: str, default: Bound, *, fallback: b
             raise OptionError(f'option {global_time} expects milliseconds since 1970, got "{text}"')
         return AtTime(global_time, int(text), fallback)
     if times in options:
-        return AtTimes(times, partition_numbers(times, options[times], least=0), fallback)
+        return AtTimes(times, partition_numbers(times, options[times], minimum=0), fallback)
     text = options.get(offsets, "").strip()
     if not text and offsets not in options:
         return default
@@ -457,7 +461,7 @@ def _bound(options: Mapping[str, str], side: str, default: Bound, *, fallback: b
         return Earliest()
     if text.lower() == "latest":
         return Latest()
-    return AtOffsets(offsets, partition_numbers(offsets, text, least=EARLIEST))
+    return AtOffsets(offsets, partition_numbers(offsets, text, minimum=EARLIEST))
 
 
 def _check_not_empty(bound: Bound, mark: int) -> None:
@@ -479,12 +483,12 @@ def _flag(options: Mapping[str, str], name: str, *, default: bool) -> bool:
     return text.strip().lower() == "true"
 
 
-def _count(options: Mapping[str, str], name: str, *, least: int = 1) -> int | None:
+def _count(options: Mapping[str, str], name: str, *, minimum: int = 1) -> int | None:
     text = options.get(name)
     if text is None:
         return None
-    if not text.strip().isdecimal() or int(text) < least:
-        raise OptionError(f'option {name} expects a whole number, {least} or more, got "{text}"')
+    if not text.strip().isdecimal() or int(text) < minimum:
+        raise OptionError(f'option {name} expects a whole number, {minimum} or more, got "{text}"')
     return int(text)
 
 

@@ -35,10 +35,10 @@ def _rebuild(module: str, name: str, state: bytes, planner: str) -> Any:
             f"{error.name or 'headwater'} ({error}), while the query was planned by {planner}: install headwater-spark "
             "on every executor, or set PYSPARK_PYTHON to an interpreter that has it before you create the session"
         ) from None
-    made = kind.__new__(kind)
-    made.__dict__.update(pickle.loads(state))
-    made._unpickled()
-    return made
+    instance = kind.__new__(kind)
+    instance.__dict__.update(pickle.loads(state))
+    instance._unpickled()
+    return instance
 
 
 # Spark uses cloudpickle, which pickles functions of `__main__` by value and those of importable modules by name.

@@ -56,7 +56,7 @@ def ranges(start: Offsets, end: Offsets) -> list[OffsetRange]:
 
 
 def split(
-    whole: Iterable[OffsetRange], *, count_min: int | None = None, size_max: int | None = None
+    offset_ranges: Iterable[OffsetRange], *, count_min: int | None = None, size_max: int | None = None
 ) -> list[OffsetRange]:
     """Splits ranges into smaller ones.
 
@@ -65,7 +65,7 @@ def split(
             first.
         size_max: `maxRecordsPerPartition`: the maximum number of offsets per range. Applied first.
     """
-    found = list(whole)
+    found = list(offset_ranges)
     parts = [1 if size_max is None else -(-part.size // size_max) for part in found]
     # Max-heap by negated piece size: the range with the largest pieces is split next.
     largest = [(-part.size / count, index) for index, (part, count) in enumerate(zip(found, parts, strict=True))]
@@ -81,7 +81,7 @@ def split(
 
 
 def tasks(
-    whole: Iterable[OffsetRange], *, count_min: int | None, size_max: int | None, share: bool = False
+    offset_ranges: Iterable[OffsetRange], *, count_min: int | None, size_max: int | None, share: bool = False
 ) -> list[Task]:
     """Returns the tasks of a batch.
 
@@ -90,14 +90,14 @@ def tasks(
         share: whether small partitions may share a task if neither `count_min` nor `size_max` is given.
     """
     if share and count_min is None and size_max is None:
-        return [Task(tuple(shared)) for shared in _shared(whole)]
-    return [Task((piece,)) for piece in split(whole, count_min=count_min, size_max=size_max)]
+        return [Task(tuple(shared)) for shared in _shared(offset_ranges)]
+    return [Task((piece,)) for piece in split(offset_ranges, count_min=count_min, size_max=size_max)]
 
 
-def _shared(whole: Iterable[OffsetRange]) -> list[list[OffsetRange]]:
+def _shared(offset_ranges: Iterable[OffsetRange]) -> list[list[OffsetRange]]:
     found: list[list[OffsetRange]] = []
     room = 0
-    for part in whole:
+    for part in offset_ranges:
         if part.size > room:
             found.append([])
             room = SHARED_TASK_RECORDS
@@ -106,10 +106,10 @@ def _shared(whole: Iterable[OffsetRange]) -> list[list[OffsetRange]]:
     return found
 
 
-def _cut(whole: OffsetRange, count: int) -> list[OffsetRange]:
-    borders = [whole.start + whole.size * i // count for i in range(count + 1)]
+def _cut(offset_range: OffsetRange, count: int) -> list[OffsetRange]:
+    borders = [offset_range.start + offset_range.size * i // count for i in range(count + 1)]
     return [
-        OffsetRange(whole.topic, whole.partition, borders[i], borders[i + 1])
+        OffsetRange(offset_range.topic, offset_range.partition, borders[i], borders[i + 1])
         for i in range(count)
         if borders[i + 1] > borders[i]
     ]

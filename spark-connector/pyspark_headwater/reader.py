@@ -41,8 +41,8 @@ class BatchReader(SentToWorkers, DataSourceReader):
             start, end = self._bounds(partitions, cluster)
             if self.pushed is not None:
                 start, end = self.pushed.narrow(start, end, cluster)
-            whole = ranges(start, end)
-        return list(tasks(whole, count_min=read.min_partitions, size_max=read.max_records_per_partition))
+            offset_ranges = ranges(start, end)
+        return list(tasks(offset_ranges, count_min=read.min_partitions, size_max=read.max_records_per_partition))
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
         """Reads the records of one task. Spark passes another kind of partition if there are no tasks."""

@@ -58,13 +58,13 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             if start == BEGINNING:
                 first = from_checkpoint(end[START])
             first = self._with_added(first, last)
-            self._none_removed(first, last)
+            self._check_none_removed(first, last)
             for partition, offset in last.items():
                 if offset < first[partition]:
                     self._loss(f"{named(partition)} moved back from offset {first[partition]} to {offset}")
-            whole = ranges(first, last)
+            offset_ranges = ranges(first, last)
         size_max = read.max_records_per_partition
-        return list(tasks(whole, count_min=read.min_partitions, size_max=size_max, share=True))
+        return list(tasks(offset_ranges, count_min=read.min_partitions, size_max=size_max, share=True))
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
         """Reads the records of one task."""
@@ -128,7 +128,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                 for partition, offset in last.items()
                 if partition in self._target
             }
-        self._none_removed(first, last)
+        self._check_none_removed(first, last)
         for partition, offset in last.items():
             if offset < first.get(partition, 0):
                 self._loss(
@@ -138,19 +138,19 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
 
     def _limited(self, first: Offsets, last: Offsets) -> Offsets:
         read = self.read_options
-        least, most = read.min_offsets_per_trigger, read.max_offsets_per_trigger
-        if least is None and most is None:
+        offsets_min, offsets_max = read.min_offsets_per_trigger, read.max_offsets_per_trigger
+        if offsets_min is None and offsets_max is None:
             return last
         first = self._with_added(first, last)
-        if least is not None and self._target is None and self._too_early(first, last, least):
+        if offsets_min is not None and self._target is None and self._too_early(first, last, offsets_min):
             return {partition: offset for partition, offset in first.items() if partition in last}
-        return last if most is None else prorate(most, first, last)
+        return last if offsets_max is None else prorate(offsets_max, first, last)
 
-    def _too_early(self, first: Offsets, last: Offsets, least: int) -> bool:
+    def _too_early(self, first: Offsets, last: Offsets, offsets_min: int) -> bool:
         now = time.monotonic()
         waiting = sum(max(0, offset - first[partition]) for partition, offset in last.items())
         delay_s = self.read_options.max_trigger_delay_ms / 1000
-        if self._last_batch_at is not None and waiting < least and now - self._last_batch_at < delay_s:
+        if self._last_batch_at is not None and waiting < offsets_min and now - self._last_batch_at < delay_s:
             return True
         self._last_batch_at = now
         return False
@@ -168,7 +168,7 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                 self._loss(f"{named(partition)} is new to the query and begins at offset {offset}, not 0")
         return {**first, **begins}
 
-    def _none_removed(self, first: Offsets, last: Offsets) -> None:
+    def _check_none_removed(self, first: Offsets, last: Offsets) -> None:
         for partition in first:
             if partition not in last:
                 self._loss(

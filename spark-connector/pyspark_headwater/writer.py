@@ -72,19 +72,21 @@ def _column(schema: StructType, name: str, allowed: tuple[DataType, ...]) -> str
     found = next((field for field in schema if field.name == name), None)
     if found is None:
         return None
-    if allowed and not any(_alike(found.dataType, kind) for kind in allowed):
+    if allowed and not any(_same_type(found.dataType, kind) for kind in allowed):
         expected = " or ".join(kind.simpleString() for kind in allowed)
         raise OptionError(f"the column {name} has the type {found.dataType.simpleString()}, expected {expected}")
     return name
 
 
-def _alike(one: DataType, other: DataType) -> bool:
+def _same_type(left: DataType, right: DataType) -> bool:
     """Compares two types without their nullability."""
-    if isinstance(one, ArrayType) and isinstance(other, ArrayType):
-        return _alike(one.elementType, other.elementType)
-    if isinstance(one, StructType) and isinstance(other, StructType):
-        return one.names == other.names and all(_alike(a.dataType, b.dataType) for a, b in zip(one, other, strict=True))
-    return one.typeName() == other.typeName()
+    if isinstance(left, ArrayType) and isinstance(right, ArrayType):
+        return _same_type(left.elementType, right.elementType)
+    if isinstance(left, StructType) and isinstance(right, StructType):
+        return left.names == right.names and all(
+            _same_type(a.dataType, b.dataType) for a, b in zip(left, right, strict=True)
+        )
+    return left.typeName() == right.typeName()
 
 
 class _Write(SentToWorkers):

@@ -60,8 +60,8 @@ def session_zone(default: str) -> str:
     task = TaskContext.get()
     # Spark sends the session's settings with every task, but only explicitly set ones.
     settings = (lambda name: None) if task is None else task.getLocalProperty
-    of_java = re.search(r"-Duser\.timezone=([^\s'\"]+)", settings("spark.driver.extraJavaOptions") or "")
-    return arrow_zone_name(settings("spark.sql.session.timeZone") or (of_java[1] if of_java else default))
+    jvm_zone = re.search(r"-Duser\.timezone=([^\s'\"]+)", settings("spark.driver.extraJavaOptions") or "")
+    return arrow_zone_name(settings("spark.sql.session.timeZone") or (jvm_zone[1] if jvm_zone else default))
 
 
 def arrow_zone_name(zone: str) -> str:

@@ -54,7 +54,7 @@ def write_events(bootstrap: str, topic: str, numbers: Iterable[int]) -> list[Top
                 timestamp=row.timestamp_ms,
             )
         producer.flush()
-    return sorted(rows, key=place)
+    return sorted(rows, key=sort_key)
 
 
 def write_transactions(bootstrap: str, topic: str) -> list[bytes]:
@@ -78,7 +78,7 @@ def write_transactions(bootstrap: str, topic: str) -> list[bytes]:
     return sorted(committed)
 
 
-def place(row: TopicRow) -> tuple[str, int, int]:
+def sort_key(row: TopicRow) -> tuple[str, int, int]:
     """Returns the sort key of a row: topic, partition and offset."""
     return row.topic, row.partition, row.offset
 
@@ -89,7 +89,7 @@ def spark_rows(frame: DataFrame) -> list[TopicRow]:
     selected = frame.selectExpr(
         "topic", "partition", "offset", "unix_millis(timestamp)", "timestampType", "key", "value", headers
     )
-    return sorted((as_row(*row) for row in selected.collect()), key=place)
+    return sorted((as_row(*row) for row in selected.collect()), key=sort_key)
 
 
 def scan_rows(bootstrap: str, topic: str) -> list[TopicRow]:
@@ -97,7 +97,7 @@ def scan_rows(bootstrap: str, topic: str) -> list[TopicRow]:
     names = ["topic", "partition", "offset", "timestamp", "timestamp_type", "key", "value", "headers"]
     table = pa.table(headwater.scan(topic, bootstrap, columns=names))
     table = table.set_column(3, "timestamp", table["timestamp"].cast("int64"))
-    return sorted((as_row(*row.values()) for row in table.to_pylist()), key=place)
+    return sorted((as_row(*row.values()) for row in table.to_pylist()), key=sort_key)
 
 
 def as_row(*fields: Any) -> TopicRow:

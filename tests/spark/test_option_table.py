@@ -18,7 +18,7 @@ from pyspark.errors import PySparkException
 from pyspark.sql import SparkSession
 from pyspark.sql.types import StructType
 from pyspark_headwater.options import OPTIONS, Option, Relation, Use
-from spark_rows import PARTITIONS, TopicRow, place, scan_rows, spark_rows, write_events
+from spark_rows import PARTITIONS, TopicRow, scan_rows, sort_key, spark_rows, write_events
 from spark_session import SHORT_WAITS
 
 SOURCES = ("kafka", "headwater")
@@ -39,7 +39,7 @@ class Read(NamedTuple):
 
     @property
     def rows(self) -> list[TopicRow]:
-        return sorted((row for batch in self.batches for row in batch), key=place)
+        return sorted((row for batch in self.batches for row in batch), key=sort_key)
 
 
 class Names(NamedTuple):
@@ -118,9 +118,9 @@ def compare(case: Case | Write, kafka: Read | Failed, ours: Read | Failed) -> No
     if isinstance(ours, Failed):
         assert case.only_headwater_rejects or isinstance(kafka, Failed), f"only Headwater fails: {ours.message}"
         # Only Headwater's messages must name the option or column to change.
-        culprits = [case.column] if isinstance(case, Write) and case.column else [*case.options, case.option]
-        assert any(name.lower() in ours.message.lower() for name in culprits), (
-            f"no {culprits} in the message: {ours.message}"
+        expected_names = [case.column] if isinstance(case, Write) and case.column else [*case.options, case.option]
+        assert any(name.lower() in ours.message.lower() for name in expected_names), (
+            f"no {expected_names} in the message: {ours.message}"
         )
         return
     assert isinstance(kafka, Read), f"only spark-sql-kafka fails: {kafka.message}"
@@ -144,8 +144,8 @@ def test_stream(spark: SparkSession, bootstrap: str, names: Names, tmp_path: Pat
     compare(case, kafka, ours)
     if case.option == "maxOffsetsPerTrigger" and isinstance(ours, Read):
         # Each partition gets at least one offset.
-        most = max(int(str(case.options["maxOffsetsPerTrigger"])), PARTITIONS)
-        assert max(len(batch) for batch in ours.batches) <= most
+        size_max = max(int(str(case.options["maxOffsetsPerTrigger"])), PARTITIONS)
+        assert max(len(batch) for batch in ours.batches) <= size_max
 
 
 @pytest.mark.parametrize(("options", "least"), [({"minPartitions": 8}, 8), ({"maxRecordsPerPartition": 7}, 15)])

@@ -12,7 +12,7 @@ import headwater
 import pytest
 from check import apache_kafka
 from pyspark.sql import DataFrame, SparkSession
-from spark_rows import FIRST_MS, PARTITIONS, STEP_MS, TopicRow, place, spark_rows, write_events
+from spark_rows import FIRST_MS, PARTITIONS, STEP_MS, TopicRow, sort_key, spark_rows, write_events
 from spark_session import SHORT_WAITS
 from streams import Stream, finish
 
@@ -81,7 +81,7 @@ def test_a_streaming_read_and_its_restart(
             assert sum(sizes) == count
             assert len(sizes) == 2
     ours, theirs = (spark_rows(stream.rows()) for stream in streams)
-    assert ours == theirs == sorted(events, key=place)
+    assert ours == theirs == sorted(events, key=sort_key)
     assert streams[0].offsets(streams[0].committed()[-1]) == streams[1].offsets(streams[1].committed()[-1])
 
 
@@ -117,4 +117,4 @@ def test_a_streaming_write(spark: SparkSession, kafka: str, make: Callable[[], s
             writer = writer.option("includeHeaders", "true").option("checkpointLocation", str(stream.checkpoint))
             finish(writer.trigger(availableNow=True).start())
     ours, theirs = (contents(spark_rows(frame(spark, "kafka", kafka, copies[sink]))) for sink in SOURCES)
-    assert ours == theirs == contents(sorted(events, key=place))
+    assert ours == theirs == contents(sorted(events, key=sort_key))

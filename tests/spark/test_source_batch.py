@@ -9,7 +9,7 @@ import headwater
 import pytest
 from pyspark.errors import AnalysisException
 from pyspark.sql import DataFrame, SparkSession
-from spark_rows import FIRST_MS, STEP_MS, TopicRow, place, spark_rows, write_events, write_transactions
+from spark_rows import FIRST_MS, STEP_MS, TopicRow, sort_key, spark_rows, write_events, write_transactions
 
 Read = Callable[..., DataFrame]
 
@@ -117,13 +117,13 @@ def test_subscribe_pattern_and_assign(
     with headwater.Admin(bootstrap) as admin:
         admin.create_topic(other, partitions=3)
     more = write_events(bootstrap, other, range(9))
-    assert spark_rows(read(subscribe=f"{topic}, {other}")) == sorted(without_headers(events + more), key=place)
+    assert spark_rows(read(subscribe=f"{topic}, {other}")) == sorted(without_headers(events + more), key=sort_key)
     # Java's quoting and named groups. The pattern only has to match a part of the name.
     assert spark_rows(read(subscribePattern=rf"\Q{other}\E|^(?<part>{topic[1:]})$")) == without_headers(more)
     assert spark_rows(read(subscribePattern=f"{other[1:]}$")) == without_headers(more)
     assigned = json.dumps({topic: [0, 2], other: [1]})
     chosen = [row for row in events + more if (row.topic, row.partition) in {(topic, 0), (topic, 2), (other, 1)}]
-    assert spark_rows(read(assign=assigned)) == sorted(without_headers(chosen), key=place)
+    assert spark_rows(read(assign=assigned)) == sorted(without_headers(chosen), key=sort_key)
 
 
 def test_the_number_of_tasks(read: Read, topic: str, events: list[TopicRow]) -> None:

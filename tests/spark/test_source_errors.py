@@ -22,7 +22,7 @@ from spark_rows import write_events
 from streams import Stream
 
 #: Short timeouts instead of the default of one minute.
-IMPATIENT = {"kafka.default.api.timeout.ms": "2000", "kafka.request.timeout.ms": "1000"}
+SHORT_TIMEOUTS = {"kafka.default.api.timeout.ms": "2000", "kafka.request.timeout.ms": "1000"}
 
 
 @pytest.mark.every_spark
@@ -78,7 +78,9 @@ def create_and_write(bootstrap: str, count: int) -> None:
 
 def test_a_broker_that_stops_after_planning(spark: SparkSession, own_server: Server) -> None:
     create_and_write(own_server.bootstrap, 3)
-    source = spark.read.format("headwater").option("kafka.bootstrap.servers", own_server.bootstrap).options(**IMPATIENT)
+    source = (
+        spark.read.format("headwater").option("kafka.bootstrap.servers", own_server.bootstrap).options(**SHORT_TIMEOUTS)
+    )
     frame = source.option("subscribe", "gone").load()
     # Planned while the broker is running, read after it was killed.
     assert frame.rdd.getNumPartitions() == 3
@@ -96,7 +98,7 @@ def test_a_broker_that_stops_after_planning(spark: SparkSession, own_server: Ser
 def test_a_stream_survives_a_restart_of_the_broker(spark: SparkSession, own_server: Server, tmp_path: Path) -> None:
     create_and_write(own_server.bootstrap, 6)
     options = {"kafka.bootstrap.servers": own_server.bootstrap, "subscribe": "gone", "startingOffsets": "earliest"}
-    stream = Stream(spark, tmp_path, options | IMPATIENT)
+    stream = Stream(spark, tmp_path, options | SHORT_TIMEOUTS)
     counts: list[int] = []
     writer = stream.source().writeStream.foreachBatch(lambda frame, _: counts.append(frame.count()))
     query = writer.option("checkpointLocation", str(stream.checkpoint)).start()
@@ -125,8 +127,8 @@ def test_check_workers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bare.write_text(f'#!/bin/sh\nexec {sys.executable} -I -S "$@"\n')
     bare.chmod(0o755)
     monkeypatch.setenv("PYSPARK_PYTHON", str(bare))
-    lacks = f"{bare}, which does not have headwater and pyspark_headwater: set PYSPARK_PYTHON to {sys.executable}"
-    with pytest.raises(MissingWheelError, match=re.escape(lacks)):
+    message = f"{bare}, which does not have headwater and pyspark_headwater: set PYSPARK_PYTHON to {sys.executable}"
+    with pytest.raises(MissingWheelError, match=re.escape(message)):
         check_workers()
     monkeypatch.setenv("PYSPARK_PYTHON", "/nowhere/python")
     with pytest.raises(MissingWheelError, match="/nowhere/python, which does not exist"):

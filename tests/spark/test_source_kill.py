@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from pyspark.sql import SparkSession
-from spark_rows import TopicRow, place, spark_rows, write_events
+from spark_rows import TopicRow, sort_key, spark_rows, write_events
 from streams import Stream
 
 SEED = random.SystemRandom().randrange(1 << 32)
@@ -66,7 +66,7 @@ def test_a_killed_query_continues_without_duplicates_or_loss(
         .start()
     )
     assert query.awaitTermination(SECONDS_MAX)
-    assert rows(stream) == sorted(events, key=place)
+    assert rows(stream) == sorted(events, key=sort_key)
 
 
 def rows(stream: Stream) -> list[TopicRow]:

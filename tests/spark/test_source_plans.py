@@ -157,33 +157,33 @@ def sizes(parts: list[OffsetRange]) -> list[int]:
 
 
 def test_ranges_are_split_by_count_and_size() -> None:
-    whole = ranges({("t", 0): 0, ("t", 1): 5, ("t", 2): 7}, {("t", 0): 100, ("t", 1): 10, ("t", 2): 7})
-    assert sizes(whole) == [100, 5]
-    assert sizes(split(whole)) == [100, 5]
-    assert sizes(split(whole, count_min=2)) == [100, 5]
-    assert sizes(split(whole, count_min=5)) == [25, 25, 25, 25, 5]
-    assert sizes(split(whole, size_max=40)) == [33, 33, 34, 5]
-    assert sizes(split(whole, size_max=40, count_min=6)) == [20, 20, 20, 20, 20, 5]
-    assert sizes(split(whole, count_min=1000)) == [1] * 105
+    unsplit = ranges({("t", 0): 0, ("t", 1): 5, ("t", 2): 7}, {("t", 0): 100, ("t", 1): 10, ("t", 2): 7})
+    assert sizes(unsplit) == [100, 5]
+    assert sizes(split(unsplit)) == [100, 5]
+    assert sizes(split(unsplit, count_min=2)) == [100, 5]
+    assert sizes(split(unsplit, count_min=5)) == [25, 25, 25, 25, 5]
+    assert sizes(split(unsplit, size_max=40)) == [33, 33, 34, 5]
+    assert sizes(split(unsplit, size_max=40, count_min=6)) == [20, 20, 20, 20, 20, 5]
+    assert sizes(split(unsplit, count_min=1000)) == [1] * 105
     for options in ({"count_min": 7}, {"size_max": 9}, {"count_min": 50, "size_max": 3}):
-        parts = split(whole, **options)
+        parts = split(unsplit, **options)
         covered = [(part.partition, offset) for part in parts for offset in range(part.start, part.end)]
         assert covered == [(0, offset) for offset in range(100)] + [(1, offset) for offset in range(5, 10)]
 
 
 def test_small_partitions_share_a_task() -> None:
-    most = SHARED_TASK_RECORDS
-    end = {("a", 0): 5, ("a", 1): most - 5, ("b", 0): 1, ("b", 1): most + 1, ("b", 2): most, ("b", 3): 7}
-    whole = ranges(dict.fromkeys(end, 0), end)
-    shared = tasks(whole, count_min=None, size_max=None, share=True)
-    assert [sizes(list(task.ranges)) for task in shared] == [[5, most - 5], [1], [most + 1], [most], [7]]
-    assert [part for task in shared for part in task.ranges] == whole
+    limit = SHARED_TASK_RECORDS
+    end = {("a", 0): 5, ("a", 1): limit - 5, ("b", 0): 1, ("b", 1): limit + 1, ("b", 2): limit, ("b", 3): 7}
+    unsplit = ranges(dict.fromkeys(end, 0), end)
+    shared = tasks(unsplit, count_min=None, size_max=None, share=True)
+    assert [sizes(list(task.ranges)) for task in shared] == [[5, limit - 5], [1], [limit + 1], [limit], [7]]
+    assert [part for task in shared for part in task.ranges] == unsplit
     for planned in (
-        tasks(whole, count_min=None, size_max=None),
-        tasks(whole, count_min=6, size_max=None, share=True),
-        tasks(whole, count_min=None, size_max=2 * most, share=True),
+        tasks(unsplit, count_min=None, size_max=None),
+        tasks(unsplit, count_min=6, size_max=None, share=True),
+        tasks(unsplit, count_min=None, size_max=2 * limit, share=True),
     ):
-        assert [task.ranges for task in planned] == [(part,) for part in whole]
+        assert [task.ranges for task in planned] == [(part,) for part in unsplit]
 
 
 def test_messages_name_only_a_few_partitions() -> None:

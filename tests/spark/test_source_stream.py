@@ -53,8 +53,8 @@ def test_small_partitions_share_a_task(
 
     writer = stream.source(**options).writeStream.foreachBatch(keep)
     finish(writer.option("checkpointLocation", str(stream.checkpoint)).trigger(availableNow=True).start())
-    places = sorted((row.partition, row.offset, row.value) for row in found)
-    assert places == sorted((row.partition, row.offset, row.value) for row in written)
+    received = sorted((row.partition, row.offset, row.value) for row in found)
+    assert received == sorted((row.partition, row.offset, row.value) for row in written)
     assert len({row.task for row in found}) == tasks
 
 
@@ -161,11 +161,11 @@ def test_starting_options_of_a_stream(stream: Stream, bootstrap: str, topic: str
         "latest": ({"startingOffsets": "latest"}, [0, 0, 0]),
     }
     for name, (options, counts) in wanted.items():
-        one = Stream(stream.spark, tmp_path / name, stream.options | options)
-        one.run()
+        query = Stream(stream.spark, tmp_path / name, stream.options | options)
+        query.run()
         read = {partition: 0 for partition in range(3)}
-        if one.committed() and list(one.sink.glob("*.parquet")):
-            read |= {row["partition"]: row["count"] for row in one.rows().groupBy("partition").count().collect()}
+        if query.committed() and list(query.sink.glob("*.parquet")):
+            read |= {row["partition"]: row["count"] for row in query.rows().groupBy("partition").count().collect()}
         assert [read[partition] for partition in range(3)] == counts, name
 
 

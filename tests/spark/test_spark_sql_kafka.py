@@ -18,8 +18,8 @@ from spark_rows import (
     STEP_MS,
     TopicRow,
     event,
-    place,
     scan_rows,
+    sort_key,
     spark_rows,
     write_events,
     write_transactions,
@@ -169,7 +169,7 @@ def source(spark: SparkSession, rows: list[TopicRow]) -> DataFrame:
 def contents(rows: list[TopicRow]) -> list[TopicRow]:
     """Removes offset and timestamp from rows, which the writer determines."""
     blank = [row._replace(offset=0, timestamp_ms=0) for row in rows]
-    return sorted(blank, key=lambda row: (*place(row), row.key or b"", row.value or b"", row.headers))
+    return sorted(blank, key=lambda row: (*sort_key(row), row.key or b"", row.value or b"", row.headers))
 
 
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])

@@ -15,7 +15,7 @@ from pyspark.errors import StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.streaming import StreamingQuery
 from server import Server
-from spark_rows import PARTITIONS, TopicRow, place, scan_rows, spark_rows, write_events, write_transactions
+from spark_rows import PARTITIONS, TopicRow, scan_rows, sort_key, spark_rows, write_events, write_transactions
 from spark_session import SHORT_WAITS
 
 Batches = list[list[TopicRow]]
@@ -57,7 +57,7 @@ def available_now(frame: DataFrame, checkpoint: Path) -> Batches:
 
 
 def rows(batches: Batches) -> list[TopicRow]:
-    return sorted((row for batch in batches for row in batch), key=place)
+    return sorted((row for batch in batches for row in batch), key=sort_key)
 
 
 def test_available_now_and_a_restart(streams: Streams, topic: str, tmp_path: Path) -> None:
@@ -86,7 +86,7 @@ def test_a_long_running_query(streams: Streams, admin: headwater.Admin, topic: s
         assert rows(batches) == written
         written += write_events(streams.bootstrap, topic, range(50, 100))
         query.processAllAvailable()
-        assert rows(batches) == sorted(written, key=place)
+        assert rows(batches) == sorted(written, key=sort_key)
         # A partition added later is read from its beginning.
         admin.create_partitions(topic, PARTITIONS + 1)
         with headwater.Producer(streams.bootstrap) as producer:
@@ -123,7 +123,7 @@ def test_from_topic_to_topic(
         query.awaitTermination()
     # Each task writes one partition, so the order is kept. The sink does not write timestamps.
     copied = [row._replace(topic=topic, timestamp_ms=0) for row in scan_rows(streams.bootstrap, copy)]
-    assert copied == [row._replace(timestamp_ms=0) for row in sorted(written, key=place)]
+    assert copied == [row._replace(timestamp_ms=0) for row in sorted(written, key=sort_key)]
 
 
 @pytest.mark.parametrize("fail", [True, False])
@@ -155,6 +155,6 @@ def test_a_server_restarts_under_a_query(spark: SparkSession, own_server: Server
         own_server.start()
         written += write_events(own_server.bootstrap, topic, range(50, 100))
         query.processAllAvailable()
-        assert rows(batches) == sorted(written, key=place)
+        assert rows(batches) == sorted(written, key=sort_key)
     finally:
         query.stop()
