@@ -110,17 +110,19 @@ class Server:
         os.kill(self.pid, signal.SIGCONT)
         self.is_paused = False
 
-    def _end(self, how: signal.Signals) -> int:
+    def _end(self, stop_signal: signal.Signals) -> int:
         if self.process is None:
             return 0
-        self.process.send_signal(how)
+        self.process.send_signal(stop_signal)
         try:
             code = self.process.wait(STOP_SECONDS_MAX)
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
             self.process = None
-            raise AssertionError(f"the server did not exit after {how.name}; its log: {self.log_text()}") from None
+            raise AssertionError(
+                f"the server did not exit after {stop_signal.name}; its log: {self.log_text()}"
+            ) from None
         self.process = None
         return code
 

@@ -51,7 +51,7 @@ def events(count: int = 60, *, null_headers: bool = True) -> list[Event]:
 
 
 def text_events(count: int = 40) -> list[Event]:
-    """Returns events that a command line tool can send: only text, the same headers for all, no own timestamps."""
+    """Returns events that a command line tool can send: only text, the same headers for all, no explicit timestamps."""
     headers = (("source", b"kcat"), ("source", b"again"))
     return [Event(f"key-{i % 5}".encode(), f"value {i} äöü".encode(), headers, None) for i in range(count)]
 

@@ -72,7 +72,7 @@ class Load:
     def finish(self) -> None:
         self.is_over = True
         self._thread.join(SECONDS_MAX)
-        assert not self._thread.is_alive(), f"{self.name} does not end"
+        assert not self._thread.is_alive(), f"{self.name} did not stop"
         assert not self.failures, f"{self.name}: {self.failures[:3]}"
         assert len(self.acknowledged) == self.sent
 

@@ -84,8 +84,8 @@ def poll(consumer: Any, count: int) -> list[Any]:
     records: list[Any] = []
 
     def step() -> None:
-        for of_one in consumer.poll(timeout_ms=200).values():
-            records.extend(of_one)
+        for partition_records in consumer.poll(timeout_ms=200).values():
+            records.extend(partition_records)
 
     until(lambda: len(records) >= count, step)
     return records

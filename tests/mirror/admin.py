@@ -39,8 +39,8 @@ def topics(kafka: Any, at: Any) -> Any:
         described = admin.describe_topics(["topics.a", "topics.none"])
         deleted = admin.delete_topics(["topics.a", "topics.b", "topics.c"])
         left = [name for name in admin.list_topics() if name.startswith("topics.")]
-    names = (created, by_name, by_object, described, deleted)
-    return [known(answer) for answer in names], checked, listed, left
+    responses = (created, by_name, by_object, described, deleted)
+    return [known(answer) for answer in responses], checked, listed, left
 
 
 @example
@@ -56,7 +56,7 @@ def topics_with_replicas(kafka: Any, at: Any) -> Any:
                 "error_code"
             ],
         ]
-        refused = [
+        rejected = [
             outcome(admin.create_topics, {"replicas.c": options})
             for options in (
                 {"assignments": {0: [7]}},
@@ -68,32 +68,32 @@ def topics_with_replicas(kafka: Any, at: Any) -> Any:
         ]
         described = admin.describe_topics(["replicas.a", "replicas.b"])
         left = sorted(name for name in admin.list_topics() if name.startswith("replicas."))
-    return [known(answer) for answer in answers], refused, known(described), left
+    return [known(answer) for answer in answers], rejected, known(described), left
 
 
 @example
-def refused_topics(kafka: Any, at: Any) -> Any:
-    create(kafka, at, "refused_topics")
+def rejected_topics(kafka: Any, at: Any) -> Any:
+    create(kafka, at, "rejected_topics")
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
         return [
-            outcome(admin.create_topics, ["refused_topics"]),
-            known(admin.create_topics(["refused_topics"], raise_errors=False)),
+            outcome(admin.create_topics, ["rejected_topics"]),
+            known(admin.create_topics(["rejected_topics"], raise_errors=False)),
             outcome(admin.create_topics, ["bad name"]),
             outcome(admin.create_topics, []),
-            outcome(admin.create_topics, {"refused_topics.x": {"num_partitions": 0}}),
-            outcome(admin.create_topics, {"refused_topics.x": {"replication_factor": 7}}),
-            outcome(admin.create_topics, {"refused_topics.x": {"configs": {"no.such": "1"}}}),
-            outcome(admin.create_topics, {"refused_topics.x": {"configs": {"retention.ms": "soon"}}}),
-            outcome(admin.create_topics, ["refused_topics.x"], validate_only=True, wait_for_metadata=True),
-            outcome(admin.delete_topics, ["refused_topics.none"]),
-            known(admin.delete_topics(["refused_topics.none"], raise_errors=False)),
-            outcome(admin.wait_for_topics, ["refused_topics.none"], timeout_ms=150),
-            admin.wait_for_topics(["refused_topics"]),
+            outcome(admin.create_topics, {"rejected_topics.x": {"num_partitions": 0}}),
+            outcome(admin.create_topics, {"rejected_topics.x": {"replication_factor": 7}}),
+            outcome(admin.create_topics, {"rejected_topics.x": {"configs": {"no.such": "1"}}}),
+            outcome(admin.create_topics, {"rejected_topics.x": {"configs": {"retention.ms": "soon"}}}),
+            outcome(admin.create_topics, ["rejected_topics.x"], validate_only=True, wait_for_metadata=True),
+            outcome(admin.delete_topics, ["rejected_topics.none"]),
+            known(admin.delete_topics(["rejected_topics.none"], raise_errors=False)),
+            outcome(admin.wait_for_topics, ["rejected_topics.none"], timeout_ms=150),
+            admin.wait_for_topics(["rejected_topics"]),
         ]
 
 
 @example
-def the_cluster(kafka: Any, at: Any) -> Any:
+def cluster_description(kafka: Any, at: Any) -> Any:
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
         found = known(admin.describe_cluster())
     # An embedded broker has no address within its process.
@@ -111,14 +111,14 @@ def more_partitions(kafka: Any, at: Any) -> Any:
             admin.create_partitions({topic: kafka.admin.NewPartitions(5)}),
             admin.create_partitions({topic: 5}, raise_errors=False),
         ]
-        refused = [outcome(admin.create_partitions, {topic: 1}), outcome(admin.create_partitions, {"more.none": 1})]
+        rejected = [outcome(admin.create_partitions, {topic: 1}), outcome(admin.create_partitions, {"more.none": 1})]
         count = len(admin.describe_topics([topic])[0]["partitions"])
         answers += [
             admin.create_partitions({topic: 9}, validate_only=True),
             admin.create_partitions({topic: {"count": 6, "assignments": [[1]]}}),
             admin.create_partitions({topic: kafka.admin.NewPartitions(8, [[1], [1]])}),
         ]
-        refused += [
+        rejected += [
             outcome(admin.create_partitions, {topic: 1}, validate_only=True),
             outcome(admin.create_partitions, {topic: {"count": 9, "assignments": [[7]]}}),
             outcome(admin.create_partitions, {topic: {"count": 9, "assignments": [[1], [1]]}}),
@@ -126,7 +126,7 @@ def more_partitions(kafka: Any, at: Any) -> Any:
         ]
         partitions = known(admin.describe_topics([topic]))
     results = [(result.name, result.error_code) for answer in answers for result in answer.results]
-    return results, refused, count, partitions
+    return results, rejected, count, partitions
 
 
 @example
@@ -146,7 +146,7 @@ def configs(kafka: Any, at: Any) -> Any:
             admin.reset_configs([resource("topic", topic, [])]),
             admin.describe_configs([resource("topic", topic)]),
         ]
-        refused = [
+        rejected = [
             outcome(admin.alter_configs, [resource("topic", topic, {"no.such": "1"})]),
             outcome(admin.alter_configs, [resource("topic", topic, ["retention.ms"])]),
             outcome(admin.describe_configs, [resource("broker", "x")]),
@@ -155,7 +155,7 @@ def configs(kafka: Any, at: Any) -> Any:
         ]
         wrong = admin.alter_configs([resource("topic", topic, {"retention.ms": "soon"})])["topic"][topic]
         broker = admin.describe_configs([resource("broker", "1")], config_filter="all")["broker"]["1"]
-    return [known(answer) for answer in answers], refused, wrong.split(":")[0], known(broker["num.partitions"])
+    return [known(answer) for answer in answers], rejected, wrong.split(":")[0], known(broker["num.partitions"])
 
 
 @example
@@ -164,20 +164,20 @@ def non_incremental_alter_configs(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "non_incremental_alter_configs", retention_ms="1000")
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
 
-        def asked(configs: Any) -> list[Any]:
+        def resources(configs: Any) -> list[Any]:
             return [resource("topic", topic, configs)]
 
         return [
-            admin.alter_configs(asked({"segment.ms": "70000"}), incremental=False),
-            known(admin.describe_configs(asked(None))),
-            admin.alter_configs(asked({"retention.ms": ("SET", "2000")}), incremental=False),
-            outcome(admin.alter_configs, asked({"retention.ms": ("DELETE", None)}), incremental=False),
-            outcome(admin.alter_configs, asked({"cleanup.policy": ("APPEND", "compact")}), incremental=False),
-            known(admin.describe_configs(asked(None))),
-            admin.reset_configs(asked(["retention.ms"]), incremental=False),
-            known(admin.describe_configs(asked(None))),
-            admin.reset_configs(asked([]), incremental=False),
-            known(admin.describe_configs(asked(None))),
+            admin.alter_configs(resources({"segment.ms": "70000"}), incremental=False),
+            known(admin.describe_configs(resources(None))),
+            admin.alter_configs(resources({"retention.ms": ("SET", "2000")}), incremental=False),
+            outcome(admin.alter_configs, resources({"retention.ms": ("DELETE", None)}), incremental=False),
+            outcome(admin.alter_configs, resources({"cleanup.policy": ("APPEND", "compact")}), incremental=False),
+            known(admin.describe_configs(resources(None))),
+            admin.reset_configs(resources(["retention.ms"]), incremental=False),
+            known(admin.describe_configs(resources(None))),
+            admin.reset_configs(resources([]), incremental=False),
+            known(admin.describe_configs(resources(None))),
         ]
 
 
@@ -186,8 +186,8 @@ def lists_in_configs(kafka: Any, at: Any) -> Any:
     resource, op = kafka.admin.ConfigResource, kafka.admin.AlterConfigOp
     topic = create(kafka, at, "lists_in_configs")
 
-    def change(how: Any) -> Any:
-        answer = admin.alter_configs([resource("topic", topic, {"cleanup.policy": how})])["topic"][topic]
+    def change(operation: Any) -> Any:
+        answer = admin.alter_configs([resource("topic", topic, {"cleanup.policy": operation})])["topic"][topic]
         return answer.split(":")[0], known(admin.describe_configs([resource("topic", topic)]))
 
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
@@ -211,41 +211,43 @@ def synonyms_of_configs(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "synonyms_of_configs", retention_ms="1000")
     names = ["retention.ms", "segment.ms", "cleanup.policy"]
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
-        asked = [resource("topic", topic, names), resource("broker", "1", ["num.partitions", "log.retention.ms"])]
-        return known(admin.describe_configs(asked, include_synonyms=True, config_filter="all"))
+        resources = [resource("topic", topic, names), resource("broker", "1", ["num.partitions", "log.retention.ms"])]
+        return known(admin.describe_configs(resources, include_synonyms=True, config_filter="all"))
 
 
 @example
 def configs_of_a_broker(kafka: Any, at: Any) -> Any:
     resource = kafka.admin.ConfigResource
 
-    def asked(configs: Any = None) -> list[Any]:
+    def resources(configs: Any = None) -> list[Any]:
         return [resource("broker", "1", configs)]
 
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
         return [
-            known(admin.describe_configs(asked())),
-            admin.alter_configs(asked({"log.segment.bytes": "123456789"})),
-            known(admin.describe_configs(asked())),
-            known(admin.describe_configs(asked(["log.segment.bytes"]), include_synonyms=True)),
-            admin.alter_configs(asked({"log.segment.bytes": "7000000"}), validate_only=True),
-            admin.alter_configs(asked({"log.segment.bytes": "big"}))["broker"]["1"].split(":")[0],
-            known(admin.describe_configs(asked())),
-            admin.reset_configs(asked([])),
-            known(admin.describe_configs(asked())),
-            outcome(admin.alter_configs, asked({"node.id": "7"})),
-            outcome(admin.alter_configs, asked({"no.such": "7"})),
+            known(admin.describe_configs(resources())),
+            admin.alter_configs(resources({"log.segment.bytes": "123456789"})),
+            known(admin.describe_configs(resources())),
+            known(admin.describe_configs(resources(["log.segment.bytes"]), include_synonyms=True)),
+            admin.alter_configs(resources({"log.segment.bytes": "7000000"}), validate_only=True),
+            admin.alter_configs(resources({"log.segment.bytes": "big"}))["broker"]["1"].split(":")[0],
+            known(admin.describe_configs(resources())),
+            admin.reset_configs(resources([])),
+            known(admin.describe_configs(resources())),
+            outcome(admin.alter_configs, resources({"node.id": "7"})),
+            outcome(admin.alter_configs, resources({"no.such": "7"})),
             outcome(admin.alter_configs, [resource("broker", "x", {"log.segment.bytes": "1"})]),
         ]
 
 
 @example
 def configs_of_a_group(kafka: Any, at: Any) -> Any:
-    """A broker without settings of groups answers with an error."""
+    """A broker that does not support group settings returns an error."""
     group = kafka.admin.ConfigResource("group", "configs_of_a_group", {"consumer.session.timeout.ms": "50000"})
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
         answer = admin.alter_configs([group], raise_on_unknown=False)
-    return {kind: {name: said.split(":")[0] for name, said in of.items()} for kind, of in answer.items()}
+    return {
+        kind: {name: message.split(":")[0] for name, message in results.items()} for kind, results in answer.items()
+    }
 
 
 @example
@@ -344,14 +346,14 @@ def offsets_of_partitions(kafka: Any, at: Any) -> Any:
             admin.list_partition_offsets({first: spec.EARLIEST}),
             admin.delete_records({first: -1}),
         ]
-        refused = [
+        rejected = [
             outcome(admin.delete_records, {first: 100}),
             outcome(admin.delete_records, {kafka.TopicPartition(topic, 7): 0}),
             outcome(admin.list_partition_offsets, {first: "earliest"}),
             outcome(admin.list_partition_offsets, {first: -9}),
             outcome(admin.list_partition_offsets, {kafka.TopicPartition(topic, 7): spec.LATEST}),
         ]
-    return answers, refused
+    return answers, rejected
 
 
 @example

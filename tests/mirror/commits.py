@@ -62,16 +62,20 @@ def closing_commits(kafka: Any, at: Any) -> Any:
     # A long interval: on a busy machine, an automatic commit before the end would commit 0.
     reading = {"auto_offset_reset": "earliest", "auto_commit_interval_ms": 600_000}
 
-    def look(group: str) -> Any:
+    def committed_offset(group: str) -> Any:
         with kafka.KafkaConsumer(bootstrap_servers=at, group_id=group) as other:
             return other.committed(partition)
 
-    for group, how in (("a", {}), ("b", {"autocommit": False}), ("c", {"autocommit": True, "timeout_ms": 10_000})):
+    for group, close_options in (
+        ("a", {}),
+        ("b", {"autocommit": False}),
+        ("c", {"autocommit": True, "timeout_ms": 10_000}),
+    ):
         settings = {"group_id": f"closing_commits.{group}", "max_poll_records": 10, **reading}
         consumer = kafka.KafkaConsumer(topic, bootstrap_servers=at, **settings)
         poll(consumer, 10)
-        consumer.close(**how)
-        committed.append(look(f"closing_commits.{group}"))
+        consumer.close(**close_options)
+        committed.append(committed_offset(f"closing_commits.{group}"))
     for group, error in (("d", None), ("e", KeyError("mine"))):
         settings = {"group_id": f"closing_commits.{group}", **reading}
         try:
@@ -82,5 +86,5 @@ def closing_commits(kafka: Any, at: Any) -> Any:
                     raise error
         except KeyError:
             pass
-        committed.append(look(f"closing_commits.{group}"))
+        committed.append(committed_offset(f"closing_commits.{group}"))
     return committed

@@ -10,7 +10,7 @@ from mirror import create, example, fill, outcome, poll, sub, take, until
 
 
 def assigned(kafka: Any, at: Any, topic: str, *partitions: int, **settings: Any) -> tuple[Any, Any]:
-    """A consumer that reads these partitions of a topic from the beginning, and the first of them."""
+    """Returns a consumer that reads these partitions from the beginning, and the first of the partitions."""
     settings = {"auto_offset_reset": "earliest", "enable_auto_commit": False, **settings}
     consumer = kafka.KafkaConsumer(bootstrap_servers=at, **settings)
     chosen = [kafka.TopicPartition(topic, partition) for partition in partitions or (0,)]
@@ -234,7 +234,7 @@ def wrong_seeks(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "wrong_seeks")
     other = kafka.TopicPartition(topic, 1)
     consumer, partition = assigned(kafka, at, topic)
-    lone = kafka.KafkaConsumer(bootstrap_servers=at)
+    unassigned = kafka.KafkaConsumer(bootstrap_servers=at)
     answers = [
         outcome(call, *args)
         for call, args in (
@@ -245,7 +245,7 @@ def wrong_seeks(kafka: Any, at: Any) -> Any:
             (consumer.seek_to_beginning, (other,)),
             (consumer.seek_to_end, (other,)),
             (consumer.seek_to_end, ((topic, 0),)),
-            (lone.seek_to_beginning, ()),
+            (unassigned.seek_to_beginning, ()),
             (consumer.position, (other,)),
             (consumer.position, ((topic, 0),)),
             (consumer.highwater, (other,)),
@@ -256,7 +256,7 @@ def wrong_seeks(kafka: Any, at: Any) -> Any:
         )
     ]
     consumer.close()
-    lone.close()
+    unassigned.close()
     return answers
 
 
@@ -422,13 +422,13 @@ def subscription_without_a_group(kafka: Any, at: Any) -> Any:
     seen = poll(consumer, 4)
     state = consumer.assignment(), consumer.subscription(), consumer.config["enable_auto_commit"]
     partition = kafka.TopicPartition(topic, 2)
-    refused = [
+    rejected = [
         outcome(consumer.commit),
         outcome(consumer.commit_async),
         outcome(consumer.committed, partition),
     ]
     consumer.close()
-    return [record.value for record in seen], state, refused, consumer.group_metadata()
+    return [record.value for record in seen], state, rejected, consumer.group_metadata()
 
 
 @example

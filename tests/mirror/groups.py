@@ -26,7 +26,7 @@ def settled(events: list[Any]) -> Any:
     Skips everything before the last empty revocation: kafka-python may join before it knows the partitions, join again,
     and rebalance once more without a reason.
     """
-    begin = max(place for place, event in enumerate(events) if event == ("revoked", set()))
+    begin = max(index for index, event in enumerate(events) if event == ("revoked", set()))
     events = events[begin:]
     kinds = [kind for kind, _ in events]
     return events[:2], events[-1], kinds[0::2] == ["revoked"] * len(kinds[0::2]), set(kinds[1::2]) == {"assigned"}
@@ -73,12 +73,12 @@ def generations(kafka: Any, at: Any) -> Any:
     alone = first.group_metadata()
 
     def step() -> None:
-        for one in (first, second):
-            one.poll(timeout_ms=50)
+        for consumer in (first, second):
+            consumer.poll(timeout_ms=50)
 
     second.subscribe([topic])
     until(lambda: len(first.assignment()) == len(second.assignment()) == 1, step)
-    both = [one.group_metadata() for one in (first, second)]
+    both = [consumer.group_metadata() for consumer in (first, second)]
     second.close()
     first.unsubscribe()
     left = first.group_metadata()
@@ -171,8 +171,8 @@ def share(kafka: Any, at: Any, name: str, **settings: Any) -> Any:
     seen: list[Any] = []
 
     def step(*members: Any) -> None:
-        for one in members:
-            for records in one.poll(timeout_ms=50).values():
+        for consumer in members:
+            for records in consumer.poll(timeout_ms=50).values():
                 seen.extend((record.partition, record.offset) for record in records)
 
     until(lambda: len(first.assignment()) == 4, lambda: step(first))
@@ -281,4 +281,4 @@ def members_are_removed(kafka: Any, at: Any) -> Any:
         nothing = admin.remove_group_members(metadata.group_id, [])
     consumer.close()
     named = {"unknown": "unknown", "none": "none", metadata.member_id: "it"}
-    return {named[who]: error.__name__ for who, error in answer.items()}, left["members"], nothing
+    return {named[member_id]: error.__name__ for member_id, error in answer.items()}, left["members"], nothing

@@ -47,10 +47,10 @@ def a_static_member_of_any_name(kafka: Any, at: Any) -> Any:
     settings = {"group_id": 12, "group_instance_id": b"one", "client_id": 5, "heartbeat_interval_ms": 100}
     with kafka.KafkaConsumer(topic, bootstrap_servers=at, **settings) as consumer:
         until(consumer.assignment, lambda: consumer.poll(timeout_ms=100))
-        place = consumer.group_metadata()
+        metadata = consumer.group_metadata()
         with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
             (member,) = admin.describe_groups([12])["12"]["members"]
-    return place.group_id, place.group_instance_id, member["group_instance_id"], member["client_id"]
+    return metadata.group_id, metadata.group_instance_id, member["group_instance_id"], member["client_id"]
 
 
 @example
@@ -81,7 +81,7 @@ def topics_of_any_name(kafka: Any, at: Any) -> Any:
     with kafka.KafkaAdminClient(bootstrap_servers=at) as admin:
         options = {"num_partitions": 1, "replication_factor": 1}
         created = admin.create_topics({31: options}, wait_for_metadata=False)["topics"]
-        refused = outcome(admin.create_topics, {b"bytes": options})
+        rejected = outcome(admin.create_topics, {b"bytes": options})
         until(lambda: "31" in admin.list_topics(), lambda: None)
         described = admin.describe_topics([31, b"bytes"])
         grown = admin.create_partitions({31: 2}).results
@@ -89,7 +89,7 @@ def topics_of_any_name(kafka: Any, at: Any) -> Any:
         deleted = admin.delete_topics([31])["topics"]
     return (
         [topic["name"] for topic in created],
-        refused,
+        rejected,
         sorted((topic["name"], topic["error_code"]) for topic in described),
         [(result.name, result.error_code) for result in grown],
         settings,

@@ -82,24 +82,26 @@ def records_without_a_key_are_spread(kafka: Any, at: Any) -> Any:
 @example
 def a_custom_partitioner(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "a_custom_partitioner", 4)
-    asked = []
+    calls = []
 
     class Last(kafka.partitioner.Partitioner):  # type: ignore[name-defined, misc]
         def partition(self, topic: str, *args: Any) -> int:
             *rest, cluster = args
-            asked.append((topic, rest, topic in cluster.topics()))
+            calls.append((topic, rest, topic in cluster.topics()))
             return max(cluster.partitions_for_topic(topic))
 
     class Older:
         def partition(self, topic: str, key: Any, cluster: Any) -> int:
-            asked.append((topic, key))
+            calls.append((topic, key))
             return min(cluster.available_partitions_for_topic(topic))
 
     chosen = []
     for partitioner in (Last(), Older(), kafka.partitioner.StickyPartitioner()):
-        with kafka.KafkaProducer(bootstrap_servers=at, value_serializer=str.encode, partitioner=partitioner) as one:
-            chosen.append(one.send(topic, "v", key=b"k").get(30).partition)
-    return asked, chosen
+        with kafka.KafkaProducer(
+            bootstrap_servers=at, value_serializer=str.encode, partitioner=partitioner
+        ) as producer:
+            chosen.append(producer.send(topic, "v", key=b"k").get(30).partition)
+    return calls, chosen
 
 
 @example
@@ -201,8 +203,8 @@ def wrong_records(kafka: Any, at: Any) -> Any:
 
 
 @example
-def refused_by_the_broker(kafka: Any, at: Any) -> Any:
-    topic = create(kafka, at, "refused_by_the_broker", max_message_bytes="1000")
+def rejected_by_the_broker(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "rejected_by_the_broker", max_message_bytes="1000")
     failures: list[Any] = []
     with kafka.KafkaProducer(bootstrap_servers=at) as producer:
         future = producer.send(topic, b"x" * 5000)
@@ -273,7 +275,7 @@ def a_closed_producer(kafka: Any, at: Any) -> Any:
 
 
 @example
-def settings_that_are_refused(kafka: Any, at: Any) -> Any:
+def rejected_settings(kafka: Any, at: Any) -> Any:
     return [
         outcome(kafka.KafkaProducer, bootstrap_servers=at, **settings)
         for settings in (
@@ -299,7 +301,10 @@ def conflicting_settings_disable_idempotence(kafka: Any, at: Any) -> Any:
 @example
 def clients_without_a_broker(kafka: Any, at: Any) -> Any:
     wanted = {"bootstrap_servers": "127.0.0.1:1", "bootstrap_timeout_ms": 300}
-    return [outcome(of, **wanted) for of in (kafka.KafkaProducer, kafka.KafkaConsumer, kafka.KafkaAdminClient)]
+    return [
+        outcome(client_class, **wanted)
+        for client_class in (kafka.KafkaProducer, kafka.KafkaConsumer, kafka.KafkaAdminClient)
+    ]
 
 
 @example

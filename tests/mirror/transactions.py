@@ -46,14 +46,14 @@ def offsets_in_a_transaction(kafka: Any, at: Any) -> Any:
     settings = {"group_id": topic, "enable_auto_commit": False, "heartbeat_interval_ms": 100}
     consumer = kafka.KafkaConsumer(topic, bootstrap_servers=at, **settings)
     until(lambda: len(consumer.assignment()) == 2, lambda: consumer.poll(timeout_ms=50))
-    place = consumer.group_metadata()
+    metadata = consumer.group_metadata()
     answers = []
 
     def committed() -> Any:
         return [consumer.committed(partition, metadata=True) for partition in (first, second)]
 
     with transactional(kafka, at, topic) as producer:
-        for offset, group, commits in ((3, place, True), (5, place, False), (7, topic, True)):
+        for offset, group, commits in ((3, metadata, True), (5, metadata, False), (7, topic, True)):
             producer.begin_transaction()
             producer.send(topic, b"v", partition=0)
             offsets = {first: kafka.OffsetAndMetadata(offset, "a note", -1)}
@@ -67,7 +67,7 @@ def offsets_in_a_transaction(kafka: Any, at: Any) -> Any:
                 producer.abort_transaction()
             answers.append(committed())
         producer.begin_transaction()
-        stale = place._replace(generation_id=place.generation_id + 1)
+        stale = metadata._replace(generation_id=metadata.generation_id + 1)
         answers.append(
             outcome(producer.send_offsets_to_transaction, {first: kafka.OffsetAndMetadata(9, "", -1)}, stale)
         )
@@ -158,9 +158,9 @@ def a_record_that_fails(kafka: Any, at: Any) -> Any:
         producer.flush()
         failed = producer.send(topic, b"x" * 5000)
         raised = outcome(failed.get, 30)
-        kept_out = isinstance(outcome(producer.commit_transaction), kafka.errors.KafkaError)
+        commit_failed = isinstance(outcome(producer.commit_transaction), kafka.errors.KafkaError)
         # The records of kafka-python's next transaction would be lost.
-        return raised, kept_out, producer.abort_transaction()
+        return raised, commit_failed, producer.abort_transaction()
 
 
 @example
@@ -176,5 +176,7 @@ def settings_that_conflict_with_transactions(kafka: Any, at: Any) -> Any:
         {"max_in_flight_requests_per_connection": 6},
         {"enable_idempotence": False},
     )
-    refused = [outcome(kafka.KafkaProducer, bootstrap_servers=at, transactional_id="mine", **one) for one in wrong]
-    return str(producer), config, refused
+    rejected = [
+        outcome(kafka.KafkaProducer, bootstrap_servers=at, transactional_id="mine", **settings) for settings in wrong
+    ]
+    return str(producer), config, rejected

@@ -101,10 +101,10 @@ def test_offset_lookups(target: Target, topic: str) -> None:
     assert admin.list_offsets([first], at=moment) == {first: 4}
     assert admin.list_offsets([first], at="max_timestamp") == {first: 9}
     assert admin.list_offsets([first]) == {first: 10}
-    places: Any = {first: moment, second: "latest", third: 0}
+    specs: Any = {first: moment, second: "latest", third: 0}
     found = {first: (4, 1_004, 0), second: (0, -1, 0), third: None}
-    assert admin.find_offsets(places) == found
-    assert admin.find_offsets(places, isolation_level="read_committed", timeout=30) == found
+    assert admin.find_offsets(specs) == found
+    assert admin.find_offsets(specs, isolation_level="read_committed", timeout=30) == found
     assert admin.find_offsets({first: "earliest_local", second: "latest_tiered"}) == {first: (0, -1, 0), second: None}
 
 
@@ -140,12 +140,12 @@ def test_remove_group_members(target: Target, topic: str) -> None:
     group = f"removes-{topic}"
     with headwater.Consumer(
         target, [topic], group=group, group_instance_id="static", auto_offset_reset="earliest"
-    ) as one:
-        one.poll(timeout=0.1)
+    ) as consumer:
+        consumer.poll(timeout=0.1)
         deadline = time.monotonic() + 20
-        while not one.assignment():
+        while not consumer.assignment():
             assert time.monotonic() < deadline
-            one.poll(timeout=0.1)
+            consumer.poll(timeout=0.1)
         with pytest.raises(
             headwater.BrokerError, match=r"1 of 2 failed; the first error: .*static member other"
         ) as error:

@@ -16,7 +16,7 @@ import headwater
 import pyarrow as pa
 import pytest
 
-HOLDS = """
+HOLD_LOCK = """
     import sys, headwater
     broker = headwater.Broker(sys.argv[1], listen=f"127.0.0.1:{sys.argv[2]}")
     with headwater.Producer(broker) as producer:
@@ -24,8 +24,8 @@ HOLDS = """
     print(broker.bootstrap_servers, flush=True)
     sys.stdin.read()
 """
-# Like HOLDS, but forks a child while the broker runs. The child lives until its input ends.
-HOLDS_AND_FORKS = """
+# Like HOLD_LOCK, but forks a child while the broker runs. The child lives until its input ends.
+HOLD_LOCK_AND_FORK = """
     import os, sys, headwater
     broker = headwater.Broker(sys.argv[1], listen=f"127.0.0.1:{sys.argv[2]}")
     with headwater.Producer(broker) as producer:
@@ -82,7 +82,7 @@ def values(target: headwater.Broker | str) -> list[bytes]:
 
 
 def test_the_error_names_the_process_and_what_it_runs(tmp_path: Path) -> None:
-    with holder(HOLDS, tmp_path) as (process, _):
+    with holder(HOLD_LOCK, tmp_path) as (process, _):
         with pytest.raises(headwater.StorageError) as caught:
             headwater.Broker(tmp_path)
         with pytest.raises(headwater.StorageError, match=f"process {process.pid}"):
@@ -98,16 +98,16 @@ def test_the_error_names_the_process_and_what_it_runs(tmp_path: Path) -> None:
 
 def test_a_killed_process_releases_the_lock(tmp_path: Path) -> None:
     for number in range(3):
-        with holder(HOLDS, tmp_path) as (process, words):
+        with holder(HOLD_LOCK, tmp_path) as (process, printed):
             process.send_signal(signal.SIGKILL)
             process.wait()
-            with headwater.Broker(tmp_path, listen=words[0]) as broker:
+            with headwater.Broker(tmp_path, listen=printed[0]) as broker:
                 assert values(broker) == [b"value"] * (number + 1)
 
 
 def test_a_forked_child_does_not_keep_the_lock(tmp_path: Path) -> None:
-    with holder(HOLDS_AND_FORKS, tmp_path) as (process, words):
-        address, child = words[0], int(words[1])
+    with holder(HOLD_LOCK_AND_FORK, tmp_path) as (process, printed):
+        address, child = printed[0], int(printed[1])
         process.send_signal(signal.SIGKILL)
         process.wait()
         os.kill(child, 0)
@@ -181,7 +181,7 @@ def test_headwater_start_names_the_process_too(tmp_path: Path) -> None:
         "--data",
         tmp_path,
     ]
-    with holder(HOLDS, tmp_path) as (process, _):
+    with holder(HOLD_LOCK, tmp_path) as (process, _):
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode != 0
     assert f"process {process.pid}" in done.stderr

@@ -96,11 +96,13 @@ def test_a_member_removed_while_it_processes_records_can_close(target: Target, t
 
 def test_a_restarted_member_continues_after_its_commit(target: Target, topic: str) -> None:
     produce(target, topic, 100)
-    with headwater.Consumer(target, topic, group=topic, auto_offset_reset="earliest", enable_auto_commit=False) as one:
-        seen = [int(next(one).value) for _ in range(60)]
-        one.commit()
-    with headwater.Consumer(target, topic, group=topic, auto_offset_reset="earliest") as two:
-        seen += [int(next(two).value) for _ in range(40)]
+    with headwater.Consumer(
+        target, topic, group=topic, auto_offset_reset="earliest", enable_auto_commit=False
+    ) as first:
+        seen = [int(next(first).value) for _ in range(60)]
+        first.commit()
+    with headwater.Consumer(target, topic, group=topic, auto_offset_reset="earliest") as second:
+        seen += [int(next(second).value) for _ in range(40)]
     assert sorted(seen) == list(range(100))
 
 

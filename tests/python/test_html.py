@@ -13,9 +13,9 @@ from headwater import _html
 SCRIPT = "<script>alert('x') & \"more\"</script>"
 
 
-def shown(thing: object) -> str:
+def shown(value: object) -> str:
     """Returns the HTML of an object and checks that it is well formed."""
-    html = thing._repr_html_()  # type: ignore[attr-defined]
+    html = value._repr_html_()  # type: ignore[attr-defined]
     assert isinstance(html, str)
     ET.fromstring(html)
     assert "<script" not in html.lower()

@@ -50,9 +50,9 @@ def expect(case: Case, broker: headwater.Broker, *expected: str) -> BaseExceptio
     message = str(caught.value)
     for part in expected:
         assert part in message, message
-    assert "\n" not in message, "one sentence, one line"
-    assert "Some(" not in message, "names, not Rust"
-    assert 'Topic("' not in message, "names, not Rust"
+    assert "\n" not in message, "the message must be one sentence on one line"
+    assert "Some(" not in message, "the message exposes Rust internals"
+    assert 'Topic("' not in message, "the message exposes Rust internals"
     return caught.value
 
 
@@ -147,9 +147,9 @@ def returns_a_dict(value: object) -> object:
     return {"value": value}
 
 
-def closed(thing: headwater.Producer | headwater.Consumer | headwater.Admin) -> object:
-    thing.close()
-    return thing
+def closed(client: headwater.Producer | headwater.Consumer | headwater.Admin) -> object:
+    client.close()
+    return client
 
 
 def stopped() -> headwater.Broker:

@@ -40,10 +40,10 @@ def test_leader_epochs_increase_and_are_committed(tmp_path: Path) -> None:
             consumer.seek(partition, 1)
             assert consumer.positions() == {partition: (1, "", None)}, "the epoch is unknown after a seek"
             assert consumer.offsets_for_times({partition: 500})[partition] == (0, 1_000, 0)
-        with headwater.Consumer(broker, group="g") as next_one:
-            next_one.assign([partition])
-            next_one.position(partition)
-            assert next_one.positions() == {partition: (2, "", 2)}, "as it was committed"
+        with headwater.Consumer(broker, group="g") as successor:
+            successor.assign([partition])
+            successor.position(partition)
+            assert successor.positions() == {partition: (2, "", 2)}, "differs from the commit"
 
 
 def test_auto_commits_include_the_epoch(target: Target, topic: str) -> None:

@@ -50,7 +50,7 @@ def test_order_within_a_partition_with_every_codec(target: Target, topic: str, r
         partitions[record.key].add(record.partition)
     assert sorted(n for numbers in per_key.values() for n in numbers) == list(range(count))
     assert all(numbers == sorted(numbers) for numbers in per_key.values())
-    assert all(len(of) == 1 for of in partitions.values()), "a key is in two partitions"
+    assert all(len(used) == 1 for used in partitions.values()), "a key is in two partitions"
 
 
 def test_keys_map_to_the_same_partitions_as_in_other_clients(broker: headwater.Broker, topic: str) -> None:

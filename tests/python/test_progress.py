@@ -147,7 +147,7 @@ def run_notebook(tmp_path: Path) -> Callable[..., list[list[dict[str, Any]]]]:
     return run
 
 
-def of_html(outputs: list[dict[str, Any]]) -> list[str]:
+def html_outputs(outputs: list[dict[str, Any]]) -> list[str]:
     return [output["data"]["text/html"] for output in outputs if "text/html" in output.get("data", {})]
 
 
@@ -174,14 +174,14 @@ def test_a_notebook_shows_progress_tables_and_hints(run_notebook: Callable[..., 
         """,
         "broker.stop()",
     )
-    assert "<b>127.0.0.1:" in of_html(outputs[0])[0]
-    bar, report = of_html(outputs[1])
+    assert "<b>127.0.0.1:" in html_outputs(outputs[0])[0]
+    bar, report = html_outputs(outputs[1])
     assert re.search(r"<progress value=.200000. max=.200000.", bar)
     assert "200,000 of 200,000" in bar
     assert "Exported <b>200,000 records</b>" in report
     assert [output["output_type"] for output in outputs[1]] == ["display_data", "execute_result"]
-    assert "<script>" not in of_html(outputs[2])[0]
-    assert "<script>alert(1)</script>" in html.unescape(of_html(outputs[2])[0])
+    assert "<script>" not in html_outputs(outputs[2])[0]
+    assert "<script>alert(1)</script>" in html.unescape(html_outputs(outputs[2])[0])
     assert any("did you mean" in output.get("text", "") for output in outputs[3])
 
 
@@ -212,4 +212,4 @@ def test_an_interrupted_export_in_a_notebook_shows_stopped(run_notebook: Callabl
         """,
     )
     assert any(output.get("text") == "interrupted\n" for output in outputs[1])
-    assert "stopped" in of_html(outputs[1])[-1]
+    assert "stopped" in html_outputs(outputs[1])[-1]

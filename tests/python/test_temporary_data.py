@@ -151,8 +151,8 @@ open(broker.data + "/child", "w").write(str(child))
         assert left.is_dir()
     finally:
         os.kill(child, signal.SIGKILL)
-    within = time.monotonic() + 20
+    deadline = time.monotonic() + 20
     while left.exists():
-        assert time.monotonic() < within, "the directory remains after the child has exited"
+        assert time.monotonic() < deadline, "the directory remains after the child has exited"
         start_another_broker()
     assert list(temp.iterdir()) == []

@@ -52,10 +52,10 @@ def test_order_of_equal_and_unordered_timestamps(target: Target, broker: headwat
                 producer.produce(topic, f"{partition}{n}", partition=partition, timestamp=MINUTE)
         # Has an older timestamp than the records before it, but keeps its position in the partition.
         producer.produce(topic, "99", partition=0, timestamp=1)
-    looked = headwater.Topic(topic, target)
-    assert values(looked.head(7)) == [0, 1, 99, 10, 11, 20, 21]
-    assert values(looked.head(2)) == [0, 1]
-    assert values(looked.tail(3)) == [11, 20, 21]
+    view = headwater.Topic(topic, target)
+    assert values(view.head(7)) == [0, 1, 99, 10, 11, 20, 21]
+    assert values(view.head(2)) == [0, 1]
+    assert values(view.tail(3)) == [11, 20, 21]
 
 
 def test_partitions_and_count(target: Target, broker: headwater.Broker, filled: str) -> None:
@@ -112,10 +112,10 @@ def test_the_directory_of_a_stopped_broker(tmp_path: Path) -> None:
 
 
 def test_describe_and_config(target: Target, topic: str) -> None:
-    looked = headwater.Topic(topic, target)
-    assert looked.describe().name == topic
-    assert [partition.partition for partition in looked.describe().partitions] == [0, 1, 2]
-    assert looked.config()["retention.ms"].value == "-1"
+    view = headwater.Topic(topic, target)
+    assert view.describe().name == topic
+    assert [partition.partition for partition in view.describe().partitions] == [0, 1, 2]
+    assert view.config()["retention.ms"].value == "-1"
 
 
 def test_tables_of_other_libraries(target: Target, filled: str) -> None:

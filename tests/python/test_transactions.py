@@ -13,13 +13,13 @@ import pytest
 
 Target = headwater.Broker | str
 
-ELSEWHERE = os.environ.get("HEADWATER_TEST_BOOTSTRAP")
+EXTERNAL_BOOTSTRAP = os.environ.get("HEADWATER_TEST_BOOTSTRAP")
 
 
-@pytest.fixture(params=["elsewhere"] if ELSEWHERE else ["memory", "tcp"])
+@pytest.fixture(params=["elsewhere"] if EXTERNAL_BOOTSTRAP else ["memory", "tcp"])
 def target(request: pytest.FixtureRequest) -> Target:
-    if ELSEWHERE is not None:
-        return ELSEWHERE
+    if EXTERNAL_BOOTSTRAP is not None:
+        return EXTERNAL_BOOTSTRAP
     broker: headwater.Broker = request.getfixturevalue("broker")
     return broker if request.param == "memory" else broker.bootstrap_servers or ""
 

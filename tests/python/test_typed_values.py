@@ -287,7 +287,7 @@ def test_bad_rows_as_a_column(broker: headwater.Broker, target: Target, topic: s
 
 
 #: Unusual values written by json.dumps, JSON.stringify and others, and invalid data in fields that are not selected.
-ODD = {
+UNUSUAL_VALUES = {
     "half an emoji": (json.dumps({"user": 7, "text": "nice \ud83d"}), "nice \ufffd"),
     "not a number": (json.dumps({"user": 7, "text": "x", "other": float("nan")}), "x"),
     "infinite": (json.dumps({"user": 7, "other": [float("inf"), float("-inf")], "text": "x"}), "x"),
@@ -301,10 +301,10 @@ ODD = {
 
 
 def test_unusual_values_are_accepted(broker: headwater.Broker, target: Target, topic: str) -> None:
-    fill(broker, topic, [text for text, _ in ODD.values()])
+    fill(broker, topic, [text for text, _ in UNUSUAL_VALUES.values()])
     scan = headwater.scan(topic, target, value_format="json", value_schema="user long, text string", columns=["value"])
     rows = pa.table(scan).to_pylist()
-    assert rows == [{"user": 7, "text": text} for _, text in ODD.values()]
+    assert rows == [{"user": 7, "text": text} for _, text in UNUSUAL_VALUES.values()]
 
 
 def test_non_finite_numbers_are_doubles(broker: headwater.Broker, target: Target, topic: str) -> None:
