@@ -264,8 +264,8 @@ def measure(bench: Bench, contestants: list[Contestant], arguments: argparse.Nam
             flush=True,
         )
 
-    for turn in range(arguments.rounds):
-        print(f"round {turn + 1} of {arguments.rounds}", flush=True)
+    for round_number in range(arguments.rounds):
+        print(f"round {round_number + 1} of {arguments.rounds}", flush=True)
         for record_bytes, full in RECORDS.items():
             records = int(full * arguments.size)
             topics = {contestant.name: bench.create_topic(contestant) for contestant in contestants}
@@ -290,7 +290,7 @@ def measure(bench: Bench, contestants: list[Contestant], arguments: argparse.Nam
     return samples
 
 
-def at_rest(server: Server) -> Sample:
+def measure_idle(server: Server) -> Sample:
     time.sleep(IDLE_SECONDS)
     before = server.switches()
     time.sleep(IDLE_SECONDS)
@@ -388,10 +388,10 @@ def write_section(text: str, nodes: int) -> None:
 def start_times(folder: Path, arguments: argparse.Namespace) -> list[Sample]:
     """Measures the time from process start until all nodes are ready, with empty data directories."""
     samples = []
-    for turn in range(arguments.rounds):
+    for attempt in range(arguments.rounds):
         starts: list[Callable[[], Server]] = [
             lambda: Kafka(folder / "start-kafka", arguments.nodes),
-            lambda turn=turn: Headwater(arguments.binary, folder / f"start-{turn}", arguments.nodes),  # type: ignore[misc]
+            lambda attempt=attempt: Headwater(arguments.binary, folder / f"start-{attempt}", arguments.nodes),  # type: ignore[misc]
         ]
         for start in starts:
             server = start()
@@ -414,7 +414,7 @@ def main() -> None:
     parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the server")
     parser.add_argument("--write", type=bool, action=argparse.BooleanOptionalAction, help="update docs/performance.md")
     arguments = parser.parse_args()
-    whole = not arguments.quick and arguments.only is None
+    is_full_run = not arguments.quick and arguments.only is None
     if arguments.quick:
         arguments.rounds, arguments.size = 2, 0.2
     with tempfile.TemporaryDirectory(prefix="headwater-bench-") as name:
@@ -430,7 +430,7 @@ def main() -> None:
             ]
             bench = Bench(arguments.binary, kafka)
             samples += measure(bench, contestants, arguments)
-            samples += [at_rest(server) for server in (kafka, headwater)]
+            samples += [measure_idle(server) for server in (kafka, headwater)]
             if arguments.nodes > 1 and arguments.only in (None, "failures"):
                 samples += measure_failures(bench, contestants[:2], arguments.rounds)
         finally:
@@ -438,7 +438,7 @@ def main() -> None:
             kafka.stop()
     text = report(samples, arguments)
     print(f"\n{text}")
-    if whole if arguments.write is None else arguments.write:
+    if is_full_run if arguments.write is None else arguments.write:
         write_section(text, arguments.nodes)
 
 

@@ -322,15 +322,19 @@ def bench_embedded(data: Path, arguments: argparse.Namespace) -> list[Row]:
 
 
 def bench_arrow_and_parquet(
-    target: str | headwater.Broker, topic: str, record_bytes: int, count: int, how: str
+    target: str | headwater.Broker, topic: str, record_bytes: int, count: int, transport: str
 ) -> list[Row]:
     with tempfile.TemporaryDirectory() as folder:
         export = partial(headwater.Admin(target).export, topic, Path(folder) / "out", progress=False)
         scan = partial(scan_arrow, target, topic, None)
         return [
-            timed(f"arrow {record_bytes} B", f"headwater {how}, CRC checked", count, record_bytes, scan),
+            timed(f"arrow {record_bytes} B", f"headwater {transport}, CRC checked", count, record_bytes, scan),
             timed(
-                f"parquet {record_bytes} B", f"headwater {how}, zstd 1", count, record_bytes, lambda: export().records
+                f"parquet {record_bytes} B",
+                f"headwater {transport}, zstd 1",
+                count,
+                record_bytes,
+                lambda: export().records,
             ),
         ]
 

@@ -86,8 +86,8 @@ def main() -> None:
             running(Minimal("discards", folder / "discards", writes=False)),
         ]
         bench, samples = Bench(HEADWATER, kafka), []
-        for turn in range(rounds):
-            print(f"round {turn + 1} of {rounds}", flush=True)
+        for round_number in range(rounds):
+            print(f"round {round_number + 1} of {rounds}", flush=True)
             samples += [measure(bench, contestant, size) for size in RECORDS for contestant in contestants]
             # A run can slow down the next one, for example while its files are deleted.
             random.shuffle(contestants)

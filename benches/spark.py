@@ -266,8 +266,8 @@ def best(workload: str, source_name: str, topic: Topic, repeat: int, run: Callab
         if isinstance(done, tuple):
             done, seconds = done
         rows.append(Row(workload, source_name, server, done, seconds, cpu))
-    fastest, thriftiest = max(row.rate for row in rows), max(rows, key=lambda row: row.cpu_rate)
-    row = thriftiest._replace(seconds=thriftiest.count / fastest)
+    fastest, most_efficient = max(row.rate for row in rows), max(rows, key=lambda row: row.cpu_rate)
+    row = most_efficient._replace(seconds=most_efficient.count / fastest)
     rates = f"{row.rate:>12,.1f} /s {row.cpu_rate:>12,.1f} /s of CPU {row.seconds:>7.2f} s"
     print(f"  {workload:<9} {source_name:<17} {server:<13} {rates}", flush=True)
     return row

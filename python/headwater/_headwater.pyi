@@ -56,7 +56,9 @@ _Partition = TopicPartition | tuple[str, int]
 # Keys of a `Mapping` are invariant: `Mapping[_Partition, int]` would reject a `dict[TopicPartition, int]`.
 _PartitionKey = TypeVar("_PartitionKey", bound=_Partition)
 _Listener = Callable[[list[TopicPartition]], object]
-_Place: TypeAlias = Literal["earliest", "latest", "max_timestamp", "earliest_local", "latest_tiered"] | datetime | int
+_OffsetSpec: TypeAlias = (
+    Literal["earliest", "latest", "max_timestamp", "earliest_local", "latest_tiered"] | datetime | int
+)
 _Bound = int | datetime | Mapping[int, int]
 _Target: TypeAlias = "Broker | str | Sequence[str]"
 
@@ -677,7 +679,7 @@ class Admin:
     def delete_group_offsets(self, group: str, partitions: Iterable[_Partition]) -> None:
         """Deletes committed offsets of a group. Its members must not be subscribed to these topics."""
     def list_offsets(
-        self, partitions: Iterable[_Partition], *, at: _Place = "latest"
+        self, partitions: Iterable[_Partition], *, at: _OffsetSpec = "latest"
     ) -> dict[TopicPartition, int | None]:
         """Looks up offsets of partitions; None if there is no such record.
 
@@ -687,7 +689,7 @@ class Admin:
         """
     def find_offsets(
         self,
-        places: Mapping[_PartitionKey, _Place],
+        places: Mapping[_PartitionKey, _OffsetSpec],
         *,
         isolation_level: Literal["read_uncommitted", "read_committed"] = "read_uncommitted",
         timeout: float | None = None,

@@ -163,15 +163,15 @@ def records(records: Sequence[Record]) -> str:
     shown = [row(record) for record in records[:SHOWN_ROWS]]
     cut = len(records) > SHOWN_ROWS
     note = f"showing the first {SHOWN_ROWS}" if cut else ""
-    of = f"of topic {next(iter(topics))}" if len(topics) == 1 else ""
-    return table(_title("", _counted(len(records), "record"), of), head, shown, note)
+    subtitle = f"of topic {next(iter(topics))}" if len(topics) == 1 else ""
+    return table(_title("", _counted(len(records), "record"), subtitle), head, shown, note)
 
 
 def record_metadata(metadata: RecordMetadata) -> str:
     """Renders the metadata of a delivered record."""
-    place = f"{metadata.topic}-{metadata.partition}"
+    partition = f"{metadata.topic}-{metadata.partition}"
     rows = [("offset", metadata.offset), ("timestamp", moment(metadata.timestamp))]
-    return table(_title("Record in", place), ["field", "value"], rows)
+    return table(_title("Record in", partition), ["field", "value"], rows)
 
 
 # Brokers and topics
@@ -336,8 +336,8 @@ def _share(committed: int | None, end: int | None) -> object:
 def progress(done: int, total: int) -> str:
     """Renders a progress bar."""
     # An empty partition counts as fully read.
-    value, most = (done, total) if total > 0 else (1, 1)
-    return _Markup(f'<progress value="{min(value, most)}" max="{most}" style="width:10em"></progress>')
+    value, maximum = (done, total) if total > 0 else (1, 1)
+    return _Markup(f'<progress value="{min(value, maximum)}" max="{maximum}" style="width:10em"></progress>')
 
 
 def labelled_progress(label: str, done: int, total: int, rest: str) -> str:

@@ -181,8 +181,8 @@ class Topics(Mapping[str, Topic]):
             return Topic(name, self._target)
         if isinstance(name, str):
             similar = get_close_matches(name, self._names, 1)
-            meant = f", did you mean {similar[0]!r}?" if similar else "; Admin.create_topic() creates one"
-            raise KeyError(f"there is no topic {name!r}{meant}")
+            hint = f", did you mean {similar[0]!r}?" if similar else "; Admin.create_topic() creates one"
+            raise KeyError(f"there is no topic {name!r}{hint}")
         raise KeyError(f"topics are looked up by name, not by {name!r}; use list(topics) for an index")
 
     def __iter__(self) -> Iterator[str]:

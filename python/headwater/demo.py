@@ -166,16 +166,16 @@ def consume_in_group(broker: headwater.Broker, expected: Summary, progress: Prog
     errors: list[BaseException] = []
     deadline = time.monotonic() + 60
 
-    def member(mine: Summary) -> None:
+    def member(member_summary: Summary) -> None:
         try:
             with headwater.Consumer(broker, [TOPIC], group="readers", auto_offset_reset="earliest") as consumer:
                 while sum(m.count for m in members) < expected.count and time.monotonic() < deadline and not errors:
-                    mine.add_records(consumer.poll(max_records=10_000, timeout=0.1))
+                    member_summary.add_records(consumer.poll(max_records=10_000, timeout=0.1))
                     progress.at(sum(m.count for m in members))
         except BaseException as error:
             errors.append(error)
 
-    threads = [threading.Thread(target=member, args=(mine,)) for mine in members]
+    threads = [threading.Thread(target=member, args=(member_summary,)) for member_summary in members]
     for thread in threads:
         thread.start()
     for thread in threads:
@@ -183,8 +183,8 @@ def consume_in_group(broker: headwater.Broker, expected: Summary, progress: Prog
     if errors:
         raise errors[0]
     together = Summary()
-    for mine in members:
-        together.merge(mine)
+    for member_summary in members:
+        together.merge(member_summary)
     return together
 
 
