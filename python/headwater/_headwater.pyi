@@ -689,7 +689,7 @@ class Admin:
         """
     def find_offsets(
         self,
-        places: Mapping[_PartitionKey, _OffsetSpec],
+        specs: Mapping[_PartitionKey, _OffsetSpec],
         *,
         isolation_level: Literal["read_uncommitted", "read_committed"] = "read_uncommitted",
         timeout: float | None = None,

@@ -310,19 +310,21 @@ impl Admin {
         by_partition(py, offsets, |found| Ok(found.map(|found| found.offset).into_pyobject(py)?.into_any()))
     }
 
-    #[pyo3(signature = (places, *, isolation_level="read_uncommitted", timeout=None))]
+    #[pyo3(signature = (specs, *, isolation_level="read_uncommitted", timeout=None))]
     fn find_offsets<'py>(
         &self,
         py: Python<'py>,
-        places: &Bound<'_, PyDict>,
+        specs: &Bound<'_, PyDict>,
         isolation_level: &str,
         timeout: Option<f64>,
     ) -> PyResult<Bound<'py, PyDict>> {
         self.owner.check("Admin")?;
         let isolation = read_isolation(py, isolation_level)?;
-        let specs = places
+        let specs = specs
             .iter()
-            .map(|(partition, place)| Ok((read_partition(&partition)?, read_offset_spec("a place", &place)?)))
+            .map(|(partition, spec)| {
+                Ok((read_partition(&partition)?, read_offset_spec("an offset spec", &spec)?))
+            })
             .collect::<PyResult<BTreeMap<TopicPartition, OffsetSpec>>>()?;
         let limited = seconds(py, timeout)?.map(|limit| self.inner.within(limit));
         let admin = limited.as_ref().unwrap_or(&self.inner);
