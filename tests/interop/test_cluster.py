@@ -295,7 +295,10 @@ def test_a_new_cluster_waits_for_every_address(tmp_path: Path) -> None:
         try:
             assert node.stderr is not None
             # Skip warnings of the Python interpreter.
-            assert any(f"waiting for {missing}" in line for line in iter(node.stderr.readline, ""))
+            assert any(
+                "waiting for other nodes" in line and f"missing={missing}" in line
+                for line in iter(node.stderr.readline, "")
+            )
             assert node.poll() is None
         finally:
             node.terminate()
@@ -334,7 +337,7 @@ def test_a_wrong_clock_is_reported(tmp_path: Path) -> None:
     cluster.start()
     # Nodes compare their clock with that of the node that leads the metadata quorum.
     until(lambda: "synchronize the clocks" in cluster.log_text(), "the difference is not reported")
-    reports = re.findall(r"the clock of this node is (\d+) s (ahead of|behind) that of node \d", cluster.log_text())
+    reports = re.findall(r"leader=\d+ difference_s=(\d+) direction=(ahead|behind)", cluster.log_text())
     cluster.stop()
     assert reports
     assert all(590 <= int(seconds) <= 600 for seconds, _ in reports)

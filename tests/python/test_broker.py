@@ -74,7 +74,7 @@ def test_the_file_size_limit_is_like_a_full_disk() -> None:
     """)
     assert done.returncode == 0, done.stderr
     write_error, start_error = done.stdout.splitlines()
-    assert "no space left to write " in write_error
+    assert "out of disk space or file descriptors while writing " in write_error
     assert start_error.endswith("; free some disk space, or use another directory")
 
 

@@ -246,7 +246,7 @@ CASES: dict[str, tuple[Case, list[str]]] = {
         lambda b: headwater.Admin(b).delete_records({("orders", 0): 10_000}),
         ["orders-0", "Admin.list_offsets()"],
     ),
-    "unknown partitions of a scan": (lambda b: scan("orders", b, partitions=[9]), ["no partitions [9]"]),
+    "unknown partitions of a scan": (lambda b: scan("orders", b, partitions=[9]), ["requested partitions [9]"]),
     "unknown columns of a scan": (lambda b: scan("orders", b, columns=["vlaue"]), ["vlaue", "available columns"]),
     "datetime without a zone": (
         lambda b: scan("orders", b, start=dt.datetime(2026, 1, 1)),

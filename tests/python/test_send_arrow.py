@@ -422,12 +422,12 @@ SECOND_FAILS: dict[str, tuple[pa.Table, dict[str, str], str]] = {
     "timestamp": (
         pa.table({"t": pa.array([1, -5], pa.timestamp("us")), "v": ["a", "b"]}),
         {"timestamp": "t"},
-        "column `t` is -5 µs, expected a time from 1970 on, or null",
+        "column `t` is -5 µs, expected a time in 1970 or later, or null",
     ),
     "huge timestamp": (
         pa.table({"t": pa.array([1, 2**62], pa.timestamp("s")), "v": ["a", "b"]}),
         {"timestamp": "t"},
-        "expected a time from 1970 on, or null",
+        "expected a time in 1970 or later, or null",
     ),
     "header": (
         pa.table({"h": pa.array([[], [(None, b"x")]], HEADERS), "v": ["a", "b"]}),
@@ -478,7 +478,7 @@ def test_rows_are_counted_over_batches(broker: headwater.Broker, topic: str) -> 
         (
             OSError("the disk is gone"),
             headwater.MisuseError,
-            r"^the data cannot be read from row 10 on: .*the disk is gone\. \(the 10 rows before it were sent\)$",
+            r"^cannot read the data at row 10: .*the disk is gone\. \(the 10 rows before it were sent\)$",
         ),
         (KeyboardInterrupt(), KeyboardInterrupt, "^$"),
     ],

@@ -116,7 +116,7 @@ pub enum ScanError {
         source: SourceError,
     },
     /// The plan names partitions that the topic does not have.
-    #[error("the topic has no partitions {partitions:?}")]
+    #[error("the topic does not have the requested partitions {partitions:?}")]
     UnknownPartitions {
         /// Their numbers.
         partitions: Vec<i32>,

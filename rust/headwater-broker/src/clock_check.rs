@@ -22,14 +22,16 @@ impl ClockCheck {
         let difference = difference(leader_ms, own_ms);
         let differs = difference > DIFFERENCE_MAX;
         if differs && !self.differs {
-            let direction = if leader_ms < *own_ms.start() { "ahead of" } else { "behind" };
+            let direction = if leader_ms < *own_ms.start() { "ahead" } else { "behind" };
             tracing::warn!(
-                "the clock of this node is {} s {direction} that of node {leader}: synchronize the clocks of all nodes, \
-                 for example with NTP, because timestamps, searches by time and retention depend on them",
-                difference.as_secs()
+                leader,
+                difference_s = difference.as_secs(),
+                %direction,
+                "the clock of this node differs from the quorum leader's: synchronize the clocks of all nodes, \
+                 for example with NTP, because timestamps, searches by time and retention depend on them"
             );
         } else if !differs && self.differs {
-            tracing::info!("the clock of this node agrees with that of node {leader} again");
+            tracing::info!(leader, "the clock of this node matches the quorum leader's again");
         }
         self.differs = differs;
     }

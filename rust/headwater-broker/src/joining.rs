@@ -99,7 +99,7 @@ impl<E: Env> Search<'_, E> {
             let is_first = answered.first().is_some_and(|(_, first)| first.incarnation == self.incarnation);
             let has_cluster = answered.iter().any(|(_, other)| other.cluster_id.is_some());
             if missing.is_empty() && is_first && !has_cluster {
-                tracing::info!("creating a cluster with {}", hello.addresses.join(", "));
+                tracing::info!(nodes = %hello.addresses.join(", "), "creating a cluster");
                 return Ok(SearchOutcome::Founder);
             }
             let now_silent: BTreeSet<&Address> = missing.keys().copied().collect();
@@ -107,8 +107,8 @@ impl<E: Env> Search<'_, E> {
                 let names: Vec<String> =
                     missing.iter().map(|(address, reason)| format!("{address} ({reason})")).collect();
                 tracing::info!(
-                    "waiting for {}: start the missing nodes, or correct the `--join` list",
-                    names.join(", ")
+                    missing = %names.join(", "),
+                    "waiting for other nodes: start them, or correct the `--join` list"
                 );
             }
             silent = now_silent;

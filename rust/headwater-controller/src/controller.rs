@@ -545,7 +545,7 @@ impl<E: Env> Controller<E> {
         }
     }
 
-    /// Raises the level of a feature, once every registered node understands it.
+    /// Raises the level of a feature, once every registered node supports it.
     pub async fn update_feature(&self, name: String, level: i16) -> Result<(), FeatureError> {
         match self.submit(Command::UpdateFeature { name, level }).await? {
             Reply::Feature(outcome) => outcome,

@@ -377,12 +377,13 @@ pub enum JoinError {
     },
     /// Upgrade this node first.
     #[error(
-        "the cluster's metadata is at level {cluster}, and this version understands up to {node}: upgrade it"
+        "the cluster's metadata is at level {cluster}, but this node only supports levels up to {node}: \
+         upgrade this node"
     )]
     TooOld {
         /// The level of the cluster.
         cluster: i16,
-        /// The newest level that the node understands.
+        /// The newest level that the node supports.
         node: i16,
     },
     /// The quorum could not commit it.
@@ -470,7 +471,9 @@ pub enum PartitionError {
         partition: i32,
     },
     /// The requesting broker has seen a later epoch than this controller: find the new controller.
-    #[error("partition {partition} of topic {topic_id} is older here than at the requesting broker")]
+    #[error(
+        "the requesting broker has a newer epoch of partition {partition} of topic {topic_id} than this controller"
+    )]
     AskNewerController {
         /// The topic.
         topic_id: Uuid,

@@ -35,7 +35,7 @@ pub struct DirectoryFailure {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StorageError {
     /// No disk space, quota or file descriptor left. Nothing was lost; retry later. KAFKA_STORAGE_ERROR.
-    #[error("no space left to write {}: {error}", path.display())]
+    #[error("out of disk space or file descriptors while writing {}: {error}", path.display())]
     StorageFull {
         /// The file that could not be written.
         path: PathBuf,

@@ -11,7 +11,7 @@ pub(crate) fn with_hint(message: &str, hint: Option<&str>) -> String {
     hint.map_or_else(|| message.to_owned(), |hint| format!("{message}; {hint}"))
 }
 
-/// Returns a question with the most similar name, to append to an unknown one; empty if none is similar.
+/// Returns a "did you mean" suggestion for an unknown `name`, or an empty string if no known name is similar.
 pub(crate) fn did_you_mean(py: Python<'_>, name: &str, known: &[String]) -> PyResult<String> {
     let similar = py.import("difflib")?.call_method1("get_close_matches", (name, known, 1))?;
     let similar: Vec<String> = similar.extract()?;
@@ -60,7 +60,7 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::InvalidConfig => "Admin.describe_config() shows the settings of a topic",
         ErrorCode::OffsetOutOfRange => "Admin.list_offsets() returns the first and the last offset",
         ErrorCode::MessageTooLarge => {
-            "send less, or raise max.message.bytes of the topic and max_request_size of the Producer"
+            "send smaller records, or raise max.message.bytes of the topic and max_request_size of the Producer"
         }
         ErrorCode::LeaderNotAvailable | ErrorCode::NotLeaderOrFollower => "try again in a moment",
         ErrorCode::ProducerFenced => {

@@ -72,7 +72,7 @@ pub enum RowProblem {
         value: i64,
     },
     /// The time is before 1970 or after the year 292278994, which Kafka does not support.
-    #[error("column `{column}` is {value} {}, expected a time from 1970 on, or null", suffix(.unit))]
+    #[error("column `{column}` is {value} {}, expected a time in 1970 or later, or null", suffix(.unit))]
     BadTimestamp {
         /// The column.
         column: String,
@@ -110,7 +110,7 @@ pub enum SendError<E> {
         problem: RowProblem,
     },
     /// The reader of the data failed.
-    #[error("the data cannot be read from row {row} on: {source}{}", rows_before(*.row))]
+    #[error("cannot read the data at row {row}: {source}{}", rows_before(*.row))]
     Data {
         /// The first row that was not read.
         row: u64,

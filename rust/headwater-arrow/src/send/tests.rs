@@ -182,8 +182,7 @@ fn a_reader_error_contains_the_row() {
     let data = [Ok(rows), Err(ArrowError::ComputeError("no more".into()))];
     let mut sink = Memory::default();
     let failed = send(RecordBatchIterator::new(data, schema), &columns(), &mut sink).unwrap_err();
-    let expected =
-        "the data cannot be read from row 2 on: Compute error: no more (the 2 rows before it were sent)";
+    let expected = "cannot read the data at row 2: Compute error: no more (the 2 rows before it were sent)";
     assert_eq!(failed.to_string(), expected);
     assert_eq!(sink.sent.len(), 2);
 }

@@ -55,7 +55,7 @@ pub enum InferError {
     /// No record has an object with fields.
     #[error(
         "no schema can be inferred: none of the first {records} records has a value that is a JSON object with fields; \
-         give a value schema, as in \"carrier string, delay long\""
+         specify a value schema, as in \"carrier string, delay long\""
     )]
     Nothing {
         /// Number of records sampled.
@@ -63,7 +63,7 @@ pub enum InferError {
     },
     /// The objects have too many fields.
     #[error(
-        "no schema can be inferred: the values have more than {FIELDS_MAX} different fields; give a value schema, \
+        "no schema can be inferred: the values have more than {FIELDS_MAX} different fields; specify a value schema, \
          with `map<string, …>` for objects with arbitrary keys"
     )]
     TooMany,

@@ -68,7 +68,7 @@ fn bounds_by_offset_and_time() {
 fn unknown_partitions_are_reported() {
     let plan = ScanPlan { partitions: Some(vec![1, 9, 7]), ..ScanPlan::default() };
     let Err(error) = Scan::new(plan, sources()) else { panic!("partitions 9 and 7 do not exist") };
-    assert_eq!(error.to_string(), "the topic has no partitions [9, 7]");
+    assert_eq!(error.to_string(), "the topic does not have the requested partitions [9, 7]");
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(crate) fn update(
     }
     if let Some(broker) = image.brokers.iter().find(|broker| broker.metadata_level_max < level) {
         return Err(FeatureError::Invalid(format!(
-            "node {} understands `{name}` up to level {}, not {level}: upgrade or unregister it first",
+            "node {} supports `{name}` up to level {}, not {level}: upgrade or unregister that node first",
             broker.node_id, broker.metadata_level_max
         )));
     }

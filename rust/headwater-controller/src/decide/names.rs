@@ -20,9 +20,12 @@ pub fn check(name: &str) -> Result<(), TopicError> {
         _ if name.len() > TOPIC_NAME_LENGTH_MAX => {
             format!("a topic name of {} characters is longer than {TOPIC_NAME_LENGTH_MAX}", name.len())
         }
-        _ => match name.chars().find(|letter| !is_legal(*letter)) {
-            Some(letter) => {
-                format!("topic name `{name}` has {letter:?}; letters, digits, `.`, `_` and `-` are allowed")
+        _ => match name.chars().find(|character| !is_legal(*character)) {
+            Some(character) => {
+                format!(
+                    "topic name `{name}` contains the invalid character {character:?}; \
+                     only letters, digits, `.`, `_` and `-` are allowed"
+                )
             }
             None => return Ok(()),
         },
@@ -50,8 +53,8 @@ pub(crate) fn check_collision(topics: &TopicsImage, name: &str) -> Result<(), To
     }
 }
 
-fn is_legal(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || matches!(letter, '.' | '_' | '-')
+fn is_legal(character: char) -> bool {
+    character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-')
 }
 
 /// Returns the form of `name` that is equal for colliding names; `None` if it cannot collide with any name.

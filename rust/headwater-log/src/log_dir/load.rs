@@ -232,7 +232,7 @@ fn open_one<E: Env>(
                 tracing::warn!(%file, position, reason, bytes = cut.bytes, segments = cut.segments, "truncated incomplete log tail");
             }
             for warning in &report.warnings {
-                tracing::warn!(partition = %found.topic_partition, "{warning}");
+                tracing::warn!(partition = %found.topic_partition, %warning, "opened the log with a warning");
             }
         }
         Err(error) => tracing::error!(partition = %found.topic_partition, %error, "partition is offline"),
