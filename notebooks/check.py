@@ -113,7 +113,7 @@ def solution(cell: nbformat.NotebookNode) -> str:
     """Returns the code in a solution cell."""
     found = SOLUTION.fullmatch(cell.source.strip())
     if found is None:
-        raise Broken(f"cell `{cell.id}`: a solution is <details>, <summary> and one block of Python, nothing else")
+        raise Broken(f"cell `{cell.id}`: a solution must contain only <details>, <summary> and one Python block")
     return found["code"]
 
 
@@ -129,24 +129,24 @@ def faults(path: Path) -> Iterator[str]:
         yield "has no cells"
         return
     if path.read_text("utf-8") != canonical(notebook):
-        yield "has outputs, needless metadata or another layout; run `python notebooks/check.py --strip`"
+        yield "has outputs, extra metadata or a non-standard layout; run `python notebooks/check.py --strip`"
     first, number = cells[0], path.name.split("-")[0]
     if not number.isdecimal():
-        yield "must be called by its number and title, such as 03-consumer-groups.ipynb"
+        yield "the file name must be a number and a title, such as 03-consumer-groups.ipynb"
     elif (
         first.cell_type != "markdown"
         or not re.match(rf"# {int(number)}\. \S", first.source)
         or "**You will learn**" not in first.source
     ):
-        yield "must begin with a text cell: `# NUMBER. Title`, and a list after **You will learn**"
+        yield "must begin with a Markdown cell that has `# NUMBER. Title` and a **You will learn** list"
     yield from exercise_faults(cells)
     for cell in cells:
         if cell.cell_type == "markdown":
             for picture in PICTURE.finditer(cell.source):
                 if not (path.parent / picture["path"]).is_file():
-                    yield f"cell `{cell.id}`: there is no picture {picture['path']}"
+                    yield f"cell `{cell.id}`: picture {picture['path']} does not exist"
                 if not picture["alt"]:
-                    yield f"cell `{cell.id}`: picture {picture['path']} says nothing to those who cannot see it"
+                    yield f"cell `{cell.id}`: picture {picture['path']} has no alt text"
         elif not cell.source.strip():
             yield f"cell `{cell.id}` is empty"
 
@@ -155,12 +155,12 @@ def exercise_faults(cells: list[nbformat.NotebookNode]) -> Iterator[str]:
     """Yields a message for each format error in the exercises."""
     parts = [part(cell) for cell in cells]
     if parts.count("exercise") < EXERCISES_MIN:
-        yield f"has {parts.count('exercise')} exercises; {EXERCISES_MIN} at least"
+        yield f"needs at least {EXERCISES_MIN} exercises, found {parts.count('exercise')}"
     for index, (cell, kind) in enumerate(zip(cells, parts, strict=True)):
         if kind is None:
             continue
         if cell.cell_type != ("markdown" if kind == "solution" else "code") or not cell.id.startswith(f"{kind}-"):
-            yield f"cell `{cell.id}` with tag `{kind}`: wrong type of cell, or its id does not begin with `{kind}-`"
+            yield f"cell `{cell.id}` with tag `{kind}`: wrong cell type, or its id does not begin with `{kind}-`"
         if kind != "exercise":
             continue
         name = cell.id.removeprefix("exercise-")
@@ -170,7 +170,7 @@ def exercise_faults(cells: list[nbformat.NotebookNode]) -> Iterator[str]:
             yield f"cell `{cell.id}` must be followed by check-{name} and solution-{name} with their tags"
             continue
         if cells[index - 1].cell_type != "markdown" or "**Exercise" not in cells[index - 1].source:
-            yield f"cell `{cell.id}` must follow a text with **Exercise ...** that says what to do"
+            yield f"cell `{cell.id}` must follow a Markdown cell with **Exercise ...** and the instructions"
         if "..." not in cell.source:
             yield f"cell `{cell.id}` has no placeholder `...`"
         if "check(" not in cells[index + 1].source:
@@ -180,7 +180,7 @@ def exercise_faults(cells: list[nbformat.NotebookNode]) -> Iterator[str]:
         except (Broken, SyntaxError) as error:
             yield str(error)
     if parts.count("exercise") != parts.count("check") or parts.count("exercise") != parts.count("solution"):
-        yield "has checks or solutions that belong to no exercise"
+        yield "has checks or solutions without an exercise"
 
 
 def without_results(exercise: str, solved: str) -> str:
@@ -258,7 +258,7 @@ class Run:
         if error is None:
             raise Broken(f"cell `{check.id}` accepts {what}")
         if error.ename != "NotYet":
-            raise Broken(f"cell `{check.id}` broke on {what}: {plain(error)}")
+            raise Broken(f"cell `{check.id}` raised an unexpected error for {what}: {plain(error)}")
 
     def execute(self, cell: nbformat.NotebookNode, index: int) -> None:
         failed = self.attempt(cell, index)
@@ -272,7 +272,7 @@ class Run:
         except CellExecutionError as error:
             return error
         except (CellTimeoutError, DeadKernelError) as error:
-            raise Broken(f"cell `{cell.id}` did not end: {error}") from None
+            raise Broken(f"cell `{cell.id}` did not finish: {error}") from None
         return None
 
 
@@ -310,7 +310,7 @@ def apache_kafka(directory: Path) -> Iterator[str | None]:
         # Its output goes to a file: the broker would inherit a pipe and keep it open.
         with (directory.parent / "kafka.out").open("w+") as out:
             if subprocess.run([str(script), "start"], env=environment, stdout=out, check=False).returncode:
-                raise Broken("Apache Kafka did not start; `make kafka-jars` fetches what it needs")
+                raise Broken("Apache Kafka did not start; `make kafka-jars` downloads its JARs")
             out.seek(0)
             address = out.read().strip()
         yield address
@@ -336,7 +336,7 @@ def run(path: Path, keep: Path | None) -> str:
         summary = f"{exercises} exercises"
         if notebook.metadata.get("headwater", {}).get("kafka") and KAFKA_VARIABLE not in environment:
             address = stack.enter_context(apache_kafka(root / "kafka"))
-            summary += ", against Apache Kafka" if address else ", no Apache Kafka here: against Headwater"
+            summary += ", against Apache Kafka" if address else ", against Headwater (Apache Kafka is not available)"
             environment |= {KAFKA_VARIABLE: address} if address else {}
         try:
             Run(notebook, directory, environment).execute_all()
@@ -362,7 +362,7 @@ def main() -> int:
     """Parses the command line and returns the exit code."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n", 1)[0])
     parser.add_argument("names", nargs="*", help="prefixes of notebook names, such as 03; default: all")
-    parser.add_argument("--strip", action="store_true", help="remove outputs and needless metadata, run nothing")
+    parser.add_argument("--strip", action="store_true", help="remove outputs and extra metadata, run nothing")
     parser.add_argument("--form", action="store_true", help="only check the format, run nothing")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="save the executed notebooks in DIR")
     arguments = parser.parse_args()

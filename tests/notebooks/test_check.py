@@ -141,14 +141,14 @@ def another_type(name: str, make: Callable[[str, str], NotebookNode]) -> Callabl
     return break_it
 
 
-TITLE = "must begin with a text cell: `# NUMBER. Title`, and a list after **You will learn**"
-ORPHANS = "has checks or solutions that belong to no exercise"
+TITLE = "must begin with a Markdown cell that has `# NUMBER. Title` and a **You will learn** list"
+ORPHANS = "has checks or solutions without an exercise"
 WRONG_ORDER = "cell `exercise-two` must be followed by check-two and solution-two with their tags"
-FORM = "a solution is <details>, <summary> and one block of Python, nothing else"
+FORM = "a solution must contain only <details>, <summary> and one Python block"
 
 
 def wrong_cell(name: str, tag: str) -> str:
-    return f"cell `{name}` with tag `{tag}`: wrong type of cell, or its id does not begin with `{tag}-`"
+    return f"cell `{name}` with tag `{tag}`: wrong cell type, or its id does not begin with `{tag}-`"
 
 
 @pytest.mark.parametrize(
@@ -160,14 +160,14 @@ def wrong_cell(name: str, tag: str) -> str:
         (source("title", "# 1. Numbers"), [TITLE]),
         (another_type("title", code), [TITLE]),
         (source("sum", " \n"), ["cell `sum` is empty"]),
-        (source("task-one", "**Exercise** ![stones](none.png)"), ["cell `task-one`: there is no picture none.png"]),
+        (source("task-one", "**Exercise** ![stones](none.png)"), ["cell `task-one`: picture none.png does not exist"]),
         (
             source("task-one", "**Exercise** ![](pictures/stones.png)"),
-            ["cell `task-one`: picture pictures/stones.png says nothing to those who cannot see it"],
+            ["cell `task-one`: picture pictures/stones.png has no alt text"],
         ),
         (
             without("task-two", "exercise-two", "check-two", "solution-two"),
-            ["has 1 exercises; 2 at least"],
+            ["needs at least 2 exercises, found 1"],
         ),
         (another_type("exercise-two", text), [wrong_cell("exercise-two", "exercise")]),
         (another_type("check-two", text), [wrong_cell("check-two", "check")]),
@@ -180,19 +180,19 @@ def wrong_cell(name: str, tag: str) -> str:
         (tagged("solution-two"), [WRONG_ORDER, ORPHANS]),
         (without("check-two"), [WRONG_ORDER, ORPHANS]),
         (without("solution-two"), [WRONG_ORDER, ORPHANS]),
-        (tagged("exercise-two"), ["has 1 exercises; 2 at least", ORPHANS]),
+        (tagged("exercise-two"), ["needs at least 2 exercises, found 1", ORPHANS]),
         (
             source("task-two", "Fill it in."),
-            ["cell `exercise-two` must follow a text with **Exercise ...** that says what to do"],
+            ["cell `exercise-two` must follow a Markdown cell with **Exercise ...** and the instructions"],
         ),
         (
             # The text before it is now the solution of the previous exercise.
             without("task-two"),
-            ["cell `exercise-two` must follow a text with **Exercise ...** that says what to do"],
+            ["cell `exercise-two` must follow a Markdown cell with **Exercise ...** and the instructions"],
         ),
         (
             another_type("task-two", code),
-            ["cell `exercise-two` must follow a text with **Exercise ...** that says what to do"],
+            ["cell `exercise-two` must follow a Markdown cell with **Exercise ...** and the instructions"],
         ),
         (source("exercise-two", "two = 2"), ["cell `exercise-two` has no placeholder `...`"]),
         (source("check-two", "assert two == 2"), ["cell `check-two` does not call `check`"]),
@@ -245,11 +245,11 @@ def test_cells_need_unique_ids(course: Path) -> None:
 
 
 def test_a_file_without_a_number(course: Path) -> None:
-    expected = ["must be called by its number and title, such as 03-consumer-groups.ipynb"]
+    expected = ["the file name must be a number and a title, such as 03-consumer-groups.ipynb"]
     assert list(check.faults(write(course, lesson(), "Untitled.ipynb"))) == expected
 
 
-LAYOUT = "has outputs, needless metadata or another layout; run `python notebooks/check.py --strip`"
+LAYOUT = "has outputs, extra metadata or a non-standard layout; run `python notebooks/check.py --strip`"
 
 
 def was_run(notebook: NotebookNode) -> None:
@@ -320,7 +320,9 @@ def test_a_check_must_reject_the_placeholder(tmp_path: Path) -> None:
 def test_a_check_must_not_raise_on_the_placeholder(tmp_path: Path) -> None:
     notebook = lesson()
     cell(notebook, "check-two").source = 'check("it is two", two + 0 == 2, "one more")'
-    with pytest.raises(check.Broken, match=r"^cell `check-two` broke on the unsolved exercise: ") as error:
+    with pytest.raises(
+        check.Broken, match=r"^cell `check-two` raised an unexpected error for the unsolved exercise: "
+    ) as error:
         run(notebook, tmp_path)
     assert "TypeError: unsupported operand" in str(error.value)
     assert "\x1b" not in str(error.value)
@@ -332,7 +334,7 @@ def test_a_check_must_not_raise_on_none(tmp_path: Path) -> None:
     cell(notebook, "check-two").source = 'check("it is two", two() is not ... and two() + 0 == 2, "one more")'
     cell(notebook, "solution-two").source = solved("def two():\n    return one + 1")
     cell(notebook, "sum").source = "assert one + two() == 3"
-    with pytest.raises(check.Broken, match=r"^cell `check-two` broke on results that are None: "):
+    with pytest.raises(check.Broken, match=r"^cell `check-two` raised an unexpected error for results that are None: "):
         run(notebook, tmp_path)
 
 
@@ -360,13 +362,13 @@ def test_a_placeholder_that_does_not_run(tmp_path: Path) -> None:
 def test_a_cell_that_does_not_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(check, "CELL_SECONDS_MAX", 1)
     notebook = new_notebook(cells=[code("forever", "while True: pass")])
-    with pytest.raises(check.Broken, match=r"^cell `forever` did not end: "):
+    with pytest.raises(check.Broken, match=r"^cell `forever` did not finish: "):
         run(notebook, tmp_path)
 
 
 def test_a_kernel_that_dies(tmp_path: Path) -> None:
     notebook = new_notebook(cells=[code("end", "import os\n\nos._exit(3)")])
-    with pytest.raises(check.Broken, match=r"^cell `end` did not end: .*[Kk]ernel died"):
+    with pytest.raises(check.Broken, match=r"^cell `end` did not finish: .*[Kk]ernel died"):
         run(notebook, tmp_path)
 
 
@@ -424,7 +426,7 @@ def test_notebooks_that_run_and_one_that_fails(course: Path, tmp_path: Path) -> 
     assert outcomes(done.stdout) == [
         ("01-numbers.ipynb", "2 exercises"),
         ("02-failing.ipynb", "FAILED"),
-        ("03-looking.ipynb", "2 exercises, no Apache Kafka here: against Headwater"),
+        ("03-looking.ipynb", "2 exercises, against Headwater (Apache Kafka is not available)"),
     ]
     assert done.returncode == 1
     first, *rest = done.stderr.splitlines()
