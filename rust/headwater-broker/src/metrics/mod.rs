@@ -30,7 +30,7 @@ pub struct Metrics {
     pub(crate) bytes_in: Counter,
     pub(crate) bytes_out: Counter,
     pub(crate) sendfile_bytes: Counter,
-    pub(crate) lent_bytes: Counter,
+    pub(crate) direct_read_bytes: Counter,
     pub(crate) request_memory_waits: Counter,
     pub(crate) connection_limit_waits: Counter,
     pub(crate) produced_bytes: Counter,
@@ -62,7 +62,7 @@ impl Metrics {
             bytes_in: Counter::default(),
             bytes_out: Counter::default(),
             sendfile_bytes: Counter::default(),
-            lent_bytes: Counter::default(),
+            direct_read_bytes: Counter::default(),
             request_memory_waits: Counter::default(),
             connection_limit_waits: Counter::default(),
             produced_bytes: Counter::default(),
@@ -95,9 +95,9 @@ impl Metrics {
             ("bytes_out", "Bytes of responses, including sendfile and local reads", &metrics.bytes_out),
             ("sendfile_bytes", "Bytes sent from segment files by sendfile", &metrics.sendfile_bytes),
             (
-                "lent_bytes",
+                "direct_read_bytes",
                 "Bytes of segment files that clients on this machine read directly",
-                &metrics.lent_bytes,
+                &metrics.direct_read_bytes,
             ),
             (
                 "request_memory_waits",
@@ -151,8 +151,8 @@ impl Metrics {
     }
 
     /// Returns the number of bytes that clients on this machine read directly from segment files.
-    pub fn lent_bytes(&self) -> u64 {
-        self.lent_bytes.get()
+    pub fn direct_read_bytes(&self) -> u64 {
+        self.direct_read_bytes.get()
     }
 
     /// Returns the number of fsync calls for segment files, as of the last call of `BrokerHandle::metrics`.

@@ -1,9 +1,9 @@
-//! The transport for clients on the same machine. Large ranges of segment files are lent: the client receives a file
-//! descriptor and reads the range itself. Everything else is written to the socket. The format is described in
-//! [`headwater_protocol::local_response`].
+//! The transport for clients on the same machine. Large ranges of segment files use direct reads: the broker passes a
+//! file descriptor, and the client reads the range itself. Everything else is written to the socket. The format is
+//! described in [`headwater_protocol::local_response`].
 //!
 //! Replies contain the same ranges as over TCP, because the handler has already decided what the client may read. A
-//! lent range stays readable after its segment is deleted, and occupies disk space until the client closes the
+//! passed range stays readable after its segment is deleted, and occupies disk space until the client closes the
 //! descriptor.
 
 use std::collections::VecDeque;
@@ -22,9 +22,9 @@ use crate::metrics::Metrics;
 use crate::reply::{Chunk, FileRange, length_prefix};
 
 /// Smaller ranges are written, because passing a descriptor is not faster.
-const LENT_BYTES_MIN: usize = 32 * 1024;
+const DIRECT_READ_BYTES_MIN: usize = 32 * 1024;
 
-/// Pending bytes are flushed at this size. A range that is not lent is read in pieces of this size.
+/// Pending bytes are flushed at this size. A range that is not passed is read in pieces of this size.
 const PENDING_BYTES_MAX: usize = 256 * 1024;
 
 /// A connection of a client on the same machine.
@@ -63,20 +63,20 @@ impl<E: Env> LocalTransport<E> {
     }
 
     /// Passes a range as a file descriptor. Returns false if the system rejects the descriptor; nothing was sent then.
-    async fn lend(&mut self, file: &ReadOnlyFile, range: &FileRange<E>) -> io::Result<bool> {
+    async fn pass_descriptor(&mut self, file: &ReadOnlyFile, range: &FileRange<E>) -> io::Result<bool> {
         self.flush().await?;
         let mut part = part(FILE_RANGE_PART, range.length)?;
         part.put_u64(range.position);
         let sent = match self.limits.written(self.stream.send_with_file(&part, file)).await {
             Ok(sent) => sent,
             Err(error) if is_refusal(&error) => {
-                tracing::debug!(%error, "cannot lend a segment file");
+                tracing::debug!(%error, "cannot pass a segment file descriptor");
                 return Ok(false);
             }
             Err(error) => return Err(error),
         };
         self.limits.written(self.stream.write_all(&part[sent..])).await?;
-        self.metrics.lent_bytes.inc_by(range.length as u64);
+        self.metrics.direct_read_bytes.inc_by(range.length as u64);
         self.metrics.bytes_out.inc_by((part.len() + range.length) as u64);
         Ok(true)
     }
@@ -121,11 +121,11 @@ impl<E: Env> Transport<E> for LocalTransport<E> {
                 match chunk {
                     Chunk::Bytes(bytes) => self.write(bytes).await?,
                     Chunk::File(range) => {
-                        let is_lent = match to_lend(&range) {
-                            Some(file) => self.lend(&file, &range).await?,
+                        let is_passed = match file_to_pass(&range) {
+                            Some(file) => self.pass_descriptor(&file, &range).await?,
                             None => false,
                         };
-                        if !is_lent {
+                        if !is_passed {
                             self.copy(range).await?;
                         }
                     }
@@ -137,13 +137,13 @@ impl<E: Env> Transport<E> for LocalTransport<E> {
     }
 }
 
-/// Reopens the file of a range read-only, if the range is large enough to be lent. Returns `None` if that fails.
-fn to_lend<E: Env>(range: &FileRange<E>) -> Option<ReadOnlyFile> {
-    if range.length < LENT_BYTES_MIN {
+/// Reopens the file of a range read-only, if the range is large enough to be passed. Returns `None` if that fails.
+fn file_to_pass<E: Env>(range: &FileRange<E>) -> Option<ReadOnlyFile> {
+    if range.length < DIRECT_READ_BYTES_MIN {
         return None;
     }
     let opened = ReadOnlyFile::of(range.file.raw_fd()?);
-    opened.inspect_err(|error| tracing::debug!(%error, "cannot lend a segment file")).ok()
+    opened.inspect_err(|error| tracing::debug!(%error, "cannot pass a segment file descriptor")).ok()
 }
 
 /// Returns whether only the descriptor was rejected and the connection still works: too many descriptors are in flight
@@ -193,7 +193,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_does_not_read_uses_bounded_memory() {
-        const SMALL: usize = LENT_BYTES_MIN - 1;
+        const SMALL: usize = DIRECT_READ_BYTES_MIN - 1;
         let directory = tempfile::tempdir().unwrap();
         let (mut transport, _far) = connected("slow").await;
         let small = range(&directory, SMALL);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_range_that_is_not_lent_is_written_in_pieces() {
+    async fn a_range_that_is_not_passed_is_written_in_pieces() {
         let length = 3 * PENDING_BYTES_MAX + 1000;
         let directory = tempfile::tempdir().unwrap();
         let (mut transport, mut far) = connected("pieces").await;

@@ -60,14 +60,14 @@ async fn consumers_on_the_same_machine_read_segment_files_directly() {
     let metrics = server.broker.metrics();
 
     assert!(read(&consumer(&server, &[]), values.len()).await == values);
-    let lent = metrics.lent_bytes();
-    assert!(lent > 1_600_000, "{lent}");
+    let direct_bytes = metrics.direct_read_bytes();
+    assert!(direct_bytes > 1_600_000, "{direct_bytes}");
     assert_eq!(metrics.sendfile_bytes(), 0);
 
     let over_tcp = consumer(&server, &[("headwater.local.reads", "false")]);
     assert!(read(&over_tcp, values.len()).await == values);
-    assert_eq!(metrics.lent_bytes(), lent);
-    wait_until_sent(&server, lent).await;
+    assert_eq!(metrics.direct_read_bytes(), direct_bytes);
+    wait_until_sent(&server, direct_bytes).await;
 }
 
 /// Waits until the broker has counted `bytes` as sent. The consumer may receive the last ones earlier.
@@ -85,13 +85,13 @@ async fn without_local_reads_the_broker_uses_sendfile() {
     let server = Server::with(&[("headwater.local.reads.enable", "false")]).await;
     let values = fill(&server).await;
     assert!(read(&consumer(&server, &[]), values.len()).await == values);
-    assert_eq!(server.broker.metrics().lent_bytes(), 0);
+    assert_eq!(server.broker.metrics().direct_read_bytes(), 0);
     wait_until_sent(&server, 1_600_001).await;
 }
 
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lent_range_is_readable_after_its_segment_is_deleted() {
+async fn a_passed_range_is_readable_after_its_segment_is_deleted() {
     use headwater_protocol::messages::delete_records::{
         DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
     };

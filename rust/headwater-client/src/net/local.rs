@@ -39,10 +39,10 @@ impl LocalReader {
 
     /// Returns the next frame, or `None` if the peer closed the connection between frames.
     pub(super) async fn frame(&mut self) -> io::Result<Option<Bytes>> {
-        if self.ahead.is_empty() && self.more().await? == 0 {
+        if self.ahead.is_empty() && self.receive_more().await? == 0 {
             return Ok(None);
         }
-        let length = frame_length(self.array().await?, self.bytes_max)?;
+        let length = frame_length(self.read_array().await?, self.bytes_max)?;
         if length < LARGE_BYTES {
             return self.collect(length, Vec::with_capacity(length)).await.map(|frame| Some(frame.into()));
         }
@@ -53,28 +53,32 @@ impl LocalReader {
 
     async fn collect(&mut self, length: usize, mut frame: Vec<u8>) -> io::Result<Vec<u8>> {
         while frame.len() < length {
-            let [kind] = self.array().await?;
-            let part = u32::from_be_bytes(self.array().await?) as usize;
+            let [kind] = self.read_array().await?;
+            let part = u32::from_be_bytes(self.read_array().await?) as usize;
             if part > length - frame.len() {
-                return Err(broken("a part extends beyond the end of the response"));
+                return Err(invalid_data("a part extends beyond the end of the response"));
             }
             match kind {
-                BYTES_PART => self.written(part, &mut frame).await?,
+                BYTES_PART => self.read_bytes_part(part, &mut frame).await?,
                 FILE_RANGE_PART => {
-                    let position = u64::from_be_bytes(self.array().await?);
-                    let file =
-                        self.files.pop_front().ok_or_else(|| broken("a part arrived without its file"))?;
+                    let position = u64::from_be_bytes(self.read_array().await?);
+                    let file = self
+                        .files
+                        .pop_front()
+                        .ok_or_else(|| invalid_data("a part arrived without its file"))?;
                     frame.reserve_exact(part);
                     let read = file.read(&mut frame, position, part).await;
-                    read.map_err(|error| broken(&format!("cannot read a lent file range: {error}")))?;
+                    read.map_err(|error| {
+                        invalid_data(&format!("cannot read from a file that the broker passed: {error}"))
+                    })?;
                 }
-                _ => return Err(broken("a part has an unknown kind")),
+                _ => return Err(invalid_data("a part has an unknown kind")),
             }
         }
         Ok(frame)
     }
 
-    async fn written(&mut self, length: usize, frame: &mut Vec<u8>) -> io::Result<()> {
+    async fn read_bytes_part(&mut self, length: usize, frame: &mut Vec<u8>) -> io::Result<()> {
         let mut left = length;
         while left > 0 {
             if self.ahead.is_empty() {
@@ -92,7 +96,7 @@ impl LocalReader {
         Ok(())
     }
 
-    async fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+    async fn read_array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         loop {
             if let Some(bytes) = self.ahead.first_chunk::<N>().copied() {
                 self.ahead.advance(N);
@@ -103,23 +107,23 @@ impl LocalReader {
     }
 
     async fn expect_more(&mut self) -> io::Result<()> {
-        match self.more().await? {
+        match self.receive_more().await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
         }
     }
 
-    async fn more(&mut self) -> io::Result<usize> {
+    async fn receive_more(&mut self) -> io::Result<usize> {
         let count = self.stream.receive(&mut self.scratch, &mut self.files).await?;
         if self.files.len() > FILES_MAX {
-            return Err(broken("too many files that no part uses"));
+            return Err(invalid_data("too many files that no part uses"));
         }
         self.ahead.extend_from_slice(&self.scratch[..count]);
         Ok(count)
     }
 }
 
-fn broken(text: &str) -> io::Error {
+fn invalid_data(text: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text)
 }
 
@@ -146,11 +150,11 @@ mod tests {
         (0..length).map(|index| (index * 31 + index / 255) as u8).collect()
     }
 
-    fn written(bytes: &[u8]) -> Vec<u8> {
+    fn bytes_part(bytes: &[u8]) -> Vec<u8> {
         [&[BYTES_PART][..], &(bytes.len() as u32).to_be_bytes(), bytes].concat()
     }
 
-    fn lent(position: u64, length: usize) -> Vec<u8> {
+    fn file_range_part(position: u64, length: usize) -> Vec<u8> {
         [&[FILE_RANGE_PART][..], &(length as u32).to_be_bytes(), &position.to_be_bytes()].concat()
     }
 
@@ -170,16 +174,16 @@ mod tests {
         let sending = async {
             let file = file(20_000_000);
             far.write_all(&(9_500_010_u32).to_be_bytes()).await.unwrap();
-            far.write_all(&written(b"head")).await.unwrap();
+            far.write_all(&bytes_part(b"head")).await.unwrap();
             for (position, length) in [(7, 500_000_usize), (1_000_000, 9_000_000)] {
-                let part = lent(position, length);
+                let part = file_range_part(position, length);
                 let sent = far.send_with_file(&part, &file).await.unwrap();
                 far.write_all(&part[sent..]).await.unwrap();
             }
-            far.write_all(&written(b"tail  ")).await.unwrap();
-            far.write_all(&[&5_u32.to_be_bytes()[..], &written(b"small")].concat()).await.unwrap();
+            far.write_all(&bytes_part(b"tail  ")).await.unwrap();
+            far.write_all(&[&5_u32.to_be_bytes()[..], &bytes_part(b"small")].concat()).await.unwrap();
             far.write_all(&0_u32.to_be_bytes()).await.unwrap();
-            far.write_all(&[&300_000_u32.to_be_bytes()[..], &written(&plain)].concat()).await.unwrap();
+            far.write_all(&[&300_000_u32.to_be_bytes()[..], &bytes_part(&plain)].concat()).await.unwrap();
             drop(far);
         };
         let receiving = async {
@@ -199,10 +203,10 @@ mod tests {
         let frame = |length: u32, parts: &[u8]| [&length.to_be_bytes()[..], parts].concat();
         let cases = [
             ("larger than allowed", frame(BYTES_MAX as u32 + 1, &[]), "exceeds"),
-            ("a part too long", frame(3, &written(b"four")), "beyond the end"),
-            ("no file", frame(3, &lent(0, 3)), "without its file"),
+            ("a part too long", frame(3, &bytes_part(b"four")), "beyond the end"),
+            ("no file", frame(3, &file_range_part(0, 3)), "without its file"),
             ("unknown kind", frame(3, &[7, 0, 0, 0, 3]), "unknown kind"),
-            ("cut in a part", frame(8, &written(b"four")), "end of file"),
+            ("cut in a part", frame(8, &bytes_part(b"four")), "end of file"),
             ("cut in a length", vec![0, 0], "end of file"),
         ];
         for (case, bytes, error) in cases {
@@ -213,7 +217,7 @@ mod tests {
             assert!(found.contains(error), "{case}: {found}");
         }
         let (far, mut reader) = connected("hostile").await;
-        far.send_with_file(&frame(3000, &lent(0, 3000)), &file(2000)).await.unwrap();
+        far.send_with_file(&frame(3000, &file_range_part(0, 3000)), &file(2000)).await.unwrap();
         let error = reader.frame().await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData, "a file too short: {error}");
     }

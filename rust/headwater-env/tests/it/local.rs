@@ -28,7 +28,7 @@ fn file(directory: &tempfile::TempDir, content: &[u8]) -> RealFile {
     file
 }
 
-fn lent(file: &RealFile) -> ReadOnlyFile {
+fn read_only(file: &RealFile) -> ReadOnlyFile {
     ReadOnlyFile::of(file.raw_fd().unwrap()).unwrap()
 }
 
@@ -62,8 +62,8 @@ async fn files_and_bytes_arrive_in_order() {
     let file = file(&directory, &content);
     let (mut sender, receiver) = connected("order").await;
     sender.write_all(b"before").await.unwrap();
-    assert_eq!(sender.send_with_file(b"first", &lent(&file)).await.unwrap(), 5);
-    assert_eq!(sender.send_with_file(b"second", &lent(&file)).await.unwrap(), 6);
+    assert_eq!(sender.send_with_file(b"first", &read_only(&file)).await.unwrap(), 5);
+    assert_eq!(sender.send_with_file(b"second", &read_only(&file)).await.unwrap(), 6);
     sender.write_all(b"after").await.unwrap();
     drop(sender);
     let (bytes, files) = receive_all(&receiver).await;
@@ -80,7 +80,7 @@ async fn files_and_bytes_arrive_in_order() {
 #[tokio::test]
 async fn invalid_ranges_are_errors() {
     let directory = tempfile::tempdir().unwrap();
-    let file = lent(&file(&directory, b"0123456789"));
+    let file = read_only(&file(&directory, b"0123456789"));
     let mut room = Vec::with_capacity(100);
     let capacity = room.capacity();
     assert_eq!(file.read(&mut room, 5, 6).await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
@@ -94,7 +94,7 @@ async fn received_files_are_read_only() {
     let directory = tempfile::tempdir().unwrap();
     let file = file(&directory, b"as it was");
     let (sender, receiver) = connected("readonly").await;
-    sender.send_with_file(b"x", &lent(&file)).await.unwrap();
+    sender.send_with_file(b"x", &read_only(&file)).await.unwrap();
     drop(sender);
     let (_, files) = receive_all(&receiver).await;
     let opened = descriptors_of(&directory.path().join("file"));
@@ -125,7 +125,7 @@ async fn a_reader_that_ignores_files_receives_all_bytes() {
     let file = file(&directory, b"content");
     let (sender, mut receiver) = connected("unexpected").await;
     for bytes in [b"one", b"two", b"tri"] {
-        sender.send_with_file(bytes, &lent(&file)).await.unwrap();
+        sender.send_with_file(bytes, &read_only(&file)).await.unwrap();
     }
     let mut bytes = [0; 9];
     let reading = receiver.read_exact(&mut bytes);
@@ -136,7 +136,7 @@ async fn a_reader_that_ignores_files_receives_all_bytes() {
 #[tokio::test]
 async fn a_forked_child_closes_listeners_streams_and_files() {
     let directory = tempfile::tempdir().unwrap();
-    let file = lent(&file(&directory, b"content"));
+    let file = read_only(&file(&directory, b"content"));
     let opened = descriptors_of(&directory.path().join("file"));
     assert_eq!(opened.len(), 1);
     let listener = listen_local(&name("fork")).unwrap();
