@@ -110,7 +110,7 @@ pub(crate) struct Order {
     /// Whether this request holds back the next one.
     held: Arc<AtomicBool>,
     /// The number of requests of the connection that hold back readers. Shared by all its requests.
-    unreadable: Arc<AtomicUsize>,
+    reader_holds: Arc<AtomicUsize>,
 }
 
 /// Prevents the connection's next request from starting until it is dropped.
@@ -124,7 +124,7 @@ pub(crate) struct ReaderHold(Order);
 impl Order {
     /// Returns the `Order` of the connection's next request.
     pub(crate) fn next(&self) -> Order {
-        Order { held: Arc::default(), unreadable: self.unreadable.clone() }
+        Order { held: Arc::default(), reader_holds: self.reader_holds.clone() }
     }
 
     /// Prevents the next request from starting.
@@ -141,13 +141,13 @@ impl Order {
     /// Prevents requests that may read records from starting. Used for writes with acks=0: they have no response, so
     /// the client cannot know when its records become readable.
     pub(crate) fn hold_readers(&self) -> ReaderHold {
-        self.unreadable.fetch_add(1, Ordering::Relaxed);
+        self.reader_holds.fetch_add(1, Ordering::Relaxed);
         ReaderHold(self.clone())
     }
 
     /// Returns whether only Produce requests may start.
     pub(crate) fn holds_readers(&self) -> bool {
-        self.unreadable.load(Ordering::Relaxed) > 0
+        self.reader_holds.load(Ordering::Relaxed) > 0
     }
 }
 
@@ -159,6 +159,6 @@ impl Drop for Hold {
 
 impl Drop for ReaderHold {
     fn drop(&mut self) {
-        self.0.unreadable.fetch_sub(1, Ordering::Relaxed);
+        self.0.reader_holds.fetch_sub(1, Ordering::Relaxed);
     }
 }

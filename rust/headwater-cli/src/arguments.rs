@@ -55,12 +55,12 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     Start(commands::start::Start),
     #[command(flatten)]
-    Other(Other),
+    Tool(ToolCommand),
 }
 
 /// The commands that need no preparation before the runtime starts.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Other {
+pub(crate) enum ToolCommand {
     Topic(commands::topic::Topic),
     Group(commands::group::Group),
     Cluster(commands::cluster::Cluster),

@@ -14,11 +14,11 @@ pub(crate) fn argument(text: &str) -> Result<Unescaped, String> {
 pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
-    while let Some(place) = rest.find('\\') {
-        bytes.extend_from_slice(&rest.as_bytes()[..place]);
-        let (byte, length) = escape(&rest[place + 1..])?;
+    while let Some(index) = rest.find('\\') {
+        bytes.extend_from_slice(&rest.as_bytes()[..index]);
+        let (byte, length) = escape(&rest[index + 1..])?;
         bytes.push(byte);
-        rest = &rest[place + 1 + length..];
+        rest = &rest[index + 1 + length..];
     }
     bytes.extend_from_slice(rest.as_bytes());
     Ok(bytes)

@@ -32,9 +32,9 @@ fn is_continued(line: &str) -> bool {
 
 fn split(entry: &str) -> (&str, &str) {
     let mut escaped = false;
-    let end = entry.find(|letter: char| {
-        let found = !escaped && (letter == '=' || letter == ':' || letter.is_whitespace());
-        escaped = letter == '\\' && !escaped;
+    let end = entry.find(|character: char| {
+        let found = !escaped && (character == '=' || character == ':' || character.is_whitespace());
+        escaped = character == '\\' && !escaped;
         found
     });
     let Some(end) = end else { return (entry, "") };
@@ -45,13 +45,13 @@ fn split(entry: &str) -> (&str, &str) {
 fn unescape(text: &str) -> Result<String, String> {
     let mut plain = String::with_capacity(text.len());
     let mut rest = text;
-    while let Some(place) = rest.find('\\') {
-        plain.push_str(&rest[..place]);
-        rest = &rest[place + 1..];
-        let mut letters = rest.chars();
-        let Some(letter) = letters.next() else { break };
-        rest = letters.as_str();
-        plain.push(match letter {
+    while let Some(index) = rest.find('\\') {
+        plain.push_str(&rest[..index]);
+        rest = &rest[index + 1..];
+        let mut characters = rest.chars();
+        let Some(character) = characters.next() else { break };
+        rest = characters.as_str();
+        plain.push(match character {
             't' => '\t',
             'n' => '\n',
             'r' => '\r',

@@ -127,7 +127,7 @@ fn log_to_stderr(arguments: &Arguments) {
     let level = arguments.log.as_deref().unwrap_or(match arguments.command {
         // openraft logs a warning for the first election of a single node.
         Command::Start(_) => "info,openraft=error",
-        Command::Other(_) => "warn",
+        Command::Tool(_) => "warn",
     });
     let filter = EnvFilter::builder().parse(level).unwrap_or_else(|error| {
         crate::failure::print_to_stderr(&format!(

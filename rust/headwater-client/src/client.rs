@@ -402,11 +402,11 @@ impl Client {
         let start = |(target, address): (Target, Address)| async move {
             attempt(pool.get(target, lane, &address).await?).await
         };
-        let without = ClientError::Unreachable {
+        let no_broker = ClientError::Unreachable {
             node: "the cluster".into(),
             reason: "no broker runs in this process".into(),
         };
-        let outcome = first_success(self.candidates(lane), LATE_AFTER, without, start).await;
+        let outcome = first_success(self.candidates(lane), LATE_AFTER, no_broker, start).await;
         self.inner.connect_error.store(outcome.as_ref().err().cloned().map(Arc::new));
         outcome
     }

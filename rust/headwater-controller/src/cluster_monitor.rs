@@ -210,17 +210,17 @@ impl<E: Env> ClusterMonitor<E> {
 
     async fn work(&self) {
         loop {
-            let lead = self.quorum.lead();
-            if let QuorumLeader::Here { term } = lead
+            let leader = self.quorum.leader();
+            if let QuorumLeader::Here { term } = leader
                 && self.quorum.image_of_leader(term).await.is_ok()
             {
                 tokio::select! {
                     biased;
-                    () = self.quorum.lead_changed(&lead) => {}
+                    () = self.quorum.leader_changed(&leader) => {}
                     () = self.monitor_cluster() => {}
                 }
             }
-            self.quorum.lead_changed(&lead).await;
+            self.quorum.leader_changed(&leader).await;
         }
     }
 

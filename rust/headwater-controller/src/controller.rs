@@ -258,7 +258,7 @@ impl<E: Env> Controller<E> {
     /// # Errors
     /// [`ProposeError::NoQuorum`] if no leader has answered.
     pub async fn describe_quorum(&self) -> Result<QuorumView, ProposeError> {
-        let view: Option<QuorumView> = match self.inner.quorum.lead() {
+        let view: Option<QuorumView> = match self.inner.quorum.leader() {
             QuorumLeader::Here { .. } => self.inner.quorum.view(),
             QuorumLeader::Unknown => None,
             QuorumLeader::At(peer) => {
@@ -278,7 +278,7 @@ impl<E: Env> Controller<E> {
 
     /// Returns the node id of the quorum's leader, if known.
     pub fn leader(&self) -> Option<i32> {
-        match self.inner.quorum.lead() {
+        match self.inner.quorum.leader() {
             QuorumLeader::Here { .. } => Some(self.inner.quorum.identity().node_id),
             QuorumLeader::At(peer) => Some(peer.node_id),
             QuorumLeader::Unknown => None,
@@ -342,7 +342,7 @@ impl<E: Env> Controller<E> {
         timeout: Duration,
     ) -> Result<i64, BrokerError> {
         let session = Session { node_id, epoch, metadata_index: self.image().index };
-        let reply = match self.inner.quorum.lead() {
+        let reply = match self.inner.quorum.leader() {
             QuorumLeader::Here { .. } => self.heard_from(session).await,
             QuorumLeader::Unknown => return Err(ProposeError::NoQuorum.into()),
             QuorumLeader::At(peer) => {
@@ -363,7 +363,7 @@ impl<E: Env> Controller<E> {
     }
 
     async fn heard_from(&self, session: Session) -> SessionReply {
-        if !matches!(self.inner.quorum.lead(), QuorumLeader::Here { .. }) {
+        if !matches!(self.inner.quorum.leader(), QuorumLeader::Here { .. }) {
             return SessionReply::NotLeader;
         }
         let image = self.image();

@@ -65,7 +65,7 @@ impl<E: Env> Decider<E> {
 
     /// Executes `first` and all other queued commands, and answers them when their entry is committed.
     async fn decide(&self, first: Submission, queue: &mut mpsc::Receiver<Submission>) {
-        let base = match self.quorum.lead() {
+        let base = match self.quorum.leader() {
             QuorumLeader::Here { term } => self.quorum.image_of_leader(term).await,
             QuorumLeader::At(peer) => Err(ProposeError::NotLeader { leader: Some(peer.node_id) }),
             QuorumLeader::Unknown => Err(ProposeError::NotLeader { leader: None }),

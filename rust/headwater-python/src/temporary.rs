@@ -47,10 +47,10 @@ impl Temporary {
     }
 
     fn remove_leftovers(&self) {
-        let Some(place) = self.directory.parent() else { return };
-        let Ok(entries) = RealDisk.read_dir(place) else { return };
+        let Some(parent) = self.directory.parent() else { return };
+        let Ok(entries) = RealDisk.read_dir(parent) else { return };
         for entry in entries.into_iter().filter(|entry| entry.is_dir && entry.name.starts_with(PREFIX)) {
-            let left = place.join(&entry.name);
+            let left = parent.join(&entry.name);
             let taken = self.directory.join(entry.name + DELETED);
             match take(&left, &taken) {
                 Ok(true) => {

@@ -36,11 +36,11 @@ pub fn set_max_timestamp(batch: &mut [u8], timestamp_type: TimestampType, max_ti
         TimestampType::CreateTime => before & !TIMESTAMP_TYPE_BIT,
         TimestampType::LogAppendTime => before | TIMESTAMP_TYPE_BIT,
     };
-    let place = MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8;
-    if after == before && batch[place.clone()] == max_timestamp.to_be_bytes() {
+    let range = MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8;
+    if after == before && batch[range.clone()] == max_timestamp.to_be_bytes() {
         return;
     }
-    batch[place].copy_from_slice(&max_timestamp.to_be_bytes());
+    batch[range].copy_from_slice(&max_timestamp.to_be_bytes());
     batch[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&after.to_be_bytes());
     update_crc(batch);
 }

@@ -50,7 +50,7 @@ impl Recycler {
             (capacity..=wanted.saturating_mul(CAPACITY_FACTOR_MAX)).contains(&buffer.capacity())
         };
         let mut free = self.pool.free();
-        let used = free.iter().rposition(fits).and_then(|place| free.remove(place));
+        let used = free.iter().rposition(fits).and_then(|index| free.remove(index));
         drop(free);
         used.unwrap_or_else(|| Vec::with_capacity(wanted))
     }

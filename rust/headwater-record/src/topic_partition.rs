@@ -21,7 +21,7 @@ impl TopicPartition {
     /// Parses a folder name such as `my-topic-3`; `None` if there is no number after the last hyphen.
     pub fn from_folder_name(name: &str) -> Option<TopicPartition> {
         let (topic, number) = name.rsplit_once('-')?;
-        let plain = !number.is_empty() && number.bytes().all(|letter| letter.is_ascii_digit());
+        let plain = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
         let partition = if plain { number.parse().ok()? } else { return None };
         (!topic.is_empty()).then(|| TopicPartition::new(topic, partition))
     }

@@ -68,13 +68,13 @@ impl fmt::Display for Uuid {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = [0u8; TEXT_LENGTH];
         let bits = u128::from_be_bytes(self.0);
-        for (index, letter) in text.iter_mut().enumerate() {
+        for (index, byte) in text.iter_mut().enumerate() {
             // 22 characters encode 132 bits: the last one has the two lowest bits and four zeros.
             let sextet = match index {
                 21 => (bits & 0x03) << 4,
                 _ => bits >> (122 - 6 * index),
             };
-            *letter = ALPHABET[(sextet & 0x3f) as usize];
+            *byte = ALPHABET[(sextet & 0x3f) as usize];
         }
         formatter.pad(std::str::from_utf8(&text).unwrap_or_default())
     }
@@ -94,11 +94,11 @@ impl FromStr for Uuid {
             return Err(ParseUuidError { length: text.len() });
         }
         let mut bits = 0u128;
-        for (index, letter) in text.bytes().enumerate() {
-            let sextet = match letter {
-                b'A'..=b'Z' => letter - b'A',
-                b'a'..=b'z' => letter - b'a' + 26,
-                b'0'..=b'9' => letter - b'0' + 52,
+        for (index, byte) in text.bytes().enumerate() {
+            let sextet = match byte {
+                b'A'..=b'Z' => byte - b'A',
+                b'a'..=b'z' => byte - b'a' + 26,
+                b'0'..=b'9' => byte - b'0' + 52,
                 b'-' => 62,
                 b'_' => 63,
                 _ => return Err(ParseUuidError { length: text.len() }),

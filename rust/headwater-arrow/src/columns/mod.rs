@@ -220,7 +220,7 @@ impl Columns {
             None => typed.decode(values.as_binary_view()),
         };
         decoded.map(Some).map_err(|BadValue { row, reason }| {
-            let (topic, partition) = place_of(runs, row);
+            let (topic, partition) = topic_partition_of(runs, row);
             let offset = offsets.values().get(row).copied().unwrap_or(-1);
             DecodeError::BadValue { topic, partition, offset, reason }
         })
@@ -228,7 +228,7 @@ impl Columns {
 }
 
 /// Returns the topic and partition of a row.
-fn place_of(runs: &[Run], row: usize) -> (Arc<str>, i32) {
+fn topic_partition_of(runs: &[Run], row: usize) -> (Arc<str>, i32) {
     let mut end = 0;
     for run in runs {
         end += run.rows;

@@ -71,14 +71,14 @@ const BYTES: &str = "a string or binary type";
 impl Plan {
     pub(super) fn new(schema: &Schema, columns: &SendColumns) -> Result<Self, PlanError> {
         let of = |role, name: &Option<String>, fits: fn(&DataType) -> bool, expected| {
-            name.as_ref().map(|name| place(schema, role, name, fits, expected)).transpose()
+            name.as_ref().map(|name| find_column(schema, role, name, fits, expected)).transpose()
         };
         let topic = match columns.topic {
             Some(_) => None,
             None if schema.index_of("topic").is_err() => {
                 return Err(PlanError::NoTopic { present: names(schema) });
             }
-            None => Some(place(schema, "topic", "topic", is_text, "a string type")?),
+            None => Some(find_column(schema, "topic", "topic", is_text, "a string type")?),
         };
         let key = of("key", &columns.key, is_bytes, BYTES)?;
         let headers = "list<struct<key: string, value: binary>> or map<string, binary>";
@@ -99,11 +99,11 @@ impl Plan {
     /// Returns the column readers for one batch.
     pub(super) fn readers<'a>(&'a self, batch: &RecordBatch) -> Result<Readers<'a>, ArrowError> {
         fn of<T>(
-            place: &Option<SourceColumn>,
+            column: &Option<SourceColumn>,
             batch: &RecordBatch,
             new: fn(&ArrayRef) -> Result<T, ArrowError>,
         ) -> Result<Option<(T, String)>, ArrowError> {
-            place.as_ref().map(|at| Ok((new(batch.column(at.index))?, at.name.clone()))).transpose()
+            column.as_ref().map(|at| Ok((new(batch.column(at.index))?, at.name.clone()))).transpose()
         }
         let headers = of(&self.headers, batch, HeadersColumn::new)?;
         Ok(Readers {
@@ -144,7 +144,7 @@ fn value_plan(
         json.check(field).map_err(|reason| PlanError::NoJson { column: field.name().clone(), reason })
     };
     if let Some(name) = &columns.value {
-        let at = place(schema, "value", name, |_| true, "")?;
+        let at = find_column(schema, "value", name, |_| true, "")?;
         let field = &schema.fields()[at.index];
         if columns.value_format == ValueFormat::ByType && is_bytes(field.data_type()) {
             return Ok(ValuePlan::Bytes(at));
@@ -159,7 +159,7 @@ fn value_plan(
     }
     let fields: Vec<FieldRef> = indices.iter().map(|index| Arc::clone(&schema.fields()[*index])).collect();
     for field in &fields {
-        place(schema, "value", field.name(), |_| true, "")?;
+        find_column(schema, "value", field.name(), |_| true, "")?;
         check(field)?;
     }
     Ok(ValuePlan::Object(indices, Arc::new(Field::new_struct("", fields, false))))
@@ -171,7 +171,7 @@ fn is_unnamed_index(schema: &Schema, field: &Field) -> bool {
     schema.metadata().contains_key("pandas") && level.is_some_and(|level| level.parse::<usize>().is_ok())
 }
 
-fn place(
+fn find_column(
     schema: &Schema,
     role: &'static str,
     name: &str,

@@ -190,9 +190,9 @@ impl Shared {
     /// Returns the partition, starting at `offset`, and those announced after it.
     fn from(&self, partition: &TopicPartition, offset: i64) -> Vec<(TopicPartition, Range<i64>)> {
         let announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = announced.iter().position(|(name, range)| name == partition && range.contains(&offset));
-        let Some(place) = place else { return vec![(partition.clone(), offset..i64::MAX)] };
-        let mut wanted: Vec<_> = announced[place..].iter().take(FETCHED_AT_ONCE).cloned().collect();
+        let index = announced.iter().position(|(name, range)| name == partition && range.contains(&offset));
+        let Some(index) = index else { return vec![(partition.clone(), offset..i64::MAX)] };
+        let mut wanted: Vec<_> = announced[index..].iter().take(FETCHED_AT_ONCE).cloned().collect();
         wanted[0].1.start = offset;
         wanted
     }

@@ -323,8 +323,8 @@ fn make_room(entries: &mut HashMap<i32, Entry>, size: usize, is_follower: bool, 
             true => old(entry.created_ms) && entry.size < size,
             false => is_follower,
         };
-        let settled = entries.iter().filter(|(_, entry)| is_less_important(entry));
-        settled.min_by_key(|(id, entry)| (entry.is_follower, entry.size, **id)).map(|(id, _)| *id)
+        let evictable = entries.iter().filter(|(_, entry)| is_less_important(entry));
+        evictable.min_by_key(|(id, entry)| (entry.is_follower, entry.size, **id)).map(|(id, _)| *id)
     });
     victim.is_some_and(|id| entries.remove(&id).is_some())
 }

@@ -91,7 +91,7 @@ pub(crate) async fn open_partitions<E: Env>(
     let mut reconciler = Reconciler { context, created, image: image.clone(), incomplete: BTreeSet::new() };
     let mut topics = Vec::new();
     for topic in image.topics.iter() {
-        topics.push(reconciler.fill(&image, topic, None, &mut logs).await);
+        topics.push(reconciler.build_entry(&image, topic, None, &mut logs).await);
     }
     reconciler.publish(topics).await;
     reconciler.context.partitions.set_applied(image.index);
@@ -157,7 +157,7 @@ impl<E: Env> Reconciler<E> {
         for change in image.topics.changed_since(&self.image.topics) {
             match change {
                 (Some(old), None) => drop(topics.insert(old.id)),
-                (_, Some(new)) if self.has_other_replicas(&table, new) => drop(topics.insert(new.id)),
+                (_, Some(new)) if self.assignment_changed(&table, new) => drop(topics.insert(new.id)),
                 _ => {}
             }
         }
@@ -171,7 +171,7 @@ impl<E: Env> Reconciler<E> {
     }
 
     /// Returns whether a topic has partitions missing from the table, or replicas that moved to or from this broker.
-    fn has_other_replicas(&self, table: &PartitionTable<E>, topic: &TopicImage) -> bool {
+    fn assignment_changed(&self, table: &PartitionTable<E>, topic: &TopicImage) -> bool {
         let Some(entry) = table.topic_by_id(topic.id) else { return true };
         let is_changed = |(slot, partition): (&Slot<E>, &Arc<PartitionImage>)| {
             matches!(slot, Slot::Elsewhere) == partition.replicas.contains(&self.context.cluster.node_id)
@@ -188,13 +188,13 @@ impl<E: Env> Reconciler<E> {
         topics: &BTreeSet<Uuid>,
     ) {
         let mut removed = self.leave_moved(image, table, topics).await;
-        let is_moved: BTreeSet<TopicPartition> =
+        let moved: BTreeSet<TopicPartition> =
             removed.iter().map(|partition| partition.id().clone()).collect();
         let kept = table.topics().filter_map(|entry| match image.topics.by_id(entry.id) {
             _ if !topics.contains(&entry.id) => Some(entry.clone()),
             Some(_) => {
                 let slots = entry.slots.iter().map(|slot| match slot {
-                    Slot::Online(partition) if is_moved.contains(partition.id()) => Slot::Elsewhere,
+                    Slot::Online(partition) if moved.contains(partition.id()) => Slot::Elsewhere,
                     slot => slot.clone(),
                 });
                 Some(Arc::new(TopicEntry { name: entry.name.clone(), id: entry.id, slots: slots.collect() }))
@@ -209,12 +209,13 @@ impl<E: Env> Reconciler<E> {
         let mut entries: Vec<_> =
             table.topics().filter(|entry| !topics.contains(&entry.id)).cloned().collect();
         for topic in topics.iter().filter_map(|id| image.topics.by_id(*id)) {
-            entries.push(self.fill(image, topic, table.topic_by_id(topic.id), &mut HashMap::new()).await);
+            entries
+                .push(self.build_entry(image, topic, table.topic_by_id(topic.id), &mut HashMap::new()).await);
         }
         self.publish(entries).await;
         let table = self.context.partitions.table();
-        let filled = topics.iter().filter_map(|id| table.topic_by_id(*id)).flat_map(|entry| entry.online());
-        self.context.replication.assign(&filled.collect::<Vec<_>>());
+        let online = topics.iter().filter_map(|id| table.topic_by_id(*id)).flat_map(|entry| entry.online());
+        self.context.replication.assign(&online.collect::<Vec<_>>());
     }
 
     /// Ends the roles of replicas of `topics` that have moved to other brokers, and returns them.
@@ -282,7 +283,7 @@ impl<E: Env> Reconciler<E> {
 
     /// Builds the table entry of a topic. Takes replicas from its old `entry` or from `logs`, and creates the missing
     /// ones.
-    async fn fill(
+    async fn build_entry(
         &self,
         image: &MetadataImage,
         topic: &TopicImage,
@@ -302,12 +303,12 @@ impl<E: Env> Reconciler<E> {
                 log: logs.remove(&TopicPartition::new(topic.name.clone(), index)),
             });
         }
-        let slots = requests.into_iter().map(|request| self.fill_slot(image, topic, &settings, request));
+        let slots = requests.into_iter().map(|request| self.build_slot(image, topic, &settings, request));
         let slots = stream::iter(slots).buffered(CREATIONS_AT_ONCE).collect().await;
         Arc::new(TopicEntry { name: topic.name.clone(), id: topic.id, slots })
     }
 
-    async fn fill_slot(
+    async fn build_slot(
         &self,
         image: &MetadataImage,
         topic: &TopicImage,

@@ -13,21 +13,21 @@ pub(crate) mod verify;
 use headwater_client::ErrorCode;
 use headwater_client::admin::Each;
 
-use crate::arguments::{Command, Other};
+use crate::arguments::{Command, ToolCommand};
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 
 /// A command after the checks that need no runtime.
 pub(crate) enum PreparedCommand {
     Serve(start::Server),
-    Other(Other),
+    Tool(ToolCommand),
 }
 
 impl PreparedCommand {
     pub(crate) fn prepare(command: Command) -> Result<Self, Failure> {
         match command {
             Command::Start(start) => start.prepare().map(Self::Serve),
-            Command::Other(other) => Ok(Self::Other(other)),
+            Command::Tool(command) => Ok(Self::Tool(command)),
         }
     }
 
@@ -35,7 +35,7 @@ impl PreparedCommand {
     pub(crate) fn worker_threads(&self) -> Option<usize> {
         match self {
             Self::Serve(server) => server.worker_threads(),
-            Self::Other(_) => None,
+            Self::Tool(_) => None,
         }
     }
 
@@ -44,36 +44,36 @@ impl PreparedCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Serve(server) => server.run(session).await,
-            Self::Other(command) => run_other(command, session).await,
+            Self::Tool(command) => run_tool(command, session).await,
         }
     }
 }
 
-async fn run_other(command: Other, session: &Session) -> Result<(), Failure> {
+async fn run_tool(command: ToolCommand, session: &Session) -> Result<(), Failure> {
     match command {
-        Other::Topic(topic) => session.unless_interrupted(topic.run(session)).await,
-        Other::Group(group) => session.unless_interrupted(group.run(session)).await,
-        Other::Cluster(cluster) => session.unless_interrupted(cluster.run(session)).await,
-        Other::Config(config) => session.unless_interrupted(config.run(session)).await,
-        Other::Produce(produce) => produce.run(session).await,
-        Other::Consume(consume) => consume.run(session).await,
-        Other::Export(export) => export.run(session).await,
-        Other::Verify(verify) => session.unless_interrupted(verify.run(session)).await,
+        ToolCommand::Topic(topic) => session.unless_interrupted(topic.run(session)).await,
+        ToolCommand::Group(group) => session.unless_interrupted(group.run(session)).await,
+        ToolCommand::Cluster(cluster) => session.unless_interrupted(cluster.run(session)).await,
+        ToolCommand::Config(config) => session.unless_interrupted(config.run(session)).await,
+        ToolCommand::Produce(produce) => produce.run(session).await,
+        ToolCommand::Consume(consume) => consume.run(session).await,
+        ToolCommand::Export(export) => export.run(session).await,
+        ToolCommand::Verify(verify) => session.unless_interrupted(verify.run(session)).await,
     }
 }
 
-/// Reports what was deleted. Items that fail with `accepted` did not exist, which is not an error.
+/// Reports what was deleted. Items that fail with `ignored_code` did not exist, which is not an error.
 pub(crate) fn report_deleted(
     kind: &str,
     outcomes: Each<String, ()>,
-    accepted: Option<ErrorCode>,
+    ignored_code: Option<ErrorCode>,
 ) -> Result<(), Failure> {
     let outcomes = outcomes.into_iter().map(|(name, outcome)| match outcome {
         Ok(()) => {
             print_to_stderr(&format!("deleted {kind} `{name}`"));
             Ok(())
         }
-        Err(error) if accepted.is_some() && error.code() == accepted => {
+        Err(error) if ignored_code.is_some() && error.code() == ignored_code => {
             print_to_stderr(&format!("{kind} `{name}` does not exist"));
             Ok(())
         }

@@ -39,10 +39,10 @@ impl Format {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut rest = text;
-        while let Some(place) = rest.find('%') {
-            push_literal(&mut pieces, &rest[..place])?;
-            let letter = rest[place + 1..].chars().next();
-            pieces.push(match letter {
+        while let Some(index) = rest.find('%') {
+            push_literal(&mut pieces, &rest[..index])?;
+            let specifier = rest[index + 1..].chars().next();
+            pieces.push(match specifier {
                 Some('v' | 's') => Piece::Value,
                 Some('k') => Piece::Key,
                 Some('h') => Piece::Headers,
@@ -59,7 +59,7 @@ impl Format {
                 }
                 None => return Err("the format ends with a single `%`; `%%` is a percent sign".to_owned()),
             });
-            rest = &rest[place + 1 + letter.map_or(0, char::len_utf8)..];
+            rest = &rest[index + 1 + specifier.map_or(0, char::len_utf8)..];
         }
         push_literal(&mut pieces, rest)?;
         Ok(Self { pieces })

@@ -18,11 +18,11 @@ impl LineFormat {
         let Some(separator) = &self.key_separator else {
             return Ok((None, self.unless_null(line)));
         };
-        let place = line.windows(separator.len()).position(|window| window == separator.as_slice());
-        let place = place.ok_or_else(|| {
+        let index = line.windows(separator.len()).position(|window| window == separator.as_slice());
+        let index = index.ok_or_else(|| {
             format!("missing key separator `{}`", String::from_utf8_lossy(separator).escape_default())
         })?;
-        Ok((self.unless_null(&line[..place]), self.unless_null(&line[place + separator.len()..])))
+        Ok((self.unless_null(&line[..index]), self.unless_null(&line[index + separator.len()..])))
     }
 
     fn unless_null<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {

@@ -226,12 +226,12 @@ fn parse_duration(text: &str) -> Option<i64> {
     {
         let mut number = String::new();
         let mut units = units.iter();
-        for letter in part.chars() {
-            if letter.is_ascii_digit() || letter == '.' {
-                number.push(letter);
+        for character in part.chars() {
+            if character.is_ascii_digit() || character == '.' {
+                number.push(character);
                 continue;
             }
-            let (_, scale) = units.find(|(unit, _)| *unit == letter)?;
+            let (_, scale) = units.find(|(unit, _)| *unit == character)?;
             total += number.parse::<f64>().ok()? * scale;
             number.clear();
         }

@@ -40,7 +40,7 @@ impl Coordinator {
     }
 
     /// Assigns the next epoch. Fences a producer that requests it while its transaction is still open.
-    fn identify(&mut self, known: i16) -> ErrorCode {
+    fn init_producer_id(&mut self, known: i16) -> ErrorCode {
         if known == self.epoch - 1 && self.epoch > 1 {
             // A retry: the response to the same request was lost.
             return ErrorCode::None;
@@ -108,7 +108,8 @@ impl Script {
             }
             ApiKey::InitProducerId => {
                 let (_, request) = frame::decode_request::<InitProducerIdRequest>(whole).unwrap();
-                let code = refusal.unwrap_or_else(|| self.coordinator.identify(request.producer_epoch));
+                let code =
+                    refusal.unwrap_or_else(|| self.coordinator.init_producer_id(request.producer_epoch));
                 let producer_epoch = self.coordinator.epoch;
                 let error_code = code.code();
                 let identity = InitProducerIdResponse {

@@ -247,14 +247,14 @@ impl Connection {
 
     /// Queues a request without a response. The returned future completes when the request has been written, and closes
     /// the connection if that takes longer than `timeout`.
-    pub(crate) fn submit_unanswered<R: Request>(
+    pub(crate) fn submit_without_response<R: Request>(
         &self,
         request: &R,
         version: i16,
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<(), ClientError>> + Send + 'static, ClientError> {
         let (written, done) = oneshot::channel();
-        let frame = self.encode(request, version, self.correlate())?;
+        let frame = self.encode(request, version, self.next_correlation_id())?;
         self.queue::<R>(Outgoing { frame, pending: None, written: Some(written) })?;
         let shared = Arc::clone(&self.shared);
         Ok(async move { shared.wait_for(done, R::API_KEY.name(), timeout).await })
@@ -266,7 +266,7 @@ impl Connection {
         version: i16,
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<Bytes, ClientError>> + Send + 'static, ClientError> {
-        let correlation_id = self.correlate();
+        let correlation_id = self.next_correlation_id();
         let frame = self.encode(request, version, correlation_id)?;
         let (answer, answered) = oneshot::channel();
         self.queue::<R>(Outgoing {
@@ -278,7 +278,7 @@ impl Connection {
         Ok(async move { shared.wait_for(answered, R::API_KEY.name(), timeout).await })
     }
 
-    fn correlate(&self) -> i32 {
+    fn next_correlation_id(&self) -> i32 {
         self.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX
     }
 
@@ -396,16 +396,16 @@ async fn read(shared: Arc<Shared>, mut wire: FrameReader) {
 }
 
 async fn read_all(shared: &Shared, wire: &mut FrameReader) -> io::Result<()> {
-    let broken = |text: &str| Err(io::Error::new(io::ErrorKind::InvalidData, text));
+    let invalid_data = |text: &str| Err(io::Error::new(io::ErrorKind::InvalidData, text));
     while let Some(frame) = wire.recv().await? {
         let Some(correlation_id) = correlation_id(&frame) else {
-            return broken("response without a header");
+            return invalid_data("response without a header");
         };
         let Some(pending) = shared.pending().pop_front() else {
-            return broken("response without a pending request");
+            return invalid_data("response without a pending request");
         };
         if pending.correlation_id != correlation_id {
-            return broken("response out of order");
+            return invalid_data("response out of order");
         }
         // The caller may have stopped waiting.
         pending.answer.send(frame).ok();
@@ -433,8 +433,8 @@ mod tests {
                 (Runtime::new(env), ClientConfig::default(), CancellationToken::new());
             let connection = Connection::start(&runtime, &config, "a broker".into(), streams, &closed);
             let (request, limit) = (ProduceRequest::default(), Duration::from_secs(1));
-            connection.submit_unanswered(&request, 9, limit).unwrap().await.unwrap();
-            let error = connection.submit_unanswered(&request, 9, limit).unwrap().await.unwrap_err();
+            connection.submit_without_response(&request, 9, limit).unwrap().await.unwrap();
+            let error = connection.submit_without_response(&request, 9, limit).unwrap().await.unwrap_err();
             assert!(matches!(error, ClientError::TimedOut { .. }), "{error}");
             assert!(!connection.is_open());
         });

@@ -29,6 +29,9 @@ use crate::metadata::PartitionMetadata;
 use crate::net::Bootstrap;
 use crate::runtime::Runtime;
 
+/// The newest InitProducerId version that the producer sends, with or without transactions.
+const INIT_PRODUCER_ID_VERSION_MAX: i16 = 5;
+
 /// One record to send. Its fields are borrowed, and copied once into the batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ProduceRecord<'a> {

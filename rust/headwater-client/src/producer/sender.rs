@@ -54,7 +54,7 @@ enum Event {
         node: i32,
         outcome: Result<(), ClientError>,
     },
-    Identified(Result<Identity, ClientError>),
+    InitProducerId(Result<Identity, ClientError>),
     /// These partitions were added to the transaction with this number.
     Joined {
         transaction: u64,
@@ -103,8 +103,8 @@ pub(crate) struct Sender {
     pending: FuturesUnordered<Pending>,
     /// `None` until the broker has assigned one; without idempotence always [`Identity::NONE`].
     identity: Option<Identity>,
-    identifying: bool,
-    identify_not_before: Option<Instant>,
+    init_producer_id_in_flight: bool,
+    init_producer_id_not_before: Option<Instant>,
     /// A request to add partitions to the transaction is in flight.
     joining: bool,
     metadata_not_before: Option<Instant>,
@@ -136,8 +136,8 @@ impl Sender {
             next_request: 0,
             pending: FuturesUnordered::new(),
             identity,
-            identifying: false,
-            identify_not_before: None,
+            init_producer_id_in_flight: false,
+            init_producer_id_not_before: None,
             joining: false,
             metadata_not_before: None,
             next_expiry: None,
@@ -452,7 +452,7 @@ impl Sender {
         };
         let version = connection.version_of::<ProduceRequest>(newest)?;
         if self.accumulator.config.acks == Acks::None {
-            let written = connection.submit_unanswered(request, version, timeout)?;
+            let written = connection.submit_without_response(request, version, timeout)?;
             return Ok(Box::pin(async move { written.await.map(|()| None) }));
         }
         let answer = connection.submit(request, version, timeout)?;

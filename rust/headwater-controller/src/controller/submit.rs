@@ -26,9 +26,9 @@ impl<E: Env> Controller<E> {
         let command = Arc::new(command);
         let deadline = self.inner.env.now() + COMMAND_TIMEOUT;
         loop {
-            let lead = self.inner.quorum.lead();
+            let leader = self.inner.quorum.leader();
             let attempt = async {
-                match &lead {
+                match &leader {
                     QuorumLeader::Here { .. } => self.decide_here(request_id, command.clone()).await,
                     QuorumLeader::At(peer) => self.forward(peer, request_id, &command).await,
                     QuorumLeader::Unknown => Err(ProposeError::NotLeader { leader: None }),
@@ -47,10 +47,10 @@ impl<E: Env> Controller<E> {
                 biased;
                 () = self.inner.stop.cancelled() => return Err(ProposeError::Stopped),
                 // Ending this wait early is harmless: the next attempt just starts sooner.
-                _ = tokio::time::timeout(RETRY_PAUSE, self.inner.quorum.lead_changed(&lead)) => {}
+                _ = tokio::time::timeout(RETRY_PAUSE, self.inner.quorum.leader_changed(&leader)) => {}
             }
-            if lead == self.inner.quorum.lead() && lead == QuorumLeader::Unknown {
-                let changed = self.inner.quorum.lead_changed(&lead);
+            if leader == self.inner.quorum.leader() && leader == QuorumLeader::Unknown {
+                let changed = self.inner.quorum.leader_changed(&leader);
                 tokio::select! {
                     biased;
                     () = self.inner.stop.cancelled() => return Err(ProposeError::Stopped),

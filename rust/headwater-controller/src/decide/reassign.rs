@@ -229,9 +229,9 @@ fn without(
     }
     let stays = |id: &i32| !removed.contains(id);
     let remaining = |ids: &[i32]| -> Vec<i32> { ids.iter().copied().filter(stays).collect() };
-    let places = partition.replicas.iter().zip(&partition.directories);
+    let replica_directories = partition.replicas.iter().zip(&partition.directories);
     let directories: Vec<Uuid> =
-        places.filter(|(id, _)| stays(id)).map(|(_, directory)| *directory).collect();
+        replica_directories.filter(|(id, _)| stays(id)).map(|(_, directory)| *directory).collect();
     let mut next = PartitionImage {
         replicas: remaining(&partition.replicas),
         isr: remaining(&partition.isr),

@@ -113,15 +113,15 @@ impl<E: Env> Quorum<E> {
     }
 
     /// Before a shutdown: transfers leadership to the voter with the longest log, and waits until it has taken over.
-    pub(super) async fn hand_over_lead(&self) {
-        let lead = self.lead();
+    pub(super) async fn hand_over_leadership(&self) {
+        let leader = self.leader();
         let members = self.members();
         let others = members.iter().filter(|(id, member)| member.is_voter && **id != self.identity.raft_id);
         let successor = others.min_by_key(|(_, member)| member.lag.unwrap_or(u64::MAX));
-        if let (QuorumLeader::Here { .. }, Some((raft_id, _))) = (&lead, successor)
+        if let (QuorumLeader::Here { .. }, Some((raft_id, _))) = (&leader, successor)
             && self.raft.trigger().transfer_leader(*raft_id).await.is_ok()
         {
-            let handed_over = tokio::time::timeout(HAND_OVER_TIMEOUT, self.lead_changed(&lead)).await;
+            let handed_over = tokio::time::timeout(HAND_OVER_TIMEOUT, self.leader_changed(&leader)).await;
             if handed_over.is_err() {
                 tracing::debug!(raft_id, "leadership of the metadata quorum was not transferred in time");
             }

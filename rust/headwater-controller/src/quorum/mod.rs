@@ -204,7 +204,7 @@ impl<E: Env> Quorum<E> {
     }
 
     /// Returns the leader, as far as this node knows.
-    pub(crate) fn lead(&self) -> QuorumLeader {
+    pub(crate) fn leader(&self) -> QuorumLeader {
         match self.raft.as_leader() {
             Ok(leader) if self.raft.server_metrics().borrow_watched().state.is_leader() => {
                 QuorumLeader::Here { term: leader.term() }
@@ -224,10 +224,10 @@ impl<E: Env> Quorum<E> {
         self.raft.get_read_linearizer(ReadPolicy::LeaseRead).await.is_ok()
     }
 
-    /// Returns when the result of [`Quorum::lead`] may have changed.
-    pub(crate) async fn lead_changed(&self, known: &QuorumLeader) {
+    /// Returns when the result of [`Quorum::leader`] may have changed.
+    pub(crate) async fn leader_changed(&self, known: &QuorumLeader) {
         let mut metrics = self.raft.server_metrics();
-        while self.lead() == *known {
+        while self.leader() == *known {
             if metrics.changed().await.is_err() {
                 // openraft has stopped, so nothing changes any more.
                 std::future::pending::<()>().await;
@@ -244,12 +244,12 @@ impl<E: Env> Quorum<E> {
         if image.term == term {
             return Ok(image);
         }
-        let lead = QuorumLeader::Here { term };
+        let leader = QuorumLeader::Here { term };
         let mut images = self.published.subscribe();
         let applied = async { images.wait_for(|image| image.term >= term).await.map(|image| image.clone()) };
         tokio::select! {
             biased;
-            () = self.lead_changed(&lead) => Err(ProposeError::NotLeader { leader: None }),
+            () = self.leader_changed(&leader) => Err(ProposeError::NotLeader { leader: None }),
             image = applied => image.map_err(|_| ProposeError::Stopped),
         }
     }
@@ -270,7 +270,7 @@ impl<E: Env> Quorum<E> {
             Ok(()) => {}
             Err(error) if is_full(&error) => {
                 self.hand_over_on_full_disk().await;
-                return Err(match self.lead() {
+                return Err(match self.leader() {
                     QuorumLeader::Here { .. } => ProposeError::NoSpace(error.to_string()),
                     _ => ProposeError::NotLeader { leader: None },
                 });
@@ -301,7 +301,7 @@ impl<E: Env> Quorum<E> {
             is_due
         };
         if is_due {
-            self.hand_over_lead().await;
+            self.hand_over_leadership().await;
         }
     }
 
@@ -324,7 +324,7 @@ impl<E: Env> Quorum<E> {
     }
 
     pub(crate) async fn shutdown(&self) {
-        self.hand_over_lead().await;
+        self.hand_over_leadership().await;
         // This only fails if openraft has panicked, and then it is stopped as well.
         let _ = self.raft.shutdown().await;
         self.wal.close().await;

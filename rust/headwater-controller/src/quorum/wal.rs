@@ -184,8 +184,8 @@ impl<E: Env> Wal<E> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        let places: Vec<EntryLocation<File<E>>> = self.state().places(start, end);
-        places.into_iter().map(EntryLocation::read).collect()
+        let locations: Vec<EntryLocation<File<E>>> = self.state().locations(start, end);
+        locations.into_iter().map(EntryLocation::read).collect()
     }
 
     pub(super) fn vote(&self) -> Option<RaftVote> {
@@ -424,7 +424,7 @@ impl<F: DiskFile> State<F> {
         Ok(())
     }
 
-    fn places(&self, start: u64, end: u64) -> Vec<EntryLocation<F>> {
+    fn locations(&self, start: u64, end: u64) -> Vec<EntryLocation<F>> {
         let first = self.content.first_index;
         let count = self.content.slots.len() as u64;
         let from = start.clamp(first, first + count) - first;

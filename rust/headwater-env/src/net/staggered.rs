@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-/// Calls `attempt` for one candidate after another until one succeeds, and cancels the others. The next candidate is
-/// also tried while earlier ones take longer than `patience`.
+/// Calls `attempt` for each candidate in order and returns the first success, cancelling the other attempts.
 ///
-/// Returns the last error if all fail, and `without` if there are no candidates.
+/// The next attempt starts when one fails, or after `attempt_delay` without a result. Earlier attempts keep running.
+///
+/// Returns the last error if all fail, and `no_candidates_error` if there are no candidates.
 pub async fn first_success<C, T, E, A>(
     candidates: impl IntoIterator<Item = C>,
-    patience: Duration,
-    without: E,
+    attempt_delay: Duration,
+    no_candidates_error: E,
     attempt: impl Fn(C) -> A,
 ) -> Result<T, E>
 where
@@ -19,11 +20,11 @@ where
 {
     let mut candidates = candidates.into_iter().peekable();
     let mut attempts = FuturesUnordered::new();
-    let mut failure = without;
+    let mut failure = no_candidates_error;
     loop {
         attempts.extend(candidates.next().map(&attempt));
-        let patience = if candidates.peek().is_some() { patience } else { Duration::MAX };
-        match tokio::time::timeout(patience, attempts.next()).await {
+        let delay = if candidates.peek().is_some() { attempt_delay } else { Duration::MAX };
+        match tokio::time::timeout(delay, attempts.next()).await {
             Ok(Some(Ok(value))) => return Ok(value),
             Ok(Some(Err(error))) => failure = error,
             Ok(None) => return Err(failure),

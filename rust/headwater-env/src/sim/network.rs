@@ -239,9 +239,9 @@ impl SimNetwork {
                     .ok_or(io::ErrorKind::ConnectionRefused)?
             };
             // Waits while the backlog is full. If the listener is closed meanwhile, the next attempt returns the error.
-            if let Ok(place) = backlog.reserve().await {
+            if let Ok(permit) = backlog.reserve().await {
                 let (ours, theirs) = self.open(from, to)?;
-                place.send(theirs);
+                permit.send(theirs);
                 return Ok(ours);
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use headwater_env::net::first_success;
 use tokio::time::Instant;
 
-const PATIENCE: Duration = Duration::from_millis(250);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy)]
 enum Peer {
@@ -26,8 +26,8 @@ async fn attempt(peer: Peer) -> Result<u32, &'static str> {
 /// Returns the result, and the elapsed time in multiples of the delay between attempts.
 async fn first(peers: &[Peer]) -> (Result<u32, &'static str>, u128) {
     let began = Instant::now();
-    let result = first_success(peers.iter().copied(), PATIENCE, "no peers", attempt).await;
-    (result, began.elapsed().as_millis() / PATIENCE.as_millis())
+    let result = first_success(peers.iter().copied(), ATTEMPT_DELAY, "no peers", attempt).await;
+    (result, began.elapsed().as_millis() / ATTEMPT_DELAY.as_millis())
 }
 
 #[tokio::test(start_paused = true)]

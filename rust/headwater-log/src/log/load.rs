@@ -101,7 +101,7 @@ struct Listing {
 /// Splits `00000000000000000042.log` into its offset and suffix.
 pub(crate) fn parse_name(name: &str) -> Option<(i64, &str)> {
     let (number, suffix) = name.split_at_checked(20)?;
-    let plain = number.bytes().all(|letter| letter.is_ascii_digit());
+    let plain = number.bytes().all(|byte| byte.is_ascii_digit());
     if plain { Some((number.parse().ok()?, suffix)) } else { None }
 }
 

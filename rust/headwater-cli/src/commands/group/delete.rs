@@ -27,7 +27,7 @@ impl Delete {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.connect.admin(session).await?;
         let names: Vec<&str> = self.groups.iter().map(String::as_str).collect();
-        let accepted = self.if_exists.then_some(ErrorCode::GroupIdNotFound);
-        report_deleted("group", admin.delete_groups(&names).await?, accepted)
+        let ignored_code = self.if_exists.then_some(ErrorCode::GroupIdNotFound);
+        report_deleted("group", admin.delete_groups(&names).await?, ignored_code)
     }
 }

@@ -30,7 +30,7 @@ impl Delete {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.connect.admin(session).await?;
         let names: Vec<&str> = self.topics.iter().map(String::as_str).collect();
-        let accepted = self.if_exists.then_some(ErrorCode::UnknownTopicOrPartition);
-        report_deleted("topic", admin.delete_topics(&names).await?, accepted)
+        let ignored_code = self.if_exists.then_some(ErrorCode::UnknownTopicOrPartition);
+        report_deleted("topic", admin.delete_topics(&names).await?, ignored_code)
     }
 }

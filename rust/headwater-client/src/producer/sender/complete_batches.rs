@@ -24,7 +24,7 @@ impl Sender {
                     self.refresh_later();
                 }
             }
-            Event::Identified(outcome) => self.identified(outcome),
+            Event::InitProducerId(outcome) => self.complete_init_producer_id(outcome),
             Event::Joined { transaction, indexes } => self.joined(transaction, &indexes),
             Event::Answered { node, request, outcome } => {
                 let batches = self.requests.remove(&request).unwrap_or_default();
@@ -75,7 +75,7 @@ impl Sender {
                 self.retry(index, batch, &error);
             }
             Action::Failed { error, bump } => {
-                self.partitions[index].bump |= bump && self.raises_epochs();
+                self.partitions[index].bump |= bump && self.bumps_epochs();
                 self.failed(index, batch, error);
             }
             Action::NewIdentity(error) => {
@@ -149,9 +149,9 @@ impl Sender {
 
     /// Fails a batch without a response from the broker: it may or may not be in the log.
     pub(super) fn lost(&mut self, index: usize, batch: Sealed, error: ClientError) {
-        let raises_epochs = self.raises_epochs();
+        let bumps_epochs = self.bumps_epochs();
         let partition = &mut self.partitions[index];
-        partition.unresolved |= raises_epochs && !partition.bump;
+        partition.unresolved |= bumps_epochs && !partition.bump;
         self.failed(index, batch, error);
     }
 

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::{Earliest, Event, Sender};
 use crate::client::Client;
 use crate::error::ClientError;
+use crate::producer::INIT_PRODUCER_ID_VERSION_MAX;
 use crate::producer::sealed_batches::Identity;
 
 impl Sender {
@@ -15,7 +16,7 @@ impl Sender {
 
     /// Returns whether the producer bumps its epoch itself when sequence numbers are missing. With transactions, only
     /// the coordinator may do so, after an abort.
-    pub(super) fn raises_epochs(&self) -> bool {
+    pub(super) fn bumps_epochs(&self) -> bool {
         self.accumulator.config.idempotent() && self.transactions.is_none()
     }
 
@@ -27,29 +28,30 @@ impl Sender {
         if self.identity.is_some() {
             return self.identity;
         }
-        if let Some(at) = self.identify_not_before.filter(|at| *at > now) {
+        if let Some(at) = self.init_producer_id_not_before.filter(|at| *at > now) {
             next.add(Some(at));
             return None;
         }
-        if !self.identifying {
-            self.identifying = true;
+        if !self.init_producer_id_in_flight {
+            self.init_producer_id_in_flight = true;
             let client = self.client.clone();
-            self.pending.push(Box::pin(async move { Event::Identified(identify(&client).await) }));
+            self.pending
+                .push(Box::pin(async move { Event::InitProducerId(init_producer_id(&client).await) }));
         }
         None
     }
 
-    pub(super) fn identified(&mut self, outcome: Result<Identity, ClientError>) {
-        self.identifying = false;
+    pub(super) fn complete_init_producer_id(&mut self, outcome: Result<Identity, ClientError>) {
+        self.init_producer_id_in_flight = false;
         match outcome {
             Ok(identity) => {
                 self.identity = Some(identity);
-                self.identify_not_before = None;
+                self.init_producer_id_not_before = None;
             }
             Err(error) if error.retriable() => {
                 tracing::debug!(%error, "producer id request failed");
                 let pause = self.client.backoff().next(self.client.runtime());
-                self.identify_not_before = Some(self.client.runtime().now() + pause);
+                self.init_producer_id_not_before = Some(self.client.runtime().now() + pause);
             }
             Err(error) => {
                 for index in self.active.clone() {
@@ -58,7 +60,7 @@ impl Sender {
                     }
                 }
                 let pause = Duration::from_millis(self.client.config().retry_backoff_max_ms);
-                self.identify_not_before = Some(self.client.runtime().now() + pause);
+                self.init_producer_id_not_before = Some(self.client.runtime().now() + pause);
             }
         }
     }
@@ -78,13 +80,13 @@ impl Sender {
     }
 }
 
-async fn identify(client: &Client) -> Result<Identity, ClientError> {
+async fn init_producer_id(client: &Client) -> Result<Identity, ClientError> {
     let request = |_| InitProducerIdRequest {
         transactional_id: None,
         transaction_timeout_ms: i32::MAX,
         ..Default::default()
     };
-    let answer = client.call_any(5, request).await?.body;
+    let answer = client.call_any(INIT_PRODUCER_ID_VERSION_MAX, request).await?.body;
     ClientError::check(answer.error_code, || "producer id".to_owned())?;
     Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch })
 }

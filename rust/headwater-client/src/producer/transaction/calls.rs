@@ -163,9 +163,9 @@ impl Transactions {
             let aborting = self.state().phase() == Phase::Aborting;
             return if aborting { self.end(false, limit).await } else { Ok(()) };
         }
-        let identify = |turn| self.coordinators.identify(turn, Identity::NONE);
-        match self.retry(self.coordinator(), &limit, identify).await {
-            Ok(identity) => self.change(|state| state.identified(identity)),
+        let request = |turn| self.coordinators.init_producer_id(turn, Identity::NONE);
+        match self.retry(self.coordinator(), &limit, request).await {
+            Ok(identity) => self.change(|state| state.set_identity(identity)),
             Err(error) if errors::may_succeed_later(&error) => {
                 self.change(State::initialization_rejected);
                 return Err(error);
@@ -263,12 +263,11 @@ impl Transactions {
                     };
                     self.change(|state| state.ended(next));
                 }
-                Step::RaiseEpoch(known) => {
-                    let identify = |turn| self.coordinators.identify(turn, known);
-                    let identified = self.retry(self.coordinator(), &limit, identify).await;
-                    let identity =
-                        identified.map_err(|error| self.call_failed(Operation::Identity, error))?;
-                    self.change(|state| state.identified(identity));
+                Step::BumpEpoch(known) => {
+                    let request = |turn| self.coordinators.init_producer_id(turn, known);
+                    let outcome = self.retry(self.coordinator(), &limit, request).await;
+                    let identity = outcome.map_err(|error| self.call_failed(Operation::Identity, error))?;
+                    self.change(|state| state.set_identity(identity));
                 }
             }
         }

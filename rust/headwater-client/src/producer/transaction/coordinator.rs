@@ -26,9 +26,9 @@ use crate::client::{Client, Destination};
 use crate::error::ClientError;
 use crate::net::Lane;
 use crate::offsets::{GroupMetadata, OffsetAndMetadata, by_topic};
+use crate::producer::INIT_PRODUCER_ID_VERSION_MAX;
 use crate::producer::sealed_batches::Identity;
 
-const INIT_PRODUCER_ID_VERSION_MAX: i16 = 5;
 /// The newest AddPartitionsToTxn version for clients. Only brokers send later versions.
 const ADD_PARTITIONS_VERSION_MAX: i16 = 3;
 const ADD_OFFSETS_VERSION_MAX: i16 = 4;
@@ -108,7 +108,11 @@ impl Coordinators {
 
     /// Requests a producer id and epoch, which fences all earlier producers. With a `known` identity, requests its next
     /// epoch (KIP-360).
-    pub(super) async fn identify(&self, turn: Turn, known: Identity) -> Result<Identity, ClientError> {
+    pub(super) async fn init_producer_id(
+        &self,
+        turn: Turn,
+        known: Identity,
+    ) -> Result<Identity, ClientError> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.transactional_id.clone()),
             transaction_timeout_ms: self.transaction_timeout_ms,

@@ -57,7 +57,7 @@ pub(super) enum Step {
     /// End the transaction at the coordinator. `may_be_missing`: the coordinator may not know the transaction.
     End { identity: Identity, may_be_missing: bool },
     /// Request the next epoch of this identity.
-    RaiseEpoch(Identity),
+    BumpEpoch(Identity),
 }
 
 /// What the sender does with its batches.
@@ -152,7 +152,7 @@ impl State {
     }
 
     /// Applies the id and epoch that the coordinator has assigned.
-    pub(super) fn identified(&mut self, identity: Identity) {
+    pub(super) fn set_identity(&mut self, identity: Identity) {
         self.identity = identity;
         self.needs_new_epoch = false;
         if self.phase == Phase::Initializing {
@@ -240,7 +240,7 @@ impl State {
             return Ok(Some(Step::End { identity: self.identity, may_be_missing }));
         }
         if self.needs_new_epoch {
-            return Ok(Some(Step::RaiseEpoch(self.identity)));
+            return Ok(Some(Step::BumpEpoch(self.identity)));
         }
         self.phase = Phase::Ready;
         Ok(None)

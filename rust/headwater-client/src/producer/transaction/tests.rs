@@ -26,7 +26,7 @@ fn refused(code: ErrorCode) -> ClientError {
 fn in_transaction() -> State {
     let mut state = State::new();
     assert!(state.initialize().unwrap());
-    state.identified(IDENTITY);
+    state.set_identity(IDENTITY);
     state.begin().unwrap();
     assert_eq!(state.register(1).unwrap(), IDENTITY);
     state.registered(1);
@@ -66,8 +66,8 @@ fn failed_transactions_must_be_aborted_and_lost_sequence_numbers_need_a_new_epoc
         state.abort().unwrap();
         state.ended(IDENTITY);
         if was_sent {
-            assert_eq!(state.next_step().unwrap(), Some(Step::RaiseEpoch(IDENTITY)));
-            state.identified(Identity { epoch: 4, ..IDENTITY });
+            assert_eq!(state.next_step().unwrap(), Some(Step::BumpEpoch(IDENTITY)));
+            state.set_identity(Identity { epoch: 4, ..IDENTITY });
         }
         assert_eq!(state.next_step().unwrap(), None);
         state.begin().unwrap();
@@ -81,7 +81,7 @@ fn an_abort_continues_after_further_failures() {
     state.fail(refused(ErrorCode::NotLeaderOrFollower), true);
     assert_eq!(state.phase(), Phase::Aborting);
     state.ended(IDENTITY);
-    assert_eq!(state.next_step().unwrap(), Some(Step::RaiseEpoch(IDENTITY)));
+    assert_eq!(state.next_step().unwrap(), Some(Step::BumpEpoch(IDENTITY)));
 }
 
 #[test]
