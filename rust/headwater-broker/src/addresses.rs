@@ -1,6 +1,6 @@
 //! The addresses at which other nodes reach this one, and at which this node looks for others.
 //!
-//! The address of a listener on all interfaces must be configured or found out. If it is not configured, the node
+//! A listener on all interfaces has no single address to advertise. Unless one is configured, the node detects it and
 //! registers the local address of its connections to other nodes. A node that is alone registers none, and each client
 //! gets the address that it has connected to. When another node joins, the first one registers the address at which it
 //! was reached.

@@ -103,13 +103,13 @@ impl RequestContext {
 
 /// Decides whether the connection's next request may start while this one is waiting.
 ///
-/// Usually it may: before a handler waits for the first time, it has done everything that must happen in arrival order.
-/// A handler that has to wait earlier takes a [`Hold`].
+/// By default, the next request starts as soon as this handler first waits, so a handler must do all order-dependent
+/// work before that. A handler that has to wait before this work is done takes a [`Hold`].
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Order {
     /// Whether this request holds back the next one.
     held: Arc<AtomicBool>,
-    /// The number of requests of the connection that hold back readers. Shared by all its requests.
+    /// The number of active [`ReaderHold`]s, shared by all requests of the connection.
     reader_holds: Arc<AtomicUsize>,
 }
 

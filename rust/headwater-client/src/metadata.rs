@@ -135,7 +135,7 @@ pub(crate) struct MetadataCache {
 #[derive(Default)]
 struct TrackedTopics {
     topics: BTreeSet<Arc<str>>,
-    /// Those of `topics` that have existed since they were added.
+    /// The subset of `topics` that has appeared in the metadata at least once while being tracked.
     seen: BTreeSet<Arc<str>>,
     all: bool,
     creation: Creation,

@@ -351,14 +351,17 @@ fn wanted(request: &FetchRequest, uses_ids: bool) -> Vec<Wanted> {
             leader_epoch: partition.current_leader_epoch,
             last_epoch: partition.last_fetched_epoch,
             log_start: partition.log_start_offset,
+            // Fetch has no field for this: a follower sends a non-zero directory id only if it has flushed
+            // everything below the fetch offset. See `replication::session`.
             is_flushed: partition.replica_directory_id != Uuid::ZERO,
         }));
     }
     wanted
 }
 
-/// Removes duplicate partitions. The last occurrence wins, in the position of the first. A request has room for so
-/// many duplicates that full responses to all of them would exhaust the memory.
+/// Removes duplicate partitions. The last occurrence wins and takes the position of the first.
+///
+/// A single request can repeat a partition so often that answering every occurrence would exhaust the memory.
 fn deduplicate(all: Vec<Wanted>) -> Vec<Wanted> {
     let mut positions: HashMap<(TopicKey, i32), usize> = HashMap::with_capacity(all.len());
     let mut unique: Vec<Wanted> = Vec::with_capacity(all.len());

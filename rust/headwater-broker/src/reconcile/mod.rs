@@ -82,7 +82,9 @@ pub(crate) async fn open_partitions<E: Env>(
                     let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
                     Placement::Open(identity, config.topic_settings(&image, &topic.name).log)
                 }
+                // The topic id matches, so this replica has moved to other brokers and can be deleted.
                 Some(_) if found.topic_id.is_some() => Placement::Delete,
+                // The partition is unknown, or the folder has no topic id. It may be the only copy, so keep it.
                 _ => Placement::Stray,
             }
         }
@@ -174,6 +176,7 @@ impl<E: Env> Reconciler<E> {
     fn assignment_changed(&self, table: &PartitionTable<E>, topic: &TopicImage) -> bool {
         let Some(entry) = table.topic_by_id(topic.id) else { return true };
         let is_changed = |(slot, partition): (&Slot<E>, &Arc<PartitionImage>)| {
+            // True if table and metadata disagree: the slot is elsewhere but assigned here, or here but not assigned.
             matches!(slot, Slot::Elsewhere) == partition.replicas.contains(&self.context.cluster.node_id)
         };
         entry.slots.len() < topic.partitions.len()
@@ -187,6 +190,8 @@ impl<E: Env> Reconciler<E> {
         table: &PartitionTable<E>,
         topics: &BTreeSet<Uuid>,
     ) {
+        // Delete before creating, because a topic that was recreated under the same name needs the same folders. The
+        // table is therefore built twice: first without the removed replicas, then with the new ones.
         let mut removed = self.leave_moved(image, table, topics).await;
         let moved: BTreeSet<TopicPartition> =
             removed.iter().map(|partition| partition.id().clone()).collect();

@@ -189,6 +189,10 @@ impl Fetcher {
         next
     }
 
+    /// Starts lookups for the partitions that have no position yet.
+    ///
+    /// A position comes from a seek, from the group's committed offset, or from `auto.offset.reset`. Committed offsets
+    /// are requested from the coordinator. Resets, and seeks to the beginning or end, are resolved by the leader.
     fn find_positions(&mut self, state: &mut State, now: Instant, later: &mut impl FnMut(Instant)) {
         let mut committed = Versions::new();
         let mut specs = BTreeMap::new();
@@ -215,6 +219,8 @@ impl Fetcher {
                 }
             }
             partition.resolving = true;
+            // A seek or a new assignment during the lookup changes `version`. Remember it, so that the outdated
+            // response is dropped and does not overwrite the new position.
             match partition.position {
                 Position::Reset(spec) => {
                     specs.insert(name.clone(), spec);

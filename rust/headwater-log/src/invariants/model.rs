@@ -178,7 +178,8 @@ impl Model {
         (self.start_min, self.start_max) = (log_start, log_start);
     }
 
-    /// Checks the content of a compacted log by invariant 7 and adopts it.
+    /// Checks that compaction removed only superseded records, aborted records and expired tombstones, and left the
+    /// rest unchanged. Then updates the model to the compacted content.
     pub(super) fn compacted(&mut self, found: &[u8], may_forget_tombstones: bool) {
         let mut left: BTreeMap<i64, ModelBatch> = BTreeMap::new();
         for view in batches(found) {

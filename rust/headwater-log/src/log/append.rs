@@ -78,6 +78,8 @@ impl<E: Env> Log<E> {
         }
         let published = self.0.published();
         let (log_start, first_offset) = (published.log_start, published.log_end);
+        // If a failed write advanced the producer state, the retry would look like a duplicate. So the checks record
+        // their changes in a draft, which is committed only after the write succeeds.
         state.draft.clear();
         state.producers.set_now(now_ms);
         if let Some(Checked::Duplicate { first_offset, last_offset, timestamp }) =
@@ -116,6 +118,7 @@ impl<E: Env> Log<E> {
         let mut indexes = active.indexes_mut();
         state.producers.commit(&mut state.draft, |entry| indexes.aborted.push(entry));
         drop(indexes);
+        // Publish last: once readers see the new log end, the bytes and their index entries must be in place.
         self.publish_append(state, bytes.len() as u64, last_offset + 1);
         let log_append_time = (config.timestamp_type == TimestampType::LogAppendTime).then_some(now_ms);
         let max_timestamp = summary.max_timestamp;

@@ -99,6 +99,8 @@ pub(super) fn verify<D: Disk>(
             }
             Err(WalkError::Read(error)) => return Err(error),
             Err(WalkError::Bad { position, reason }) => {
+                // A crash can leave incomplete writes after the recovery point, and recovery truncates them, so this is
+                // only a note. Before that point, or after a clean shutdown, the data was flushed and must be intact.
                 let hints = expectations.hints;
                 if !hints.clean_shutdown && end.end_offset >= hints.recovery_point {
                     report.note(
