@@ -37,6 +37,11 @@ impl<E: Env> Tasks<E> {
         Tasks { env, stop: CancellationToken::new(), tracker: TaskTracker::new(), failure: OnceLock::new() }
     }
 
+    /// Returns the environment that the tasks run in.
+    pub(crate) fn env(&self) -> &E {
+        &self.env
+    }
+
     /// Spawns a task that the broker waits for when it stops. The task must end when [`stop`](Self::stop) is
     /// cancelled.
     pub(crate) fn spawn<F>(&self, name: &'static str, future: F)

@@ -61,6 +61,7 @@ pub(crate) struct CoordinatorContext<E: Env> {
     pub(crate) cluster: Arc<Cluster<E>>,
     pub(crate) partitions: Arc<LocalPartitions<E>>,
     pub(crate) session_expiry: Arc<SessionExpiry<E>>,
+    /// Only the transaction coordinator uses it.
     pub(crate) producer_ids: Arc<ProducerIds<E>>,
 }
 
@@ -80,14 +81,7 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
         topic: &'static StateTopic,
         empty: impl Fn() -> S + Send + Sync + 'static,
     ) -> Self {
-        let (env, metrics) = (context.env.clone(), metrics.clone());
-        let runtime = CoordinatorRuntime::new(
-            env,
-            settings,
-            metrics,
-            context.tasks.tracker.clone(),
-            context.tasks.stop.clone(),
-        );
+        let runtime = CoordinatorRuntime::new(context.tasks.clone(), settings, metrics.clone());
         Coordinator { context: context.clone(), runtime, topic, empty: Arc::new(empty) }
     }
 

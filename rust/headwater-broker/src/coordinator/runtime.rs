@@ -25,7 +25,6 @@ use headwater_env::Env;
 use headwater_record::Uuid;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::actor::{Actor, Links, Message};
 use super::load;
@@ -33,6 +32,7 @@ use super::log::CoordinatorLog;
 use super::marker::Marker;
 use crate::context::Order;
 use crate::metrics::CoordinatorMetrics;
+use crate::tasks::Tasks;
 
 /// The queue length of one partition. When the queue is full, senders wait.
 const QUEUE_MAX: usize = 1_024;
@@ -81,7 +81,7 @@ struct Loaded<S: Shard> {
 
 /// The coordinators of all partitions of one internal topic that this broker leads.
 pub(crate) struct CoordinatorRuntime<E: Env, S: Shard> {
-    env: E,
+    tasks: Arc<Tasks<E>>,
     settings: Arc<RuntimeSettings>,
     metrics: CoordinatorMetrics,
     /// Notified whenever `loaded` changes.
@@ -89,28 +89,18 @@ pub(crate) struct CoordinatorRuntime<E: Env, S: Shard> {
     /// Replaced as a whole, and only by the task that follows leadership.
     loaded: ArcSwap<BTreeMap<i32, Arc<Loaded<S>>>>,
     loads: Arc<Semaphore>,
-    tasks: TaskTracker,
-    stop: CancellationToken,
 }
 
 impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
-    /// Creates a runtime without partitions. Its tasks end when `stop` is cancelled and are tracked by `tasks`.
-    pub(crate) fn new(
-        env: E,
-        settings: RuntimeSettings,
-        metrics: CoordinatorMetrics,
-        tasks: TaskTracker,
-        stop: CancellationToken,
-    ) -> Self {
+    /// Creates a runtime without partitions. Its tasks end when the broker stops.
+    pub(crate) fn new(tasks: Arc<Tasks<E>>, settings: RuntimeSettings, metrics: CoordinatorMetrics) -> Self {
         CoordinatorRuntime {
-            env,
+            tasks,
             settings: Arc::new(settings),
             metrics,
             changes: watch::Sender::new(()),
             loaded: ArcSwap::default(),
             loads: Arc::new(Semaphore::new(LOADS_AT_ONCE)),
-            tasks,
-            stop,
         }
     }
 
@@ -134,8 +124,9 @@ impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
         self.unload(partition);
         let (messages, queue) = mpsc::channel(QUEUE_MAX);
         let (phase, phase_seen) = watch::channel(Phase::Loading);
-        let stop = self.stop.child_token();
-        let (env, settings, metrics) = (self.env.clone(), self.settings.clone(), self.metrics.clone());
+        let stop = self.tasks.stop.child_token();
+        let (env, settings, metrics) =
+            (self.tasks.env().clone(), self.settings.clone(), self.metrics.clone());
         let loads = self.loads.clone();
         let task = PartitionTask { env, partition, log, settings, metrics, loads, phase };
         let unloaded = stop.clone();
@@ -144,7 +135,7 @@ impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
         let task = task.run(empty, links);
         // Register the partition first: an effect of the new task may send a request back to it at once.
         self.replace(partition, Some(Arc::new(Loaded { term, messages, phase: phase_seen, stop })));
-        drop(self.env.spawn("coordinator", self.tasks.track_future(task)));
+        self.tasks.spawn("coordinator", task);
     }
 
     /// Stops coordinating `partition`. Pending requests fail with [`Refusal::NotCoordinator`].

@@ -5,6 +5,7 @@ mod memory_log;
 mod rewrite;
 mod runtime;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_coordinator::Refusal;
@@ -14,13 +15,12 @@ use headwater_coordinator::groups::{
 };
 use headwater_env::Env;
 use headwater_record::Uuid;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use super::log::CoordinatorLog;
 use super::{CoordinatorRuntime, RuntimeSettings, Term};
 use crate::context::Order;
 use crate::metrics::CoordinatorMetrics;
+use crate::tasks::Tasks;
 
 type Runtime<E> = CoordinatorRuntime<E, GroupShard>;
 
@@ -29,7 +29,7 @@ const TERM: Term = Term { topic_id: Uuid::ZERO, leader_epoch: 0 };
 fn runtime<E: Env>(env: E) -> Runtime<E> {
     let settings = RuntimeSettings { commit_timeout: Duration::from_secs(5), load_buffer_bytes: 64 << 10 };
     let metrics = CoordinatorMetrics::default();
-    CoordinatorRuntime::new(env, settings, metrics, TaskTracker::new(), CancellationToken::new())
+    CoordinatorRuntime::new(Arc::new(Tasks::new(env)), settings, metrics)
 }
 
 fn shard() -> GroupShard {
