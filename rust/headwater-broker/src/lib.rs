@@ -5,7 +5,8 @@
 //!   node.rs       creates the parts below and connects them
 //!   network/      frames, request order, limits             independent of the APIs
 //!   handlers/     one file per API, and the table of them   independent of sockets
-//!   server.rs     what connections share, and the parts that a handler can ask for
+//!   server.rs     what connections share; the table lends parts of it to each handler
+//!   call.rs       what a handler knows about its request
 //!   coordinator/  runs the group and transaction coordinators
 //!   reconcile/    creates and deletes replicas, and changes their roles, to match the metadata
 //!   replication/  fetches from leaders, maintains ISRs
@@ -24,8 +25,10 @@
 mod addresses;
 mod authorize;
 mod broker;
+mod call;
 mod clock_check;
 mod cluster;
+mod compute_pool;
 pub mod config;
 mod config_policy;
 mod context;

@@ -12,6 +12,7 @@ use headwater_log::LogDir;
 use headwater_record::Uuid;
 
 use crate::cluster::Cluster;
+use crate::compute_pool::ComputePool;
 use crate::config::BrokerConfig;
 use crate::config_policy::TablePolicy;
 use crate::coordinator::{CoordinatorContext, GroupCoordinator, TransactionCoordinator};
@@ -27,7 +28,7 @@ use crate::peers::{Peers, Sender};
 use crate::producer_ids::ProducerIds;
 use crate::reconcile::{ReconcileContext, RoleChanges};
 use crate::replication::{Replication, ReplicationContext};
-use crate::server::{ComputePool, Server};
+use crate::server::Server;
 use crate::tasks::Tasks;
 
 /// The parts of a running broker.

@@ -14,14 +14,20 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::incremental_alter_configs::{Refusal, apply, config_resource};
+use crate::call::Call;
 use crate::context::RequestContext;
-use crate::server::Call;
+use crate::partition::LocalPartitions;
 
 /// Handles an AlterConfigs request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: AlterConfigsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: AlterConfigsRequest,
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
+) -> HandlerResult<E> {
     let changes =
-        request.resources.iter().map(|resource| change(&call.context, call.controller(), resource)).collect();
-    let outcomes = apply(call.controller(), call.partitions(), changes, request.validate_only).await;
+        request.resources.iter().map(|resource| change(&call.context, controller, resource)).collect();
+    let outcomes = apply(controller, partitions, changes, request.validate_only).await;
     let responses = request
         .resources
         .iter()

@@ -1,6 +1,6 @@
 //! AlterPartitionReassignments: adds, moves and removes the replicas of partitions, or cancels this (KIP-455).
 
-use headwater_controller::{Reassignment, ReplicaTarget};
+use headwater_controller::{Controller, Reassignment, ReplicaTarget};
 use headwater_env::Env;
 use headwater_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartitionResponse,
@@ -11,12 +11,13 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
-use crate::server::Call;
+use crate::call::Call;
 
 /// Starts or cancels reassignments. Responds before new replicas have copied the log.
 pub(crate) async fn handle<E: Env>(
-    call: Call<E>,
+    call: Call,
     request: AlterPartitionReassignmentsRequest,
+    controller: &Controller<E>,
 ) -> HandlerResult<E> {
     let mut response = AlterPartitionReassignmentsResponse {
         throttle_time_ms: call.throttle_ms(),
@@ -61,7 +62,7 @@ pub(crate) async fn handle<E: Env>(
         response.responses.push(ReassignableTopicResponse { name: topic.name, partitions });
     }
     let (positions, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().unzip();
-    let outcomes = call.controller().reassign(wanted).await;
+    let outcomes = controller.reassign(wanted).await;
     for ((topic, partition), outcome) in positions.into_iter().zip(outcomes) {
         let answer = response.responses.get_mut(topic).and_then(|topic| topic.partitions.get_mut(partition));
         if let (Some(answer), Err(error)) = (answer, outcome) {

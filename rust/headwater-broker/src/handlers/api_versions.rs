@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_controller::Controller;
 use headwater_env::Env;
 use headwater_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -14,9 +15,9 @@ use headwater_protocol::messages::api_versions::{
 use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Str};
 
 use super::{HandlerResult, advertised};
+use crate::call::Call;
 use crate::context::{ConnectionContext, RequestContext};
 use crate::reply::{HandlerError, Reply};
-use crate::server::Call;
 
 /// From this version on clients send the name and version of their software.
 const SOFTWARE_NAME_SINCE: i16 = 3;
@@ -31,7 +32,12 @@ const FEATURES_FROM_ZERO_SINCE: i16 = 4;
 const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
 
 /// Handles an ApiVersions request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: ApiVersionsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: ApiVersionsRequest,
+    controller: &Controller<E>,
+    local_name: Option<&str>,
+) -> HandlerResult<E> {
     let names = [&request.client_software_name, &request.client_software_version];
     if call.version() >= SOFTWARE_NAME_SINCE && !names.into_iter().all(|name| is_software_name(name)) {
         let response = ApiVersionsResponse {
@@ -44,7 +50,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ApiVersionsRequest) -
     let api_keys = advertised::<E>().map(|(key, min, max)| api(key, min, max)).collect();
     let is_ours = &*request.client_software_name == OWN_SOFTWARE_NAME;
     let may_read_locally = is_ours && call.context.connection.is_from_this_machine();
-    let local_name = call.local_name().filter(|_| may_read_locally).map(Str::from);
+    let local_name = local_name.filter(|_| may_read_locally).map(Str::from);
     let (feature, level) = TRANSACTION_VERSION;
     let name = Str::from_static(feature);
     let supported = SupportedFeatureKey { name: name.clone(), min_version: 0, max_version: level };
@@ -52,7 +58,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ApiVersionsRequest) -
     call.reply(&ApiVersionsResponse {
         api_keys,
         supported_features: is_understood.then_some(supported).into_iter().collect(),
-        finalized_features_epoch: i64::try_from(call.controller().image().index).unwrap_or(i64::MAX),
+        finalized_features_epoch: i64::try_from(controller.image().index).unwrap_or(i64::MAX),
         finalized_features: vec![FinalizedFeatureKey {
             name,
             max_version_level: level,

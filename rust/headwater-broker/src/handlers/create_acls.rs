@@ -5,13 +5,13 @@ use headwater_protocol::messages::create_acls::{AclCreationResult, CreateAclsReq
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use crate::server::Call;
+use crate::call::Call;
 
 /// Kafka's message for changes of ACLs without an authorizer.
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
 /// Handles a CreateAcls request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: CreateAclsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(call: Call, request: CreateAclsRequest) -> HandlerResult<E> {
     let result = AclCreationResult {
         error_code: ErrorCode::SecurityDisabled.code(),
         error_message: Some(Str::from_static(NO_AUTHORIZER)),

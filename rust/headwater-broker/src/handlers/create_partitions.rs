@@ -1,6 +1,6 @@
 //! CreatePartitions: adds partitions to topics. Responds once this broker serves them.
 
-use headwater_controller::NewPartitions;
+use headwater_controller::{Controller, NewPartitions};
 use headwater_env::Env;
 use headwater_protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
@@ -10,10 +10,16 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
-use crate::server::Call;
+use crate::call::Call;
+use crate::partition::LocalPartitions;
 
 /// Handles a CreatePartitions request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: CreatePartitionsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: CreatePartitionsRequest,
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
+) -> HandlerResult<E> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.clone()));
     let mut results: Vec<CreatePartitionsTopicResult> = Vec::new();
     let mut wanted = Vec::new();
@@ -30,9 +36,9 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: CreatePartitionsReque
         results.push(result(topic.name, code, Some(code.message().to_owned())));
     }
     let names: Vec<String> = wanted.iter().map(|topic| topic.topic.clone()).collect();
-    let outcomes = call.controller().create_partitions(wanted, request.validate_only).await;
+    let outcomes = controller.create_partitions(wanted, request.validate_only).await;
     if !request.validate_only {
-        call.partitions().caught_up().await;
+        partitions.caught_up().await;
     }
     for (name, outcome) in names.into_iter().zip(outcomes) {
         results.push(match outcome {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use headwater_controller::{MetadataImage, NewTopic, PartitionAssignment, TopicError, TopicSummary};
+use headwater_controller::{
+    Controller, MetadataImage, NewTopic, PartitionAssignment, TopicError, TopicSummary,
+};
 use headwater_env::Env;
 use headwater_protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
@@ -13,18 +15,25 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::config::{BrokerConfig, topic_keys};
-use crate::server::Call;
+use crate::partition::LocalPartitions;
 
 /// Handles a CreateTopics request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: CreateTopicsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: CreateTopicsRequest,
+    config: &BrokerConfig,
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
+) -> HandlerResult<E> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
     let mut wanted = Vec::new();
     for topic in &request.topics {
         match occurrences.next(&&topic.name) {
             Occurrence::Only if authorize(&call.context, Operation::Create, Resource::Topic(&topic.name)) => {
-                wanted.push(new_topic(call.config(), topic));
+                wanted.push(new_topic(config, topic));
             }
             Occurrence::Only => {
                 results.push(rejected(&topic.name, ErrorCode::TopicAuthorizationFailed, None))
@@ -38,14 +47,14 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: CreateTopicsRequest) 
     }
     let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
     let requested = wanted.clone();
-    let created = call.controller().create_topics(wanted, request.validate_only).await;
+    let created = controller.create_topics(wanted, request.validate_only).await;
     if !request.validate_only {
-        call.partitions().caught_up().await;
+        partitions.caught_up().await;
     }
-    let image = call.controller().image();
+    let image = controller.image();
     for ((name, requested), outcome) in names.iter().zip(&requested).zip(created) {
         results.push(match outcome {
-            Ok(topic) => created_result(call.config(), &image, &topic, requested, request.validate_only),
+            Ok(topic) => created_result(config, &image, &topic, requested, request.validate_only),
             Err(error) => failed(name, &error),
         });
     }

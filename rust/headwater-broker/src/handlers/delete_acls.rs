@@ -8,10 +8,10 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::create_acls::NO_AUTHORIZER;
-use crate::server::Call;
+use crate::call::Call;
 
 /// Handles a DeleteAcls request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteAclsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(call: Call, request: DeleteAclsRequest) -> HandlerResult<E> {
     let result = DeleteAclsFilterResult {
         error_code: ErrorCode::SecurityDisabled.code(),
         error_message: Some(Str::from_static(NO_AUTHORIZER)),

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 
 use super::{HandlerResult, is_internal};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::errors;
-use crate::partition::Partition;
-use crate::server::Call;
+use crate::partition::{LocalPartitions, Partition};
 
 /// Deletes everything that is committed.
 const UP_TO_HIGH_WATERMARK: i64 = -1;
@@ -35,16 +35,22 @@ struct Deleted<E: Env> {
 }
 
 /// Handles a DeleteRecords request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteRecordsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DeleteRecordsRequest,
+    env: &E,
+    partitions: &LocalPartitions<E>,
+) -> HandlerResult<E> {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let deadline = call.env().now() + timeout;
+    let deadline = env.now() + timeout;
     let mut deleted = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        let mut outcomes = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
-            partitions.push((requested.partition_index, delete(&call, &topic.name, requested).await));
+            let outcome = delete(&call, env, partitions, &topic.name, requested).await;
+            outcomes.push((requested.partition_index, outcome));
         }
-        deleted.push((topic.name, partitions));
+        deleted.push((topic.name, outcomes));
     }
     let mut topics = Vec::with_capacity(deleted.len());
     for (name, deleted) in deleted {
@@ -78,7 +84,9 @@ async fn replicated<E: Env>(deleted: Deleted<E>, deadline: Instant) -> Result<i6
 }
 
 async fn delete<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    env: &E,
+    partitions: &LocalPartitions<E>,
     topic: &str,
     requested: &DeleteRecordsPartition,
 ) -> Result<Deleted<E>, ErrorCode> {
@@ -88,7 +96,7 @@ async fn delete<E: Env>(
     if is_internal(topic) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let partition = call.partitions().led(topic, requested.partition_index).map_err(errors::unavailable)?;
+    let partition = partitions.led(topic, requested.partition_index).map_err(errors::unavailable)?;
     // A compacted log must keep the newest record of each key, even if it is at the start of the log.
     if !partition.settings().log.cleanup_policy.delete {
         return Err(ErrorCode::PolicyViolation);
@@ -99,7 +107,7 @@ async fn delete<E: Env>(
         offset => offset,
     };
     let log = partition.log().clone();
-    let deleted = call.env().blocking(move || log.delete_records_before(offset)).await;
+    let deleted = env.blocking(move || log.delete_records_before(offset)).await;
     let log_start = deleted.map_err(|error| errors::delete_records(&error))?;
     partition.notify_followers();
     Ok(Deleted { partition, epoch, log_start })

@@ -1,6 +1,6 @@
 //! DeleteTopics, by name or by id: responds once this broker no longer serves the partitions.
 
-use headwater_controller::{MetadataImage, TopicError, TopicRef};
+use headwater_controller::{Controller, MetadataImage, TopicError, TopicRef};
 use headwater_env::Env;
 use headwater_protocol::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
@@ -11,24 +11,32 @@ use headwater_record::Uuid;
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
-use crate::server::Call;
+use crate::call::Call;
+use crate::config::BrokerConfig;
+use crate::partition::LocalPartitions;
 
 /// From this version on topics can be given by id.
 const TOPIC_IDS_SINCE: i16 = 6;
 
 /// Handles a DeleteTopics request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteTopicsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DeleteTopicsRequest,
+    config: &BrokerConfig,
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
+) -> HandlerResult<E> {
     let requested: Vec<DeleteTopicState> = if call.version() < TOPIC_IDS_SINCE {
         let state = |name: Str| DeleteTopicState { name: Some(name), ..DeleteTopicState::default() };
         request.topic_names.into_iter().map(state).collect()
     } else {
         request.topics
     };
-    let image = call.controller().image();
+    let image = controller.image();
     let mut responses: Vec<DeletableTopicResult> = Vec::with_capacity(requested.len());
     let mut wanted = Vec::new();
     for topic in requested {
-        match reference(&call, &topic) {
+        match reference(&call, config, controller, &topic) {
             Ok(reference) => wanted.push((identity(&image, &topic), topic, reference)),
             Err((code, message)) => responses.push(result(topic, code, Some(message.to_owned()))),
         }
@@ -43,8 +51,8 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteTopicsRequest) 
         occurrence == Occurrence::Only
     });
     let references = wanted.iter().map(|(_, _, reference)| reference.clone()).collect();
-    let deleted = call.controller().delete_topics(references).await;
-    call.partitions().caught_up().await;
+    let deleted = controller.delete_topics(references).await;
+    partitions.caught_up().await;
     for ((_, requested, _), outcome) in wanted.into_iter().zip(deleted) {
         responses.push(match outcome {
             Ok(topic) => {
@@ -58,13 +66,15 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteTopicsRequest) 
 }
 
 fn reference<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    config: &BrokerConfig,
+    controller: &Controller<E>,
     topic: &DeleteTopicState,
 ) -> Result<TopicRef, (ErrorCode, &'static str)> {
-    if !call.config().flag("delete.topic.enable") {
+    if !config.flag("delete.topic.enable") {
         return Err((ErrorCode::TopicDeletionDisabled, "`delete.topic.enable` is false"));
     }
-    let image = call.controller().image();
+    let image = controller.image();
     let (reference, name) = match &topic.name {
         Some(_) if topic.topic_id != Uuid::ZERO => {
             return Err((ErrorCode::InvalidRequest, "a topic must be given by name or by id, not both"));

@@ -5,10 +5,10 @@ use headwater_protocol::messages::describe_acls::{DescribeAclsRequest, DescribeA
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use crate::server::Call;
+use crate::call::Call;
 
 /// Handles a DescribeAcls request. The message is Kafka's.
-pub(crate) async fn handle<E: Env>(call: Call<E>, _: DescribeAclsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(call: Call, _: DescribeAclsRequest) -> HandlerResult<E> {
     call.reply(&DescribeAclsResponse {
         throttle_time_ms: call.throttle_ms(),
         error_code: ErrorCode::SecurityDisabled.code(),

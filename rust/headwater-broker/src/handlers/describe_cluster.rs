@@ -8,7 +8,8 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::{HandlerResult, controller_id};
 use crate::authorize::{Resource, authorized_operations};
-use crate::server::Call;
+use crate::call::Call;
+use crate::cluster::Cluster;
 
 /// The endpoint type for brokers.
 const BROKERS: i8 = 1;
@@ -16,13 +17,17 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 /// Handles a DescribeCluster request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeClusterRequest) -> HandlerResult<E> {
-    let image = call.controller().image();
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DescribeClusterRequest,
+    cluster: &Cluster<E>,
+) -> HandlerResult<E> {
+    let image = cluster.controller.image();
     let mut response = DescribeClusterResponse {
         throttle_time_ms: call.throttle_ms(),
         endpoint_type: request.endpoint_type,
         cluster_id: Str::from(image.cluster_id.to_string()),
-        controller_id: controller_id(call.cluster(), &image),
+        controller_id: controller_id(cluster, &image),
         ..DescribeClusterResponse::default()
     };
     let refusal = match request.endpoint_type {

@@ -13,22 +13,29 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::cluster::Cluster;
-use crate::config::{Key, Layers, Resolved, Update, broker_keys, topic_keys};
-use crate::server::Call;
+use crate::config::{BrokerConfig, Key, Layers, Resolved, Update, broker_keys, topic_keys};
 
 type Refusal = (ErrorCode, String);
 
 /// Handles a DescribeConfigs request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeConfigsRequest) -> HandlerResult<E> {
-    let image = call.controller().image();
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DescribeConfigsRequest,
+    config: &BrokerConfig,
+    cluster: &Cluster<E>,
+) -> HandlerResult<E> {
+    let image = cluster.controller.image();
     let mut occurrences = Occurrences::of(
         request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
     );
     let mut results = Vec::with_capacity(request.resources.len());
     for resource in &request.resources {
         let described = match occurrences.next(&(resource.resource_type, &resource.resource_name)) {
-            Occurrence::Only | Occurrence::First => describe(&call, &image, &request, resource),
+            Occurrence::Only | Occurrence::First => {
+                describe(&call, config, cluster, &image, &request, resource)
+            }
             Occurrence::Repeated => {
                 Err((ErrorCode::InvalidRequest, "duplicate resource in the request".to_owned()))
             }
@@ -49,13 +56,15 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeConfigsReques
 }
 
 fn describe<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    config: &BrokerConfig,
+    cluster: &Cluster<E>,
     image: &MetadataImage,
     request: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
     let name = &*resource.resource_name;
-    let layers = call.config().layers_in(image);
+    let layers = config.layers_in(image);
     let lines = match kind(resource.resource_type)? {
         ConfigResourceKind::Topic => {
             if !authorize(&call.context, Operation::DescribeConfigs, Resource::Topic(name)) {
@@ -73,7 +82,7 @@ fn describe<E: Env>(
             if !authorize(&call.context, Operation::DescribeConfigs, Resource::Cluster) {
                 return Err(plain(ErrorCode::ClusterAuthorizationFailed));
             }
-            broker_lines(call.cluster(), &layers, name)?
+            broker_lines(cluster, &layers, name)?
         }
     };
     // Both an empty list and null request all configs.

@@ -12,11 +12,16 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::partition::{LocalPartitions, Partition};
-use crate::server::Call;
 
 /// Handles a DescribeLogDirs request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeLogDirsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DescribeLogDirsRequest,
+    env: &E,
+    partitions: &LocalPartitions<E>,
+) -> HandlerResult<E> {
     let mut response = DescribeLogDirsResponse {
         throttle_time_ms: call.throttle_ms(),
         ..DescribeLogDirsResponse::default()
@@ -25,17 +30,17 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeLogDirsReques
         response.error_code = ErrorCode::ClusterAuthorizationFailed.code();
         return call.reply(&response);
     }
-    let code = match call.partitions().log_dir.failure() {
+    let code = match partitions.log_dir.failure() {
         Some(_) => ErrorCode::KafkaStorageError,
         None => ErrorCode::None,
     };
-    let path = call.partitions().log_dir.path();
-    let space = call.env().disk().space(path).ok();
+    let path = partitions.log_dir.path();
+    let space = env.disk().space(path).ok();
     let bytes = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
     response.results.push(DescribeLogDirsResult {
         error_code: code.code(),
         log_dir: Str::from(path.to_string_lossy().into_owned()),
-        topics: topics(call.partitions(), &request),
+        topics: topics(partitions, &request),
         total_bytes: space.map_or(-1, |space| bytes(space.total)),
         usable_bytes: space.map_or(-1, |space| bytes(space.usable)),
         ..DescribeLogDirsResult::default()

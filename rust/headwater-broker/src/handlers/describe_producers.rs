@@ -11,13 +11,17 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::context::RequestContext;
 use crate::errors;
 use crate::partition::LocalPartitions;
-use crate::server::Call;
 
 /// Handles a DescribeProducers request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeProducersRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DescribeProducersRequest,
+    partitions: &LocalPartitions<E>,
+) -> HandlerResult<E> {
     let mut topics = Vec::with_capacity(request.topics.len());
     let all = |topic: &TopicRequest| {
         let name = topic.name.clone();
@@ -26,7 +30,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeProducersRequ
     let mut occurrences = Occurrences::of(request.topics.iter().flat_map(all));
     for topic in request.topics {
         let answer =
-            |index: &i32| partition(*index, producers(&call.context, call.partitions(), &topic.name, *index));
+            |index: &i32| partition(*index, producers(&call.context, partitions, &topic.name, *index));
         let is_new = |index: &&i32| occurrences.next(&(topic.name.clone(), **index)) != Occurrence::Repeated;
         let partitions = topic.partition_indexes.iter().filter(is_new).map(answer).collect();
         topics.push(TopicResponse { name: topic.name, partitions });

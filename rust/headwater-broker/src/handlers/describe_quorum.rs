@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_controller::{MemberProgress, QuorumView};
+use headwater_controller::{Controller, MemberProgress, QuorumView};
 use headwater_env::Env;
 use headwater_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, ReplicaState, ResponsePartitionData,
@@ -14,7 +14,7 @@ use headwater_record::Uuid;
 use super::HandlerResult;
 use super::duplicates::partitions_by_topic;
 use crate::authorize::{Operation, Resource, authorize};
-use crate::server::Call;
+use crate::call::Call;
 
 /// Kafka's name for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -22,7 +22,12 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 const ADDRESSES_SINCE: i16 = 2;
 
 /// Handles a DescribeQuorum request. The leader of the quorum provides the answer.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeQuorumRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DescribeQuorumRequest,
+    env: &E,
+    controller: &Controller<E>,
+) -> HandlerResult<E> {
     if !authorize(&call.context, Operation::Describe, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
         return reject(&call, code.code(), code.message().to_owned());
@@ -42,13 +47,13 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeQuorumRequest
             ..DescribeQuorumResponse::default()
         });
     }
-    match call.controller().describe_quorum().await {
-        Ok(view) => call.reply(&describe(&call, &view)),
+    match controller.describe_quorum().await {
+        Ok(view) => call.reply(&describe(&call, env, controller, &view)),
         Err(error) => reject(&call, error.kafka_code(), error.to_string()),
     }
 }
 
-fn reject<E: Env>(call: &Call<E>, code: i16, message: String) -> HandlerResult<E> {
+fn reject<E: Env>(call: &Call, code: i16, message: String) -> HandlerResult<E> {
     call.reply(&DescribeQuorumResponse {
         error_code: code,
         error_message: Some(Str::from(message)),
@@ -66,9 +71,14 @@ fn unknown_partition(index: i32) -> ResponsePartitionData {
     }
 }
 
-fn describe<E: Env>(call: &Call<E>, view: &QuorumView) -> DescribeQuorumResponse {
+fn describe<E: Env>(
+    call: &Call,
+    env: &E,
+    controller: &Controller<E>,
+    view: &QuorumView,
+) -> DescribeQuorumResponse {
     let has_addresses = call.version() >= ADDRESSES_SINCE;
-    let now_ms = call.env().wall_ms();
+    let now_ms = env.wall_ms();
     let members = |is_voter: bool| view.members.iter().filter(move |member| member.is_voter == is_voter);
     let state = |member: &MemberProgress| ReplicaState {
         replica_directory_id: if has_addresses { member.directory_id } else { Uuid::ZERO },
@@ -93,7 +103,11 @@ fn describe<E: Env>(call: &Call<E>, view: &QuorumView) -> DescribeQuorumResponse
             topic_name: Str::from_static(METADATA_TOPIC),
             partitions: vec![partition],
         }],
-        nodes: voters.into_iter().filter(|_| has_addresses).map(|node_id| node(call, node_id)).collect(),
+        nodes: voters
+            .into_iter()
+            .filter(|_| has_addresses)
+            .map(|node_id| node(call, controller, node_id))
+            .collect(),
     }
 }
 
@@ -116,8 +130,8 @@ fn replica(member: &MemberProgress, committed_end: u64, now_ms: i64) -> ReplicaS
 }
 
 /// Returns the address of a voter for this client.
-fn node<E: Env>(call: &Call<E>, node_id: i32) -> Node {
-    let image = call.controller().image();
+fn node<E: Env>(call: &Call, controller: &Controller<E>, node_id: i32) -> Node {
+    let image = controller.image();
     let listener = image.brokers.get(node_id).map(|broker| {
         let (host, port) = call.address_of(broker);
         Listener {

@@ -13,22 +13,26 @@ use headwater_protocol::{ErrorCode, Str};
 use super::metadata::offline_replicas;
 use super::{HandlerResult, is_internal};
 use crate::authorize::{Operation, Resource, authorize, authorized_operations};
+use crate::call::Call;
 use crate::cluster::Cluster;
+use crate::config::BrokerConfig;
 use crate::context::RequestContext;
 use crate::partition::LocalPartitions;
 use crate::reply::HandlerError;
-use crate::server::Call;
 
 /// Handles a DescribeTopicPartitions request.
 pub(crate) async fn handle<E: Env>(
-    call: Call<E>,
+    call: Call,
     request: DescribeTopicPartitionsRequest,
+    config: &BrokerConfig,
+    cluster: &Cluster<E>,
+    partitions: &LocalPartitions<E>,
 ) -> HandlerResult<E> {
-    let image = call.controller().image();
+    let image = cluster.controller.image();
     if request.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
         return Err(HandlerError::Disconnect("negative partition in the cursor"));
     }
-    let limit = request.response_partition_limit.min(call.config().int("max.request.partition.size.limit"));
+    let limit = request.response_partition_limit.min(config.int("max.request.partition.size.limit"));
     let mut left = usize::try_from(limit).unwrap_or(0).max(1);
     let mut response = DescribeTopicPartitionsResponse {
         throttle_time_ms: call.throttle_ms(),
@@ -43,7 +47,7 @@ pub(crate) async fn handle<E: Env>(
             response.next_cursor = Some(Cursor { topic_name: name, partition_index: first });
             break;
         }
-        let (topic, next) = describe(&call, &image, &name, first, &mut left);
+        let (topic, next) = describe(&call, cluster, partitions, &image, &name, first, &mut left);
         response.topics.push(topic);
         if let Some(partition_index) = next {
             response.next_cursor = Some(Cursor { topic_name: name, partition_index });
@@ -76,7 +80,9 @@ fn names(
 
 /// Describes a topic from partition `first` on. Also returns the next partition if the page is full.
 fn describe<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    cluster: &Cluster<E>,
+    partitions: &LocalPartitions<E>,
     image: &MetadataImage,
     name: &Str,
     first: i32,
@@ -108,13 +114,7 @@ fn describe<E: Env>(
             break;
         }
         *left -= 1;
-        described.partitions.push(partition(
-            call.cluster(),
-            call.partitions(),
-            topic,
-            index,
-            partition_image,
-        ));
+        described.partitions.push(partition(cluster, partitions, topic, index, partition_image));
     }
     (described, next)
 }

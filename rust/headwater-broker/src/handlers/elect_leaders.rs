@@ -12,13 +12,17 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::partitions_by_topic;
 use crate::authorize::{Operation, Resource, authorize};
-use crate::server::Call;
+use crate::call::Call;
 
 /// The partitions of an election, by topic.
 type Partitions = BTreeMap<Str, BTreeSet<i32>>;
 
 /// Handles an ElectLeaders request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: ElectLeadersRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: ElectLeadersRequest,
+    controller: &Controller<E>,
+) -> HandlerResult<E> {
     let named = request
         .topic_partitions
         .map(|topics| partitions_by_topic(topics.into_iter().map(|topic| (topic.topic, topic.partitions))));
@@ -31,11 +35,11 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ElectLeadersRequest) 
         _ => return reject(&call, named, ErrorCode::InvalidRequest),
     };
     let includes_all = named.is_none();
-    let partitions = named.unwrap_or_else(|| all_partitions(call.controller()));
+    let partitions = named.unwrap_or_else(|| all_partitions(controller));
     let wanted = partitions
         .iter()
         .flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic.to_string(), *index)));
-    let mut outcomes = call.controller().elect_leaders(election, wanted.collect()).await.into_iter();
+    let mut outcomes = controller.elect_leaders(election, wanted.collect()).await.into_iter();
     let result = |(index, outcome): (i32, Result<(), ElectionError>)| PartitionResult {
         partition_id: index,
         error_code: outcome.as_ref().err().map_or(ErrorCode::None.code(), ElectionError::kafka_code),
@@ -63,7 +67,7 @@ fn all_partitions<E: Env>(controller: &Controller<E>) -> Partitions {
 }
 
 /// Responds with the same error for the request and for each partition that it names.
-fn reject<E: Env>(call: &Call<E>, named: Option<Partitions>, code: ErrorCode) -> HandlerResult<E> {
+fn reject<E: Env>(call: &Call, named: Option<Partitions>, code: ErrorCode) -> HandlerResult<E> {
     let result = |index: i32| PartitionResult {
         partition_id: index,
         error_code: code.code(),

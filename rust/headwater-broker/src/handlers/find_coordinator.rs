@@ -1,7 +1,7 @@
 //! FindCoordinator: the broker that coordinates a group or a transactional id. The first request creates the internal
 //! topic that stores their state.
 
-use headwater_controller::TopicError;
+use headwater_controller::{Controller, TopicError};
 use headwater_coordinator::Shard;
 use headwater_env::Env;
 use headwater_protocol::messages::find_coordinator::{
@@ -11,28 +11,44 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::coordinator::Coordinator as Coordinators;
-use crate::server::Call;
+use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
+use crate::failed_brokers::FailedBrokers;
+use crate::isolation::SessionExpiry;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 /// From this version on a request can contain several keys.
 const BATCHED_FROM: i16 = 4;
 
+/// The parts of the broker that FindCoordinator uses.
+pub(crate) struct Parts<'a, E: Env> {
+    pub(super) controller: &'a Controller<E>,
+    pub(super) groups: &'a GroupCoordinator<E>,
+    pub(super) transactions: &'a TransactionCoordinator<E>,
+    pub(super) session_expiry: &'a SessionExpiry<E>,
+    pub(super) failed_brokers: &'a FailedBrokers<E>,
+}
+
 /// Handles a FindCoordinator request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: FindCoordinatorRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: FindCoordinatorRequest,
+    parts: &Parts<'_, E>,
+) -> HandlerResult<E> {
     let throttle_time_ms = call.throttle_ms();
-    call.failed_brokers().wait_for_new_leaders().await;
+    parts.failed_brokers.wait_for_new_leaders().await;
     if call.version() >= BATCHED_FROM {
         let mut coordinators = Vec::with_capacity(request.coordinator_keys.len());
         for key in &request.coordinator_keys {
-            coordinators.push(find(&call, request.key_type, key).await);
+            coordinators.push(find(&call, parts, request.key_type, key).await);
         }
         let response =
             FindCoordinatorResponse { throttle_time_ms, coordinators, ..FindCoordinatorResponse::default() };
         return call.reply(&response);
     }
-    let found = find(&call, request.key_type, &request.key).await;
+    let found = find(&call, parts, request.key_type, &request.key).await;
     call.reply(&FindCoordinatorResponse {
         throttle_time_ms,
         error_code: found.error_code,
@@ -44,15 +60,15 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: FindCoordinatorReques
     })
 }
 
-async fn find<E: Env>(call: &Call<E>, key_type: i8, key: &Str) -> Coordinator {
+async fn find<E: Env>(call: &Call, parts: &Parts<'_, E>, key_type: i8, key: &Str) -> Coordinator {
     let is_allowed = |resource| authorize(&call.context, Operation::Describe, resource);
     match key_type {
         GROUP if !is_allowed(Resource::Group(key)) => none(key, ErrorCode::GroupAuthorizationFailed, None),
-        GROUP => find_among(call, call.groups(), key).await,
+        GROUP => find_among(call, parts, parts.groups, key).await,
         TRANSACTION if !is_allowed(Resource::TransactionalId(key)) => {
             none(key, ErrorCode::TransactionalIdAuthorizationFailed, None)
         }
-        TRANSACTION => find_among(call, call.transactions(), key).await,
+        TRANSACTION => find_among(call, parts, parts.transactions, key).await,
         _ => none(
             key,
             ErrorCode::InvalidRequest,
@@ -61,8 +77,13 @@ async fn find<E: Env>(call: &Call<E>, key_type: i8, key: &Str) -> Coordinator {
     }
 }
 
-async fn find_among<E: Env, S: Shard>(call: &Call<E>, among: &Coordinators<E, S>, key: &Str) -> Coordinator {
-    if call.is_isolated() {
+async fn find_among<E: Env, S: Shard>(
+    call: &Call,
+    parts: &Parts<'_, E>,
+    among: &Coordinators<E, S>,
+    key: &Str,
+) -> Coordinator {
+    if parts.session_expiry.is_isolated() {
         // The metadata here may be outdated. The client asks another broker.
         return none(key, ErrorCode::CoordinatorNotAvailable, None);
     }
@@ -80,7 +101,7 @@ async fn find_among<E: Env, S: Shard>(call: &Call<E>, among: &Coordinators<E, S>
             return none(key, code, None);
         }
     };
-    let image = call.controller().image();
+    let image = parts.controller.image();
     let leader_of = |partition| image.brokers.get(image.topics.partition(&topic.name, partition)?.leader);
     let found =
         among.partition_of(&image, key).and_then(|partition| Some((partition, leader_of(partition)?)));

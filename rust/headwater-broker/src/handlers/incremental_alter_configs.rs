@@ -14,20 +14,22 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::config::{broker_keys, topic_keys, without_effect};
 use crate::context::RequestContext;
 use crate::partition::LocalPartitions;
-use crate::server::Call;
 
 pub(super) type Refusal = (ErrorCode, String);
 
 /// Handles an IncrementalAlterConfigs request.
 pub(crate) async fn handle<E: Env>(
-    call: Call<E>,
+    call: Call,
     request: IncrementalAlterConfigsRequest,
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
 ) -> HandlerResult<E> {
     let changes = request.resources.iter().map(|resource| change(&call.context, resource)).collect();
-    let outcomes = apply(call.controller(), call.partitions(), changes, request.validate_only).await;
+    let outcomes = apply(controller, partitions, changes, request.validate_only).await;
     let responses = request
         .resources
         .iter()

@@ -5,11 +5,14 @@ use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
 
-use crate::server::Call;
+use crate::call::Call;
+use crate::cluster::Cluster;
 
 /// Collects the leaders that a response names.
-pub(super) struct LeaderHints<'a, E: Env> {
-    call: &'a Call<E>,
+pub(super) struct LeaderHints<'a> {
+    call: &'a Call,
+    /// The node id of this broker.
+    node_id: i32,
     image: std::sync::Arc<MetadataImage>,
     leaders: Vec<i32>,
 }
@@ -22,10 +25,10 @@ pub(super) struct LeaderEndpoint {
     pub(super) rack: Option<Str>,
 }
 
-impl<'a, E: Env> LeaderHints<'a, E> {
+impl<'a> LeaderHints<'a> {
     /// Starts without leaders.
-    pub(super) fn new(call: &'a Call<E>) -> LeaderHints<'a, E> {
-        LeaderHints { call, image: call.controller().image(), leaders: Vec::new() }
+    pub(super) fn new<E: Env>(call: &'a Call, cluster: &Cluster<E>) -> LeaderHints<'a> {
+        LeaderHints { call, node_id: cluster.node_id, image: cluster.controller.image(), leaders: Vec::new() }
     }
 
     /// Returns the id and the epoch of the partition's leader if the error means that the client needs to know it, and
@@ -43,9 +46,7 @@ impl<'a, E: Env> LeaderHints<'a, E> {
         let topics = &self.image.topics;
         let topic = if id == Uuid::ZERO { topics.by_name(name) } else { topics.by_id(id) };
         let partition = topic.and_then(|topic: &std::sync::Arc<TopicImage>| topic.partition(partition))?;
-        if partition.leader == self.call.cluster().node_id
-            || !self.image.brokers.is_unfenced(partition.leader)
-        {
+        if partition.leader == self.node_id || !self.image.brokers.is_unfenced(partition.leader) {
             return None;
         }
         if !self.leaders.contains(&partition.leader) {
@@ -56,7 +57,7 @@ impl<'a, E: Env> LeaderHints<'a, E> {
 
     /// Returns the addresses of the leaders.
     pub(super) fn endpoints(self) -> impl Iterator<Item = LeaderEndpoint> {
-        let LeaderHints { call, image, leaders } = self;
+        let LeaderHints { call, image, leaders, .. } = self;
         leaders.into_iter().filter_map(move |node_id| {
             let broker = image.brokers.get(node_id)?;
             let (host, port) = call.address_of(broker);

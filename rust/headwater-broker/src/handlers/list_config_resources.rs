@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_controller::{ConfigResourceKind, MetadataImage};
+use headwater_controller::{ConfigResourceKind, Controller, MetadataImage};
 use headwater_env::Env;
 use headwater_protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
@@ -12,10 +12,14 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use crate::authorize::{Operation, Resource, authorize};
-use crate::server::Call;
+use crate::call::Call;
 
 /// Handles a ListConfigResources request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListConfigResourcesRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: ListConfigResourcesRequest,
+    controller: &Controller<E>,
+) -> HandlerResult<E> {
     let mut response = ListConfigResourcesResponse {
         throttle_time_ms: call.throttle_ms(),
         ..ListConfigResourcesResponse::default()
@@ -37,7 +41,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListConfigResourcesRe
         response.error_code = ErrorCode::UnsupportedVersion.code();
         return call.reply(&response);
     };
-    let image = call.controller().image();
+    let image = controller.image();
     // An empty list requests all kinds.
     for kind in supported.iter().filter(|kind| requested.is_empty() || requested.contains(kind)) {
         let resource = |name: Str| ConfigResource { resource_name: name, resource_type: *kind as i8 };

@@ -2,6 +2,8 @@
 //!
 //! Only returns offsets that are visible at the isolation level of the request.
 
+use std::sync::Arc;
+
 use headwater_env::{DiskFile, Env};
 use headwater_log::{Isolation, TimestampOffset};
 use headwater_protocol::ErrorCode;
@@ -14,10 +16,11 @@ use headwater_record::{BATCH_OVERHEAD, BatchHeader};
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, check_leader_epoch};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
+use crate::compute_pool::ComputePool;
 use crate::context::RequestContext;
 use crate::errors;
 use crate::partition::{LocalPartitions, Partition};
-use crate::server::Call;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -46,17 +49,22 @@ fn known_since(timestamp: i64) -> i16 {
 }
 
 /// Handles a ListOffsets request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListOffsetsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: ListOffsetsRequest,
+    partitions: &Arc<LocalPartitions<E>>,
+    compute_pool: &ComputePool<E>,
+) -> HandlerResult<E> {
     let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
     if !requested.any(|partition| reads_records(partition.timestamp)) {
-        return call.reply(&respond(&call, request));
+        return call.reply(&respond(&call, partitions, request));
     }
-    let pool = call.compute_pool().clone();
+    let partitions = partitions.clone();
     let find = move || {
-        let response = respond(&call, request);
+        let response = respond(&call, &partitions, request);
         (call, response)
     };
-    let (call, response) = pool.run(find).await;
+    let (call, response) = compute_pool.run(find).await;
     call.reply(&response)
 }
 
@@ -65,7 +73,11 @@ fn reads_records(timestamp: i64) -> bool {
     timestamp >= 0 || timestamp == MAX_TIMESTAMP
 }
 
-fn respond<E: Env>(call: &Call<E>, request: ListOffsetsRequest) -> ListOffsetsResponse {
+fn respond<E: Env>(
+    call: &Call,
+    partitions: &LocalPartitions<E>,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
     let isolation = match request.isolation_level {
         1 => Isolation::LastStable,
         _ => Isolation::HighWatermark,
@@ -81,17 +93,13 @@ fn respond<E: Env>(call: &Call<E>, request: ListOffsetsRequest) -> ListOffsetsRe
     let mut occurrences = Occurrences::of(request.topics.iter().flat_map(all));
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        let mut answers = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
             match occurrences.next(&(topic.name.clone(), requested.partition_index)) {
-                Occurrence::Only => partitions.push(partition(
-                    &call.context,
-                    call.partitions(),
-                    &topic.name,
-                    requested,
-                    isolation,
-                )),
-                Occurrence::First => partitions.push(ListOffsetsPartitionResponse {
+                Occurrence::Only => {
+                    answers.push(partition(&call.context, partitions, &topic.name, requested, isolation))
+                }
+                Occurrence::First => answers.push(ListOffsetsPartitionResponse {
                     partition_index: requested.partition_index,
                     error_code: ErrorCode::InvalidRequest.code(),
                     ..ListOffsetsPartitionResponse::default()
@@ -99,7 +107,7 @@ fn respond<E: Env>(call: &Call<E>, request: ListOffsetsRequest) -> ListOffsetsRe
                 Occurrence::Repeated => {}
             }
         }
-        topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
+        topics.push(ListOffsetsTopicResponse { name: topic.name, partitions: answers });
     }
     ListOffsetsResponse { throttle_time_ms: call.throttle_ms(), topics }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_controller::TopicImage;
+use headwater_controller::{Controller, TopicImage};
 use headwater_env::Env;
 use headwater_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, OngoingPartitionReassignment,
@@ -13,12 +13,13 @@ use headwater_protocol::{ErrorCode, Str};
 use super::HandlerResult;
 use super::duplicates::partitions_by_topic;
 use crate::authorize::{Operation, Resource, authorize};
-use crate::server::Call;
+use crate::call::Call;
 
 /// Handles a ListPartitionReassignments request. Like Kafka, it skips unknown topics and partitions.
 pub(crate) async fn handle<E: Env>(
-    call: Call<E>,
+    call: Call,
     request: ListPartitionReassignmentsRequest,
+    controller: &Controller<E>,
 ) -> HandlerResult<E> {
     let mut response = ListPartitionReassignmentsResponse {
         throttle_time_ms: call.throttle_ms(),
@@ -30,7 +31,7 @@ pub(crate) async fn handle<E: Env>(
         response.error_message = Some(Str::from(ErrorCode::ClusterAuthorizationFailed.message()));
         return call.reply(&response);
     }
-    let topics = &call.controller().image().topics;
+    let topics = &controller.image().topics;
     response.topics = match request.topics {
         None => topics.iter().filter_map(|topic| ongoing(topic, None)).collect(),
         Some(requested) => {

@@ -16,16 +16,25 @@ use headwater_record::Uuid;
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, controller_id, is_internal};
 use crate::authorize::{Operation, Resource, authorize, authorized_operations};
+use crate::call::Call;
 use crate::cluster::Cluster;
+use crate::config::BrokerConfig;
 use crate::context::RequestContext;
+use crate::failed_brokers::FailedBrokers;
 use crate::partition::{LocalPartitions, Unavailable};
-use crate::server::Call;
 
 /// From this version on topics can be requested by id.
 const TOPIC_IDS_SINCE: i16 = 12;
 
 /// Handles a Metadata request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, mut request: MetadataRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    mut request: MetadataRequest,
+    config: &BrokerConfig,
+    cluster: &Cluster<E>,
+    partitions: &LocalPartitions<E>,
+    failed_brokers: &FailedBrokers<E>,
+) -> HandlerResult<E> {
     // The topic id takes precedence: the Java client sends an empty name with it.
     for topic in request.topics.iter_mut().flatten().filter(|topic| topic.topic_id != Uuid::ZERO) {
         topic.name = topic.name.take().filter(|_| call.version() < TOPIC_IDS_SINCE);
@@ -35,14 +44,16 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, mut request: MetadataRequest) 
         Some(topics) if !(topics.is_empty() && call.version() == 0) => Some(topics.as_slice()),
         _ => None,
     };
-    let create = request.allow_auto_topic_creation && call.config().flag("auto.create.topics.enable");
-    let illegal = create_missing(&call, requested.unwrap_or_default(), create).await;
-    if is_ahead(call.controller(), call.partitions(), requested) {
-        call.partitions().caught_up().await;
+    let create = request.allow_auto_topic_creation && config.flag("auto.create.topics.enable");
+    let illegal =
+        create_missing(&call, config, &cluster.controller, partitions, requested.unwrap_or_default(), create)
+            .await;
+    if is_ahead(&cluster.controller, partitions, requested) {
+        partitions.caught_up().await;
     }
-    call.failed_brokers().wait_for_new_leaders().await;
-    let image = call.controller().image();
-    let describe = |topic: &Arc<TopicImage>| describe(&call, topic, &request);
+    failed_brokers.wait_for_new_leaders().await;
+    let image = cluster.controller.image();
+    let describe = |topic: &Arc<TopicImage>| describe(&call, cluster, partitions, topic, &request);
     let mut occurrences = Occurrences::of(
         requested.unwrap_or_default().iter().map(|requested| (&requested.name, requested.topic_id)),
     );
@@ -68,7 +79,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, mut request: MetadataRequest) 
         throttle_time_ms: call.throttle_ms(),
         brokers: brokers(&call, &image),
         cluster_id: Some(Str::from(image.cluster_id.to_string())),
-        controller_id: controller_id(call.cluster(), &image),
+        controller_id: controller_id(cluster, &image),
         topics,
         ..MetadataResponse::default()
     };
@@ -81,11 +92,14 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, mut request: MetadataRequest) 
 /// Creates the requested topics that do not exist; without `create`, only validates them. Returns the invalid names.
 /// After other failures the topic is missing from the metadata, which the response reports.
 async fn create_missing<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    config: &BrokerConfig,
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
     requested: &[MetadataRequestTopic],
     create: bool,
 ) -> BTreeSet<String> {
-    let image = call.controller().image();
+    let image = controller.image();
     let missing: BTreeSet<&str> = requested
         .iter()
         .filter_map(|topic| topic.name.as_deref())
@@ -95,11 +109,10 @@ async fn create_missing<E: Env>(
     if missing.is_empty() {
         return BTreeSet::new();
     }
-    let config = call.config();
     let replication_factor = i16::try_from(config.int("default.replication.factor")).unwrap_or(i16::MAX);
     let new = |name: &str| NewTopic::new(name, config.int("num.partitions"), replication_factor);
     let wanted = missing.iter().map(|name| new(name)).collect();
-    let created = call.controller().create_topics(wanted, !create).await;
+    let created = controller.create_topics(wanted, !create).await;
     let mut illegal = BTreeSet::new();
     for (name, outcome) in missing.into_iter().zip(created) {
         match outcome {
@@ -111,7 +124,7 @@ async fn create_missing<E: Env>(
         }
     }
     if create {
-        call.partitions().caught_up().await;
+        partitions.caught_up().await;
     }
     illegal
 }
@@ -142,7 +155,7 @@ fn is_ahead<E: Env>(
     }
 }
 
-fn brokers<E: Env>(call: &Call<E>, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
+fn brokers(call: &Call, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
     image
         .brokers
         .unfenced()
@@ -198,14 +211,20 @@ fn find(
     Ok(topic.clone())
 }
 
-fn describe<E: Env>(call: &Call<E>, topic: &TopicImage, request: &MetadataRequest) -> MetadataResponseTopic {
+fn describe<E: Env>(
+    call: &Call,
+    cluster: &Cluster<E>,
+    partitions: &LocalPartitions<E>,
+    topic: &TopicImage,
+    request: &MetadataRequest,
+) -> MetadataResponseTopic {
     let mut described = MetadataResponseTopic {
         name: Some(Str::from(&*topic.name)),
         topic_id: topic.id,
         is_internal: is_internal(&topic.name),
         partitions: (0..)
             .zip(&topic.partitions)
-            .map(|(index, image)| partition(call.cluster(), call.partitions(), topic, index, image))
+            .map(|(index, image)| partition(cluster, partitions, topic, index, image))
             .collect(),
         ..MetadataResponseTopic::default()
     };

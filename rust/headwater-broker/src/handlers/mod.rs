@@ -1,15 +1,20 @@
 //! One file per API, and the table of supported APIs and versions.
 //!
-//! A handler is `async fn handle<E: Env>(call: Call<E>, request: XRequest) -> HandlerResult<E>`. It
+//! A handler takes the [`Call`](crate::call::Call), the request, and the parts of the broker that it uses:
+//!
+//! ```text
+//! async fn handle<E: Env>(call: Call, request: HeartbeatRequest, groups: &GroupCoordinator<E>) -> HandlerResult<E>
+//! ```
+//!
+//! Its row in `table.rs` lists the same parts. A handler with more than four takes them in a struct named `Parts`.
+//!
+//! A handler
 //! - runs until its first `await` before the connection's next request starts. Anything that depends on the order of
 //!   requests (appends, group joins) must happen before that point, or under
 //!   [`Order::hold`](crate::context::Order::hold);
 //! - calls [`authorize`](crate::authorize) before it reads any state;
 //! - reports errors inside the response, with the codes of [`errors`](crate::errors); an `Err` closes the connection;
 //! - is dropped when the client disconnects, so work that must finish is spawned and not awaited.
-//!
-//! A handler gets the parts of the broker from its [`Call`](crate::server::Call). Prefer passing single parts to helper
-//! functions.
 
 mod alter_configs;
 mod alter_partition_reassignments;

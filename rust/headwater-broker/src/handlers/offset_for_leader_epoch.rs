@@ -11,13 +11,17 @@ use headwater_protocol::messages::offset_for_leader_epoch::{
 
 use super::{HandlerResult, check_leader_epoch};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::context::RequestContext;
 use crate::errors;
 use crate::partition::LocalPartitions;
-use crate::server::Call;
 
 /// Handles an OffsetForLeaderEpoch request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetForLeaderEpochRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: OffsetForLeaderEpochRequest,
+    partitions: &LocalPartitions<E>,
+) -> HandlerResult<E> {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic
@@ -25,7 +29,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetForLeaderEpochR
             .iter()
             .map(|requested| {
                 let nothing = EpochEndOffset { partition: requested.partition, ..EpochEndOffset::default() };
-                match end_of(&call.context, call.partitions(), &topic.topic, requested) {
+                match end_of(&call.context, partitions, &topic.topic, requested) {
                     Ok(end) => {
                         EpochEndOffset { leader_epoch: end.epoch, end_offset: end.end_offset, ..nothing }
                     }

@@ -15,17 +15,25 @@ use headwater_record::Uuid;
 
 use super::HandlerResult;
 use crate::addresses;
+use crate::call::Call;
 use crate::cluster::Cluster;
+use crate::config::BrokerConfig;
+use crate::coordinator::TransactionCoordinator;
 use crate::peers::{Hello, Kind, decode, encode};
 use crate::reply::HandlerError;
-use crate::server::Call;
 
 /// How long a new node may take to answer at its advertised address.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles a message from another node.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> HandlerResult<E> {
-    let own_cluster = call.cluster().cluster_id;
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: PeerRequest,
+    config: &BrokerConfig,
+    cluster: &Cluster<E>,
+    transactions: &TransactionCoordinator<E>,
+) -> HandlerResult<E> {
+    let own_cluster = cluster.cluster_id;
     let kind =
         Kind::from_code(request.kind).ok_or(HandlerError::Disconnect("unknown kind of peer message"))?;
     // A node that is looking for a cluster sends no cluster id.
@@ -35,7 +43,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
     }
     call.context.connection.set_peer_node(request.node_id, request.incarnation);
     let body = match kind {
-        Kind::Controller => match call.controller().handle(request.body).await {
+        Kind::Controller => match cluster.controller.handle(request.body).await {
             Ok(answer) => answer,
             Err(PeerError::Stopped(_)) => return Err(HandlerError::NotRunning),
             // Normal while a new disk replaces the old one in the quorum. The connection must stay open, because it
@@ -46,28 +54,28 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: PeerRequest) -> Handl
                 return Err(HandlerError::Disconnect("malformed controller message"));
             }
         },
-        Kind::Hello => encode(&hello(call.cluster())),
+        Kind::Hello => encode(&hello(cluster)),
         Kind::Transaction => {
             let question =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed transaction request"))?;
-            let answer = call.transactions().answer_question(question).await;
+            let answer = transactions.answer_question(question).await;
             encode(&answer.map_err(ErrorCode::code))
         }
         Kind::Join => {
             let joining_node =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;
-            encode(&admit(&call, joining_node, request.incarnation).await)
+            encode(&admit(&call, config, cluster, joining_node, request.incarnation).await)
         }
         Kind::Register => {
             let registration =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed registration"))?;
-            encode(&register(call.cluster(), registration).await)
+            encode(&register(cluster, registration).await)
         }
     };
     call.reply(&PeerResponse { error_code: ErrorCode::None.code(), body })
 }
 
-fn reject<E: Env>(call: &Call<E>, code: ErrorCode) -> HandlerResult<E> {
+fn reject<E: Env>(call: &Call, code: ErrorCode) -> HandlerResult<E> {
     call.reply(&PeerResponse { error_code: code.code(), body: Bytes::new() })
 }
 
@@ -79,21 +87,23 @@ fn hello<E: Env>(cluster: &Cluster<E>) -> Hello {
 
 /// Adds a node to the cluster, if both nodes can reach each other.
 async fn admit<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    config: &BrokerConfig,
+    cluster: &Cluster<E>,
     joining_node: JoiningNode,
     incarnation: Uuid,
 ) -> Result<Membership, JoinError> {
-    check_endpoints(call.cluster(), &joining_node.endpoints, incarnation).await?;
+    check_endpoints(cluster, &joining_node.endpoints, incarnation).await?;
     if let Some(node_id) = joining_node.node_id {
-        check_not_running(call.cluster(), node_id).await?;
+        check_not_running(cluster, node_id).await?;
     }
     if let Some(reached) = call.context.connection.local
-        && let Err(error) = addresses::register_reached(call.config(), call.cluster(), reached).await
+        && let Err(error) = addresses::register_reached(config, cluster, reached).await
     {
         tracing::debug!(%error, "cannot add a node to the cluster yet");
         return Err(ProposeError::NoQuorum.into());
     }
-    call.controller().join(joining_node).await
+    cluster.controller.join(joining_node).await
 }
 
 /// Checks that no running node has this id. A node that is still starting is fenced, like one that has failed, but must

@@ -1,13 +1,15 @@
-//! The table of supported APIs: key, first and last version, and handler.
+//! The table of supported APIs: key, first and last version, handler, and the parts of the broker that it uses.
 //!
 //! Each row is a plain function pointer that decodes the body in the version of the request and calls the handler.
+//! `handler(a, b)` passes the parts as arguments, and `handler { a, b }` passes them in the handler's `Parts` struct.
+//! The parts are borrowed from the [`Server`], which no other file of this directory uses.
 
 use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use headwater_env::Env;
-use headwater_protocol::messages as m;
 use headwater_protocol::{ApiKey, Message, Reader};
 
 use super::groups::{
@@ -19,7 +21,8 @@ use super::transactions::{
     list_transactions, txn_offset_commit, write_txn_markers,
 };
 use super::*;
-use crate::server::Call;
+use crate::call::Call;
+use crate::server::Server;
 
 /// A running handler.
 pub(crate) type HandlerFuture<E> = Pin<Box<dyn Future<Output = HandlerResult<E>> + Send>>;
@@ -33,19 +36,39 @@ pub(crate) struct ApiRow<E: Env> {
     /// The last supported version.
     pub(crate) max: i16,
     /// Decodes the body of a request and calls the handler.
-    pub(crate) handle: fn(Call<E>, Reader) -> HandlerFuture<E>,
+    pub(crate) handle: fn(Arc<Server<E>>, Call, Reader) -> HandlerFuture<E>,
+}
+
+/// Borrows one part of the broker. Most parts are fields of [`Server`].
+#[rustfmt::skip] // One line per part.
+macro_rules! part {
+    ($server:ident.controller) => { &$server.cluster.controller };
+    ($server:ident.stop) => { &$server.tasks.stop };
+    ($server:ident.local_name) => { $server.local_name.as_deref() };
+    ($server:ident.$field:ident) => { &$server.$field };
+}
+
+/// Calls a handler with the parts that its row lists.
+macro_rules! call_handler {
+    ($server:ident, $call:ident, $request:ident, $module:ident($($part:ident),*)) => {
+        $module::handle($call, $request, $(part!($server.$part)),*)
+    };
+    ($server:ident, $call:ident, $request:ident, $module:ident { $($part:ident),* }) => {
+        $module::handle($call, $request, &$module::Parts { $($part: part!($server.$part)),* })
+    };
 }
 
 macro_rules! rows {
-    ($($key:ident $min:literal ..= $max:literal => $module:ident($request:ty);)*) => {
+    ($($key:ident $min:literal ..= $max:literal => $module:ident $parts:tt;)*) => {
         &[$(ApiRow {
             key: ApiKey::$key,
             min: $min,
             max: $max,
-            handle: |call, mut reader| Box::pin(async move {
-                let request = <$request>::decode(&mut reader, call.version())?;
+            // The handlers that use no part leave `_server` unused.
+            handle: |_server, call, mut reader| Box::pin(async move {
+                let request = Message::decode(&mut reader, call.version())?;
                 drop(reader);
-                $module::handle(call, request).await
+                call_handler!(_server, call, request, $module $parts).await
             }),
         },)*]
     };
@@ -57,53 +80,53 @@ impl<E: Env> Table<E> {
     #[rustfmt::skip] // One line per API.
     const ROWS: &'static [ApiRow<E>] = rows! {
         // Versions 0 to 2 are handled by `produce::reject`.
-        Produce                  3..=13 => produce(m::produce::ProduceRequest);
-        Fetch                    4..=18 => fetch(m::fetch::FetchRequest);
-        ListOffsets              1..=11 => list_offsets(m::list_offsets::ListOffsetsRequest);
-        Metadata                 0..=13 => metadata(m::metadata::MetadataRequest);
-        OffsetCommit             2..=10 => offset_commit(m::offset_commit::OffsetCommitRequest);
-        OffsetFetch              1..=10 => offset_fetch(m::offset_fetch::OffsetFetchRequest);
-        FindCoordinator          0..=6  => find_coordinator(m::find_coordinator::FindCoordinatorRequest);
-        JoinGroup                0..=9  => join_group(m::join_group::JoinGroupRequest);
-        Heartbeat                0..=4  => heartbeat(m::heartbeat::HeartbeatRequest);
-        LeaveGroup               0..=5  => leave_group(m::leave_group::LeaveGroupRequest);
-        SyncGroup                0..=5  => sync_group(m::sync_group::SyncGroupRequest);
-        DescribeGroups           0..=6  => describe_groups(m::describe_groups::DescribeGroupsRequest);
-        ListGroups               0..=5  => list_groups(m::list_groups::ListGroupsRequest);
-        ApiVersions              0..=4  => api_versions(m::api_versions::ApiVersionsRequest);
-        CreateTopics             2..=7  => create_topics(m::create_topics::CreateTopicsRequest);
-        DeleteTopics             1..=6  => delete_topics(m::delete_topics::DeleteTopicsRequest);
-        DeleteRecords            0..=2  => delete_records(m::delete_records::DeleteRecordsRequest);
-        InitProducerId           0..=5  => init_producer_id(m::init_producer_id::InitProducerIdRequest);
-        OffsetForLeaderEpoch     2..=4  => offset_for_leader_epoch(m::offset_for_leader_epoch::OffsetForLeaderEpochRequest);
-        AddPartitionsToTxn       0..=3  => add_partitions_to_txn(m::add_partitions_to_txn::AddPartitionsToTxnRequest);
-        AddOffsetsToTxn          0..=4  => add_offsets_to_txn(m::add_offsets_to_txn::AddOffsetsToTxnRequest);
-        EndTxn                   0..=5  => end_txn(m::end_txn::EndTxnRequest);
-        WriteTxnMarkers          1..=2  => write_txn_markers(m::write_txn_markers::WriteTxnMarkersRequest);
-        TxnOffsetCommit          0..=5  => txn_offset_commit(m::txn_offset_commit::TxnOffsetCommitRequest);
-        DescribeAcls             1..=3  => describe_acls(m::describe_acls::DescribeAclsRequest);
-        CreateAcls               1..=3  => create_acls(m::create_acls::CreateAclsRequest);
-        DeleteAcls               1..=3  => delete_acls(m::delete_acls::DeleteAclsRequest);
-        DescribeConfigs          1..=4  => describe_configs(m::describe_configs::DescribeConfigsRequest);
-        AlterConfigs             0..=2  => alter_configs(m::alter_configs::AlterConfigsRequest);
-        DescribeLogDirs          1..=5  => describe_log_dirs(m::describe_log_dirs::DescribeLogDirsRequest);
-        CreatePartitions         0..=3  => create_partitions(m::create_partitions::CreatePartitionsRequest);
-        DeleteGroups             0..=2  => delete_groups(m::delete_groups::DeleteGroupsRequest);
-        ElectLeaders             0..=2  => elect_leaders(m::elect_leaders::ElectLeadersRequest);
-        IncrementalAlterConfigs  0..=1  => incremental_alter_configs(m::incremental_alter_configs::IncrementalAlterConfigsRequest);
-        AlterPartitionReassignments 0..=1 => alter_partition_reassignments(m::alter_partition_reassignments::AlterPartitionReassignmentsRequest);
-        ListPartitionReassignments 0..=0 => list_partition_reassignments(m::list_partition_reassignments::ListPartitionReassignmentsRequest);
-        OffsetDelete             0..=0  => offset_delete(m::offset_delete::OffsetDeleteRequest);
-        DescribeQuorum           0..=2  => describe_quorum(m::describe_quorum::DescribeQuorumRequest);
-        DescribeCluster          0..=2  => describe_cluster(m::describe_cluster::DescribeClusterRequest);
-        DescribeProducers        0..=0  => describe_producers(m::describe_producers::DescribeProducersRequest);
-        UnregisterBroker         0..=0  => unregister_broker(m::unregister_broker::UnregisterBrokerRequest);
-        DescribeTransactions     0..=0  => describe_transactions(m::describe_transactions::DescribeTransactionsRequest);
-        ListTransactions         0..=2  => list_transactions(m::list_transactions::ListTransactionsRequest);
-        ListConfigResources      0..=1  => list_config_resources(m::list_config_resources::ListConfigResourcesRequest);
-        DescribeTopicPartitions  0..=0  => describe_topic_partitions(m::describe_topic_partitions::DescribeTopicPartitionsRequest);
+        Produce                  3..=13 => produce { env, cluster, partitions, transactions, compute_pool, metrics };
+        Fetch                    4..=18 => fetch { env, config, cluster, partitions, fetch_sessions, metrics, stop };
+        ListOffsets              1..=11 => list_offsets(partitions, compute_pool);
+        Metadata                 0..=13 => metadata(config, cluster, partitions, failed_brokers);
+        OffsetCommit             2..=10 => offset_commit(controller, groups);
+        OffsetFetch              1..=10 => offset_fetch(controller, groups);
+        FindCoordinator          0..=6  => find_coordinator { controller, groups, transactions, session_expiry, failed_brokers };
+        JoinGroup                0..=9  => join_group(env, groups);
+        Heartbeat                0..=4  => heartbeat(groups);
+        LeaveGroup               0..=5  => leave_group(groups);
+        SyncGroup                0..=5  => sync_group(groups);
+        DescribeGroups           0..=6  => describe_groups(controller, groups);
+        ListGroups               0..=5  => list_groups(groups);
+        ApiVersions              0..=4  => api_versions(controller, local_name);
+        CreateTopics             2..=7  => create_topics(config, controller, partitions);
+        DeleteTopics             1..=6  => delete_topics(config, controller, partitions);
+        DeleteRecords            0..=2  => delete_records(env, partitions);
+        InitProducerId           0..=5  => init_producer_id(producer_ids, transactions);
+        OffsetForLeaderEpoch     2..=4  => offset_for_leader_epoch(partitions);
+        AddPartitionsToTxn       0..=3  => add_partitions_to_txn(controller, transactions);
+        AddOffsetsToTxn          0..=4  => add_offsets_to_txn(controller, groups, transactions);
+        EndTxn                   0..=5  => end_txn(transactions);
+        WriteTxnMarkers          1..=2  => write_txn_markers(groups);
+        TxnOffsetCommit          0..=5  => txn_offset_commit(controller, partitions, groups, transactions);
+        DescribeAcls             1..=3  => describe_acls();
+        CreateAcls               1..=3  => create_acls();
+        DeleteAcls               1..=3  => delete_acls();
+        DescribeConfigs          1..=4  => describe_configs(config, cluster);
+        AlterConfigs             0..=2  => alter_configs(controller, partitions);
+        DescribeLogDirs          1..=5  => describe_log_dirs(env, partitions);
+        CreatePartitions         0..=3  => create_partitions(controller, partitions);
+        DeleteGroups             0..=2  => delete_groups(controller, groups);
+        ElectLeaders             0..=2  => elect_leaders(controller);
+        IncrementalAlterConfigs  0..=1  => incremental_alter_configs(controller, partitions);
+        AlterPartitionReassignments 0..=1 => alter_partition_reassignments(controller);
+        ListPartitionReassignments 0..=0 => list_partition_reassignments(controller);
+        OffsetDelete             0..=0  => offset_delete(controller, groups);
+        DescribeQuorum           0..=2  => describe_quorum(env, controller);
+        DescribeCluster          0..=2  => describe_cluster(cluster);
+        DescribeProducers        0..=0  => describe_producers(partitions);
+        UnregisterBroker         0..=0  => unregister_broker(controller);
+        DescribeTransactions     0..=0  => describe_transactions(transactions);
+        ListTransactions         0..=2  => list_transactions(transactions);
+        ListConfigResources      0..=1  => list_config_resources(controller);
+        DescribeTopicPartitions  0..=0  => describe_topic_partitions(config, cluster, partitions);
         // Only used between the nodes of a cluster, so not advertised.
-        Peer                     0..=0  => peer(m::peer::PeerRequest);
+        Peer                     0..=0  => peer(config, cluster, transactions);
     };
 }
 

@@ -1,20 +1,25 @@
 //! UnregisterBroker: permanently removes a broker from the cluster.
 
+use headwater_controller::Controller;
 use headwater_env::Env;
 use headwater_protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use crate::authorize::{Operation, Resource, authorize};
-use crate::server::Call;
+use crate::call::Call;
 
 /// Handles an UnregisterBroker request. A broker that is still running stops.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: UnregisterBrokerRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: UnregisterBrokerRequest,
+    controller: &Controller<E>,
+) -> HandlerResult<E> {
     let (code, message) = if !authorize(&call.context, Operation::Alter, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
         (code.code(), Some(Str::from(code.message())))
     } else {
-        match call.controller().unregister_broker(request.broker_id).await {
+        match controller.unregister_broker(request.broker_id).await {
             Ok(()) => (ErrorCode::None.code(), None),
             Err(error) => (error.kafka_code(), Some(Str::from(error.to_string()))),
         }

@@ -11,10 +11,12 @@ use headwater_env::{Env, panic_message};
 use headwater_protocol::{ApiKey, Reader, RequestHeader, Str};
 
 use super::{ConnectionError, Frame};
+use crate::call::Call;
 use crate::context::{ConnectionContext, Order, RequestContext};
 use crate::handlers;
+use crate::metrics::Metrics;
 use crate::reply::{HandlerError, Reply};
-use crate::server::{Call, Server};
+use crate::server::Server;
 
 /// The reply to a request, or the error that closes the connection.
 pub(super) type Outcome<E> = Result<Reply<E>, ConnectionError>;
@@ -54,29 +56,29 @@ async fn handle<E: Env>(
         return Err(HandlerError::NotRunning);
     }
     if handlers::is_rejected_produce(api_key, version) {
-        let (call, reader) = open(server, connection, api_key, version, frame, order)?;
+        let (call, reader) = open(&server.metrics, connection, api_key, version, frame, order)?;
         return handlers::reject_produce(&call, reader);
     }
     let row = handlers::row::<E>(api_key).ok_or(HandlerError::Disconnect("this API is not supported"))?;
     if !(row.min..=row.max).contains(&version) {
         return handlers::unsupported_version(connection, api_key, &frame.bytes);
     }
-    let (call, reader) = open(server, connection, api_key, version, frame, order)?;
-    (row.handle)(call, reader).await
+    let (call, reader) = open(&server.metrics, connection, api_key, version, frame, order)?;
+    (row.handle)(server, call, reader).await
 }
 
 /// Decodes the request header and returns the arguments for the handler.
-fn open<E: Env>(
-    server: Arc<Server<E>>,
+fn open(
+    metrics: &Metrics,
     connection: Arc<ConnectionContext>,
     api_key: ApiKey,
     version: i16,
     frame: Frame,
     order: Order,
-) -> Result<(Call<E>, Reader), HandlerError> {
+) -> Result<(Call, Reader), HandlerError> {
     let mut reader = Reader::new(frame.bytes);
     let header = RequestHeader::decode(&mut reader)?;
-    server.metrics.count_request(api_key.name(), version);
+    metrics.count_request(api_key.name(), version);
     let context = RequestContext {
         connection,
         api_key,
@@ -85,7 +87,7 @@ fn open<E: Env>(
         // Copied, because a slice would keep the whole frame in memory.
         client_id: header.client_id.as_ref().map(Str::detach),
     };
-    Ok((Call::new(server, context, order, frame.memory), reader))
+    Ok((Call::new(context, order, frame.memory), reader))
 }
 
 /// Returns whether the frame is a Produce request.

@@ -11,10 +11,10 @@ use headwater_log::Progress;
 use headwater_protocol::messages::fetch::{FetchRequest, ReplicaState};
 use tokio::time::Instant;
 
-use super::{FetchParams, PartitionRead, is_enough, read_all};
+use super::{FetchParams, PartitionRead, Parts, is_enough, read_all};
+use crate::call::Call;
 use crate::fetch_sessions::{Kind, TopicKey, Wanted};
 use crate::partition::{FollowerPosition, FollowerReport, LocalPartitions, PendingPartitions};
-use crate::server::Call;
 
 /// The follower that sent a request.
 pub(super) struct Follower {
@@ -49,16 +49,17 @@ pub(super) fn is_complete(wanted: &Wanted, progress: &Progress) -> bool {
 /// Reads the partitions of a request that may have changed. If that finds too little data, waits for more until `wait`
 /// has elapsed.
 pub(super) async fn read_or_wait<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    parts: &Parts<'_, E>,
     (kind, mut wanted): (&Kind, Vec<Wanted>),
     (follower, params): (&Follower, &FetchParams),
     wait: Duration,
 ) -> Vec<PartitionRead<E>> {
-    let deadline = call.env().now() + wait;
-    wanted.extend(confirm_others(call.partitions(), kind, follower.report));
+    let deadline = parts.env.now() + wait;
+    wanted.extend(confirm_others(parts.partitions, kind, follower.report));
     let mut has_changed = false;
     loop {
-        let found = read_all(&call.context, call.partitions(), wanted, params);
+        let found = read_all(&call.context, parts.partitions, wanted, params);
         // A new log start only ends the wait if a partition changed during this request. A follower cannot apply it
         // until its high watermark has reached it, so always responding immediately would cause a busy loop.
         if wait.is_zero() || is_enough(&found, params) || (has_changed && found.iter().any(has_new_start)) {
@@ -67,7 +68,7 @@ pub(super) async fn read_or_wait<E: Env>(
         has_changed = true;
         let changed = tokio::select! { biased;
             () = tokio::time::sleep_until(deadline) => return found,
-            () = call.stopped() => return found,
+            () = parts.stop.cancelled() => return found,
             changed = follower.changed.take() => changed,
         };
         wanted = kind.read_again(found.into_iter().map(|found| found.wanted), &changed);

@@ -23,17 +23,21 @@ use headwater_protocol::messages::fetch::{
 use headwater_protocol::{ErrorCode, Message, Piece, Str};
 use headwater_record::Uuid;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 use super::HandlerResult;
 use super::leader_hints::{LeaderEndpoint, LeaderHints};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
+use crate::cluster::Cluster;
+use crate::config::BrokerConfig;
 use crate::context::RequestContext;
 use crate::errors;
-use crate::fetch_sessions::{Answer, Kind, TopicKey, Wanted};
+use crate::fetch_sessions::{Answer, FetchSessions, Kind, TopicKey, Wanted};
 use crate::handlers::check_leader_epoch;
+use crate::metrics::Metrics;
 use crate::partition::{LocalPartitions, Partition, Waiting};
 use crate::reply::{Chunk, FileRange, HandlerError, Reply};
-use crate::server::Call;
 
 /// From this version on topics are given by id.
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -76,13 +80,28 @@ struct FetchParams {
     follower: Option<Follower>,
 }
 
+/// The parts of the broker that Fetch uses.
+pub(crate) struct Parts<'a, E: Env> {
+    pub(super) env: &'a E,
+    pub(super) config: &'a BrokerConfig,
+    pub(super) cluster: &'a Cluster<E>,
+    pub(super) partitions: &'a LocalPartitions<E>,
+    pub(super) fetch_sessions: &'a FetchSessions,
+    pub(super) metrics: &'a Metrics,
+    pub(super) stop: &'a CancellationToken,
+}
+
 /// Handles a Fetch request.
-pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    mut call: Call,
+    request: FetchRequest,
+    parts: &Parts<'_, E>,
+) -> HandlerResult<E> {
     let uses_ids = call.version() >= TOPIC_IDS_SINCE;
-    let report = follower::report(&request, call.env().now());
+    let report = follower::report(&request, parts.env.now());
     let follower_id = report.map(|report| report.node_id);
-    let now_ms = call.env().wall_ms();
-    let (kind, wanted) = match call.fetch_sessions().begin(&request, uses_ids, follower_id, now_ms) {
+    let now_ms = parts.env.wall_ms();
+    let (kind, wanted) = match parts.fetch_sessions.begin(&request, uses_ids, follower_id, now_ms) {
         Ok(begun) => begun,
         Err(code) => {
             let response = FetchResponse {
@@ -94,7 +113,7 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> 
         }
     };
     let follower = report.map(|report| Follower { report, changed: kind.changed() });
-    let bytes_max = u64::try_from(request.max_bytes.min(call.config().int("fetch.max.bytes"))).unwrap_or(0);
+    let bytes_max = u64::try_from(request.max_bytes.min(parts.config.int("fetch.max.bytes"))).unwrap_or(0);
     let params = FetchParams {
         isolation: match request.isolation_level {
             _ if follower.is_some() => Isolation::LogEnd,
@@ -110,50 +129,53 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: FetchRequest) -> 
     drop(request);
     call.release_memory();
     let found = match &params.follower {
-        Some(follower) => follower::read_or_wait(&call, (&kind, wanted), (follower, &params), wait).await,
-        None => read_or_wait(&call, wanted, &params, wait).await,
+        Some(follower) => {
+            follower::read_or_wait(&call, parts, (&kind, wanted), (follower, &params), wait).await
+        }
+        None => read_or_wait(&call, parts, wanted, &params, wait).await,
     };
     let answers: Vec<(Wanted, Answer)> =
         found.iter().map(|found| (found.wanted.clone(), answer(found, &params))).collect();
-    let sessions = call.fetch_sessions();
+    let sessions = parts.fetch_sessions;
     let wants_session = matches!(kind, Kind::Full { .. });
     let (session_id, sent) = sessions
-        .finish(kind, &answers, call.env().wall_ms(), || (call.env().random_u64() & 0x7fff_ffff) as i32);
+        .finish(kind, &answers, parts.env.wall_ms(), || (parts.env.random_u64() & 0x7fff_ffff) as i32);
     if wants_session && session_id == 0 {
-        call.metrics().fetch_sessions_refused.inc();
+        parts.metrics.fetch_sessions_refused.inc();
     }
-    call.metrics().fetch_sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
+    parts.metrics.fetch_sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
     let found = found.into_iter().zip(sent).filter_map(|(found, sent)| sent.then_some(found)).collect();
-    respond(&call, session_id, found, params.isolation)
+    respond(&call, parts, session_id, found, params.isolation)
 }
 
 /// Reads the partitions of a consumer's request. If that finds too little data, waits for more until `wait` has
 /// elapsed.
 async fn read_or_wait<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    parts: &Parts<'_, E>,
     wanted: Vec<Wanted>,
     params: &FetchParams,
     wait: Duration,
 ) -> Vec<PartitionRead<E>> {
-    let mut found = read_all(&call.context, call.partitions(), wanted, params);
+    let mut found = read_all(&call.context, parts.partitions, wanted, params);
     if wait.is_zero() || found.is_empty() || is_enough(&found, params) {
         return found;
     }
-    let deadline = call.env().now() + wait;
+    let deadline = parts.env.now() + wait;
     let notify = Arc::new(Notify::new());
     loop {
         // Register the waiters before reading, so that no change in between is missed.
         let waiters: Vec<Waiting> =
             found.iter().filter_map(|found| register_waiter(found, &notify)).collect();
         let wanted = found.into_iter().map(|found| found.wanted).collect();
-        found = read_all(&call.context, call.partitions(), wanted, params);
+        found = read_all(&call.context, parts.partitions, wanted, params);
         if is_enough(&found, params) {
             return found;
         }
         tokio::select! { biased;
             () = notify.notified() => {}
             () = tokio::time::sleep_until(deadline) => return found,
-            () = call.stopped() => return found,
+            () = parts.stop.cancelled() => return found,
         }
         drop(waiters);
     }
@@ -278,7 +300,8 @@ fn answer<E: Env>(found: &PartitionRead<E>, params: &FetchParams) -> Answer {
 
 /// Encodes the response without its records, and inserts the file ranges in their place.
 fn respond<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    parts: &Parts<'_, E>,
     session_id: i32,
     found: Vec<PartitionRead<E>>,
     isolation: Isolation,
@@ -287,7 +310,7 @@ fn respond<E: Env>(
         FetchResponse { throttle_time_ms: call.throttle_ms(), session_id, ..FetchResponse::default() };
     let mut lengths = Vec::with_capacity(found.len());
     let mut ranges = Vec::new();
-    let mut hints = LeaderHints::new(call);
+    let mut hints = LeaderHints::new(call, parts.cluster);
     for PartitionRead { wanted, outcome, .. } in found {
         let mut data = partition_data(wanted.partition, &outcome, isolation);
         if call.version() >= LEADER_HINTS_SINCE
@@ -303,7 +326,7 @@ fn respond<E: Env>(
         if let Ok(slice) = outcome
             && length > 0
         {
-            call.metrics().fetched_bytes.inc_by(slice.length);
+            parts.metrics.fetched_bytes.inc_by(slice.length);
             ranges.push(FileRange { file: slice.file, position: slice.position, length });
         }
         push(&mut response.responses, wanted.topic, data);

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use headwater_controller::Controller;
 use headwater_coordinator::groups::{GroupReply, GroupRequest, Name};
 use headwater_env::Env;
 use headwater_protocol::messages::delete_groups::{
@@ -11,11 +12,17 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::{ask_by_partition, failure, is_authorized, name};
 use crate::authorize::Operation;
+use crate::call::Call;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 /// Handles a DeleteGroups request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteGroupsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DeleteGroupsRequest,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     let mut requested: Vec<&Str> = request.groups_names.iter().collect();
     // A duplicate group is deleted and reported once, as in Kafka.
     requested.sort();
@@ -25,7 +32,8 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DeleteGroupsRequest) 
         .filter(|group_id| is_authorized(&call.context, Operation::Delete, group_id))
         .map(|id| name(id));
     let mut results: HashMap<Name, ErrorCode> = HashMap::new();
-    for (group_ids, outcome) in ask_by_partition(&call, allowed, GroupRequest::Delete).await {
+    let answers = ask_by_partition(&call, controller, groups, allowed, GroupRequest::Delete).await;
+    for (group_ids, outcome) in answers {
         match outcome {
             Ok(GroupReply::Delete(deleted)) => {
                 let code = |result: Result<(), _>| {

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use headwater_controller::Controller;
 use headwater_coordinator::groups::{
     DescribedGroup as Described, DescribedMember, GroupError, GroupReply, GroupRequest, GroupState, Name,
 };
@@ -13,23 +14,30 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::{ask_by_partition, failure, is_authorized, name, text};
 use crate::authorize::{Operation, Resource, authorized_operations};
+use crate::call::Call;
 use crate::context::RequestContext;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
-use crate::server::Call;
 
 /// From this version on a group that does not exist is an error. Before, its state is `Dead`.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 6;
 
 /// Handles a DescribeGroups request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeGroupsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DescribeGroupsRequest,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     let mut occurrences = Occurrences::of(&request.groups);
-    let groups: Vec<&Str> =
+    let requested: Vec<&Str> =
         request.groups.iter().filter(|group_id| occurrences.next(group_id) != Occurrence::Repeated).collect();
     let visible = |group_id: &&&Str| is_authorized(&call.context, Operation::Describe, group_id);
-    let group_ids = groups.iter().filter(visible).map(|group_id| name(group_id));
+    let group_ids = requested.iter().filter(visible).map(|group_id| name(group_id));
     let mut described: HashMap<Name, DescribedGroup> = HashMap::new();
-    for (group_ids, outcome) in ask_by_partition(&call, group_ids, GroupRequest::Describe).await {
+    let answers = ask_by_partition(&call, controller, groups, group_ids, GroupRequest::Describe).await;
+    for (group_ids, outcome) in answers {
         match outcome {
             Ok(GroupReply::Describe(groups)) => {
                 let converted = groups
@@ -43,7 +51,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeGroupsRequest
             }
         }
     }
-    let groups = groups.into_iter().map(|group_id| match described.remove(group_id.as_str()) {
+    let groups = requested.into_iter().map(|group_id| match described.remove(group_id.as_str()) {
         Some(group) => group,
         None => rejected(group_id, ErrorCode::GroupAuthorizationFailed),
     });

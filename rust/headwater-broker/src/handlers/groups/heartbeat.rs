@@ -6,13 +6,18 @@ use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
-use super::{ask, failure, is_authorized, name};
+use super::{failure, is_authorized, name};
 use crate::authorize::Operation;
+use crate::call::Call;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 /// Handles a Heartbeat request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: HeartbeatRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: HeartbeatRequest,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     let code = if is_authorized(&call.context, Operation::Read, &request.group_id) {
         let question = Question {
             group_id: name(&request.group_id),
@@ -20,7 +25,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: HeartbeatRequest) -> 
             group_instance_id: request.group_instance_id.as_ref().map(name),
             generation_id: request.generation_id,
         };
-        match ask(&call, &request.group_id, GroupRequest::Heartbeat(question)).await {
+        match groups.ask(&request.group_id, GroupRequest::Heartbeat(question), &call.order).await {
             Ok(GroupReply::Heartbeat(result)) => {
                 result.map_or_else(|error| error.code(), |()| ErrorCode::None)
             }

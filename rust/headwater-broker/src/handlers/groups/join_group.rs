@@ -8,10 +8,11 @@ use headwater_protocol::messages::join_group::{
 };
 use headwater_protocol::{ErrorCode, Str};
 
-use super::{ask, code, failure, is_authorized, name, text};
+use super::{code, failure, is_authorized, name, text};
 use crate::authorize::Operation;
+use crate::call::Call;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 /// From this version on the request contains the rebalance timeout. Before, the session timeout is used.
 const REBALANCE_TIMEOUT_FROM: i16 = 1;
@@ -23,7 +24,12 @@ const NULL_PROTOCOL_FROM: i16 = 7;
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
 /// Handles a JoinGroup request.
-pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: JoinGroupRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    mut call: Call,
+    request: JoinGroupRequest,
+    env: &E,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     if !is_authorized(&call.context, Operation::Read, &request.group_id) {
         let response = JoinGroupResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),
@@ -32,10 +38,11 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: JoinGroupRequest)
         };
         return call.reply(&response);
     }
-    let question = question(&call, &request);
+    let question = question(&call, env, &request);
     drop(request);
     call.release_memory();
-    let reply = match ask(&call, &question.group_id.clone(), GroupRequest::Join(question)).await {
+    let group_id = question.group_id.clone();
+    let reply = match groups.ask(&group_id, GroupRequest::Join(question), &call.order).await {
         Ok(GroupReply::Join(reply)) => reply,
         other => JoinReply::error(Name::default(), failure(other)),
     };
@@ -60,9 +67,9 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: JoinGroupRequest)
     })
 }
 
-fn question<E: Env>(call: &Call<E>, request: &JoinGroupRequest) -> JoinRequest {
+fn question<E: Env>(call: &Call, env: &E, request: &JoinGroupRequest) -> JoinRequest {
     let mut fresh_id = [0; 16];
-    call.env().fill_random(&mut fresh_id);
+    env.fill_random(&mut fresh_id);
     let version = call.version();
     JoinRequest {
         group_id: name(&request.group_id),

@@ -5,16 +5,21 @@ use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
 
-use super::{ask, code, failure, is_authorized, name, text};
+use super::{code, failure, is_authorized, name, text};
 use crate::authorize::Operation;
+use crate::call::Call;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 /// From this version on a request can contain several members, each with its own result.
 const BATCHED_FROM: i16 = 3;
 
 /// Handles a LeaveGroup request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: LeaveGroupRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: LeaveGroupRequest,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     let mut response =
         LeaveGroupResponse { throttle_time_ms: call.throttle_ms(), ..LeaveGroupResponse::default() };
     if !is_authorized(&call.context, Operation::Read, &request.group_id) {
@@ -26,7 +31,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: LeaveGroupRequest) ->
         group_id: name(&request.group_id),
         members: if is_batched { members(&request) } else { vec![only_member(&request)] },
     });
-    match ask(&call, &request.group_id, question).await {
+    match groups.ask(&request.group_id, question, &call.order).await {
         Ok(GroupReply::Leave(Ok(left))) if is_batched => {
             response.members = left.iter().map(member_response).collect();
         }

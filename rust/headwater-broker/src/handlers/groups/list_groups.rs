@@ -12,14 +12,19 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::{failure, is_authorized, name, text};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 /// Handles a ListGroups request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListGroupsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: ListGroupsRequest,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     let mut response =
         ListGroupsResponse { throttle_time_ms: call.throttle_ms(), ..ListGroupsResponse::default() };
-    if call.groups().is_loading() {
+    if groups.is_loading() {
         response.error_code = ErrorCode::CoordinatorLoadInProgress.code();
         return call.reply(&response);
     }
@@ -27,9 +32,9 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListGroupsRequest) ->
         states: request.states_filter.iter().map(name).collect(),
         types: request.types_filter.iter().map(name).collect(),
     });
-    let questions = call.groups().active().into_iter().map(|partition| {
+    let questions = groups.active().into_iter().map(|partition| {
         let question = GroupRequest::List(Arc::clone(&question));
-        call.groups().ask_partition(partition, question, &call.order)
+        groups.ask_partition(partition, question, &call.order)
     });
     let sees_all = authorize(&call.context, Operation::Describe, Resource::Cluster);
     for outcome in futures_util::future::join_all(questions).await {

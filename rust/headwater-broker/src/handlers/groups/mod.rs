@@ -16,37 +16,36 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use headwater_controller::Controller;
 use headwater_coordinator::Refusal;
 use headwater_coordinator::groups::{GroupError, GroupReply, GroupRequest, Name};
 use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::context::RequestContext;
-use crate::server::Call;
-
-/// Sends a request to the coordinator of a group.
-async fn ask<E: Env>(call: &Call<E>, group_id: &str, request: GroupRequest) -> Result<GroupReply, Refusal> {
-    call.groups().ask(group_id, request, &call.order).await
-}
+use crate::coordinator::GroupCoordinator;
 
 /// Sends one request to each coordinator of the groups, with the groups that it coordinates. Returns each reply
 /// together with these groups.
 async fn ask_by_partition<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
     group_ids: impl Iterator<Item = Name>,
     request: impl Fn(Vec<Name>) -> GroupRequest,
 ) -> Vec<(Vec<Name>, Result<GroupReply, Refusal>)> {
-    let image = call.controller().image();
+    let image = controller.image();
     let mut by_partition: BTreeMap<Option<i32>, Vec<Name>> = BTreeMap::new();
     for group_id in group_ids {
-        by_partition.entry(call.groups().partition_of(&image, &group_id)).or_default().push(group_id);
+        by_partition.entry(groups.partition_of(&image, &group_id)).or_default().push(group_id);
     }
     let questions = by_partition.into_iter().map(|(partition, group_ids)| {
         let question = request(group_ids.clone());
         async move {
             let outcome = match partition {
-                Some(partition) => call.groups().ask_partition(partition, question, &call.order).await,
+                Some(partition) => groups.ask_partition(partition, question, &call.order).await,
                 None => Err(Refusal::NotCoordinator),
             };
             (group_ids, outcome)

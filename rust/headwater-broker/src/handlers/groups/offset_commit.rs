@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use headwater_controller::{MetadataImage, TopicImage};
+use headwater_controller::{Controller, MetadataImage, TopicImage};
 use headwater_coordinator::OpenTransaction;
 use headwater_coordinator::groups::{
     CommitPartition, CommitRequest, CommitTopic, GroupReply, GroupRequest, Name, TopicResults,
@@ -14,11 +14,12 @@ use headwater_protocol::messages::offset_commit::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 
-use super::{ask, code, failure, is_authorized, name};
+use super::{code, failure, is_authorized, name};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::context::RequestContext;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 /// From this version on clients understand GROUP_ID_NOT_FOUND.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
@@ -26,27 +27,34 @@ const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 const TOPIC_IDS_FROM: i16 = 10;
 
 /// Handles an OffsetCommit request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetCommitRequest) -> HandlerResult<E> {
-    let response = commit_in(&call, &request, None).await;
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: OffsetCommitRequest,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
+    let response = commit_in(&call, controller, groups, &request, None).await;
     call.reply(&response)
 }
 
 /// Commits offsets, within a transaction if one is given.
 pub(in crate::handlers) async fn commit_in<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
     request: &OffsetCommitRequest,
     transaction: Option<OpenTransaction>,
 ) -> OffsetCommitResponse {
     if !is_authorized(&call.context, Operation::Read, &request.group_id) {
         return respond(call, request, |_| Err(ErrorCode::GroupAuthorizationFailed));
     }
-    let image = call.controller().image();
+    let image = controller.image();
     let topics: Vec<Result<CommitTopic, ErrorCode>> =
         request.topics.iter().map(|topic| accept(&call.context, &image, topic)).collect();
     let accepted: Vec<CommitTopic> = topics.iter().filter_map(|topic| topic.as_ref().ok()).cloned().collect();
     let outcome = match accepted.is_empty() {
         true => Ok(Vec::new()),
-        false => commit(call, request, transaction, accepted).await,
+        false => commit(call, groups, request, transaction, accepted).await,
     };
     // The results are in the order of the accepted topics.
     let mut results = outcome.map(VecDeque::from);
@@ -94,7 +102,8 @@ fn accept(
 }
 
 async fn commit<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    groups: &GroupCoordinator<E>,
     request: &OffsetCommitRequest,
     transaction: Option<OpenTransaction>,
     topics: Vec<CommitTopic>,
@@ -109,7 +118,7 @@ async fn commit<E: Env>(
         transaction,
         topics,
     });
-    match ask(call, &request.group_id, question).await {
+    match groups.ask(&request.group_id, question, &call.order).await {
         Ok(GroupReply::CommitOffsets(result)) => result.map_err(|error| error.code()),
         other => Err(failure(other).code()),
     }
@@ -117,8 +126,8 @@ async fn commit<E: Env>(
 
 /// Creates the response. `result` returns, for each topic, the results of its partitions or one error for all of
 /// them.
-fn respond<E: Env>(
-    call: &Call<E>,
+fn respond(
+    call: &Call,
     request: &OffsetCommitRequest,
     mut result: impl FnMut(&OffsetCommitRequestTopic) -> Result<TopicResults, ErrorCode>,
 ) -> OffsetCommitResponse {

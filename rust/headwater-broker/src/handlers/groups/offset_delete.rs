@@ -1,5 +1,6 @@
 //! OffsetDelete: deletes committed offsets of topics that the group is not subscribed to.
 
+use headwater_controller::Controller;
 use headwater_coordinator::groups::{DeleteOffsetsRequest, GroupReply, GroupRequest, TopicResults};
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
@@ -8,21 +9,27 @@ use headwater_protocol::messages::offset_delete::{
     OffsetDeleteResponseTopic,
 };
 
-use super::{ask, code, failure, is_authorized, name, text};
+use super::{code, failure, is_authorized, name, text};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::partitions_by_topic;
-use crate::server::Call;
 
 /// Handles an OffsetDelete request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetDeleteRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: OffsetDeleteRequest,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     let mut response =
         OffsetDeleteResponse { throttle_time_ms: call.throttle_ms(), ..OffsetDeleteResponse::default() };
     if !is_authorized(&call.context, Operation::Delete, &request.group_id) {
         response.error_code = ErrorCode::GroupAuthorizationFailed.code();
         return call.reply(&response);
     }
-    let image = call.controller().image();
+    let image = controller.image();
     let mut requested = Vec::new();
     for topic in &request.topics {
         if !authorize(&call.context, Operation::Read, Resource::Topic(&topic.name)) {
@@ -38,7 +45,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetDeleteRequest) 
     let requested =
         requested.map(|(topic, partitions)| (name(&topic), partitions.into_iter().collect())).collect();
     let question = DeleteOffsetsRequest { group_id: name(&request.group_id), topics: requested };
-    match ask(&call, &request.group_id, GroupRequest::DeleteOffsets(question)).await {
+    match groups.ask(&request.group_id, GroupRequest::DeleteOffsets(question), &call.order).await {
         Ok(GroupReply::DeleteOffsets(Ok(results))) => response.topics.extend(results.iter().map(to_wire)),
         Ok(GroupReply::DeleteOffsets(Err(error))) => reject_all(&mut response, error.code()),
         other => reject_all(&mut response, failure(other).code()),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use headwater_controller::MetadataImage;
+use headwater_controller::{Controller, MetadataImage};
 use headwater_coordinator::Refusal;
 use headwater_coordinator::groups::{
     FetchRequest, FetchedOffset, FetchedTopic, GroupReply, GroupRequest, Name, topic_ids_match,
@@ -16,12 +16,13 @@ use headwater_protocol::messages::offset_fetch::{
 };
 use headwater_protocol::{ErrorCode, Str, Uuid};
 
-use super::{ask, code, failure, is_authorized, name, text};
+use super::{code, failure, is_authorized, name, text};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::context::RequestContext;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
-use crate::server::Call;
 
 /// From this version on a request can contain several groups.
 const BATCHED_FROM: i16 = 8;
@@ -29,18 +30,23 @@ const BATCHED_FROM: i16 = 8;
 const TOPIC_IDS_FROM: i16 = 10;
 
 /// Handles an OffsetFetch request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetFetchRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: OffsetFetchRequest,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     let require_stable = request.require_stable;
     let throttle_time_ms = call.throttle_ms();
     if call.version() >= BATCHED_FROM {
         // Reject repeated groups: a small request could otherwise produce a very large response.
         let mut occurrences = Occurrences::of(request.groups.iter().map(|group| &group.group_id));
-        let groups = request.groups.iter().map(|group| {
+        let fetches = request.groups.iter().map(|group| {
             let is_accepted = occurrences.next(&&group.group_id) != Occurrence::Repeated;
             let call = &call;
             async move {
                 if is_accepted {
-                    return fetch_group(call, group, require_stable).await;
+                    return fetch_group(call, controller, groups, group, require_stable).await;
                 }
                 OffsetFetchResponseGroup {
                     group_id: group.group_id.clone(),
@@ -50,11 +56,11 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: OffsetFetchRequest) -
             }
         });
         // Send all requests before waiting for the first reply.
-        let groups = futures_util::future::join_all(groups).await;
+        let groups = futures_util::future::join_all(fetches).await;
         let response = OffsetFetchResponse { throttle_time_ms, groups, ..OffsetFetchResponse::default() };
         return call.reply(&response);
     }
-    let group = fetch_group(&call, &only_group(&request), require_stable).await;
+    let group = fetch_group(&call, controller, groups, &only_group(&request), require_stable).await;
     call.reply(&OffsetFetchResponse { throttle_time_ms, ..as_single(&request, group) })
 }
 
@@ -110,7 +116,9 @@ fn single_partition(partition: OffsetFetchResponsePartitions) -> OffsetFetchResp
 }
 
 async fn fetch_group<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
     group: &OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
@@ -120,7 +128,7 @@ async fn fetch_group<E: Env>(
         response.error_code = ErrorCode::GroupAuthorizationFailed.code();
         return response;
     }
-    let image = call.controller().image();
+    let image = controller.image();
     let mut requested = Vec::new();
     // Answer repeated partitions only once, to limit the size of the response.
     let mut seen = BTreeSet::new();
@@ -139,7 +147,7 @@ async fn fetch_group<E: Env>(
         topics: group.topics.is_some().then_some(requested),
         require_stable,
     });
-    match ask(call, &group.group_id, question).await {
+    match groups.ask(&group.group_id, question, &call.order).await {
         Ok(GroupReply::FetchOffsets(fetched)) => {
             let topics =
                 fetched.into_iter().filter_map(|topic| topic_to_wire(&call.context, &image, group, topic));

@@ -7,16 +7,21 @@ use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-use super::{ask, code, failure, is_authorized, name, text};
+use super::{code, failure, is_authorized, name, text};
 use crate::authorize::Operation;
+use crate::call::Call;
+use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 /// From this version on protocol type and name are required.
 const PROTOCOL_FROM: i16 = 5;
 
 /// Handles a SyncGroup request.
-pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: SyncGroupRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    mut call: Call,
+    request: SyncGroupRequest,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     if !is_authorized(&call.context, Operation::Read, &request.group_id) {
         let error_code = ErrorCode::GroupAuthorizationFailed.code();
         return call.reply(&SyncGroupResponse { error_code, ..SyncGroupResponse::default() });
@@ -28,7 +33,7 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: SyncGroupRequest)
         let question = question(&request);
         drop(request);
         call.release_memory();
-        match ask(&call, &question.group_id.clone(), GroupRequest::Sync(question)).await {
+        match groups.ask(&question.group_id.clone(), GroupRequest::Sync(question), &call.order).await {
             Ok(GroupReply::Sync(reply)) => reply,
             // The rebalance was lost with the earlier coordinator, so the member has to join again. The Java client
             // does not expect COORDINATOR_LOAD_IN_PROGRESS here.

@@ -13,14 +13,14 @@ use headwater_env::Env;
 use headwater_protocol::{DecodeError, ErrorCode, Reader, Str};
 
 use super::super::HandlerResult;
+use crate::call::Call;
 use crate::reply::{HandlerError, Reply};
-use crate::server::Call;
 
 /// The smallest size of a list element, in bytes.
 const ELEMENT_BYTES_MIN: usize = 6;
 
 /// Rejects all partitions of the request.
-pub(crate) fn reject<E: Env>(call: &Call<E>, mut reader: Reader) -> HandlerResult<E> {
+pub(crate) fn reject<E: Env>(call: &Call, mut reader: Reader) -> HandlerResult<E> {
     let acks = reader.int16()?;
     let topics = partitions(&mut reader)?;
     if acks == 0 {

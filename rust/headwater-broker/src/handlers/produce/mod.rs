@@ -33,11 +33,15 @@ use tokio::time::Instant;
 use super::transactions::may_write;
 use super::{HandlerResult, is_internal};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
+use crate::cluster::Cluster;
+use crate::compute_pool::ComputePool;
 use crate::context::RequestContext;
+use crate::coordinator::TransactionCoordinator;
 use crate::errors;
+use crate::metrics::Metrics;
 use crate::partition::{Acks, LocalPartitions, Partition, PartitionTable, WriteError};
 use crate::reply::{HandlerError, Reply};
-use crate::server::Call;
 
 /// Wait for all in-sync replicas.
 const ACKS_ALL: i16 = -1;
@@ -74,24 +78,38 @@ struct Written<E: Env> {
     appended: Appended,
 }
 
+/// The parts of the broker that Produce uses.
+pub(crate) struct Parts<'a, E: Env> {
+    pub(super) env: &'a E,
+    pub(super) cluster: &'a Cluster<E>,
+    pub(super) partitions: &'a LocalPartitions<E>,
+    pub(super) transactions: &'a TransactionCoordinator<E>,
+    pub(super) compute_pool: &'a ComputePool<E>,
+    pub(super) metrics: &'a Metrics,
+}
+
 /// Handles a Produce request.
-pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: ProduceRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    mut call: Call,
+    request: ProduceRequest,
+    parts: &Parts<'_, E>,
+) -> HandlerResult<E> {
     let has_response = request.acks != ACKS_NONE;
     let (acks, timeout) = match request.acks {
         ACKS_ALL => (Acks::All, Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0))),
         _ => (Acks::Leader, LEADER_WAIT_MAX),
     };
-    let deadline = call.env().now() + timeout;
+    let deadline = parts.env.now() + timeout;
     let valid = check_request(&call.context, &request);
     // Names are copied out of the request's buffer, so that its records can be modified in place.
     let transactional_id = request.transactional_id.map(|id| id.detach());
-    let params = ProduceParams { acks, transactional_id, now_ms: call.env().wall_ms() };
-    let mut writes = find_partitions(&call.context, call.partitions(), request.topic_data, &valid);
+    let params = ProduceParams { acks, transactional_id, now_ms: parts.env.wall_ms() };
+    let mut writes = find_partitions(&call.context, parts.partitions, request.topic_data, &valid);
     let _hold = (!has_response).then(|| call.order.hold_readers());
 
     // No waiting before the last append, except to join a transaction or to check a batch on the blocking pool. The
     // connection's next request is then held back.
-    join_transaction(&call, &params, &mut writes).await;
+    join_transaction(&call, parts.transactions, &params, &mut writes).await;
     let mut written = Vec::with_capacity(writes.len());
     for (index, (target, write)) in (1..).zip(writes) {
         if index % BATCHES_PER_TURN == 0 {
@@ -99,7 +117,7 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: ProduceRequest) -
             tokio::task::yield_now().await;
         }
         let outcome = match write {
-            Ok(write) => append(&call, &params, write).await,
+            Ok(write) => append(&call, parts, &params, write).await,
             Err(rejection) => Err(rejection),
         };
         written.push((target, outcome));
@@ -110,14 +128,14 @@ pub(crate) async fn handle<E: Env>(mut call: Call<E>, request: ProduceRequest) -
     let mut outcomes = Vec::with_capacity(written.len());
     for (target, written) in written.into_iter().rev() {
         let outcome = match written {
-            Ok(written) => acknowledged(call.partitions(), written, acks, deadline).await,
+            Ok(written) => acknowledged(parts.partitions, written, acks, deadline).await,
             Err(rejection) => Err(rejection),
         };
         outcomes.push((target, outcome));
     }
     outcomes.reverse();
     if has_response {
-        return call.reply(&response::response(&call, outcomes));
+        return call.reply(&response::response(&call, parts.cluster, outcomes));
     }
     // Closing the connection is the only way to report an error to a producer that expects no response.
     match outcomes.iter().any(|(_, outcome)| outcome.is_err()) {
@@ -191,7 +209,8 @@ fn check_topic(context: &RequestContext, topic: &str) -> Result<(), Rejection> {
 /// Adds the partitions of a request to its transaction in one call, because each call costs a record in the
 /// coordinator's log. A single partition joins when its batch is appended.
 async fn join_transaction<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    transactions: &TransactionCoordinator<E>,
     params: &ProduceParams,
     writes: &mut [(Target, Result<Write<E>, Rejection>)],
 ) {
@@ -199,14 +218,15 @@ async fn join_transaction<E: Env>(
     let mut found: Vec<&mut Write<E>> =
         writes.iter_mut().filter_map(|(_, write)| write.as_mut().ok()).collect();
     let batches = found.iter().map(|write| (&*write.partition, &write.records[..])).collect();
-    for (index, confirmed) in transaction::join(call, id, batches).await {
+    for (index, confirmed) in transaction::join(call, transactions, id, batches).await {
         found[index].confirmed = Some(confirmed);
     }
 }
 
 /// Checks a batch and appends it to the leader's log.
 async fn append<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    parts: &Parts<'_, E>,
     params: &ProduceParams,
     write: Write<E>,
 ) -> Result<Written<E>, Rejection> {
@@ -216,7 +236,7 @@ async fn append<E: Env>(
         Some(valid) => batch::convert(records, &valid?, &settings, version)?,
         None => {
             let _hold = call.order.hold();
-            call.compute_pool().run(move || batch::check(records, &settings, version, now_ms)).await?
+            parts.compute_pool.run(move || batch::check(records, &settings, version, now_ms)).await?
         }
     };
     let producer = transaction::producer_of(&batch);
@@ -233,13 +253,13 @@ async fn append<E: Env>(
                 // Hold back the connection's next request: it must not overtake this batch.
                 let _hold = call.order.hold();
                 let id = params.transactional_id.as_deref();
-                let confirmation = transaction::confirm(call, id, producer, partition.id()).await?;
+                let confirmation = transaction::confirm(call, parts, id, producer, partition.id()).await?;
                 origin = Origin::ClientInTransaction(Some(confirmation));
             }
             (outcome, _) => break outcome?,
         }
     };
-    call.metrics().produced_bytes.inc_by(batch.len() as u64);
+    parts.metrics.produced_bytes.inc_by(batch.len() as u64);
     Ok(Written { partition, epoch, appended })
 }
 

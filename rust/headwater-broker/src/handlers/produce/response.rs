@@ -11,10 +11,11 @@ use headwater_protocol::messages::produce::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{ProduceError, Uuid};
 
+use crate::call::Call;
+use crate::cluster::Cluster;
 use crate::errors;
 use crate::handlers::leader_hints::{LeaderEndpoint, LeaderHints};
 use crate::partition::WriteError;
-use crate::server::Call;
 
 /// From this version on errors can name the actual leader.
 const LEADER_HINTS_SINCE: i16 = 10;
@@ -74,11 +75,12 @@ impl From<ProduceError> for Rejection {
 
 /// Creates the response from the outcome of each partition.
 pub(super) fn response<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    cluster: &Cluster<E>,
     outcomes: Vec<(Target, Result<Appended, Rejection>)>,
 ) -> ProduceResponse {
     let mut responses: Vec<TopicProduceResponse> = Vec::new();
-    let mut hints = LeaderHints::new(call);
+    let mut hints = LeaderHints::new(call, cluster);
     for (Target { topic, topic_id, index }, outcome) in outcomes {
         let mut partition = partition_response(index, outcome);
         if call.version() >= LEADER_HINTS_SINCE

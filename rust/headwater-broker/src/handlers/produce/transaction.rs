@@ -6,10 +6,12 @@ use headwater_log::Confirmation;
 use headwater_protocol::ErrorCode;
 use headwater_record::{BatchHeader, TopicPartition};
 
+use super::Parts;
 use super::response::Rejection;
+use crate::call::Call;
+use crate::coordinator::TransactionCoordinator;
 use crate::handlers::transactions::{self, ConfirmRequest};
 use crate::partition::Partition;
-use crate::server::Call;
 
 /// From this version on a partition joins a transaction with its first batch (KIP-890).
 const JOINS_FROM: i16 = 12;
@@ -25,7 +27,8 @@ pub(super) fn producer_of(batch: &[u8]) -> Option<Producer> {
 /// Adds the partitions of `batches` to a transaction. Returns the answers with the indexes of their batches. The other
 /// batches are already part of the transaction, or are confirmed one by one.
 pub(super) async fn join<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    transactions: &TransactionCoordinator<E>,
     transactional_id: &str,
     batches: Vec<(&Partition<E>, &[u8])>,
 ) -> Vec<(usize, Result<Confirmation, Rejection>)> {
@@ -45,14 +48,15 @@ pub(super) async fn join<E: Env>(
     let partitions = joining.iter().map(|(_, _, partition, _)| (*partition).clone()).collect();
     // Hold back the connection's next request: it must not overtake these batches.
     let _hold = call.order.hold();
-    let joined = transactions::join(call.transactions(), transactional_id.into(), producer, partitions).await;
+    let joined = transactions::join(transactions, transactional_id.into(), producer, partitions).await;
     let answer = |confirmation| joined.map(|()| confirmation).map_err(unconfirmed);
     joining.into_iter().map(|(index, .., confirmation)| (index, answer(confirmation))).collect()
 }
 
 /// Confirms that one partition is part of the transaction.
 pub(super) async fn confirm<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    parts: &Parts<'_, E>,
     transactional_id: Option<&str>,
     producer: Producer,
     partition: &TopicPartition,
@@ -67,7 +71,7 @@ pub(super) async fn confirm<E: Env>(
         joins: call.version() >= JOINS_FROM,
         knows_abortable: call.version() >= ABORTABLE_FROM,
     };
-    let transaction = transactions::confirm(call.transactions(), call.partitions(), &to_confirm, partition)
+    let transaction = transactions::confirm(parts.transactions, parts.partitions, &to_confirm, partition)
         .await
         .map_err(unconfirmed)?;
     Ok(Confirmation(transaction.confirmation))

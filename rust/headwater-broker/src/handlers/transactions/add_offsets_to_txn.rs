@@ -1,5 +1,6 @@
 //! AddOffsetsToTxn: announces that a producer will commit offsets of a group in its transaction.
 
+use headwater_controller::Controller;
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::{Change, TransactionVersion};
 use headwater_env::Env;
@@ -9,25 +10,38 @@ use headwater_protocol::messages::add_offsets_to_txn::{AddOffsetsToTxnRequest, A
 use super::confirm::offsets_partition;
 use super::{change, code};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
+use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 const FENCED_FROM: i16 = 2;
 
 /// Adds the partition that stores the group's offsets to the transaction.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: AddOffsetsToTxnRequest) -> HandlerResult<E> {
-    let outcome = add(&call, &request).await;
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: AddOffsetsToTxnRequest,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
+    transactions: &TransactionCoordinator<E>,
+) -> HandlerResult<E> {
+    let outcome = add(&call, controller, groups, transactions, &request).await;
     call.reply(&AddOffsetsToTxnResponse { throttle_time_ms: call.throttle_ms(), error_code: code(&outcome) })
 }
 
-async fn add<E: Env>(call: &Call<E>, request: &AddOffsetsToTxnRequest) -> Result<Producer, ErrorCode> {
+async fn add<E: Env>(
+    call: &Call,
+    controller: &Controller<E>,
+    groups: &GroupCoordinator<E>,
+    transactions: &TransactionCoordinator<E>,
+    request: &AddOffsetsToTxnRequest,
+) -> Result<Producer, ErrorCode> {
     if !authorize(&call.context, Operation::Read, Resource::Group(&request.group_id)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let add = Change::AddPartitions {
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
-        partitions: [offsets_partition(call.controller(), call.groups(), &request.group_id).await?].into(),
+        partitions: [offsets_partition(controller, groups, &request.group_id).await?].into(),
         version: TransactionVersion::V1,
     };
-    change(call, &request.transactional_id, add, FENCED_FROM).await
+    change(call, transactions, &request.transactional_id, add, FENCED_FROM).await
 }

@@ -18,16 +18,22 @@ use headwater_record::TopicPartition;
 
 use super::{change, name};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::context::RequestContext;
+use crate::coordinator::TransactionCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 const FENCED_FROM: i16 = 2;
 
 /// Adds all partitions to the transaction, or none.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: AddPartitionsToTxnRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: AddPartitionsToTxnRequest,
+    controller: &Controller<E>,
+    transactions: &TransactionCoordinator<E>,
+) -> HandlerResult<E> {
     let topics = request.v3_and_below_topics;
-    let rejected = |topic: &str, index: i32| refusal(&call.context, call.controller(), topic, index);
+    let rejected = |topic: &str, index: i32| refusal(&call.context, controller, topic, index);
     let is_rejected =
         |topic: &str, indexes: &[i32]| indexes.iter().any(|index| rejected(topic, *index).is_some());
     let outcome = if topics.iter().any(|topic| is_rejected(&topic.name, &topic.partitions)) {
@@ -43,7 +49,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: AddPartitionsToTxnReq
         let producer =
             Producer { id: request.v3_and_below_producer_id, epoch: request.v3_and_below_producer_epoch };
         let add = Change::AddPartitions { producer, partitions, version: TransactionVersion::V1 };
-        change(&call, &request.v3_and_below_transactional_id, add, FENCED_FROM).await
+        change(&call, transactions, &request.v3_and_below_transactional_id, add, FENCED_FROM).await
     };
     let code = outcome.err().unwrap_or(ErrorCode::None);
     let result = |topic: &Str, index: i32| AddPartitionsToTxnPartitionResult {

@@ -9,20 +9,24 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::{name, text};
 use crate::authorize::{Operation, Resource, authorize};
-use crate::coordinator::transaction_failure;
+use crate::call::Call;
+use crate::coordinator::{TransactionCoordinator, transaction_failure};
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
-use crate::server::Call;
 
 /// Handles a DescribeTransactions request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeTransactionsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: DescribeTransactionsRequest,
+    transactions: &TransactionCoordinator<E>,
+) -> HandlerResult<E> {
     let mut occurrences = Occurrences::of(&request.transactional_ids);
     let mut transaction_states = Vec::new();
     for transactional_id in &request.transactional_ids {
         if occurrences.next(&transactional_id) == Occurrence::Repeated {
             continue;
         }
-        transaction_states.push(match describe(&call, transactional_id).await {
+        transaction_states.push(match describe(&call, transactions, transactional_id).await {
             Ok(described) => to_wire(transactional_id, &described),
             Err(code) => TransactionState {
                 error_code: code.code(),
@@ -34,12 +38,16 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: DescribeTransactionsR
     call.reply(&DescribeTransactionsResponse { throttle_time_ms: call.throttle_ms(), transaction_states })
 }
 
-async fn describe<E: Env>(call: &Call<E>, transactional_id: &Str) -> Result<DescribedTransaction, ErrorCode> {
+async fn describe<E: Env>(
+    call: &Call,
+    transactions: &TransactionCoordinator<E>,
+    transactional_id: &Str,
+) -> Result<DescribedTransaction, ErrorCode> {
     if !authorize(&call.context, Operation::Describe, Resource::TransactionalId(transactional_id)) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let question = TransactionRequest::Describe(name(transactional_id));
-    match call.transactions().ask(transactional_id, question, &call.order).await {
+    match transactions.ask(transactional_id, question, &call.order).await {
         Ok(TransactionReply::Described(described)) => described.ok_or(ErrorCode::TransactionalIdNotFound),
         other => Err(transaction_failure(other)),
     }

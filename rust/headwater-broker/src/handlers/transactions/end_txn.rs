@@ -7,15 +7,20 @@ use headwater_env::Env;
 use headwater_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 
 use super::{change, code};
+use crate::call::Call;
+use crate::coordinator::TransactionCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 const FENCED_FROM: i16 = 2;
 /// From this version on a producer gets a new epoch for its next transaction (KIP-890).
 const NEW_EPOCH_FROM: i16 = 5;
 
 /// Handles an EndTxn request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: EndTxnRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: EndTxnRequest,
+    transactions: &TransactionCoordinator<E>,
+) -> HandlerResult<E> {
     let end = Change::End {
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         commit: request.committed,
@@ -25,7 +30,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: EndTxnRequest) -> Han
             TransactionVersion::V1
         },
     };
-    let outcome = change(&call, &request.transactional_id, end, FENCED_FROM).await;
+    let outcome = change(&call, transactions, &request.transactional_id, end, FENCED_FROM).await;
     let producer = outcome.unwrap_or(Producer { id: -1, epoch: -1 });
     call.reply(&EndTxnResponse {
         throttle_time_ms: call.throttle_ms(),

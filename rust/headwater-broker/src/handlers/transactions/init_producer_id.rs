@@ -10,20 +10,27 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
 use super::{change, code};
+use crate::call::Call;
+use crate::coordinator::TransactionCoordinator;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
+use crate::producer_ids::ProducerIds;
 
 const FENCED_FROM: i16 = 4;
 
 /// Handles an InitProducerId request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: InitProducerIdRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: InitProducerIdRequest,
+    producer_ids: &ProducerIds<E>,
+    transactions: &TransactionCoordinator<E>,
+) -> HandlerResult<E> {
     let outcome = match &request.transactional_id {
         // Idempotent producers always get a new id, even if the request contains one.
-        None => call.producer_ids().next().await.map(|id| Producer { id, epoch: 0 }),
+        None => producer_ids.next().await.map(|id| Producer { id, epoch: 0 }),
         Some(transactional_id) => match known(&request) {
             Ok(known) => {
                 let init = Change::Init { timeout_ms: request.transaction_timeout_ms, known };
-                change(&call, transactional_id, init, FENCED_FROM).await
+                change(&call, transactions, transactional_id, init, FENCED_FROM).await
             }
             Err(code) => Err(code),
         },

@@ -16,12 +16,16 @@ use regex::Regex;
 
 use super::text;
 use crate::authorize::{Operation, Resource, authorize};
-use crate::coordinator::transaction_failure;
+use crate::call::Call;
+use crate::coordinator::{TransactionCoordinator, transaction_failure};
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 /// Handles a ListTransactions request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListTransactionsRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: ListTransactionsRequest,
+    transactions: &TransactionCoordinator<E>,
+) -> HandlerResult<E> {
     let is_filtered = !request.state_filters.is_empty();
     let mut states = HashSet::new();
     let mut nothing = ListTransactionsResponse {
@@ -42,7 +46,7 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListTransactionsReque
         producer_ids: request.producer_id_filters.into_iter().collect(),
         open_for_ms: Some(request.duration_filter).filter(|duration| *duration >= 0),
     };
-    let listed = list(&call, question, request.transactional_id_pattern.as_deref()).await;
+    let listed = list(&call, transactions, question, request.transactional_id_pattern.as_deref()).await;
     call.reply(&match listed {
         Ok(transaction_states) => ListTransactionsResponse { transaction_states, ..nothing },
         Err(code) => ListTransactionsResponse { error_code: code.code(), ..nothing },
@@ -50,12 +54,12 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: ListTransactionsReque
 }
 
 async fn list<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    transactions: &TransactionCoordinator<E>,
     question: ListRequest,
     pattern: Option<&str>,
 ) -> Result<Vec<TransactionState>, ErrorCode> {
-    let coordinator = call.transactions();
-    if coordinator.is_loading() {
+    if transactions.is_loading() {
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
     // The pattern must match the whole id.
@@ -63,8 +67,8 @@ async fn list<E: Env>(
         pattern.filter(|pattern| !pattern.is_empty()).map(|pattern| Regex::new(&format!("^(?:{pattern})$")));
     let pattern = pattern.transpose().map_err(|_| ErrorCode::InvalidRegularExpression)?;
     let question = Arc::new(question);
-    let questions = coordinator.active().into_iter().map(|partition| {
-        coordinator.ask_partition(partition, TransactionRequest::List(Arc::clone(&question)), &call.order)
+    let questions = transactions.active().into_iter().map(|partition| {
+        transactions.ask_partition(partition, TransactionRequest::List(Arc::clone(&question)), &call.order)
     });
     let is_visible = |listed: &ListedTransaction| {
         pattern.as_ref().is_none_or(|pattern| pattern.is_match(&listed.id))

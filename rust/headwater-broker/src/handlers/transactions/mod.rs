@@ -19,13 +19,15 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::groups::{name, text};
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::context::RequestContext;
-use crate::server::Call;
+use crate::coordinator::TransactionCoordinator;
 
 /// Changes the state of a transactional id at its coordinator. Clients understand PRODUCER_FENCED from version
 /// `fenced_from` on.
 async fn change<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    transactions: &TransactionCoordinator<E>,
     transactional_id: &Str,
     change: Change,
     fenced_from: i16,
@@ -36,7 +38,7 @@ async fn change<E: Env>(
     if transactional_id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let changed = call.transactions().change(&name(transactional_id), change, &call.order).await;
+    let changed = transactions.change(&name(transactional_id), change, &call.order).await;
     changed.map_err(|code| match code {
         ErrorCode::ProducerFenced if call.version() < fenced_from => ErrorCode::InvalidProducerEpoch,
         code => code,

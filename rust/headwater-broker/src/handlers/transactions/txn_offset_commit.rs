@@ -1,5 +1,6 @@
 //! TxnOffsetCommit: commits offsets of a group as part of a transaction. Otherwise the same as OffsetCommit.
 
+use headwater_controller::Controller;
 use headwater_coordinator::Producer;
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
@@ -14,16 +15,25 @@ use headwater_protocol::messages::txn_offset_commit::{
 
 use super::confirm::{ConfirmRequest, confirm, offsets_partition};
 use super::may_write;
+use crate::call::Call;
+use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::handlers::HandlerResult;
 use crate::handlers::groups::offset_commit::commit_in;
-use crate::server::Call;
+use crate::partition::LocalPartitions;
 
 /// From this version on the offsets partition joins the transaction with the first commit (KIP-890).
 const JOINS_FROM: i16 = 5;
 
 /// Handles a TxnOffsetCommit request.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: TxnOffsetCommitRequest) -> HandlerResult<E> {
-    let topics = match commit(&call, &request).await {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: TxnOffsetCommitRequest,
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
+    groups: &GroupCoordinator<E>,
+    transactions: &TransactionCoordinator<E>,
+) -> HandlerResult<E> {
+    let topics = match commit(&call, controller, partitions, groups, transactions, &request).await {
         Ok(topics) => topics.into_iter().map(to_transactional).collect(),
         Err(code) => request.topics.iter().map(|topic| rejected(topic, code)).collect(),
     };
@@ -31,22 +41,25 @@ pub(crate) async fn handle<E: Env>(call: Call<E>, request: TxnOffsetCommitReques
 }
 
 async fn commit<E: Env>(
-    call: &Call<E>,
+    call: &Call,
+    controller: &Controller<E>,
+    partitions: &LocalPartitions<E>,
+    groups: &GroupCoordinator<E>,
+    transactions: &TransactionCoordinator<E>,
     request: &TxnOffsetCommitRequest,
 ) -> Result<Vec<OffsetCommitResponseTopic>, ErrorCode> {
     if !may_write(&call.context, &request.transactional_id) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    let partition = offsets_partition(call.controller(), call.groups(), &request.group_id).await?;
+    let partition = offsets_partition(controller, groups, &request.group_id).await?;
     let to_confirm = ConfirmRequest {
         transactional_id: &request.transactional_id,
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         joins: call.version() >= JOINS_FROM,
         knows_abortable: call.version() >= JOINS_FROM - 1,
     };
-    let transaction = confirm(call.transactions(), call.partitions(), &to_confirm, &partition)
-        .await
-        .map_err(|code| match code {
+    let transaction =
+        confirm(transactions, partitions, &to_confirm, &partition).await.map_err(|code| match code {
             // Producers do not expect these errors here. NOT_COORDINATOR makes them look up the group's coordinator
             // again, COORDINATOR_LOAD_IN_PROGRESS makes them retry at the same broker.
             ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
@@ -61,7 +74,7 @@ async fn commit<E: Env>(
         topics: request.topics.iter().map(to_plain).collect(),
         ..OffsetCommitRequest::default()
     };
-    Ok(commit_in(call, &plain, Some(transaction)).await.topics)
+    Ok(commit_in(call, controller, groups, &plain, Some(transaction)).await.topics)
 }
 
 fn to_plain(topic: &TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {

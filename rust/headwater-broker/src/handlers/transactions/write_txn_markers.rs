@@ -14,20 +14,24 @@ use headwater_record::TopicPartition;
 
 use super::name;
 use crate::authorize::{Operation, Resource, authorize};
+use crate::call::Call;
 use crate::coordinator::{GroupCoordinator, Marker, MarkerError};
 use crate::errors;
 use crate::handlers::HandlerResult;
-use crate::server::Call;
 
 /// Markers of a topic that are written at the same time. A request can contain millions of partitions.
 const AT_ONCE: usize = 128;
 
 /// Writes all markers and responds when they are committed.
-pub(crate) async fn handle<E: Env>(call: Call<E>, request: WriteTxnMarkersRequest) -> HandlerResult<E> {
+pub(crate) async fn handle<E: Env>(
+    call: Call,
+    request: WriteTxnMarkersRequest,
+    groups: &GroupCoordinator<E>,
+) -> HandlerResult<E> {
     let is_allowed = authorize(&call.context, Operation::Alter, Resource::Cluster);
     let mut markers = Vec::with_capacity(request.markers.len());
     for marker in &request.markers {
-        markers.push(write(call.groups(), marker, is_allowed).await);
+        markers.push(write(groups, marker, is_allowed).await);
     }
     call.reply(&WriteTxnMarkersResponse { markers })
 }

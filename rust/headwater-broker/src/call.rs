@@ -1,0 +1,66 @@
+//! What a handler knows about one request, besides its body.
+//!
+//! Deliberately absent: the parts of the broker. Each handler names those that it uses in its signature.
+
+use headwater_controller::BrokerImage;
+use headwater_env::Env;
+use headwater_protocol::Message;
+
+use crate::context::{Order, RequestContext};
+use crate::reply::{HandlerError, Reply};
+use crate::request_memory::Reservation;
+
+/// The state of one request. It contains no socket: handlers behave the same over TCP and in memory.
+pub(crate) struct Call {
+    /// The request's header and its connection.
+    pub(crate) context: RequestContext,
+    /// Decides when the connection's next request may start.
+    pub(crate) order: Order,
+    /// The memory that is reserved for the request.
+    pub(crate) memory: Option<Reservation>,
+}
+
+impl Call {
+    /// Creates the state of one request.
+    pub(crate) fn new(context: RequestContext, order: Order, memory: Reservation) -> Self {
+        Call { context, order, memory: Some(memory) }
+    }
+
+    /// Returns the API version of the request.
+    pub(crate) fn version(&self) -> i16 {
+        self.context.api_version
+    }
+
+    /// Releases the memory of the request. For handlers that may wait for long and no longer need the request.
+    pub(crate) fn release_memory(&mut self) {
+        self.memory = None;
+    }
+
+    /// Returns the throttle time for responses, in milliseconds. Always zero, because there are no quotas.
+    pub(crate) fn throttle_ms(&self) -> i32 {
+        0
+    }
+
+    /// Encodes `response` in the version of the request.
+    pub(crate) fn reply<E: Env, M: Message>(&self, response: &M) -> Result<Reply<E>, HandlerError> {
+        Reply::message(&self.context, response, self.throttle_ms())
+    }
+
+    /// Returns the host and port at which the client can reach `broker`.
+    pub(crate) fn address_of(&self, broker: &BrokerImage) -> (String, i32) {
+        let connection = &self.context.connection;
+        let endpoint = broker.endpoint(&connection.listener).or_else(|| broker.endpoints.first());
+        let Some(endpoint) = endpoint else {
+            // It has no TCP listener; in-memory clients connect by node id.
+            return ("localhost".to_owned(), 0);
+        };
+        let host = match connection.local {
+            // The broker listens on all interfaces and advertises no host: return the address that this client
+            // has connected to.
+            Some(local) if endpoint.host.is_empty() => local.to_string(),
+            None if endpoint.host.is_empty() => "localhost".to_owned(),
+            _ => endpoint.host.clone(),
+        };
+        (host, i32::from(endpoint.port))
+    }
+}
