@@ -1,6 +1,7 @@
 //! A scripted in-memory broker, for faults that a real one rarely shows: lost responses, errors, no response.
 //!
-//! It has one topic `t` with one partition, checks sequence numbers as Kafka does and stores every record value.
+//! It has one topic `t` with one partition, checks sequence numbers as Kafka does and stores every record value. An
+//! optional second partition acknowledges every batch and stores nothing.
 
 mod transactions;
 
@@ -14,6 +15,9 @@ use headwater_protocol::messages::init_producer_id::{InitProducerIdRequest, Init
 use headwater_protocol::messages::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
     MetadataResponseTopic,
+};
+use headwater_protocol::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use headwater_protocol::messages::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceResponse,
@@ -46,6 +50,7 @@ pub(crate) struct Script {
     pub(crate) produce: VecDeque<Fault>,
     /// Applies once `produce` is empty; `None` handles all requests.
     pub(crate) forever: Option<Fault>,
+    pub(crate) has_second_partition: bool,
     /// The newest supported version of ApiVersions.
     pub(crate) api_versions_max: i16,
     pub(crate) values: Vec<Vec<u8>>,
@@ -59,6 +64,10 @@ pub(crate) struct Script {
     pub(crate) epoch: i16,
     pub(crate) init_count: i64,
     pub(crate) coordinator: Coordinator,
+    /// Errors of the next offset commits; once empty, commits are accepted.
+    pub(crate) commit_errors: VecDeque<ErrorCode>,
+    /// The accepted commits, in order.
+    pub(crate) committed_offsets: Vec<i64>,
 }
 
 #[derive(Clone)]
@@ -130,6 +139,7 @@ impl FakeBroker {
                     entry(ApiKey::FindCoordinator, 3),
                     entry(ApiKey::AddPartitionsToTxn, 3),
                     entry(ApiKey::EndTxn, 5),
+                    entry(ApiKey::OffsetCommit, 8),
                 ];
                 let level = if script.coordinator.is_second_version { 2 } else { 1 };
                 let transactions = FinalizedFeatureKey {
@@ -145,9 +155,7 @@ impl FakeBroker {
                 };
                 frame::encode_response(&response, key, if known { version } else { 0 }, id)
             }
-            ApiKey::Metadata => {
-                frame::encode_response(&metadata(whole, script.moved_to.unwrap_or(1)), key, version, id)
-            }
+            ApiKey::Metadata => frame::encode_response(&metadata(whole, &script), key, version, id),
             ApiKey::InitProducerId if !is_transactional(&whole) => {
                 script.init_count += 1;
                 let producer_id = script.init_count;
@@ -173,6 +181,7 @@ impl FakeBroker {
                     _ => frame::encode_response(&response, key, version, id),
                 }
             }
+            ApiKey::OffsetCommit => frame::encode_response(&script.commit(whole), key, version, id),
             _ => return script.coordinate(whole).map(|answer| answer.map(Writer::into_chunks)),
         };
         Some(Some(answer.unwrap().into_chunks()))
@@ -180,8 +189,22 @@ impl FakeBroker {
 }
 
 impl Script {
+    fn commit(&mut self, whole: Bytes) -> OffsetCommitResponse {
+        let (_, request) = frame::decode_request::<OffsetCommitRequest>(whole).unwrap();
+        let code = self.commit_errors.pop_front().unwrap_or(ErrorCode::None);
+        if code == ErrorCode::None {
+            self.committed_offsets.push(request.topics[0].partitions[0].committed_offset);
+        }
+        let partitions = vec![OffsetCommitResponsePartition { partition_index: 0, error_code: code.code() }];
+        let topic = OffsetCommitResponseTopic { name: "t".into(), partitions, ..Default::default() };
+        OffsetCommitResponse { topics: vec![topic], ..Default::default() }
+    }
+
     fn append(&mut self, request: &ProduceRequest) -> ProduceResponse {
-        let records = request.topic_data[0].partition_data[0].records.clone().unwrap();
+        let first = request.topic_data[0].partition_data.iter().find(|partition| partition.index == 0);
+        let Some(records) = first.and_then(|partition| partition.records.clone()) else {
+            return outcome(ErrorCode::None, -1);
+        };
         let view = BatchView::new(&records).unwrap();
         view.verify_crc().unwrap();
         let header = view.header();
@@ -238,18 +261,29 @@ fn is_transactional(init_producer_id: &Bytes) -> bool {
     request.transactional_id.is_some()
 }
 
+/// Returns a response with this outcome for the first partition, and a success for the second.
 fn outcome(code: ErrorCode, base_offset: i64) -> ProduceResponse {
-    let partition = PartitionProduceResponse { error_code: code.code(), base_offset, ..Default::default() };
-    let topic =
-        TopicProduceResponse { name: "t".into(), partition_responses: vec![partition], ..Default::default() };
+    let first = PartitionProduceResponse { error_code: code.code(), base_offset, ..Default::default() };
+    let second = PartitionProduceResponse { index: 1, ..Default::default() };
+    let topic = TopicProduceResponse {
+        name: "t".into(),
+        partition_responses: vec![first, second],
+        ..Default::default()
+    };
     ProduceResponse { responses: vec![topic], ..Default::default() }
 }
 
-fn metadata(whole: Bytes, leader_id: i32) -> MetadataResponse {
+fn metadata(whole: Bytes, script: &Script) -> MetadataResponse {
     let (_, request) = frame::decode_request::<MetadataRequest>(whole).unwrap();
-    let partition = MetadataResponsePartition { leader_id, leader_epoch: 0, ..Default::default() };
-    let topic =
-        |name| MetadataResponseTopic { name, partitions: vec![partition.clone()], ..Default::default() };
+    let leader_id = script.moved_to.unwrap_or(1);
+    let partition = |partition_index| MetadataResponsePartition {
+        partition_index,
+        leader_id,
+        leader_epoch: 0,
+        ..Default::default()
+    };
+    let partitions: Vec<_> = (0..=i32::from(script.has_second_partition)).map(partition).collect();
+    let topic = |name| MetadataResponseTopic { name, partitions: partitions.clone(), ..Default::default() };
     MetadataResponse {
         brokers: vec![MetadataResponseBroker {
             node_id: 1,

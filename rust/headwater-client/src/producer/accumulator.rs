@@ -507,8 +507,8 @@ impl Accumulator {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Readiness {
     Nothing,
-    /// As soon as the partition has been added to the transaction.
-    Joining,
+    /// As soon as there is a producer id, and the partition has been added to the transaction if there is one.
+    NoIdentity,
     Now,
     At(Instant),
 }

@@ -19,11 +19,8 @@ pub(crate) enum Action {
         stale_metadata: bool,
         bump: bool,
     },
-    /// Report the failure; `bump`: its sequence numbers are missing now, so later batches need a new epoch.
-    Failed {
-        error: ClientError,
-        bump: bool,
-    },
+    /// Report the failure.
+    Failed(ClientError),
     /// Report the failure and request a new producer id.
     NewIdentity(ClientError),
 }
@@ -37,7 +34,7 @@ pub(crate) fn evaluate(
     let Some(result) = result else {
         let reason = format!("no result for {}", subject());
         let error = ClientError::Malformed { node: "the leader".into(), api: "Produce", reason };
-        return Action::Failed { error, bump: true };
+        return Action::Failed(error);
     };
     let code = ErrorCode::from_wire(result.error_code);
     let message = result.record_errors.first().and_then(|record| record.batch_index_error_message.as_deref());
@@ -63,14 +60,14 @@ pub(crate) fn evaluate(
         // An earlier batch failed without reaching the log, so this one is not in the log either.
         ErrorCode::OutOfOrderSequenceNumber if partition.unresolved => again(true),
         // The broker has lost acknowledged records: never hide that.
-        ErrorCode::OutOfOrderSequenceNumber => Action::Failed { error: refused(), bump: true },
+        ErrorCode::OutOfOrderSequenceNumber => Action::Failed(refused()),
         ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced | ErrorCode::InvalidProducerIdMapping => {
             Action::NewIdentity(refused())
         }
         code if code.is_retriable() => {
             Action::Retry { error: refused(), stale_metadata: leader_moved(code), bump: false }
         }
-        _ => Action::Failed { error: refused(), bump: true },
+        _ => Action::Failed(refused()),
     }
 }
 

@@ -241,14 +241,16 @@ impl Sender {
         if self.active.is_empty() {
             return next.0;
         }
-        let Some(identity) = self.current_identity(now, &mut next) else { return next.0 };
+        if !self.prepare_identity(now, &mut next) {
+            return next.0;
+        }
         // Several rounds, because each request contains at most one batch per partition.
-        while self.dispatch_round(now, identity, &mut next) {}
+        while self.dispatch_round(now, &mut next) {}
         next.0
     }
 
     /// Sends at most one request per node. Returns whether another round may send more.
-    fn dispatch_round(&mut self, now: Instant, identity: Identity, next: &mut Earliest) -> bool {
+    fn dispatch_round(&mut self, now: Instant, next: &mut Earliest) -> bool {
         let mut by_node: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
         let hurry = self.hurry();
         let mut indexes = std::mem::take(&mut self.active);
@@ -257,9 +259,9 @@ impl Sender {
             indexes.rotate_left(1);
         }
         indexes.retain(|&index| {
-            let readiness = self.readiness(index, now, identity, hurry);
+            let readiness = self.readiness(index, now, hurry);
             match readiness {
-                Readiness::Joining => {}
+                Readiness::NoIdentity => {}
                 Readiness::Nothing => {
                     let partition = &mut self.partitions[index];
                     partition.active = !partition.outstanding.is_empty();
@@ -290,7 +292,7 @@ impl Sender {
             || self.accumulator.waiting_for_memory.load(Ordering::Acquire) > 0
     }
 
-    fn readiness(&mut self, index: usize, now: Instant, identity: Identity, hurry: bool) -> Readiness {
+    fn readiness(&mut self, index: usize, now: Instant, hurry: bool) -> Readiness {
         let partition = &mut self.partitions[index];
         partition.resolve();
         if partition.bump && partition.on_wire == 0 {
@@ -308,13 +310,15 @@ impl Sender {
                 None => Readiness::Nothing,
             };
         }
+        // Always the newest identity. If a partition returned to an earlier epoch, its sequence would restart at 0, and
+        // the broker could drop the next batch as a duplicate.
         let identity = match self.transactions {
-            None => Some(identity),
+            None => self.identity,
             Some(_) => partition.joined_as(),
         };
         match (partition.queue.readiness(now, &self.accumulator.config, hurry), identity) {
             (Readiness::Nothing, _) => Readiness::Nothing,
-            (_, None) => Readiness::Joining,
+            (_, None) => Readiness::NoIdentity,
             (_, Some(identity)) if !partition.may_send_new(identity, one_at_a_time) => Readiness::Nothing,
             (Readiness::Now, _) => waits.map_or(Readiness::Now, Readiness::At),
             (later, _) => later,

@@ -109,6 +109,36 @@ fn a_rejected_batch_fails_alone_and_the_epoch_is_bumped() {
     });
 }
 
+/// After a bump, a batch under the old epoch with sequence number 0 would look like a retry of the first batch. The
+/// broker would acknowledge it without storing it.
+#[test]
+fn a_partition_keeps_its_new_epoch_while_another_partition_sends() {
+    for in_flight in 1..=5 {
+        sim::run(2, |env| async move {
+            let faults =
+                [vec![Fault::None], vec![Fault::Refuse(ErrorCode::InvalidRecord); in_flight]].concat();
+            let limit = in_flight.to_string();
+            let settings = [&ONE_BY_ONE[..], &[("max.in.flight.requests.per.connection", &limit)]].concat();
+            let (producer, broker) =
+                start(env, Script { has_second_partition: true, ..script(&faults) }, &settings);
+            let topic = producer.topic("t").unwrap();
+            let mut handles = Vec::new();
+            for number in 0..20_u32 {
+                let value = number.to_be_bytes();
+                let record =
+                    |partition| ProduceRecord { partition, value: Some(&value), ..Default::default() };
+                handles.push((number, producer.send(&topic, &record(Some(0))).await.unwrap()));
+                producer.send(&topic, &record(Some(1))).await.unwrap();
+            }
+            producer.flush(None).await.unwrap();
+            handles.retain(|(_, handle)| handle.peek().unwrap().is_ok());
+            let delivered: Vec<_> = handles.iter().map(|(number, _)| *number).collect();
+            assert_eq!(numbers(&broker), delivered, "{in_flight} requests in flight");
+            assert_eq!(delivered.len(), 20 - in_flight);
+        });
+    }
+}
+
 #[test]
 fn records_without_a_response_fail_after_the_delivery_timeout() {
     sim::run(3, |env| async move {
@@ -242,6 +272,23 @@ fn a_batch_without_a_response_is_still_known_to_the_next_leader() {
         for (number, handle) in handles.iter().enumerate() {
             assert_eq!(handle.peek().unwrap().unwrap().offset, number as i64);
         }
+    });
+}
+
+#[test]
+fn a_batch_without_a_response_is_not_duplicated_when_the_next_one_is_rejected() {
+    sim::run(8, |env| async move {
+        let faults = script(&[Fault::None, Fault::HandleSilently, Fault::Refuse(ErrorCode::InvalidRecord)]);
+        let (producer, broker) = start(env.clone(), faults, &ONE_BY_ONE);
+        broker.listen(&Runtime::new(env), 2);
+        send(&producer, 2).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        broker.script().moved_to = Some(2);
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let later = send(&producer, 3).await;
+        producer.flush(None).await.unwrap();
+        assert_eq!(later[0].peek().unwrap().unwrap_err().code(), Some(ErrorCode::InvalidRecord));
+        assert_eq!(numbers(&broker), [0, 1, 1, 2], "two records, and the last two of the later ones");
     });
 }
 

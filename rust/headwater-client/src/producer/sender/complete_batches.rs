@@ -74,10 +74,8 @@ impl Sender {
                 }
                 self.retry(index, batch, &error);
             }
-            Action::Failed { error, bump } => {
-                self.partitions[index].bump |= bump && self.bumps_epochs();
-                self.failed(index, batch, error);
-            }
+            // No bump yet: other batches may be in the log, and the broker only recognises them under their old epoch.
+            Action::Failed(error) => self.lost(index, batch, error),
             Action::NewIdentity(error) => {
                 self.identity = None;
                 self.partitions[index].bump = false;
@@ -147,7 +145,7 @@ impl Sender {
         self.activate(index);
     }
 
-    /// Fails a batch without a response from the broker: it may or may not be in the log.
+    /// Fails a batch that was sent. The epoch is bumped later, if it turns out that its sequence numbers are missing.
     pub(super) fn lost(&mut self, index: usize, batch: Sealed, error: ClientError) {
         let bumps_epochs = self.bumps_epochs();
         let partition = &mut self.partitions[index];

@@ -20,17 +20,18 @@ impl Sender {
         self.accumulator.config.idempotent() && self.transactions.is_none()
     }
 
-    pub(super) fn current_identity(&mut self, now: Instant, next: &mut Earliest) -> Option<Identity> {
+    /// Returns whether batches can be sent. Requests a producer id if there is none.
+    pub(super) fn prepare_identity(&mut self, now: Instant, next: &mut Earliest) -> bool {
         if let Some(transactions) = self.transactions.clone() {
             // With transactions, each batch has its own identity.
-            return self.apply_mode(&transactions).then_some(Identity::NONE);
+            return self.apply_mode(&transactions);
         }
         if self.identity.is_some() {
-            return self.identity;
+            return true;
         }
         if let Some(at) = self.init_producer_id_not_before.filter(|at| *at > now) {
             next.add(Some(at));
-            return None;
+            return false;
         }
         if !self.init_producer_id_in_flight {
             self.init_producer_id_in_flight = true;
@@ -38,7 +39,7 @@ impl Sender {
             self.pending
                 .push(Box::pin(async move { Event::InitProducerId(init_producer_id(&client).await) }));
         }
-        None
+        false
     }
 
     pub(super) fn complete_init_producer_id(&mut self, outcome: Result<Identity, ClientError>) {
