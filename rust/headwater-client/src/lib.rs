@@ -38,8 +38,8 @@ pub use config::{
     ConsumerConfig, IsolationLevel, ProducerConfig,
 };
 pub use consumer::{
-    CommitDone, Consumer, DecodeStop, FetchedPartition, FirstOffsets, PollLimits, Polled, ReadAhead,
-    RebalanceEvent, RebalanceKind, RecordCursor, RecordFormat,
+    Consumer, DecodeStop, FetchedPartition, FirstOffsets, PollLimits, Polled, ReadAhead, RebalanceEvent,
+    RebalanceKind, RecordCursor, RecordFormat,
 };
 pub use error::{Blocked, ClientError, ProduceError};
 pub use headwater_protocol::ErrorCode;

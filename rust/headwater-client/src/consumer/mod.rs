@@ -49,10 +49,6 @@ use crate::net::Bootstrap;
 use crate::offsets::{self, Committer, GroupMetadata, OffsetAndMetadata};
 use crate::runtime::Runtime;
 
-/// Receives the result of a background commit.
-pub type CommitDone =
-    Box<dyn FnOnce(Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError>) + Send>;
-
 /// Reads partitions. Cheap to clone; all clones share one consumer. Only one thread may poll; all other calls may come
 /// from any thread.
 ///
@@ -92,6 +88,7 @@ impl Consumer {
             config,
             state: Mutex::default(),
             membership: Mutex::new(None),
+            committing: tokio::sync::Mutex::new(()),
             changed: Notify::new(),
             wake_fetcher: Notify::new(),
             wake_member: Notify::new(),
@@ -505,33 +502,6 @@ impl Consumer {
         self.shared().commit(&self.shared().view().committer, offsets, self.limit()).await
     }
 
-    /// Commits these offsets (`None`: all positions) in the background. `done` runs on a background task and must not
-    /// block; without it, a failure is logged.
-    pub fn commit_async(
-        &self,
-        offsets: Option<BTreeMap<TopicPartition, OffsetAndMetadata>>,
-        done: Option<CommitDone>,
-    ) {
-        let shared = Arc::clone(&self.inner.shared);
-        let limit = self.limit();
-        // Take the positions now: the next poll may run before the task starts.
-        let CommitView { committer, positions } = shared.view();
-        let offsets = offsets.unwrap_or(positions);
-        self.client().runtime().spawn("client-commit", async move {
-            let closing = shared.closing.clone();
-            let outcome = tokio::select! {
-                biased;
-                () = closing.cancelled() => Err(ClientError::Closed),
-                outcome = shared.commit(&committer, &offsets, limit) => outcome.map(|()| offsets),
-            };
-            match (done, outcome) {
-                (Some(done), outcome) => done(outcome),
-                (None, Err(error)) => tracing::warn!(%error, "commit failed"),
-                (None, Ok(_)) => {}
-            }
-        });
-    }
-
     /// Returns the number of records between the position and the last known end, if both are known.
     pub fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         let state = self.shared().state();
@@ -578,5 +548,7 @@ impl std::fmt::Debug for Consumer {
     }
 }
 
+#[cfg(test)]
+mod commit_tests;
 #[cfg(test)]
 mod tests;

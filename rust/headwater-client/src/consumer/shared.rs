@@ -20,6 +20,8 @@ pub(super) struct Shared {
     pub(super) config: ConsumerConfig,
     pub(super) state: Mutex<State>,
     pub(super) membership: Mutex<Option<Committer>>,
+    /// Held during a commit and its retries, so that an earlier commit cannot overwrite a later one. The lock is fair.
+    pub(super) committing: tokio::sync::Mutex<()>,
     /// Notifies waiting calls to check their conditions again.
     pub(super) changed: Notify,
     pub(super) wake_fetcher: Notify,
@@ -123,12 +125,27 @@ impl Shared {
         Ok(offsets)
     }
 
+    /// Commits after all earlier commits have ended. `limit` includes the wait for them.
     pub(super) async fn commit(
         &self,
         committer: &Committer,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
         limit: Duration,
     ) -> Result<(), ClientError> {
-        offsets::commit(&self.client, self.group()?, committer, offsets, limit).await
+        let group = self.group()?;
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let (_in_order, limit) = match self.committing.try_lock() {
+            Ok(guard) => (guard, limit),
+            Err(_) => {
+                let started = self.client.runtime().now();
+                let doing = format!("waiting for an earlier commit of group {group}");
+                let guard = tokio::time::timeout(limit, self.committing.lock()).await;
+                let guard = guard.map_err(|_| ClientError::TimedOut { doing, after: limit })?;
+                (guard, limit.saturating_sub(self.client.runtime().now() - started))
+            }
+        };
+        offsets::commit(&self.client, group, committer, offsets, limit).await
     }
 }

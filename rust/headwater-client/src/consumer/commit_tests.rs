@@ -1,0 +1,50 @@
+//! Tests of commits against a scripted broker, in virtual time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use headwater_env::sim;
+use headwater_protocol::ErrorCode;
+use headwater_record::TopicPartition;
+
+use crate::fake::{FakeBroker, Script};
+use crate::{Bootstrap, ClientError, Consumer, ConsumerConfig, Runtime};
+
+/// Starts a broker whose coordinator rejects the first `failures` commits with a retriable error.
+fn start(env: sim::SimEnv, failures: usize) -> (Consumer, FakeBroker) {
+    let runtime = Runtime::new(env);
+    let commit_errors = vec![ErrorCode::CoordinatorLoadInProgress; failures].into();
+    let broker =
+        FakeBroker::start(&runtime, Script { commit_errors, api_versions_max: 4, ..Script::default() });
+    let config = ConsumerConfig::from_pairs([("group.id", "g"), ("enable.auto.commit", "false")]).unwrap();
+    (Consumer::new(runtime, Bootstrap::Memory(broker.network.clone()), config).unwrap(), broker)
+}
+
+/// Commits `offset` after that many milliseconds.
+async fn commit(consumer: &Consumer, offset: u16) -> Result<(), ClientError> {
+    tokio::time::sleep(Duration::from_millis(offset.into())).await;
+    consumer.commit_offsets(&BTreeMap::from([(TopicPartition::new("t", 0), i64::from(offset).into())])).await
+}
+
+#[test]
+fn a_retry_does_not_overwrite_a_later_commit() {
+    sim::run(1, |env| async move {
+        let (consumer, broker) = start(env, 1);
+        tokio::try_join!(commit(&consumer, 10), commit(&consumer, 20)).unwrap();
+        assert_eq!(broker.script().committed_offsets, [10, 20]);
+    });
+}
+
+#[test]
+fn a_commit_that_waits_for_an_earlier_one_keeps_its_timeout() {
+    sim::run(2, |env| async move {
+        let (consumer, broker) = start(env, 10);
+        let impatient = consumer.within(Duration::from_millis(50));
+        let (first, second) = tokio::join!(commit(&consumer, 10), commit(&impatient, 20));
+        assert!(
+            first.is_ok() && matches!(second, Err(ClientError::TimedOut { .. })),
+            "{first:?}, {second:?}"
+        );
+        assert_eq!(broker.script().committed_offsets, [10]);
+    });
+}
