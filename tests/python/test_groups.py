@@ -94,6 +94,46 @@ def test_a_member_removed_while_it_processes_records_can_close(target: Target, t
             time.sleep(0.05)
 
 
+@pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
+@pytest.mark.parametrize("keeps_one", [False, True], ids=["unsubscribe", "assign"])
+def test_a_rebalance_does_not_undo_leaving_the_group(
+    target: Target, topic: str, strategy: str, keeps_one: bool
+) -> None:
+    produce(target, topic, 30)
+    settings = {
+        "auto_offset_reset": "earliest",
+        "heartbeat_interval_ms": 100,
+        "partition_assignment_strategy": strategy,
+    }
+    kept: list[list[headwater.TopicPartition]] = []
+
+    def leave(revoked: list[headwater.TopicPartition]) -> None:
+        if not kept:
+            kept.append(revoked[:1] if keeps_one else [])
+            if keeps_one:
+                first.assign(kept[0])
+            else:
+                first.unsubscribe()
+
+    deadline = time.monotonic() + 30
+    with (
+        headwater.Consumer(target, group=topic, enable_auto_commit=False, **settings) as first,
+        headwater.Consumer(target, group=topic, enable_auto_commit=False, **settings) as second,
+    ):
+        first.subscribe(topic, on_revoke=leave)
+        assert first.poll(timeout=30)
+        second.subscribe(topic)
+        while len(second.assignment()) < 3:
+            assert time.monotonic() < deadline, "the second member never received all partitions"
+            if not kept:
+                first.poll(timeout=0.05)
+            second.poll(timeout=0.05)
+        assert first.assignment() == kept[0]
+        if keeps_one:
+            first.seek_to_beginning()
+            assert first.poll(timeout=30)
+
+
 def test_a_restarted_member_continues_after_its_commit(target: Target, topic: str) -> None:
     produce(target, topic, 100)
     with headwater.Consumer(

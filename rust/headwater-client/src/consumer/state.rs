@@ -271,6 +271,8 @@ impl State {
     pub(super) fn subscribe(&mut self, subscription: Subscription) {
         if !(self.subscription.is_membership() && subscription.is_membership()) {
             self.former = None;
+            // A rebalance in progress no longer applies to the partitions that stay assigned.
+            self.partitions.values_mut().for_each(|partition| partition.revoking = false);
         }
         self.subscription = subscription;
         self.subscription_version += 1;
@@ -322,8 +324,25 @@ impl State {
         self.former = None;
     }
 
+    // The application can unsubscribe or assign partitions itself at any point of a rebalance. So `revoke`, `remove` and
+    // `take_over` do nothing unless the group still decides the assignment.
+
+    /// Removes partitions that the group has given to other members.
     pub(super) fn remove(&mut self, gone: &BTreeSet<TopicPartition>) {
-        self.partitions.retain(|partition, _| !gone.contains(partition));
+        if self.subscription.is_membership() {
+            self.partitions.retain(|partition, _| !gone.contains(partition));
+        }
+    }
+
+    /// Applies the group's assignment, and queues the event for the partitions that it adds.
+    pub(super) fn take_over(&mut self, assignment: &BTreeSet<TopicPartition>) {
+        if self.subscription.is_membership() {
+            let added = assignment.difference(&self.assigned()).cloned().collect();
+            self.assign(assignment, Position::Unknown);
+            // No need to wait for this event: polls return it before any record, so a seek in its handler takes effect
+            // first.
+            drop(self.push_event(RebalanceKind::Assigned, &added));
+        }
     }
 
     /// Returns the lost membership that the polling thread has not handled yet.
@@ -391,6 +410,10 @@ impl State {
 
     /// Stops returning records of these partitions, and queues the event that they are being revoked.
     pub(super) fn revoke(&mut self, partitions: &BTreeSet<TopicPartition>) -> oneshot::Receiver<()> {
+        if !self.subscription.is_membership() {
+            // A receiver without a sender completes at once.
+            return oneshot::channel().1;
+        }
         for name in partitions {
             if let Some(partition) = self.partitions.get_mut(name) {
                 partition.revoking = true;

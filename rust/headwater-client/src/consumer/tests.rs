@@ -187,6 +187,7 @@ fn skipped_batches_are_verified_even_if_readers_verify() {
 fn a_partition_being_revoked_returns_no_more_records() {
     let names = ["kept", "moving"].map(|topic| TopicPartition::new(topic, 0));
     let mut state = State::default();
+    state.subscribe(Subscription::Topics(names.iter().map(|name| name.topic.clone()).collect()));
     state.assign(&names.iter().cloned().collect(), Position::At(0));
     for partition in state.partitions.values_mut() {
         partition.push(answer(batch(Compression::None, 0, 9, None), None), at(9, None));

@@ -15,9 +15,8 @@ use super::{Change, JOIN_GRACE, Member};
 use crate::assignor;
 use crate::client::Destination;
 use crate::config::AssignmentStrategy;
-use crate::consumer::RebalanceKind;
 use crate::consumer::group::protocol::{self, JoinInfo, assignment_of};
-use crate::consumer::state::{Position, Subscription};
+use crate::consumer::state::Subscription;
 use crate::coordinators::Kind;
 use crate::error::ClientError;
 use crate::metadata::Scope;
@@ -253,14 +252,7 @@ impl Member {
         self.revoke(&given_up).await;
         self.previous = assignment.clone();
         self.previous_generation = self.generation;
-        let added = assignment.difference(&owned).cloned().collect();
-        {
-            let mut state = self.shared.state();
-            state.assign(&assignment, Position::Unknown);
-            // No need to wait for this event: polls return it before any record, so a seek in its handler takes effect
-            // first.
-            drop(state.push_event(RebalanceKind::Assigned, &added));
-        }
+        self.shared.state().take_over(&assignment);
         // Fetch the current topic ids, to detect if a topic is recreated later.
         self.shared.client.request_refresh();
         self.shared.wake_fetcher.notify_one();
