@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime as dt
+import threading
 from collections import defaultdict
 from collections.abc import Callable
 
@@ -65,8 +66,6 @@ def test_keys_map_to_the_same_partitions_as_in_other_clients(broker: headwater.B
 
 
 def test_callbacks_run_once_per_record_on_this_thread(target: Target, topic: str) -> None:
-    import threading
-
     seen: list[tuple[object, headwater.RecordMetadata, int]] = []
     with headwater.Producer(target) as producer:
         for _ in range(1_000):
@@ -119,6 +118,51 @@ def test_callbacks_that_produce_run_one_after_the_other(broker: headwater.Broker
         producer.produce(topic, b"1", partition=0, on_delivery=first)
         producer.flush()
     assert seen == ["the first begins", "the first ends", "the second"]
+
+
+@pytest.mark.parametrize("call", ["flush", "close"])
+def test_a_callback_on_another_thread_is_awaited(broker: headwater.Broker, topic: str, call: str) -> None:
+    started, may_return = threading.Event(), threading.Event()
+
+    def block(_error: object, _metadata: object) -> None:
+        started.set()
+        may_return.wait(30)
+
+    producer = headwater.Producer(broker, linger_ms=100)
+    polling = threading.Thread(target=producer.poll, args=(30,))
+    polling.start()
+    producer.produce(topic, b"v", on_delivery=block)
+    try:
+        assert started.wait(30)
+        with pytest.raises(headwater.TimedOutError, match="callbacks"):
+            getattr(producer, call)(0.1)
+    finally:
+        may_return.set()
+    getattr(producer, call)()
+    polling.join()
+    producer.close()
+
+
+def test_callbacks_on_two_threads_can_both_flush(broker: headwater.Broker, topic: str) -> None:
+    both_started = threading.Barrier(2)
+    flushed: list[int] = []
+
+    def flush(_error: object, metadata: headwater.RecordMetadata) -> None:
+        both_started.wait(30)
+        producer.flush(30)
+        flushed.append(metadata.partition)
+
+    def send(partition: int) -> None:
+        producer.produce(topic, b"v", partition=partition, on_delivery=flush)
+        producer.flush(30)
+
+    with headwater.Producer(broker) as producer:
+        threads = [threading.Thread(target=send, args=(partition,)) for partition in (0, 1)]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+    assert sorted(flushed) == [0, 1]
 
 
 def test_deliveries_are_awaitable(target: Target, topic: str) -> None:

@@ -1,16 +1,17 @@
 //! Reports delivered and failed records to Python: by callbacks on the polling thread, or by a `Delivery` to wait for.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
 use std::os::fd::{FromRawFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
+use std::time::Duration;
 
 use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink};
 use pyo3::exceptions::{PyException, PyRuntimeError};
 use pyo3::prelude::*;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::errors::IntoPyErr;
 use crate::runtime::{OwnerProcess, runtime};
@@ -59,10 +60,22 @@ pub(crate) struct Reports {
     queue: Mutex<VecDeque<BatchReport>>,
     waiting: AtomicBool,
     arrived: Notify,
-    /// The threads that are running callbacks.
-    running: Mutex<Vec<ThreadId>>,
+    running: watch::Sender<Running>,
     /// A callback's exception that [`run_while_sending`](Self::run_while_sending) deferred.
     exception: Mutex<Option<PyErr>>,
+}
+
+/// The reports whose callbacks are running. They are numbered in the order in which they left the queue.
+#[derive(Default)]
+struct Running {
+    threads: BTreeMap<u64, ThreadId>,
+    next_number: u64,
+}
+
+impl Running {
+    fn includes_current_thread(&self) -> bool {
+        self.threads.values().any(|id| *id == thread::current().id())
+    }
 }
 
 impl DeliverySink for Reports {
@@ -120,10 +133,6 @@ impl Reports {
         report
     }
 
-    fn running(&self) -> MutexGuard<'_, Vec<ThreadId>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn exception(&self) -> MutexGuard<'_, Option<PyErr>> {
         self.exception.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -131,23 +140,46 @@ impl Reports {
     /// Calls `callback(error or None, RecordMetadata)` for every reported record, in order. Returns the first exception
     /// of a callback after all of them have run.
     pub(crate) fn run_callbacks(&self, py: Python<'_>) -> PyResult<()> {
-        self.running().push(thread::current().id());
         let mut first_error = self.exception().take();
+        // The GIL is held from `next` until the report is registered, so other threads always find it in one of the two.
         while let Some(report) = self.next() {
-            if let Err(error) = run_report(py, &report) {
+            let mut number = 0;
+            self.running.send_modify(|running| {
+                number = running.next_number;
+                running.next_number += 1;
+                running.threads.insert(number, thread::current().id());
+            });
+            let result = run_report(py, &report);
+            self.running.send_modify(|running| _ = running.threads.remove(&number));
+            if let Err(error) = result {
                 keep_first(py, &mut first_error, error);
             }
-        }
-        let mut running = self.running();
-        if let Some(index) = running.iter().rposition(|id| *id == thread::current().id()) {
-            running.swap_remove(index);
         }
         first_error.map_or(Ok(()), Err)
     }
 
+    /// Waits for the callbacks that other threads are running now, but not for those that start later.
+    ///
+    /// Returns at once inside a callback: two callbacks that both flush would otherwise wait for each other.
+    pub(crate) fn wait_for_other_threads(&self, py: Python<'_>, timeout: Option<Duration>) -> PyResult<()> {
+        let last = {
+            let running = self.running.borrow();
+            running.threads.keys().next_back().copied().filter(|_| !running.includes_current_thread())
+        };
+        let Some(last) = last else { return Ok(()) };
+        let mut changes = self.running.subscribe();
+        let after = timeout.unwrap_or(Duration::MAX);
+        wait(py, async move {
+            let finished = changes.wait_for(|running| running.threads.range(..=last).next().is_none());
+            let timed_out =
+                |_| ClientError::TimedOut { doing: "waiting for delivery callbacks".into(), after };
+            tokio::time::timeout(after, finished).await.map(drop).map_err(timed_out)
+        })
+    }
+
     /// Runs pending callbacks, unless this thread is inside one: callbacks run one after the other.
     pub(crate) fn run_unless_nested(&self, py: Python<'_>) -> PyResult<()> {
-        if !self.waiting() || self.running().contains(&thread::current().id()) {
+        if !self.waiting() || self.running.borrow().includes_current_thread() {
             return Ok(());
         }
         self.run_callbacks(py)

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::ffi::CString;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use headwater_arrow::send::SendColumns;
 use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, Runtime, TopicHandle};
@@ -209,10 +209,7 @@ impl Producer {
     fn flush(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
         self.check_open(py)?;
         let timeout = seconds(py, timeout)?;
-        let flushed = wait(py, self.inner.flush(timeout));
-        self.reports.run_callbacks(py)?;
-        flushed?;
-        self.raise_unclaimed_failures(py)
+        self.finish(py, timeout, self.inner.flush(timeout))
     }
 
     fn transaction<'py>(slf: Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
@@ -264,15 +261,17 @@ impl Producer {
             return Ok(());
         }
         let timeout = seconds(py, timeout)?.unwrap_or(Duration::from_secs_f64(CLOSE_SECONDS));
-        let closed = wait(py, self.inner.close(timeout));
-        self.reports.run_callbacks(py)?;
-        closed?;
-        self.raise_unclaimed_failures(py)
+        self.finish(py, Some(timeout), self.inner.close(timeout))
     }
 
     #[getter]
     fn buffered_bytes(&self) -> usize {
         self.inner.memory_used()
+    }
+
+    #[getter(_is_idle)]
+    fn is_idle(&self) -> bool {
+        self.inner.is_idle()
     }
 
     fn partitions_for(&self, py: Python<'_>, topic: &str) -> PyResult<Vec<i32>> {
@@ -389,6 +388,23 @@ impl Producer {
                 Err(error) => return Err(error.into_py_err(py)),
             }
         }
+    }
+
+    /// Waits for a flush or a close, and then for the callbacks of its records, within one `timeout`.
+    fn finish(
+        &self,
+        py: Python<'_>,
+        timeout: Option<Duration>,
+        call: impl Future<Output = Result<(), ClientError>> + Send,
+    ) -> PyResult<()> {
+        #[expect(clippy::disallowed_methods, reason = "a deadline on the caller's own thread")]
+        let started = Instant::now();
+        let result = wait(py, call);
+        self.reports.run_callbacks(py)?;
+        result?;
+        let left = timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
+        self.reports.wait_for_other_threads(py, left)?;
+        self.raise_unclaimed_failures(py)
     }
 
     /// Waits for a transaction call, then runs the callbacks of the records that it completed.
