@@ -250,10 +250,12 @@ class Producer:
     def poll(self, timeout: float | None = 0.0) -> int:
         """Runs pending delivery callbacks, waiting up to `timeout` seconds for the first; returns how many ran."""
     def flush(self, timeout: float | None = None) -> None:
-        """Waits until every record is delivered or has failed.
+        """Waits until every record is delivered or has failed, and its callback has returned.
+
+        Inside a callback, it does not wait for callbacks on other threads.
 
         Raises:
-            TimedOutError: some records are still in flight after `timeout` seconds.
+            TimedOutError: some records are still in flight, or their callbacks still run, after `timeout` seconds.
             BrokerError: records without a callback failed; the message says how many and why.
         """
     def transaction(self) -> AbstractContextManager[Producer]:
@@ -321,6 +323,9 @@ class Producer:
     @property
     def buffered_bytes(self) -> int:
         """Bytes of records that are neither delivered nor failed yet; at most `buffer_memory`."""
+    @property
+    def _is_idle(self) -> bool:
+        """Whether all records have a result and no transaction is open. Internal, for `headwater.kafka`."""
     def partitions_for(self, topic: str) -> list[int]:
         """The partition numbers of a topic."""
     def __enter__(self) -> Self: ...
@@ -474,10 +479,10 @@ class Consumer:
         """
     def __iter__(self) -> Iterator[Record]: ...
     def __next__(self) -> Record: ...
-    def _read_ahead(self, max_records: int, timeout: float | None) -> None:
-        """Refills the buffer that `_take_ahead` reads from, if it is empty."""
-    def _take_ahead(self) -> Record | None:
-        """Returns the next record that was read ahead; None if there is none."""
+    def _read_ahead(self, max_records: int, timeout: float | None, convert: Callable[[Record], object]) -> None:
+        """Refills the buffer of `_take_ahead` with `convert(record)`, if it is empty. Failures work as in `poll`."""
+    def _take_ahead(self) -> Any:
+        """Returns the next converted record that was read ahead; None if there is none."""
     def position(self, partition: _Partition, *, timeout: float | None = None) -> int:
         """Returns the offset of the next record that `poll` will return; waits until it is known.
 

@@ -46,6 +46,30 @@ def test_leader_epochs_increase_and_are_committed(tmp_path: Path) -> None:
             assert successor.positions() == {partition: (2, "", 2)}, "differs from the commit"
 
 
+def test_the_lag_includes_records_that_were_read_ahead(target: Target, topic: str) -> None:
+    with headwater.Producer(target) as producer:
+        producer.produce_many(topic, [b"v"] * 10, partition=0)
+    with headwater.Consumer(target, topic) as consumer:
+        assert [(next(consumer).offset, consumer.lag((topic, 0))) for _ in range(10)] == [(n, 9 - n) for n in range(10)]
+
+
+def test_closing_during_deserialization_commits_no_unread_records(target: Target, topic: str) -> None:
+    """A signal handler can close the consumer at this moment."""
+
+    def close_and_exit(_value: bytes) -> None:
+        consumer.close()
+        raise SystemExit
+
+    with headwater.Producer(target) as producer:
+        producer.produce_many(topic, [b"v"] * 10, partition=0)
+    consumer = headwater.Consumer(
+        target, topic, group=topic, auto_offset_reset="earliest", value_deserializer=close_and_exit
+    )
+    with pytest.raises(SystemExit):
+        consumer.poll(timeout=30)
+    assert headwater.Admin(target).list_group_offsets(topic, [(topic, 0)]) == {(topic, 0): (0, "", None)}
+
+
 def test_auto_commits_include_the_epoch(target: Target, topic: str) -> None:
     with headwater.Producer(target) as producer:
         producer.produce_many(topic, ["v"] * 5, partition=0)

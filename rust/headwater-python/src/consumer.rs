@@ -46,7 +46,7 @@ const DROP_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Consumer {
     pub(crate) inner: headwater_client::Consumer,
     pub(crate) ahead: ReadAhead<Record>,
-    with: Deserializers,
+    deserializers: Deserializers,
     state: Mutex<State>,
     warning: PollWarning,
     closed: AtomicBool,
@@ -72,7 +72,7 @@ impl Consumer {
         config: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
         let py = target.py();
-        let with = Deserializers {
+        let deserializers = Deserializers {
             key: take_callable(config, "key_deserializer")?,
             value: take_callable(config, "value_deserializer")?,
         };
@@ -93,7 +93,7 @@ impl Consumer {
         let consumer = Self {
             ahead: ReadAhead::new(inner.clone()),
             inner,
-            with,
+            deserializers,
             state: Mutex::default(),
             warning: PollWarning::default(),
             closed: AtomicBool::new(false),
@@ -171,7 +171,7 @@ impl Consumer {
         }
         let mut records = self.ahead.take(max_records, |record| record.clone_ref(py));
         if records.is_empty() {
-            records = self.poll_records(py, max_records, seconds(py, timeout)?)?;
+            records = self.poll_records(py, max_records, seconds(py, timeout)?, None)?;
         }
         tuples::records(py, records)
     }
@@ -204,23 +204,30 @@ impl Consumer {
     fn __next__(&self, py: Python<'_>) -> PyResult<Option<Py<Record>>> {
         self.check_open(py)?;
         loop {
-            let next = self.take_ahead(py);
+            let next = self.ahead.take_one(|record| record.clone_ref(py));
             if next.is_some() {
                 return Ok(next);
             }
-            self.read_ahead(py, RECORDS_MAX, None)?;
+            self.ahead.fill(|| self.poll_records(py, RECORDS_MAX, None, None))?;
         }
     }
 
+    /// `convert` is an argument, not a field: Python's garbage collector cannot see references from this class.
     #[pyo3(name = "_read_ahead")]
-    fn read_ahead(&self, py: Python<'_>, max_records: usize, timeout: Option<f64>) -> PyResult<()> {
+    fn read_ahead(
+        &self,
+        max_records: usize,
+        timeout: Option<f64>,
+        convert: &Bound<'_, PyAny>,
+    ) -> PyResult<()> {
+        let py = convert.py();
         self.check_open(py)?;
-        self.ahead.fill(|| self.poll_records(py, max_records, seconds(py, timeout)?))
+        self.ahead.fill(|| self.poll_records(py, max_records, seconds(py, timeout)?, Some(convert)))
     }
 
     #[pyo3(name = "_take_ahead")]
-    fn take_ahead(&self, py: Python<'_>) -> Option<Py<Record>> {
-        self.ahead.take_one(|record| record.clone_ref(py))
+    fn take_ahead<'py>(&self, py: Python<'py>) -> Option<Bound<'py, PyAny>> {
+        self.ahead.take_one(|record| record.clone_ref(py))?.get().value(py)
     }
 
     #[pyo3(signature = (partition, *, timeout=None))]
@@ -351,7 +358,7 @@ impl Consumer {
     }
 
     fn lag(&self, partition: &Bound<'_, PyAny>) -> PyResult<Option<i64>> {
-        Ok(self.inner.lag(&read_partition(partition)?))
+        Ok(self.ahead.lag(&read_partition(partition)?))
     }
 
     fn high_watermark(&self, partition: &Bound<'_, PyAny>) -> PyResult<Option<i64>> {
@@ -479,12 +486,13 @@ impl Consumer {
         py: Python<'_>,
         records: usize,
         timeout: Option<Duration>,
+        convert: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Vec<Py<Record>>> {
         self.ahead.begin_poll()?;
         let fetched = self.poll_fetched(py, PollLimits { records, bytes: BYTES_MAX }, timeout)?;
         let decoded = self.ahead.decode(&fetched, records.min(1024), |piece, into| {
             let topic = self.topic_name(py, &piece.topic);
-            decode(py, piece, &topic, &self.with, into).map_err(|error| {
+            decode(py, piece, &topic, &self.deserializers, convert, into).map_err(|error| {
                 match error.is_instance_of::<PyException>(py) {
                     true => DecodeStop::BadRecord(error),
                     false => DecodeStop::Interrupted(error),

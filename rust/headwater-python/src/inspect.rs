@@ -81,7 +81,7 @@ fn read(
         let until = after.min(end).min(next.saturating_add(wanted));
         let bytes = raw.bytes.slice(..whole);
         let fetched = FetchedPartition::from_batches(Arc::clone(&topic), partition, bytes, next, until);
-        decode(py, &fetched, &name, &Deserializers::default(), &mut records)?;
+        decode(py, &fetched, &name, &Deserializers::default(), None, &mut records)?;
         next = until;
     }
     Ok(records)

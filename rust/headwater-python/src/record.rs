@@ -43,7 +43,7 @@ struct Batch {
 /// A position in the batch, or the result of a deserializer.
 enum Field {
     Raw(u32, u32),
-    Made(Py<PyAny>),
+    Deserialized(Py<PyAny>),
 }
 
 struct Header {
@@ -86,7 +86,7 @@ impl Field {
     fn get<'py>(&self, py: Python<'py>, batch: &Batch) -> Option<Bound<'py, PyAny>> {
         match self {
             Self::Raw(start, length) => batch.bytes(py, (*start, *length)).map(Bound::into_any),
-            Self::Made(object) => Some(object.bind(py).clone()),
+            Self::Deserialized(object) => Some(object.bind(py).clone()),
         }
     }
 }
@@ -119,7 +119,7 @@ impl Record {
     }
 
     #[getter]
-    fn value<'py>(&self, py: Python<'py>) -> Option<Bound<'py, PyAny>> {
+    pub(crate) fn value<'py>(&self, py: Python<'py>) -> Option<Bound<'py, PyAny>> {
         self.value.get(py, &self.batch)
     }
 
@@ -185,27 +185,23 @@ pub(crate) struct Deserializers {
     pub(crate) value: Option<Py<PyAny>>,
 }
 
-impl Deserializers {
-    fn field(
-        &self,
-        py: Python<'_>,
-        with: Option<&Py<PyAny>>,
-        batch: &Batch,
-        at: (u32, u32),
-        what: (&str, i64),
-    ) -> PyResult<Field> {
-        match (with, batch.bytes(py, at)) {
-            (Some(with), Some(bytes)) => match with.bind(py).call1((bytes,)) {
-                Ok(made) => Ok(Field::Made(made.unbind())),
-                Err(error) => Err(noted(py, error, batch, what)),
-            },
-            _ => Ok(Field::Raw(at.0, at.1)),
-        }
-    }
+/// Returns the field at `span`: deserialized, unless it is null or there is no deserializer.
+fn field(
+    py: Python<'_>,
+    deserializer: Option<&Py<PyAny>>,
+    batch: &Batch,
+    span: (u32, u32),
+    part_and_offset: (&str, i64),
+) -> PyResult<Field> {
+    let Some((deserializer, bytes)) = deserializer.and_then(|one| Some((one, batch.bytes(py, span)?))) else {
+        return Ok(Field::Raw(span.0, span.1));
+    };
+    let object = deserializer.call1(py, (bytes,));
+    object.map(Field::Deserialized).map_err(|error| add_note(py, error, batch, part_and_offset))
 }
 
 /// Adds a note that names the record to the exception of a deserializer.
-fn noted(py: Python<'_>, error: PyErr, batch: &Batch, (part, offset): (&str, i64)) -> PyErr {
+fn add_note(py: Python<'_>, error: PyErr, batch: &Batch, (part, offset): (&str, i64)) -> PyErr {
     let (topic, partition, next) = (batch.topic.bind(py), batch.source.partition, offset + 1);
     let note = format!(
         "the {part}_deserializer failed on the record at offset {offset} of {topic}-{partition}; call \
@@ -216,12 +212,13 @@ fn noted(py: Python<'_>, error: PyErr, batch: &Batch, (part, offset): (&str, i64
     error
 }
 
-/// Creates the records of one fetched partition.
+/// Creates the records of one fetched partition. With `convert`, the value of each is `convert(record)`.
 pub(crate) fn decode(
     py: Python<'_>,
     fetched: &FetchedPartition,
     topic: &Py<PyString>,
-    with: &Deserializers,
+    deserializers: &Deserializers,
+    convert: Option<&Bound<'_, PyAny>>,
     into: &mut Vec<Py<Record>>,
 ) -> PyResult<()> {
     let mut current: Option<(i64, Arc<Batch>)> = None;
@@ -240,8 +237,20 @@ pub(crate) fn decode(
                 batch
             }
         };
-        into.push(Py::new(py, found.record(py, batch, block.as_ptr() as usize, with)?)?);
+        let record = Py::new(py, found.record(py, batch, block.as_ptr() as usize, deserializers)?)?;
+        into.push(match convert {
+            Some(convert) => converted(&record, convert)?,
+            None => record,
+        });
     }
+}
+
+/// Returns a record at the same position whose only content is the value `convert(record)`.
+fn converted(record: &Py<Record>, convert: &Bound<'_, PyAny>) -> PyResult<Py<Record>> {
+    let value = Field::Deserialized(convert.call1((record,))?.unbind());
+    let Record { batch, offset, timestamp, .. } = record.get();
+    let (batch, key) = (Arc::clone(batch), Field::Raw(NULL.0, NULL.1));
+    Py::new(convert.py(), Record { batch, offset: *offset, timestamp: *timestamp, key, value, headers: None })
 }
 
 /// Memory address and length of a field.
@@ -278,15 +287,15 @@ impl RecordLayout {
         py: Python<'_>,
         batch: Arc<Batch>,
         block: usize,
-        with: &Deserializers,
+        deserializers: &Deserializers,
     ) -> PyResult<Record> {
-        let place = |at: Address| at.map_or(NULL, |(start, length)| ((start - block) as u32, length as u32));
-        let header = |(name, value): (Address, Address)| Header { name: place(name), value: place(value) };
+        let span = |at: Address| at.map_or(NULL, |(start, length)| ((start - block) as u32, length as u32));
+        let header = |(name, value): (Address, Address)| Header { name: span(name), value: span(value) };
         Ok(Record {
             offset: self.offset,
             timestamp: self.timestamp,
-            key: with.field(py, with.key.as_ref(), &batch, place(self.key), ("key", self.offset))?,
-            value: with.field(py, with.value.as_ref(), &batch, place(self.value), ("value", self.offset))?,
+            key: field(py, deserializers.key.as_ref(), &batch, span(self.key), ("key", self.offset))?,
+            value: field(py, deserializers.value.as_ref(), &batch, span(self.value), ("value", self.offset))?,
             headers: (!self.headers.is_empty()).then(|| self.headers.into_iter().map(header).collect()),
             batch,
         })

@@ -6,11 +6,11 @@
 //!                                           position of the application        position of the `Consumer`
 //! ```
 //!
-//! Commits and positions only count returned records. After the application has failed, those of the last call do not
-//! count either.
+//! Commits, positions and the lag only count returned records. If the application fails, the records of the last call
+//! are delivered again too.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use headwater_record::TopicPartition;
 
@@ -59,6 +59,14 @@ impl FirstOffsets {
         Self(first)
     }
 
+    /// Lowers each offset to that of `other`, and adds its partitions.
+    fn include(&mut self, other: &Self) {
+        for (partition, offset) in &other.0 {
+            let first = self.0.entry(partition.clone()).or_insert(*offset);
+            *first = (*first).min(*offset);
+        }
+    }
+
     fn of_records<F: RecordFormat>(records: &[F::Record]) -> Self {
         let mut first = HashMap::new();
         // The records of a batch usually share one `TopicPartition`, which saves a lookup per record.
@@ -78,12 +86,24 @@ pub struct ReadAhead<F: RecordFormat> {
 
 struct State<F: RecordFormat> {
     buffer: Buffer<F::Record>,
+    /// The polls that are being decoded. Their records are unread too: decoding runs code of the application, during
+    /// which a signal handler or another thread may commit, seek or close.
+    decoding: Vec<Arc<FirstOffsets>>,
     /// The first offsets of the records that the last call returned, unless they are in `buffer`.
     last_returned: FirstOffsets,
     /// The offsets that the application has committed.
     committed: HashMap<TopicPartition, i64>,
     /// Why the last poll ended before a bad record; the next one returns it.
     deferred_error: Option<F::Error>,
+}
+
+impl<F: RecordFormat> State<F> {
+    /// Returns where the records begin that were polled but not returned.
+    fn first_unread(&self) -> FirstOffsets {
+        let mut first = FirstOffsets::of_records::<F>(self.buffer.unread());
+        self.decoding.iter().for_each(|poll| first.include(poll));
+        first
+    }
 }
 
 /// The records that were read ahead: `processed <= returned <= records.len()`.
@@ -115,6 +135,7 @@ impl<F: RecordFormat> ReadAhead<F> {
     pub fn new(consumer: Consumer) -> Self {
         let state = State {
             buffer: Buffer::default(),
+            decoding: Vec::new(),
             last_returned: FirstOffsets::default(),
             committed: HashMap::new(),
             deferred_error: None,
@@ -182,6 +203,7 @@ impl<F: RecordFormat> ReadAhead<F> {
 
     /// Decodes the records of one poll into a list with an initial `capacity`. If one is bad, seeks back to it and
     /// skips the rest of its partition. Its error is deferred to the next poll, unless there are no other records.
+    /// Returns no records if [`rewind_unread`](Self::rewind_unread) is called in the meantime.
     ///
     /// # Errors
     /// The outer error means that the consumer cannot seek back. The inner one is that of `decode`.
@@ -193,7 +215,9 @@ impl<F: RecordFormat> ReadAhead<F> {
     ) -> Result<DecodeResult<F>, ClientError> {
         let mut records = Vec::with_capacity(capacity);
         let mut bad = FirstOffsets::default();
-        let mut first_error = None;
+        let (mut first_error, mut interruption) = (None, None);
+        let poll = Arc::new(FirstOffsets::of_poll(fetched));
+        self.state().decoding.push(Arc::clone(&poll));
         for piece in fetched {
             let partition = piece.topic_partition();
             if bad.0.contains_key(&partition) {
@@ -208,10 +232,19 @@ impl<F: RecordFormat> ReadAhead<F> {
                     first_error.get_or_insert(error);
                 }
                 Err(DecodeStop::Interrupted(error)) => {
-                    self.rewind(&FirstOffsets::of_poll(fetched))?;
-                    return Ok(Err(error));
+                    interruption = Some(error);
+                    break;
                 }
             }
+        }
+        let was_rewound =
+            self.state().decoding.extract_if(.., |other| Arc::ptr_eq(other, &poll)).count() == 0;
+        if was_rewound {
+            return Ok(interruption.map_or(Ok(Vec::new()), Err));
+        }
+        if let Some(error) = interruption {
+            self.rewind(&poll)?;
+            return Ok(Err(error));
         }
         self.rewind(&bad)?;
         match first_error {
@@ -225,7 +258,14 @@ impl<F: RecordFormat> ReadAhead<F> {
 
     /// Returns the position of a partition that has unread records. For others, use [`Consumer::position`].
     pub fn unread_position(&self, partition: &TopicPartition) -> Option<i64> {
-        FirstOffsets::of_records::<F>(self.state().buffer.unread()).0.remove(partition)
+        self.state().first_unread().0.remove(partition)
+    }
+
+    /// Returns [`Consumer::lag`], counted from the first unread record.
+    pub fn lag(&self, partition: &TopicPartition) -> Option<i64> {
+        let lag = self.consumer.lag(partition)?;
+        let Some(unread) = self.unread_position(partition) else { return Some(lag) };
+        Some(lag + (self.consumer.positions().get(partition)?.offset - unread).max(0))
     }
 
     /// Returns the positions after the records that the application has received.
@@ -234,9 +274,9 @@ impl<F: RecordFormat> ReadAhead<F> {
     /// partition of the last returned record, so other partitions with unread records get no epoch.
     pub fn positions(&self) -> BTreeMap<TopicPartition, OffsetAndMetadata> {
         let mut positions = self.consumer.positions();
-        let buffer = &self.state().buffer;
-        let last = buffer.records[..buffer.returned].last();
-        for (partition, offset) in FirstOffsets::of_records::<F>(buffer.unread()).0 {
+        let state = self.state();
+        let last = state.buffer.records[..state.buffer.returned].last();
+        for (partition, offset) in state.first_unread().0 {
             if let Some(position) = positions.get_mut(&partition).filter(|position| offset < position.offset)
             {
                 let leader_epoch =
@@ -290,16 +330,17 @@ impl<F: RecordFormat> ReadAhead<F> {
     /// Drops the unread records and seeks back, so that they are fetched again. Call this before the consumer is
     /// paused or closed, and before its subscription or assignment changes.
     pub fn rewind_unread(&self) -> Result<(), ClientError> {
-        let (buffer, error) = {
+        let (unread, buffer, error) = {
             let mut state = self.state();
+            let unread = state.first_unread();
+            state.decoding.clear();
             let buffer = std::mem::take(&mut state.buffer);
             if !buffer.records.is_empty() {
                 state.last_returned =
                     FirstOffsets::of_records::<F>(&buffer.records[buffer.processed..buffer.returned]);
             }
-            (buffer, state.deferred_error.take())
+            (unread, buffer, state.deferred_error.take())
         };
-        let unread = FirstOffsets::of_records::<F>(buffer.unread());
         drop((buffer, error));
         self.rewind(&unread)
     }

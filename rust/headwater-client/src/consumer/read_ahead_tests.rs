@@ -171,3 +171,29 @@ fn an_interruption_rewinds_the_whole_poll() {
         assert_eq!(next_poll(ahead), [10, 20]);
     });
 }
+
+#[test]
+fn records_are_unread_while_they_are_decoded() {
+    with_consumer(|ahead| {
+        let records = poll_with(ahead, |_| {
+            assert_eq!(ahead.positions().values().map(|at| at.offset).collect::<Vec<_>>(), [10, 20]);
+            None
+        });
+        assert_eq!(records.unwrap().len(), 6);
+        assert_eq!(ahead.unread_position(&partition(0)), None);
+    });
+}
+
+#[test]
+fn a_seek_during_decoding_discards_the_poll() {
+    with_consumer(|ahead| {
+        let records = poll_with(ahead, |offset| {
+            if offset == 11 {
+                ahead.seek(&partition(0), 50).unwrap();
+            }
+            None
+        });
+        assert_eq!(records, Ok(Vec::new()));
+        assert_eq!(next_poll(ahead), [50, 20]);
+    });
+}
