@@ -6,11 +6,13 @@ import asyncio
 import gc
 import json
 import pickle
+import pydoc
 import selectors
 import subprocess
 import sys
 import threading
 import time
+import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -155,6 +157,42 @@ def test_a_deserializer_that_raises_loses_nothing(target: Target, topic: str) ->
         assert seen == {0: list(range(6)), 1: list(range(6))}
 
 
+def test_a_slow_deserializer_does_not_end_the_iteration(target: Target, topic: str) -> None:
+    with KafkaProducer(bootstrap_servers=target) as producer:
+        producer.send(topic, b"v")
+
+    def slow(value: bytes) -> bytes:
+        time.sleep(2.1)
+        return value
+
+    assert values(target, topic, 1, value_deserializer=slow, consumer_timeout_ms=2000) == [b"v"]
+
+
+def test_a_commit_during_deserialization_skips_no_records(target: Target, topic: str) -> None:
+    """A signal handler or another thread can commit at this moment."""
+    partition = TopicPartition(topic, 0)
+    with KafkaProducer(bootstrap_servers=target) as producer:
+        for _ in range(5):
+            producer.send(topic, b"v", partition=0)
+    settings = {"group_id": topic, "enable_auto_commit": False, "auto_offset_reset": "earliest"}
+    with KafkaConsumer(
+        bootstrap_servers=target, value_deserializer=lambda _: consumer.commit(), **settings
+    ) as consumer:
+        consumer.assign([partition])
+        assert (next(consumer).offset, consumer.committed(partition)) == (0, 0)
+
+
+def test_a_commit_follows_earlier_background_commits(target: Target, topic: str) -> None:
+    partition = TopicPartition(topic, 0)
+    with KafkaConsumer(bootstrap_servers=target, group_id=topic, enable_auto_commit=False) as consumer:
+        consumer.assign([partition])
+        for offset in range(100):
+            last = consumer.commit_async({partition: headwater.kafka.OffsetAndMetadata(offset)})
+        consumer.commit({partition: headwater.kafka.OffsetAndMetadata(1000)})
+        last.get(30)
+        assert consumer.committed(partition) == 1000
+
+
 def test_kafka_python_2_names(target: Target, topic: str) -> None:
     partition = TopicPartition(topic, 0)
     group = f"older-{topic}"
@@ -281,14 +319,60 @@ def test_import_without_type_checking_libraries() -> None:
     run("import sys; sys.modules['typing_extensions'] = None; import headwater.kafka")
 
 
-def test_kafka_python_import_paths() -> None:
-    # Importing a submodule shadows the same name in its package, such as `json` in `serializer`.
-    code = "import pkgutil, importlib, headwater.kafka as kafka\n"
-    code += "for found in pkgutil.walk_packages(kafka.__path__, 'headwater.kafka.'):\n"
-    code += "    importlib.import_module(found.name)\n"
-    code += "from headwater.kafka.coordinator.assignors.range import RangePartitionAssignor\n"
-    code += "print(kafka.JsonSerializer().serialize('t', [], [1]), RangePartitionAssignor.name)"
-    assert run(code).strip() == "b'[1]' range"
+@pytest.mark.parametrize(
+    "path",
+    [
+        "admin.config_resource.ConfigResource",
+        "admin.new_partitions.NewPartitions",
+        "admin.new_topic.NewTopic",
+        "coordinator.assignors.abstract.AbstractPartitionAssignor",
+        "coordinator.assignors.roundrobin.RoundRobinPartitionAssignor",
+        "coordinator.assignors.sticky.sticky_assignor.StickyPartitionAssignor",
+        "partitioner.abc.Partitioner",
+        "partitioner.default.murmur2",
+        "partitioner.sticky.StickyPartitioner",
+        "serializer.abstract.Deserializer",
+        "serializer.default.DefaultSerializer",
+        "serializer.json.JsonSerializer",
+    ],
+)
+def test_kafka_python_import_paths(path: str) -> None:
+    # In a new process, so that this is the first import of the package.
+    module, _, name = f"headwater.kafka.{path}".rpartition(".")
+    assert run(f"from {module} import {name}; import {module}; print({module}.{name} is {name})").strip() == "True"
+
+
+def test_admin_methods_have_the_documentation_of_their_handlers() -> None:
+    text = pydoc.plain(pydoc.render_doc(KafkaAdminClient.delete_groups))
+    assert "delete_groups(self, group_ids" in text
+    assert "Deletes groups without members" in text
+
+
+def test_flush_waits_for_a_callback_on_the_delivery_thread(target: Target, topic: str) -> None:
+    started, may_return = threading.Event(), threading.Event()
+    # The batch lingers, so that the callback is added before the delivery.
+    with KafkaProducer(bootstrap_servers=target, linger_ms=500) as producer:
+        producer.send(topic, b"v").add_callback(lambda _: (started.set(), may_return.wait(30)))
+        assert started.wait(30)
+        with pytest.raises(errors.KafkaTimeoutError):
+            producer.flush(0.1)
+        may_return.set()
+
+
+def test_a_consumer_whose_deserializer_refers_to_it_is_collected(target: Target, topic: str) -> None:
+    class Application:
+        def __init__(self) -> None:
+            self.consumer = KafkaConsumer(topic, bootstrap_servers=target, value_deserializer=self.decode)
+
+        def decode(self, value: bytes) -> bytes:
+            return value
+
+    application = Application()
+    application.consumer.poll(timeout_ms=10)
+    reference = weakref.ref(application)
+    del application
+    gc.collect()
+    assert reference() is None
 
 
 def test_an_async_listener_within_a_running_loop(target: Target, topic: str) -> None:

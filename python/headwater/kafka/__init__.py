@@ -40,21 +40,8 @@ from headwater.kafka.structs import (
 )
 
 __all__ = [
-    "AsyncConsumerRebalanceListener",
-    "ConsumerGroupMetadata",
-    "ConsumerRebalanceListener",
-    "DefaultSerializer",
-    "Deserializer",
-    "IsolationLevel",
-    "JsonSerializer",
-    "KafkaAdminClient",
-    "KafkaConsumer",
-    "KafkaProducer",
-    "OffsetAndMetadata",
-    "OffsetAndTimestamp",
-    "OffsetSpec",
-    "Serializer",
-    "TopicPartition",
-    "TopicPartitionReplica",
+    "AsyncConsumerRebalanceListener", "ConsumerGroupMetadata", "ConsumerRebalanceListener", "DefaultSerializer",
+    "Deserializer", "IsolationLevel", "JsonSerializer", "KafkaAdminClient", "KafkaConsumer", "KafkaProducer",
+    "OffsetAndMetadata", "OffsetAndTimestamp", "OffsetSpec", "Serializer", "TopicPartition", "TopicPartitionReplica",
     "__version__",
-]
+]  # fmt: skip

@@ -1,21 +1,17 @@
 """What `KafkaProducer`, `KafkaConsumer` and `KafkaAdminClient` share: settings and connecting."""
 
-from __future__ import annotations
-
 import re
 import selectors
 import socket
-from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, NoReturn
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, NoReturn, TypeVar
 
 from headwater._headwater import Admin, Broker, __version__
-from headwater.errors import HeadwaterError
 from headwater.kafka import errors
 from headwater.kafka.serializer import is_function
-from headwater.kafka.structs import as_text
+from headwater.kafka.structs import as_text, expect_type
 
-if TYPE_CHECKING:
-    from typing_extensions import Self
+T = TypeVar("T")
 
 # Settings that Headwater's client has under the same name.
 _PASSED_ON: dict[str, Any] = {
@@ -65,7 +61,7 @@ _UNSUPPORTED = {
 }
 
 # kafka-python accepts any object for these settings and converts it to a string.
-_TEXTS = frozenset({"client_id", "client_rack", "group_instance_id", "transactional_id"})
+_TEXTS = frozenset({"client_id", "client_rack", "group", "group_instance_id", "transactional_id"})
 _INT_MAX = 2**31 - 1
 
 
@@ -73,14 +69,12 @@ class Client:
     """Base class of the clients: accepts kafka-python's settings and delegates to Headwater's client."""
 
     DEFAULT_CONFIG: dict[str, Any]
-    config: dict[str, Any]
-    _admin: Admin
 
     def _configure(self, given: Mapping[str, Any]) -> None:
         """Sets `config` to the defaults, overridden by the given arguments; rejects unknown and unsupported ones."""
         if unknown := set(given) - set(self.DEFAULT_CONFIG):
             raise errors.KafkaConfigurationError(f"Unrecognized configs: {unknown}")
-        self.config = {**self.DEFAULT_CONFIG, **given}
+        self.config: dict[str, Any] = {**self.DEFAULT_CONFIG, **given}
         for name, default in self.DEFAULT_CONFIG.items():
             is_about_security = name.startswith(("security_", "ssl_", "sasl_"))
             what = "encrypted or authenticated connections" if is_about_security else _UNSUPPORTED.get(name)
@@ -90,24 +84,27 @@ class Client:
                     f"leave {name} at {default!r}"
                 )
 
-    def _connect(self, target: Broker | str) -> None:
+    def _create(self, client: Callable[..., T], names: Iterable[str] = (), **others: Any) -> T:
+        """Creates one of Headwater's clients with the common settings, those in `names`, and `others`."""
+        chosen = {name: self.config[name] for name in ("client_id", *_PASSED_ON, *names)} | others
+        settings = {name: as_text(value) if name in _TEXTS else _whole(value) for name, value in chosen.items()}
+        return errors.translating(client, bootstrap_target(self.config["bootstrap_servers"]), **settings)
+
+    def _connect(self) -> None:
         """Creates the admin client, and waits up to `bootstrap_timeout_ms` until a broker responds."""
-        settings = native_settings(self.config)
-        limit_ms = max(1, int(min(self.config["bootstrap_timeout_ms"], _INT_MAX)))
-        self._admin = errors.translating(
-            Admin, target, **settings, default_api_timeout_ms=settings["request_timeout_ms"]
-        )
+        self._admin = self._create(Admin, default_api_timeout_ms=self.config["request_timeout_ms"])
+        first_contact = self._create(Admin, default_api_timeout_ms=float(max(1, self.config["bootstrap_timeout_ms"])))
         try:
-            Admin(target, **settings, default_api_timeout_ms=limit_ms).describe_cluster()
-        except HeadwaterError as error:
-            where = target if isinstance(target, str) else "the broker of this process"
-            raise errors.KafkaTimeoutError(f"no broker answered at {where} within {limit_ms} ms: {error}") from error
+            first_contact.describe_cluster()
+        except errors.KafkaError as error:
+            problem = "no broker answered at {bootstrap_servers} within {bootstrap_timeout_ms} ms".format(**self.config)
+            raise errors.KafkaTimeoutError(f"{problem}: {error.__cause__}") from error.__cause__
 
     def close(self) -> None:
         """Closes all connections."""
         self._admin.close()
 
-    def __enter__(self) -> Self:
+    def __enter__(self: T) -> T:
         return self
 
     def __exit__(self, exc_type: Any, exc_val: Any, exc_tb: Any) -> None:
@@ -119,7 +116,9 @@ class RecordClient(Client):
 
     _closed = False
 
-    def _close_serializers(self) -> None:
+    def close(self) -> None:
+        """Closes all connections, and the serializers or deserializers."""
+        super().close()
         for name, by in self.config.items():
             if name.endswith("serializer") and not is_function(by) and hasattr(by, "close"):
                 by.close()
@@ -129,10 +128,7 @@ class RecordClient(Client):
         return not self._closed
 
     def metrics(self, raw: bool = False) -> dict[str, dict[str, float]] | None:
-        """Returns counts by metric group; None with `metrics_enabled=False`.
-
-        There are far fewer than in kafka-python, and `raw` is not supported.
-        """
+        """Returns a few of kafka-python's metrics, by group; None with `metrics_enabled=False`."""
         if raw:
             not_in_headwater("metrics(raw=True)")
         if not self.config["metrics_enabled"]:
@@ -142,13 +138,6 @@ class RecordClient(Client):
 
     def _count(self) -> dict[str, dict[str, float]]:
         raise NotImplementedError
-
-
-def native_settings(config: Mapping[str, Any], names: Iterable[str] = ()) -> dict[str, Any]:
-    """Returns the common settings, and those in `names`, for Headwater's client; None leaves its default."""
-    chosen = {name: config[name] for name in ("client_id", *_PASSED_ON, *names)}
-    settings = {name: as_text(value) if name in _TEXTS else _whole(value) for name, value in chosen.items()}
-    return {name: value for name, value in settings.items() if value is not None}
 
 
 def _whole(value: Any) -> Any:
@@ -184,10 +173,9 @@ def _with_port(server: str) -> str:
     return host if re.search(r":\d+$", host) else f"{host}:9092"
 
 
-def check_topic_name(topic: object) -> None:
+def check_topic_name(topic: str) -> None:
     """Rejects names that no broker accepts, with a `TypeError` or a `ValueError`."""
-    if not isinstance(topic, str):
-        raise TypeError(f"a topic name must be a str, got {type(topic).__name__}")
+    expect_type(str, "a str as the name of a topic", topic)
     if topic in (".", "..") or not re.fullmatch(r"[a-zA-Z0-9._-]{1,249}", topic):
         allowed = "1 to 249 letters, digits, '.', '_' or '-', and must not be '.' or '..'"
         raise ValueError(f"a topic name must consist of {allowed}, got {topic!r}")

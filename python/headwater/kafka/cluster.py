@@ -6,11 +6,7 @@ from collections.abc import Callable
 
 
 class ClusterMetadata:
-    """The topics that a producer has sent to, and their partitions.
-
-    It does not know which partitions have a leader at the moment: Headwater's producer waits for a leader itself, so
-    all partitions count as available.
-    """
+    """The topics that a producer has sent to. All partitions count as available: the producer waits for leaders."""
 
     def __init__(self, fetch: Callable[[str], list[int]], age_seconds_max: float) -> None:
         self._fetch = fetch

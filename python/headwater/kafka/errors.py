@@ -4,8 +4,6 @@ There is one class for each of Kafka's error codes. They are created from the ta
 `NOT_COORDINATOR` becomes `NotCoordinatorError`. The module ends with the translation from Headwater's own exceptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -17,15 +15,12 @@ _T = TypeVar("_T")
 
 
 class KafkaError(Exception):
-    """Base class of all errors in this package.
-
-    Attributes:
-        retriable: the same call may succeed later, with nothing changed.
-        invalid_metadata: the client's metadata about the cluster was out of date.
-    """
+    """Base class of all errors in this package."""
 
     retriable: bool = False
+    """Whether the same call may succeed later, with nothing changed."""
     invalid_metadata: bool = False
+    """Whether the client's metadata about the cluster was out of date."""
 
     def __str__(self) -> str:
         return f"{type(self).__name__}: {super().__str__()}" if self.args else type(self).__name__
@@ -56,25 +51,8 @@ class CommitFailedError(KafkaError):
         super().__init__(*(args or ("the commit was rejected: the group has rebalanced without this member",)))
 
 
-class KafkaProtocolError(KafkaError):
-    """A response could not be parsed."""
-
-
-class KafkaTimeoutError(RetriableError):
-    """There was no response in time."""
-
-
-# kafka-python 2 raised `NoBrokersAvailable` when no broker could be reached; 3 raises a timeout. Programs that still
-# catch the old name have to catch what is raised here.
-NoBrokersAvailable = KafkaTimeoutError
-
-
 class LogTruncationError(KafkaError):
-    """The log was truncated below the consumer's position.
-
-    Attributes:
-        divergent_offsets: by partition, the offset to continue from, or None if that is unknown.
-    """
+    """The log was truncated below the position. `divergent_offsets` has the offsets to continue from, if known."""
 
     def __init__(self, divergent_offsets: object, *args: object) -> None:
         self.divergent_offsets = divergent_offsets
@@ -88,13 +66,7 @@ class TransactionAbortedError(KafkaError):
 
 
 class BrokerResponseError(KafkaError):
-    """A broker rejected the request.
-
-    Attributes:
-        errno: Kafka's error code.
-        message: kafka-python's name for the error code.
-        description: what the error means.
-    """
+    """A broker rejected the request: `errno` is Kafka's code, `message` its name, and `description` its meaning."""
 
     errno: int | None = None
     message: str | None = None
@@ -104,47 +76,28 @@ class BrokerResponseError(KafkaError):
         return f"[Error {self.errno}] {super().__str__()}"
 
 
-class AuthorizationError(BrokerResponseError):
-    """The client is not allowed to do this."""
-
-
-# Formatting is off to keep these lists of classes compact.
+# The errors that have no code. Formatting is off to keep one class per line.
 # fmt: off
-
-class Cancelled(RetriableError):
-    """The request was cancelled before its response arrived."""
-class IllegalArgumentError(KafkaError):
-    """An argument is invalid."""
-class IllegalStateError(KafkaError):
-    """The call is not valid in the current state, such as a commit without a group."""
-class KafkaConfigurationError(KafkaError):
-    """A setting is unknown, unsupported, or contradicts another one."""
-class KafkaConnectionError(InvalidMetadataError):
-    """No broker could be reached, or the connection was closed before the response."""
-class CorrelationIdError(RetriableError, KafkaProtocolError):
-    """The response belongs to another request."""
-class InvalidReceiveError(KafkaProtocolError):
-    """The response has an invalid size."""
-class MetadataEmptyBrokerList(RetriableError):
-    """The cluster returned no brokers."""
-class NoOffsetForPartitionError(KafkaError):
-    """There is no committed offset, and `auto_offset_reset` does not say where to start."""
-class NodeNotReadyError(RetriableError):
-    """There is no connection to this broker at the moment."""
-class UnknownBrokerIdError(KafkaError):
-    """The cluster has no broker with this id."""
-class QuotaViolationError(KafkaError):
-    """A metric exceeded its quota."""
-class StaleMetadata(InvalidMetadataError):
-    """The client's metadata about the cluster is too old."""
-class TooManyInFlightRequests(RetriableError):
-    """The connection has too many unanswered requests."""
-class UnrecognizedBrokerVersion(KafkaError):
-    """The broker's version is unknown or too old."""
-class UnsupportedCodecError(KafkaError):
-    """The compression codec is not available."""
-class NotInHeadwaterError(KafkaError, NotImplementedError):
-    """kafka-python has this feature and `headwater.kafka` does not; the message names it."""
+class AuthorizationError(BrokerResponseError): """The client is not allowed to do this."""
+class Cancelled(RetriableError): """The request was cancelled before its response arrived."""
+class IllegalArgumentError(KafkaError): """An argument is invalid."""
+class IllegalStateError(KafkaError): """The call is not valid in the current state, such as a commit without a group."""
+class KafkaConfigurationError(KafkaError): """A setting is unknown, unsupported, or contradicts another one."""
+class KafkaConnectionError(InvalidMetadataError): """No broker could be reached, or the connection was closed."""
+class KafkaProtocolError(KafkaError): """A response could not be parsed."""
+class KafkaTimeoutError(RetriableError): """There was no response in time."""
+class CorrelationIdError(RetriableError, KafkaProtocolError): """The response belongs to another request."""
+class InvalidReceiveError(KafkaProtocolError): """The response has an invalid size."""
+class MetadataEmptyBrokerList(RetriableError): """The cluster returned no brokers."""
+class NoOffsetForPartitionError(KafkaError): """No offset is committed, and `auto_offset_reset` names no start."""
+class NodeNotReadyError(RetriableError): """There is no connection to this broker at the moment."""
+class UnknownBrokerIdError(KafkaError): """The cluster has no broker with this id."""
+class QuotaViolationError(KafkaError): """A metric exceeded its quota."""
+class StaleMetadata(InvalidMetadataError): """The client's metadata about the cluster is too old."""
+class TooManyInFlightRequests(RetriableError): """The connection has too many unanswered requests."""
+class UnrecognizedBrokerVersion(KafkaError): """The broker's version is unknown or too old."""
+class UnsupportedCodecError(KafkaError): """The compression codec is not available."""
+class NotInHeadwaterError(KafkaError, NotImplementedError): """`headwater.kafka` lacks this feature of kafka-python."""
 
 if TYPE_CHECKING:
     # Editors and type checkers cannot see the classes that are created below. These are the commonly used ones.
@@ -203,8 +156,9 @@ class IncompatibleBrokerVersion(UnsupportedVersionError):
     description = __doc__
 
 
+# Names of kafka-python 2. Version 3 raises a timeout if no broker can be reached.
 CorruptRecordException = CorruptRecordError
-"""An older name of the same class."""
+NoBrokersAvailable = KafkaTimeoutError
 
 REBALANCED = (UnknownMemberIdError, IllegalGenerationError, RebalanceInProgressError)
 """The errors that a commit reports as `CommitFailedError`."""

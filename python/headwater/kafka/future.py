@@ -19,12 +19,9 @@ T = TypeVar("T")
 
 
 class Future(Generic[T]):
-    """A result that arrives later. Callbacks run on the thread that sets it, or at once if it is already there.
+    """A result that arrives later: once `is_done`, it has a `value` or an `exception`.
 
-    Attributes:
-        is_done: whether there is a value or an exception.
-        value: the result.
-        exception: the error, if the future failed.
+    Callbacks run on the thread that sets the result, or at once if it is already there.
     """
 
     __slots__ = ("_arrived", "_callbacks", "_lock", "exception", "is_done", "value")
@@ -67,43 +64,41 @@ class Future(Generic[T]):
 
     def _set(self, value: T | None, exception: BaseException | None) -> Self:
         with self._lock:
-            self.value, self.exception = value, exception
-            self.is_done = True
-            waiting, self._callbacks = self._callbacks, []
+            self.value, self.exception, self.is_done = value, exception, True
+            callbacks, self._callbacks = self._callbacks, []
         # Callbacks run before `wait` returns, so their effects are visible to the waiting thread.
         try:
-            for call, for_exception in waiting:
-                self._run(call, for_exception)
+            for callback, is_errback in callbacks:
+                self._run(callback, is_errback)
         finally:
             if self._arrived is not None:
                 self._arrived.set()
         return self
 
-    def _run(self, call: Callable[..., object], for_exception: bool) -> None:
-        if for_exception != (self.exception is not None):
-            return
+    def _run(self, callback: Callable[..., object], is_errback: bool) -> None:
         try:
-            call(self.exception if for_exception else self.value)
+            if is_errback == self.failed():
+                callback(self.exception if is_errback else self.value)
         except Exception:
             log.exception("a callback of a future failed")
             if self.error_on_callbacks:
                 raise
 
+    def _add(self, callback: Callable[..., object], is_errback: bool) -> Self:
+        with self._lock:
+            if not self.is_done:
+                self._callbacks.append((callback, is_errback))
+                return self
+        self._run(callback, is_errback)
+        return self
+
     def add_callback(self, f: Callable[..., object], *args: Any, **kwargs: Any) -> Self:
         """Calls `f(*args, value, **kwargs)` when the value arrives."""
-        return self._add(functools.partial(f, *args, **kwargs), for_exception=False)
+        return self._add(functools.partial(f, *args, **kwargs), is_errback=False)
 
     def add_errback(self, f: Callable[..., object], *args: Any, **kwargs: Any) -> Self:
         """Calls `f(*args, exception, **kwargs)` when the exception arrives."""
-        return self._add(functools.partial(f, *args, **kwargs), for_exception=True)
-
-    def _add(self, call: Callable[..., object], for_exception: bool) -> Self:
-        with self._lock:
-            if not self.is_done:
-                self._callbacks.append((call, for_exception))
-                return self
-        self._run(call, for_exception)
-        return self
+        return self._add(functools.partial(f, *args, **kwargs), is_errback=True)
 
     def add_both(self, f: Callable[..., object], *args: Any, **kwargs: Any) -> Self:
         """Calls `f` with the value or the exception, whichever arrives."""
@@ -118,17 +113,11 @@ class Future(Generic[T]):
         with self._lock:
             if self.is_done:
                 return True
-            if self._arrived is None:
-                self._arrived = threading.Event()
+            self._arrived = self._arrived or threading.Event()
         return self._arrived.wait(timeout)
 
     def get(self, timeout: float | None = None) -> T:
-        """Waits up to `timeout` seconds for the value and returns it.
-
-        Raises:
-            KafkaTimeoutError: the future did not complete in time.
-            KafkaError: the future failed.
-        """
+        """Waits for the value or the exception; raises `KafkaTimeoutError` after `timeout` seconds."""
         if not self.wait(timeout):
             raise KafkaTimeoutError(f"there is no result after {timeout} s")
         if self.exception is not None:
@@ -140,4 +129,4 @@ class Future(Generic[T]):
             loop, arrived = asyncio.get_running_loop(), asyncio.Event()
             self.add_both(lambda _: loop.call_soon_threadsafe(arrived.set))
             yield from arrived.wait().__await__()
-        return self.get(0)
+        return self.get()

@@ -1,6 +1,6 @@
 """Tuples and enums that calls take and return, and their conversion to Headwater's own."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from enum import Enum, IntEnum
 from typing import Any, NamedTuple, TypeVar
 
@@ -8,7 +8,15 @@ from headwater import _types
 from headwater._types import TopicPartition as TopicPartition
 
 AnyEnum = TypeVar("AnyEnum", bound=Enum)
+Partitions = Iterable[TopicPartition]
 Offsets = Mapping[TopicPartition, "OffsetAndMetadata"]
+
+IsolationLevel = IntEnum("IsolationLevel", {"READ_UNCOMMITTED": 0, "READ_COMMITTED": 1})
+"""Which records of transactions a consumer sees."""
+OffsetSpec = IntEnum(
+    "OffsetSpec", {"LATEST": -1, "EARLIEST": -2, "MAX_TIMESTAMP": -3, "EARLIEST_LOCAL": -4, "LATEST_TIERED": -5}
+)
+"""A position in a partition that its leader looks up."""
 
 
 class TopicPartitionReplica(NamedTuple):
@@ -53,23 +61,6 @@ class ConsumerGroupMetadata(NamedTuple):
     state: str = MemberState.UNJOINED
 
 
-class IsolationLevel(IntEnum):
-    """Which records of transactions a consumer sees."""
-
-    READ_UNCOMMITTED = 0
-    READ_COMMITTED = 1
-
-
-class OffsetSpec(IntEnum):
-    """A position in a partition that its leader looks up."""
-
-    LATEST = -1
-    EARLIEST = -2
-    MAX_TIMESTAMP = -3
-    EARLIEST_LOCAL = -4
-    LATEST_TIERED = -5
-
-
 class OffsetTimestamp(int):
     """Milliseconds since the epoch, where a plain int would be an offset."""
 
@@ -86,6 +77,13 @@ def parse_enum(kind: type[AnyEnum], value: object) -> AnyEnum:
         if value in (member, member.value) or name == member.name:
             return member
     raise ValueError(f"{kind.__name__} expects one of {', '.join(kind.__members__)}, got {value!r}")
+
+
+def expect_type(kind: Any, description: str, *values: object) -> None:
+    """Raises `TypeError` unless all values are instances of `kind`, which `description` names for the user."""
+    for value in values:
+        if not isinstance(value, kind):
+            raise TypeError(f"expected {description}, got {type(value).__name__}")
 
 
 def as_text(value: object) -> str | None:
@@ -111,6 +109,5 @@ def to_committed(wanted: OffsetAndMetadata) -> _types.OffsetAndMetadata:
 
 def to_lookup(partition: TopicPartition, spec: Any) -> Any:
     """Converts an `OffsetSpec`, its number, or a time in milliseconds for Headwater's admin client."""
-    if not isinstance(spec, int):
-        raise TypeError(f"{partition}: expected an OffsetSpec or a time in milliseconds, got {spec!r}")
+    expect_type(int, f"an OffsetSpec or a time in milliseconds for {partition}", spec)
     return OffsetSpec(spec).name.lower() if spec < 0 else int(spec)

@@ -1,54 +1,40 @@
-"""The description of the admin calls: the fields of their results, how they report errors, and which are missing."""
+"""Creates the methods of `KafkaAdminClient`, and runs calls that have a separate outcome for each item."""
 
+import inspect
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, NamedTuple
+from typing import Any, Concatenate, NamedTuple, NoReturn, ParamSpec, TypeAlias, TypeVar
 
-from headwater import _types
+from headwater._headwater import Admin
 from headwater.errors import HeadwaterError
 from headwater.kafka import errors
+from headwater.kafka.client import Client, not_in_headwater
 
-FIELDS: dict[type, str] = {
-    _types.ClusterDescription: "cluster_id controller_id brokers",
-    _types.Node: "broker_id host port rack",
-    _types.TopicDescription: "name topic_id is_internal partitions",
-    _types.PartitionDescription: "partition_index leader_id leader_epoch replica_nodes isr_nodes",
-    _types.ConfigValue: "value config_source read_only is_sensitive documentation config_type synonyms",
-    _types.ConfigSynonym: "name value source",
-    _types.GroupListing: "group_id protocol_type group_state group_type",
-    _types.GroupDescription: "group_id group_state protocol_type protocol_data members",
-    _types.MemberDescription: "member_id group_instance_id client_id client_host member_assignment",
-}
-"""kafka-python's names for the fields of Headwater's results, in the order of the fields."""
+P = ParamSpec("P")
+T = TypeVar("T")
+R = TypeVar("R")
+Ignored: TypeAlias = object
+"""An argument that kafka-python has and that has no effect here."""
 
-UNAVAILABLE = dict.fromkeys(
-    ("describe_acls", "create_acls", "delete_acls", "describe_user_scram_credentials", "alter_user_scram_credentials",
-     "list_transactions", "describe_transactions", "abort_transaction", "find_hanging_transactions",
-     "describe_producers", "elect_leaders", "alter_partition_reassignments", "list_partition_reassignments",
-     "alter_replica_log_dirs", "describe_log_dirs", "describe_metadata_quorum", "describe_features", "update_features",
-     "get_broker_version_data", "api_versions"), ""
-)  # fmt: skip
-"""Calls that raise `NotInHeadwaterError`, with a hint."""
-UNAVAILABLE["describe_topic_partitions"] = "use describe_topics"
-UNAVAILABLE["list_config_resources"] = "use list_topics and describe_cluster"
+_INSTEAD = {"describe_topic_partitions": "use describe_topics", "list_config_resources": "use list_topics"}
 
 
-def convert(result: tuple[Any, ...]) -> dict[str, Any]:
-    """Converts one of the types in `FIELDS`, including those inside it."""
-    fields = {
-        name: [convert(one) if type(one) in FIELDS else one for one in value] if isinstance(value, list) else value
-        for name, value in zip(FIELDS[type(result)].split(), result, strict=True)
-    }
-    match result:
-        case _types.PartitionDescription(leader=None):
-            return {"error_code": errors.LeaderNotAvailableError.errno, **fields, "leader_id": -1}
-        case _types.PartitionDescription():
-            return {"error_code": 0, **fields}
-        case _types.MemberDescription():
-            topics: dict[str, Any] = {}
-            for topic, partition in result.assignment:
-                topics.setdefault(topic, {"topic": topic, "partitions": []})["partitions"].append(partition)
-            return {**fields, "member_assignment": {"assigned_partitions": list(topics.values())}}
-    return fields
+def call(
+    handler: Callable[Concatenate[Admin, P], T], convert: Callable[[T], R], doc: str | None = None
+) -> Callable[Concatenate[Client, P], R]:
+    """Returns a method with the arguments and docstring of `handler`, which gets Headwater's admin client first."""
+
+    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        return convert(handler(self._admin, *args, **kwargs))
+
+    first, *others = inspect.signature(handler).parameters.values()
+    vars(method)["__signature__"] = inspect.Signature([inspect.Parameter("self", first.kind), *others])
+    method.__name__, method.__doc__ = handler.__name__, doc or handler.__doc__
+    return method
+
+
+def unavailable(name: str) -> Callable[..., NoReturn]:
+    """Returns a method that raises `NotInHeadwaterError`."""
+    return lambda *args, **kwargs: not_in_headwater(name, _INSTEAD.get(name, ""))
 
 
 class Outcome(NamedTuple):
@@ -61,17 +47,20 @@ class Outcome(NamedTuple):
     message: str | None = None
 
 
+Outcomes: TypeAlias = list[Outcome]
+
+
 def call_each(
-    call: Callable[[Any], Any], items: Iterable[Any], raise_errors: bool = False, codes: Collection[str] = ()
-) -> list[Outcome]:
-    """Calls `call(item)` for all items. With `raise_errors`, raises the first error after trying all of them.
+    function: Callable[[T], object], items: Iterable[T], raise_errors: bool = False, codes: Collection[str] = ()
+) -> Outcomes:
+    """Calls `function(item)` for all items. With `raise_errors`, raises the first error after trying all of them.
 
     An error without a Kafka error code is raised immediately. If `codes` is given, so is an error with any other code.
     """
     outcomes = []
     for item in items:
         try:
-            outcomes.append(Outcome(item, call(item)))
+            outcomes.append(Outcome(item, function(item)))
         except errors.KafkaError as error:
             cause = error.__cause__
             if not isinstance(cause, HeadwaterError) or cause.code is None or (codes and cause.code not in codes):
@@ -81,17 +70,3 @@ def call_each(
         if raise_errors and outcome.error is not None:
             raise outcome.error
     return outcomes
-
-
-def error_classes(outcomes: Iterable[Outcome]) -> dict[Any, type[errors.BrokerResponseError]]:
-    """Returns the class of the error by item; `NoError` after a success."""
-    return {one.item: errors.for_code(one.code) for one in outcomes}
-
-
-def topic_results(outcomes: Iterable[Outcome], **defaults: Any) -> dict[str, Any]:
-    """Returns the result of a call that changes topics. The value of each outcome overrides the `defaults`."""
-    rows = [
-        {"name": str(topic), "topic_id": None, "error_code": code, "error_message": message} | defaults | (value or {})
-        for topic, value, _, code, message in outcomes
-    ]
-    return {"topics": rows}

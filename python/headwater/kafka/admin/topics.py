@@ -1,19 +1,31 @@
-"""Topics, their partitions, and offsets in them."""
+"""Handlers of the admin calls for the cluster, topics, their partitions, and offsets in them."""
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any
 from uuid import UUID
 
-from headwater._types import ConfigValue
+from headwater._headwater import Admin
+from headwater._types import ClusterDescription, ConfigValue
 from headwater.kafka import errors
-from headwater.kafka.admin.calls import FIELDS, call_each, convert, topic_results
-from headwater.kafka.client import Client, not_in_headwater, seconds
-from headwater.kafka.structs import IsolationLevel, OffsetAndTimestamp, TopicPartition, parse_enum, to_lookup
+from headwater.kafka.admin.calls import Ignored, Outcomes, call_each
+from headwater.kafka.admin.results import FIELDS
+from headwater.kafka.client import not_in_headwater, seconds
+from headwater.kafka.structs import (
+    IsolationLevel,
+    OffsetAndTimestamp,
+    Partitions,
+    TopicPartition,
+    parse_enum,
+    to_lookup,
+)
 
 # `create_topics` only returns the first fields of each setting.
 _CONFIG_SUMMARY = FIELDS[ConfigValue].split()[:4]
+# Apache Kafka takes time to propagate a new topic to all brokers.
+_PROPAGATION_SECONDS_MAX = 30
+_RETRY_SECONDS = 0.1
 
 
 @dataclass(eq=False)
@@ -42,163 +54,147 @@ class NewPartitions:
     new_assignments: Any = None
 
 
-class CreatePartitionsTopicResult(NamedTuple):
-    """The result for one topic; `error_code` 0 is success."""
-
-    name: str
-    error_code: int
-    error_message: str | None
+def describe_cluster(admin: Admin) -> ClusterDescription:
+    """Returns `cluster_id`, `controller_id`, and `brokers` with `broker_id`, `host`, `port` and `rack`."""
+    return admin.describe_cluster()
 
 
-class CreatePartitionsResponse(NamedTuple):
-    """The result for each topic."""
+def list_topics(admin: Admin) -> list[str]:
+    """Returns the names of all topics, including internal ones."""
+    return admin.list_topics(internal=True)
 
-    results: list[CreatePartitionsTopicResult]
+
+def create_topics(
+    admin: Admin,
+    new_topics: Any,
+    timeout_ms: Ignored = None,
+    validate_only: bool = False,
+    raise_errors: bool = True,
+    wait_for_metadata: bool = False,
+) -> Outcomes:
+    """Creates topics one after the other; always waits up to 30 s until the brokers know them.
+
+    `new_topics` is a list of names or of `NewTopic`, or `{name: {num_partitions, replication_factor, assignments,
+    configs}}`, all of them optional. Returns `{"topics": [{name, topic_id, error_code, error_message, num_partitions,
+    replication_factor, configs}]}`.
+    """
+    if validate_only and wait_for_metadata:
+        raise ValueError("validate_only and wait_for_metadata are mutually exclusive")
+    return call_each(lambda topic: _create(admin, topic, validate_only), _parse_topics(new_topics), raise_errors)
 
 
-class TopicAdmin(Client):
-    """Admin methods for topics and partitions."""
-
-    def list_topics(self) -> list[str]:
-        """Returns the names of all topics, including internal ones."""
-        return self._admin.list_topics(internal=True)
-
-    def create_topics(
-        self,
-        new_topics: Any,
-        timeout_ms: float | None = None,
-        validate_only: bool = False,
-        raise_errors: bool = True,
-        wait_for_metadata: bool = False,
-    ) -> dict[str, Any]:
-        """Creates topics one after the other; returns when their partitions have leaders.
-
-        Args:
-            new_topics: names; or `{name: {num_partitions, replication_factor, assignments, configs}}`, all of them
-                optional; or a list of `NewTopic`.
-            wait_for_metadata: ignored; the call always waits.
-
-        Returns:
-            `{"topics": [{name, topic_id, error_code, error_message, num_partitions, replication_factor, configs}]}`.
-        """
-        if validate_only and wait_for_metadata:
-            raise ValueError("validate_only and wait_for_metadata are mutually exclusive")
-        created = call_each(lambda topic: self._create(topic, validate_only), _parse_topics(new_topics), raise_errors)
-        named = [one._replace(item=one.item.name) for one in created]
-        return topic_results(named, num_partitions=-1, replication_factor=-1)
-
-    def _create(self, topic: NewTopic, validate_only: bool) -> dict[str, Any]:
-        name, partitions, replicas = str(topic.name), topic.num_partitions, topic.replication_factor
-        self._admin.create_topic(
-            name,
-            partitions=None if partitions == -1 else partitions,
-            replication_factor=None if replicas == -1 else replicas,
-            assignment=topic.replica_assignments,
-            config=topic.topic_configs,
-            validate_only=validate_only,
-        )
-        if validate_only:
-            return {"num_partitions": partitions, "replication_factor": replicas}
-        # Retry, because Apache Kafka takes time to propagate a new topic to all brokers.
-        deadline = time.monotonic() + self.config["request_timeout_ms"] / 1000
-        while True:
-            try:
-                found, configs = self._admin.describe_topic(name), self._admin.describe_config(name)
-                return {
-                    "topic_id": found.topic_id,
-                    "num_partitions": len(found.partitions),
-                    "replication_factor": len(found.partitions[0].replicas),
-                    "configs": {name: dict(zip(_CONFIG_SUMMARY, one, strict=False)) for name, one in configs.items()},
-                }
-            except errors.UnknownTopicOrPartitionError:
-                if time.monotonic() >= deadline:
-                    raise
-            time.sleep(self.config["retry_backoff_ms"] / 1000)
-
-    def wait_for_topics(self, topic_names: Sequence[str], timeout_ms: float = 10000) -> None:
-        """Waits until all partitions of these topics have a leader; raises `KafkaTimeoutError` after `timeout_ms`."""
-        deadline = time.monotonic() + timeout_ms / 1000
-        while pending := [topic["name"] for topic in self.describe_topics(topic_names) if not _has_leaders(topic)]:
+def _create(admin: Admin, topic: NewTopic, validate_only: bool) -> dict[str, Any]:
+    name, partitions, replicas = str(topic.name), topic.num_partitions, topic.replication_factor
+    admin.create_topic(
+        name,
+        partitions=None if partitions == -1 else partitions,
+        replication_factor=None if replicas == -1 else replicas,
+        assignment=topic.replica_assignments,
+        config=topic.topic_configs,
+        validate_only=validate_only,
+    )
+    if validate_only:
+        return {"num_partitions": partitions, "replication_factor": replicas}
+    deadline = time.monotonic() + _PROPAGATION_SECONDS_MAX
+    while True:
+        try:
+            found, configs = admin.describe_topic(name), admin.describe_config(name)
+            return {
+                "topic_id": found.topic_id,
+                "num_partitions": len(found.partitions),
+                "replication_factor": len(found.partitions[0].replicas),
+                "configs": {name: dict(zip(_CONFIG_SUMMARY, one, strict=False)) for name, one in configs.items()},
+            }
+        except errors.UnknownTopicOrPartitionError:
             if time.monotonic() >= deadline:
-                raise errors.KafkaTimeoutError(f"topics without leaders after {timeout_ms} ms: {', '.join(pending)}")
-            time.sleep(0.1)
+                raise
+        time.sleep(_RETRY_SECONDS)
 
-    def delete_topics(
-        self, topics: Sequence[str], timeout_ms: float | None = None, raise_errors: bool = True
-    ) -> dict[str, Any]:
-        """Deletes topics and their records, one after the other."""
 
-        def delete(topic: str) -> dict[str, str]:
-            topic_id = self._admin.describe_topic(topic).topic_id
-            self._admin.delete_topics(topic)
-            return {"topic_id": topic_id}
+def wait_for_topics(admin: Admin, topic_names: Sequence[str], timeout_ms: float = 10000) -> None:
+    """Waits until all partitions of these topics have a leader; raises `KafkaTimeoutError` after `timeout_ms`."""
+    deadline = time.monotonic() + timeout_ms / 1000
+    while pending := [one.item for one in describe_topics(admin, topic_names) if not _has_leaders(one.value)]:
+        if time.monotonic() >= deadline:
+            raise errors.KafkaTimeoutError(f"topics without leaders after {timeout_ms} ms: {', '.join(pending)}")
+        time.sleep(_RETRY_SECONDS)
 
-        return topic_results(call_each(delete, map(_topic_name, topics), raise_errors))
 
-    def describe_topics(self, topics: Sequence[str] | None = None) -> list[dict[str, Any]]:
-        """Returns `error_code`, `name`, `topic_id`, `is_internal` and `partitions` of these topics, or of all."""
-        names = map(_topic_name, self.list_topics() if topics is None else topics)
-        found = call_each(lambda name: convert(self._admin.describe_topic(name)), names)
-        unknown: dict[str, Any] = {"topic_id": None, "is_internal": False, "partitions": []}
-        return [{"error_code": one.code, "name": one.item} | (one.value or unknown) for one in found]
+def describe_topics(admin: Admin, topics: Sequence[str] | None = None) -> Outcomes:
+    """Returns `error_code`, `name`, `topic_id`, `is_internal` and `partitions` of these topics, or of all."""
+    return call_each(admin.describe_topic, map(_topic_name, list_topics(admin) if topics is None else topics))
 
-    def create_partitions(
-        self,
-        topic_partitions: Mapping[str, Any],
-        timeout_ms: float | None = None,
-        validate_only: bool = False,
-        raise_errors: bool = True,
-    ) -> CreatePartitionsResponse:
-        """Increases the number of partitions of topics.
 
-        Args:
-            topic_partitions: `{topic: count}`; or `{topic: {"count": count, "assignments": [[broker_id]]}}` with the
-                replicas of each partition that is added; or `NewPartitions` by topic.
-        """
+def delete_topics(
+    admin: Admin, topics: Sequence[str], timeout_ms: Ignored = None, raise_errors: bool = True
+) -> Outcomes:
+    """Deletes topics and their records, one after the other."""
 
-        def create(topic: str) -> None:
-            wanted = topic_partitions[topic]
-            if isinstance(wanted, int):
-                wanted = NewPartitions(wanted)
-            elif isinstance(wanted, Mapping):
-                wanted = NewPartitions(wanted["count"], wanted.get("assignments"))
-            count, assignment = int(wanted.total_count), wanted.new_assignments
-            self._admin.create_partitions(str(topic), count, assignment=assignment, validate_only=validate_only)
+    def delete(topic: str) -> dict[str, str]:
+        topic_id = admin.describe_topic(topic).topic_id
+        admin.delete_topics(topic)
+        return {"topic_id": topic_id}
 
-        created = call_each(create, topic_partitions, raise_errors)
-        results = [CreatePartitionsTopicResult(str(one.item), one.code, one.message) for one in created]
-        return CreatePartitionsResponse(results)
+    return call_each(delete, map(_topic_name, topics), raise_errors)
 
-    def delete_records(
-        self,
-        records_to_delete: Mapping[TopicPartition, int],
-        timeout_ms: float | None = None,
-        partition_leader_id: int | None = None,
-    ) -> dict[TopicPartition, dict[str, int]]:
-        """Deletes all records before these offsets (-1: all records); `low_watermark` is the new first offset."""
-        self._expect_known(records_to_delete)
-        starts = self._admin.delete_records(dict(records_to_delete))
-        return {at: {"partition_index": at.partition, "low_watermark": starts[at], "error_code": 0} for at in starts}
 
-    def list_partition_offsets(
-        self,
-        topic_partition_specs: Mapping[TopicPartition, int],
-        isolation_level: IsolationLevel | str | int = IsolationLevel.READ_UNCOMMITTED,
-        timeout_ms: float | None = None,
-    ) -> dict[TopicPartition, OffsetAndTimestamp]:
-        """Looks up an `OffsetSpec`, or the first record at or after a time in ms; offset -1 if there is none."""
-        isolation: Any = parse_enum(IsolationLevel, isolation_level).name.lower()
-        places = {partition: to_lookup(partition, spec) for partition, spec in topic_partition_specs.items()}
-        self._expect_known(places)
-        found = self._admin.find_offsets(places, isolation_level=isolation, timeout=seconds(timeout_ms))
-        return {partition: OffsetAndTimestamp(*(at or (-1, -1, None))) for partition, at in found.items()}
+def create_partitions(
+    admin: Admin,
+    topic_partitions: Mapping[str, Any],
+    timeout_ms: Ignored = None,
+    validate_only: bool = False,
+    raise_errors: bool = True,
+) -> Outcomes:
+    """Increases the number of partitions of topics.
 
-    def _expect_known(self, partitions: Iterable[TopicPartition]) -> None:
-        """Rejects unknown partitions immediately; an offset lookup would wait for them to be created."""
-        topics = map(self._admin.describe_topic, {partition.topic for partition in partitions})
-        known = {TopicPartition(topic.name, at.partition) for topic in topics for at in topic.partitions}
-        if unknown := set(partitions) - known:
-            raise errors.UnknownTopicOrPartitionError(f"unknown partitions: {sorted(unknown)}")
+    `topic_partitions` has a count or `NewPartitions` by topic, or `{"count": count, "assignments": [[broker_id]]}` with
+    the replicas of each partition that is added.
+    """
+
+    def create(topic: str) -> None:
+        wanted = topic_partitions[topic]
+        if isinstance(wanted, int):
+            wanted = NewPartitions(wanted)
+        elif isinstance(wanted, Mapping):
+            wanted = NewPartitions(wanted["count"], wanted.get("assignments"))
+        count, assignment = int(wanted.total_count), wanted.new_assignments
+        admin.create_partitions(str(topic), count, assignment=assignment, validate_only=validate_only)
+
+    return call_each(create, topic_partitions, raise_errors)
+
+
+def delete_records(
+    admin: Admin,
+    records_to_delete: Mapping[TopicPartition, int],
+    timeout_ms: Ignored = None,
+    partition_leader_id: Ignored = None,
+) -> dict[TopicPartition, dict[str, int]]:
+    """Deletes all records before these offsets (-1: all records); `low_watermark` is the new first offset."""
+    _expect_known(admin, records_to_delete)
+    starts = admin.delete_records(dict(records_to_delete))
+    return {at: {"partition_index": at.partition, "low_watermark": starts[at], "error_code": 0} for at in starts}
+
+
+def list_partition_offsets(
+    admin: Admin,
+    topic_partition_specs: Mapping[TopicPartition, int],
+    isolation_level: IsolationLevel | str | int = IsolationLevel.READ_UNCOMMITTED,
+    timeout_ms: float | None = None,
+) -> dict[TopicPartition, OffsetAndTimestamp]:
+    """Looks up an `OffsetSpec`, or the first record at or after a time in ms; offset -1 if there is none."""
+    isolation: Any = parse_enum(IsolationLevel, isolation_level).name.lower()
+    specs = {partition: to_lookup(partition, spec) for partition, spec in topic_partition_specs.items()}
+    _expect_known(admin, specs)
+    found = admin.find_offsets(specs, isolation_level=isolation, timeout=seconds(timeout_ms))
+    return {partition: OffsetAndTimestamp(*(at or (-1, -1, None))) for partition, at in found.items()}
+
+
+def _expect_known(admin: Admin, partitions: Partitions) -> None:
+    """Rejects unknown partitions immediately; an offset lookup would wait for them to be created."""
+    topics = map(admin.describe_topic, {partition.topic for partition in partitions})
+    known = {TopicPartition(topic.name, at.partition) for topic in topics for at in topic.partitions}
+    if unknown := set(partitions) - known:
+        raise errors.UnknownTopicOrPartitionError(f"unknown partitions: {sorted(unknown)}")
 
 
 def _topic_name(topic: object) -> str:
@@ -207,8 +203,8 @@ def _topic_name(topic: object) -> str:
     return str(topic)
 
 
-def _has_leaders(topic: dict[str, Any]) -> bool:
-    return bool(topic["partitions"]) and not any(at["error_code"] for at in topic["partitions"])
+def _has_leaders(topic: Any) -> bool:
+    return bool(topic and topic.partitions) and all(partition.leader is not None for partition in topic.partitions)
 
 
 def _parse_topics(given: Any) -> list[NewTopic]:

@@ -6,9 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from headwater._headwater import Consumer
-from headwater._types import GroupMetadata
 from headwater.kafka.client import seconds
-from headwater.kafka.errors import REBALANCED, CommitFailedError
+from headwater.kafka.errors import REBALANCED, CommitFailedError, KafkaTimeoutError
 from headwater.kafka.future import Future
 from headwater.kafka.structs import Offsets, to_committed
 
@@ -18,14 +17,21 @@ Callback = Callable[[Offsets, Any], object]
 class Commits:
     """The commits of one consumer. Callbacks of background commits run on the thread that uses the consumer."""
 
-    def __init__(self, consumer: Consumer) -> None:
+    def __init__(self, consumer: Consumer, timeout_ms: float) -> None:
         self._consumer = consumer
+        self._timeout_ms = timeout_ms
         # Starts its thread with the first commit.
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="headwater-commits")
+        self._newest = Future[None]().success(None)
         self._completed: deque[tuple[Callback, Offsets, Any]] = deque()
 
-    def commit(self, offsets: Offsets, as_member: bool, timeout_ms: float | None = None) -> None:
-        """Commits these offsets and waits for the response; `as_member` is false for partitions assigned by hand."""
+    def commit(self, offsets: Offsets, as_member: bool, timeout_ms: float | None) -> None:
+        """Commits after the background commits have ended; `as_member` is false for partitions assigned by hand."""
+        if not self._newest.wait(seconds(self._timeout_ms if timeout_ms is None else timeout_ms)):
+            raise KafkaTimeoutError("earlier commits are still running in the background")
+        self._send(offsets, as_member, timeout_ms)
+
+    def _send(self, offsets: Offsets, as_member: bool, timeout_ms: float | None = None) -> None:
         if not offsets:
             return
         if as_member and self._consumer.membership is None:
@@ -38,20 +44,23 @@ class Commits:
 
     def start(self, offsets: Offsets, as_member: bool, callback: Callback) -> Future[None]:
         """Starts a commit in the background."""
-        future: Future[None] = Future()
+        future = Future[None]()
         future.add_both(lambda outcome: self._completed.append((callback, offsets, outcome)))
-        self._worker.submit(self._run, offsets, as_member, self._consumer.group_metadata, future)
-        return future
+        requested_by = self._consumer.group_metadata
 
-    def _run(self, offsets: Offsets, as_member: bool, requested_by: GroupMetadata, future: Future[None]) -> None:
-        try:
-            if offsets and self._consumer.group_metadata != requested_by:
-                raise CommitFailedError("the group has rebalanced since the commit was requested")
-            self.commit(offsets, as_member)
-        except BaseException as error:
-            future.failure(error)
-        else:
-            future.success(None)
+        def run() -> None:
+            try:
+                if offsets and self._consumer.group_metadata != requested_by:
+                    raise CommitFailedError("the group has rebalanced since the commit was requested")
+                self._send(offsets, as_member)
+            except BaseException as error:
+                future.failure(error)
+            else:
+                future.success(None)
+
+        self._worker.submit(run)
+        self._newest = future
+        return future
 
     def run_callbacks(self) -> None:
         """Calls `callback(offsets, None or the exception)` for each background commit that has ended."""

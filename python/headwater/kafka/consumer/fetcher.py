@@ -30,13 +30,12 @@ class ConsumerRecord(NamedTuple):
     serialized_header_size: int
 
 
-def deserialize(record: Record, convert_key: Converter, convert_value: Converter) -> ConsumerRecord:
+def deserialize(convert_key: Converter, convert_value: Converter, record: Record) -> ConsumerRecord:
     """Converts one record; an exception of a deserializer gets a note that names the record."""
     topic, partition, offset = record.topic, record.partition, record.offset
     key, value, headers = record.key, record.value, record.headers
     try:
-        key_object = convert_key(topic, headers, key)
-        value_object = convert_value(topic, headers, value)
+        content = (convert_key(topic, headers, key), convert_value(topic, headers, value), headers)
     except Exception as error:
         if sys.version_info >= (3, 11):
             error.add_note(
@@ -44,16 +43,5 @@ def deserialize(record: Record, convert_key: Converter, convert_value: Converter
                 f"consumer.seek(TopicPartition({topic!r}, {partition}), {offset + 1}) skips it"
             )
         raise
-    return ConsumerRecord(
-        topic,
-        partition,
-        epoch_or_unknown(record.leader_epoch),
-        offset,
-        record.timestamp,
-        record.timestamp_type,
-        key_object,
-        value_object,
-        headers,
-        None,
-        *sizes(key, value, headers),
-    )
+    origin = (topic, partition, epoch_or_unknown(record.leader_epoch), offset, record.timestamp, record.timestamp_type)
+    return ConsumerRecord(*origin, *content, None, *sizes(key, value, headers))

@@ -1,63 +1,53 @@
-"""`KafkaConsumer`, based on `headwater.Consumer`.
+"""`KafkaConsumer`, based on `headwater.Consumer`, which reads ahead and seeks back after a failed deserializer."""
 
-`headwater.Consumer` reads ahead; its positions and commits only count records that were returned to the program.
-"""
-
-from __future__ import annotations
-
+import functools
+import itertools
 import logging
 import math
 import re
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, TypeVar
 
 from headwater._headwater import Consumer
 from headwater.kafka import structs
-from headwater.kafka.client import RecordClient, bootstrap_target, check_topic_name, seconds
+from headwater.kafka.client import RecordClient, check_topic_name, seconds
 from headwater.kafka.consumer.commits import Callback, Commits
 from headwater.kafka.consumer.fetcher import ConsumerRecord, deserialize
-from headwater.kafka.consumer.settings import DEFAULT_CONFIG, translate
+from headwater.kafka.consumer.settings import DEFAULT_CONFIG, PASSED_ON, translate
 from headwater.kafka.consumer.subscription_state import ConsumerRebalanceListener, ListenerCalls
-from headwater.kafka.errors import IllegalStateError, KafkaError, KafkaTimeoutError, translating
+from headwater.kafka.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from headwater.kafka.future import Future
 from headwater.kafka.serializer import converter
-from headwater.kafka.structs import ConsumerGroupMetadata, MemberState, OffsetAndMetadata, Offsets, TopicPartition
+from headwater.kafka.structs import MemberState, OffsetAndMetadata, Offsets, Partitions, TopicPartition, expect_type
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 # How often a blocked iterator wakes up to run commit callbacks and look for new topics.
 _ITERATION_SECONDS = 1.0
-_SUBSCRIPTION_CONFLICT = (
-    "subscribe(topics), subscribe(pattern=) and assign(partitions) are mutually exclusive; call unsubscribe() first"
-)
+_SUBSCRIPTION_CONFLICT = "topics, a pattern and assigned partitions are mutually exclusive; call unsubscribe() first"
 
 
 class KafkaConsumer(RecordClient):
     """Reads records, alone or as a member of a group. Not thread-safe.
 
-    Calls that do not complete within `timeout_ms` (default: `request_timeout_ms`) raise `KafkaTimeoutError`. This
-    includes lookups for a partition that does not exist.
-
-    Args:
-        topics: topics to subscribe to.
-        configs: kafka-python's arguments by name, see `DEFAULT_CONFIG`; `bootstrap_servers` may also be a
-            `headwater.Broker`.
+    Takes topics to subscribe to, and kafka-python's arguments by name, see `DEFAULT_CONFIG`; `bootstrap_servers` may
+    also be a `headwater.Broker`. Calls that do not complete within `timeout_ms` (default: `request_timeout_ms`) raise
+    `KafkaTimeoutError`. This includes lookups for a partition that does not exist.
     """
 
     DEFAULT_CONFIG: dict[str, Any] = DEFAULT_CONFIG
 
     def __init__(self, *topics: str, **configs: Any) -> None:
         self._configure(configs)
-        self._converters = [converter(self.config[f"{part}_deserializer"], "deserialize") for part in ("key", "value")]
+        key, value = (converter(self.config[f"{part}_deserializer"], "deserialize") for part in ("key", "value"))
+        self._deserialize = functools.partial(deserialize, key, value)
         settings, self._is_eager = translate(self.config)
-        self._auto_commits: bool = settings["enable_auto_commit"]
-        target = bootstrap_target(self.config["bootstrap_servers"])
-        self._consumer = translating(Consumer, target, group=structs.as_text(self.config["group_id"]), **settings)
-        self._connect(target)
-        self._commits = Commits(self._consumer)
-        self._listener: ListenerCalls | None = None
+        self._consumer = self._create(Consumer, PASSED_ON, **settings)
+        self._connect()
+        self._commits = Commits(self._consumer, self.config["request_timeout_ms"])
+        self._listener = ListenerCalls()
         self._topics: set[str] | None = None
         self._pattern: re.Pattern[str] | None = None
         # Only for a pattern without a group: nothing else looks for new topics that match.
@@ -69,28 +59,20 @@ class KafkaConsumer(RecordClient):
     def subscribe(self, topics: Sequence[str] = (), pattern: Any = None, listener: Any = None) -> None:
         """Reads these topics, or those whose name starts with a match of `pattern`; with a group, as its member.
 
-        Args:
-            topics: names; they replace those of an earlier call.
-            pattern: a regular expression.
-            listener: a `ConsumerRebalanceListener`, called inside `poll` when the assignment changes.
-
-        Raises:
-            IllegalStateError: partitions were assigned by hand, or topics and pattern are both given.
-            ValueError: neither is given.
-            TypeError: an argument has the wrong type.
+        Replaces an earlier subscription of the same kind; raises `IllegalStateError` after the other kind or `assign`.
+        `poll` calls the `listener`, a `ConsumerRebalanceListener`, when the assignment changes.
         """
         if not topics and not pattern:
             raise ValueError("subscribe expects topics or pattern=")
-        is_other_way = self.assignment() if self._topics is None else bool(pattern) != (self._pattern is not None)
-        if (topics and pattern) or is_other_way:
+        changes_kind = self.assignment() if self._topics is None else bool(pattern) != (self._pattern is not None)
+        if (topics and pattern) or changes_kind:
             raise IllegalStateError(_SUBSCRIPTION_CONFLICT)
         if topics and (isinstance(topics, str) or not isinstance(topics, Sequence)):
             raise TypeError(f"topics expects a list of names, got {type(topics).__name__}")
-        if not isinstance(listener, ConsumerRebalanceListener | None):
-            raise TypeError(f"listener expects a ConsumerRebalanceListener, got {type(listener).__name__}")
+        expect_type(ConsumerRebalanceListener | None, "a ConsumerRebalanceListener as listener", listener)
         for topic in topics:
             check_topic_name(topic)
-        self._listener = None if listener is None else ListenerCalls(listener, self._is_eager)
+        self._listener = ListenerCalls(listener, self._is_eager)
         self._topics = set(topics)
         self._pattern = re.compile(pattern) if pattern else None
         if self._pattern is None:
@@ -103,9 +85,8 @@ class KafkaConsumer(RecordClient):
             self._look_for_topics(self._pattern, is_new=True)
 
     def _subscribe(self, **what: Any) -> None:
-        if (calls := self._listener) is not None:
-            what |= {"on_assign": calls.assigned, "on_revoke": calls.revoked, "on_lost": calls.lost}
-        self._consumer.subscribe(**what)
+        calls = self._listener
+        self._consumer.subscribe(**what, on_assign=calls.assigned, on_revoke=calls.revoked, on_lost=calls.lost)
 
     def _look_for_topics(self, pattern: re.Pattern[str], is_new: bool = False) -> None:
         self._next_topic_lookup = time.monotonic() + self.config["metadata_max_age_ms"] / 1000
@@ -124,9 +105,9 @@ class KafkaConsumer(RecordClient):
     def unsubscribe(self) -> None:
         """Commits if auto-commit is on, leaves the group and removes all partitions."""
         self._consumer.unsubscribe()
-        self._topics = self._pattern = self._listener = None
+        self._topics, self._pattern, self._listener = None, None, ListenerCalls()
 
-    def assign(self, partitions: Iterable[TopicPartition]) -> None:
+    def assign(self, partitions: Partitions) -> None:
         """Reads exactly these partitions, without a group. Raises `IllegalStateError` if there is a subscription."""
         partitions = list(partitions)
         if not partitions:
@@ -146,38 +127,27 @@ class KafkaConsumer(RecordClient):
         """Returns records by partition, at most `max_records` (default: `max_poll_records`), at once if there are any.
 
         Waits up to `timeout_ms` for the first one, and returns an empty dict after that. If a deserializer fails, the
-        records before that one are returned; the next call starts with it and raises.
-
-        Raises:
-            IllegalStateError: the consumer is closed.
-            NoOffsetForPartitionError: no offset is committed, and `auto_offset_reset` does not say where to start.
+        records before that one are returned; the next call starts with it and raises. Raises
+        `NoOffsetForPartitionError` if no offset is committed and `auto_offset_reset` does not say where to start.
         """
         if timeout_ms < 0:
             raise ValueError(f"timeout_ms must not be negative, got {timeout_ms}")
-        if max_records is None:
-            max_records = self.config["max_poll_records"]
-        if not isinstance(max_records, int):
-            raise TypeError(f"max_records expects an int, got {type(max_records).__name__}")
+        max_records = self.config["max_poll_records"] if max_records is None else max_records
+        expect_type(int, "an int as max_records", max_records)
         if max_records <= 0:
             raise ValueError(f"max_records must be positive, got {max_records}")
         if self._closed:
             raise IllegalStateError("the consumer is closed")
         self._read_ahead(max_records, timeout_ms / 1000)
         returned: dict[TopicPartition, list[ConsumerRecord]] = {}
-        try:
-            for _ in range(max_records):
-                if (record := self._take()) is None:
-                    break
-                returned.setdefault(TopicPartition(record.topic, record.partition), []).append(record)
-        except Exception:
-            if not returned:
-                raise
+        for record in itertools.islice(iter(self._take, None), max_records):
+            returned.setdefault(TopicPartition(record.topic, record.partition), []).append(record)
         if not update_offsets:
-            for partition, records in returned.items():
-                self._rewind(partition, records[0].offset)
+            for partition in returned.keys() & self.assignment():
+                self._consumer.seek(partition, returned[partition][0].offset)
         return returned
 
-    def __iter__(self) -> KafkaConsumer:
+    def __iter__(self) -> "KafkaConsumer":
         return self
 
     def __next__(self) -> ConsumerRecord:
@@ -185,12 +155,11 @@ class KafkaConsumer(RecordClient):
             raise StopIteration("the consumer is closed")
         limit = self.config["consumer_timeout_ms"]
         deadline = time.monotonic() + limit / 1000 if limit >= 0 else math.inf
-        while time.monotonic() < deadline:
-            if (record := self._take()) is not None:
-                return record
-            left = min(max(0.0, deadline - time.monotonic()), _ITERATION_SECONDS)
-            self._read_ahead(self.config["max_poll_records"], left)
-        raise StopIteration
+        while (record := self._take()) is None:
+            if (left := deadline - time.monotonic()) <= 0:
+                raise StopIteration
+            self._read_ahead(self.config["max_poll_records"], min(left, _ITERATION_SECONDS))
+        return record
 
     def _read_ahead(self, max_records: int, timeout: float) -> None:
         """Refills the buffer that `_take` reads from, if it is empty."""
@@ -201,26 +170,13 @@ class KafkaConsumer(RecordClient):
             return
         if self._pattern is not None and time.monotonic() >= self._next_topic_lookup:
             self._look_for_topics(self._pattern)
-        self._consumer._read_ahead(max_records, None if math.isinf(timeout) else timeout)
-        if self._listener is not None:
-            self._listener.raise_failure()
+        self._consumer._read_ahead(max_records, None if math.isinf(timeout) else timeout, self._deserialize)
+        self._listener.raise_failure()
 
     def _take(self) -> ConsumerRecord | None:
-        """Returns the next record that was read ahead. If a deserializer fails, the record is read again."""
-        record = self._consumer._take_ahead()
-        if record is None:
-            return None
-        try:
-            deserialized = deserialize(record, *self._converters)
-        except BaseException:
-            self._rewind(TopicPartition(record.topic, record.partition), record.offset)
-            raise
-        self._consumed += 1
-        return deserialized
-
-    def _rewind(self, partition: TopicPartition, offset: int) -> None:
-        if partition in self.assignment():
-            self._consumer.seek(partition, offset)
+        record: ConsumerRecord | None = self._consumer._take_ahead()
+        self._consumed += record is not None
+        return record
 
     def position(self, partition: TopicPartition, timeout_ms: float | None = None) -> int | None:
         """Offset of the next record to be returned; None if it is unknown after `timeout_ms`."""
@@ -247,11 +203,10 @@ class KafkaConsumer(RecordClient):
         """Continues after the last record, by default in all assigned partitions."""
         self._consumer.seek_to_end(self._to_seek(partitions))
 
-    def _to_seek(self, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
-        chosen = self._expect_assigned(partitions, ValueError) or self.assignment()
-        if not chosen:
-            raise ValueError("no partitions are assigned to this consumer")
-        return list(chosen)
+    def _to_seek(self, partitions: Collection[TopicPartition]) -> Partitions:
+        if chosen := self._expect_assigned(partitions, ValueError) or self.assignment():
+            return chosen
+        raise ValueError("no partitions are assigned to this consumer")
 
     def pause(self, *partitions: TopicPartition) -> None:
         """Returns no records of these partitions until `resume`."""
@@ -271,7 +226,7 @@ class KafkaConsumer(RecordClient):
         return self._consumer.high_watermark(partition)
 
     def _expect_assigned(self, partitions: Collection[TopicPartition], error: type[Exception]) -> list[TopicPartition]:
-        _expect_partitions(partitions)
+        expect_type(TopicPartition, "a TopicPartition", *partitions)
         for partition in set(partitions) - self.assignment():
             raise error(f"{partition} is not assigned to this consumer")
         return list(partitions)
@@ -279,10 +234,8 @@ class KafkaConsumer(RecordClient):
     def commit(self, offsets: Offsets | None = None, timeout_ms: float | None = None) -> None:
         """Commits these offsets (`{partition: OffsetAndMetadata}`), or the positions after the records returned so far.
 
-        Raises:
-            IllegalStateError: there is no group.
-            CommitFailedError: the group has rebalanced without this member.
-            KafkaTimeoutError: it took longer than `timeout_ms`; the commit may or may not have taken effect.
+        Raises `IllegalStateError` without a group, and `CommitFailedError` if the group has rebalanced without this
+        member. After a `KafkaTimeoutError`, the commit may or may not have taken effect.
         """
         self._commits.commit(self._to_commit(offsets), self._topics is not None, timeout_ms)
 
@@ -295,12 +248,9 @@ class KafkaConsumer(RecordClient):
     def _to_commit(self, offsets: Offsets | None) -> Offsets:
         self._expect_group()
         if offsets is None:
-            positions = self._consumer.positions()
-            offsets = {partition: structs.from_committed(position) for partition, position in positions.items()}
-        _expect_partitions(offsets)
-        for offset in offsets.values():
-            if not isinstance(offset, OffsetAndMetadata):
-                raise TypeError(f"offsets expects {{TopicPartition: OffsetAndMetadata}}, got {offset!r}")
+            return {partition: structs.from_committed(at) for partition, at in self._consumer.positions().items()}
+        expect_type(TopicPartition, "a TopicPartition as each key of offsets", *offsets)
+        expect_type(OffsetAndMetadata, "an OffsetAndMetadata as each value of offsets", *offsets.values())
         return offsets
 
     def _expect_group(self) -> None:
@@ -312,20 +262,20 @@ class KafkaConsumer(RecordClient):
     ) -> int | OffsetAndMetadata | None:
         """The offset that the group has committed, with `metadata` as an `OffsetAndMetadata`; None if there is none."""
         self._expect_group()
-        _expect_partitions([partition])
+        expect_type(TopicPartition, "a TopicPartition", partition)
         found = self._look_up(self._consumer.committed, [partition], timeout_ms)[partition]
         if found is None:
             return None
         return structs.from_committed(found) if metadata else found.offset
 
-    def group_metadata(self) -> ConsumerGroupMetadata:
+    def group_metadata(self) -> structs.ConsumerGroupMetadata:
         """This consumer's membership in its group."""
         group, instance = self.config["group_id"], self.config["group_instance_id"]
         if group is None:
-            return ConsumerGroupMetadata(group, group_instance_id=instance)
+            return structs.ConsumerGroupMetadata(group, group_instance_id=instance)
         member = self._consumer.group_metadata
         state = MemberState.STABLE if member.generation >= 0 else MemberState.UNJOINED
-        return ConsumerGroupMetadata(group, member.generation, member.member_id, instance, state)
+        return structs.ConsumerGroupMetadata(group, member.generation, member.member_id, instance, state)
 
     def topics(self) -> set[str]:
         """Names of all topics except internal ones."""
@@ -335,15 +285,11 @@ class KafkaConsumer(RecordClient):
         """The partitions of a topic; empty if it does not exist."""
         return set(self._consumer.partitions_for(topic) or ())
 
-    def beginning_offsets(
-        self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
-    ) -> dict[TopicPartition, int]:
+    def beginning_offsets(self, partitions: Partitions, timeout_ms: float | None = None) -> dict[TopicPartition, int]:
         """The first retained offset of each partition."""
         return self._look_up(self._consumer.beginning_offsets, list(partitions), timeout_ms)
 
-    def end_offsets(
-        self, partitions: Iterable[TopicPartition], timeout_ms: float | None = None
-    ) -> dict[TopicPartition, int]:
+    def end_offsets(self, partitions: Partitions, timeout_ms: float | None = None) -> dict[TopicPartition, int]:
         """The offset after the last record of each partition."""
         return self._look_up(self._consumer.end_offsets, list(partitions), timeout_ms)
 
@@ -393,30 +339,21 @@ class KafkaConsumer(RecordClient):
     def close(self, autocommit: bool = True, timeout_ms: float | None = None) -> None:
         """Commits if auto-commit is on and `autocommit` is set, leaves the group, and closes all connections.
 
-        The listener is called for all partitions as revoked. Gives up after `timeout_ms` (default:
-        `request_timeout_ms`).
+        Reports all partitions to the listener as revoked. Gives up after `timeout_ms` (default: `request_timeout_ms`).
         """
         if self._closed:
             return
         self._closed = True
-        if self._listener is not None and (assigned := self.assignment()):
-            self._listener.revoked(sorted(assigned))
+        if assigned := self.assignment():
+            self._listener.revoked(assigned)
         self._commits.close()
         limit = self.config["request_timeout_ms"] if timeout_ms is None else timeout_ms
-        if not autocommit and self._auto_commits:
+        if not autocommit and self.config["enable_auto_commit"]:
             # Clear the assignment, so that `close` has nothing to commit.
             self._consumer.assign([])
         try:
             self._consumer.close(limit / 1000)
         except KafkaTimeoutError as error:
             log.warning("%s; the group removes this consumer after its session timeout", error)
-        self._admin.close()
-        self._close_serializers()
-        if self._listener is not None:
-            self._listener.raise_failure()
-
-
-def _expect_partitions(partitions: Iterable[Any]) -> None:
-    for partition in partitions:
-        if not isinstance(partition, TopicPartition):
-            raise TypeError(f"expected a TopicPartition, got {partition!r}")
+        super().close()
+        self._listener.raise_failure()

@@ -2,13 +2,13 @@
 
 from typing import Any
 
-from headwater.kafka.client import COMMON, native_settings
+from headwater.kafka.client import COMMON
 from headwater.kafka.coordinator import assignors
 from headwater.kafka.errors import KafkaConfigurationError
 from headwater.kafka.structs import IsolationLevel, parse_enum
 
 # Settings that Headwater's consumer has under the same name.
-_PASSED_ON: dict[str, Any] = {
+PASSED_ON: dict[str, Any] = {
     "allow_auto_create_topics": True,
     "auto_commit_interval_ms": 5000,
     "check_crcs": True,
@@ -27,7 +27,7 @@ _PASSED_ON: dict[str, Any] = {
 
 DEFAULT_CONFIG: dict[str, Any] = {
     **COMMON,
-    **_PASSED_ON,
+    **PASSED_ON,
     "group_id": None,
     "key_deserializer": None,
     "value_deserializer": None,
@@ -48,29 +48,26 @@ _RESETS = {"earliest": "earliest", "smallest": "earliest", "latest": "latest", "
 
 
 def translate(config: dict[str, Any]) -> tuple[dict[str, Any], bool]:
-    """Returns the settings for Headwater's consumer, and whether all partitions are revoked before a rebalance.
+    """Returns the settings that Headwater's consumer names differently, and whether a rebalance revokes everything.
 
     Also replaces a deprecated value of `auto_offset_reset` in `config` with its current equivalent.
     """
-    if not config["fetch_max_wait_ms"] < config["request_timeout_ms"] < config["connections_max_idle_ms"]:
-        got = f"{config['fetch_max_wait_ms']}, {config['request_timeout_ms']}, {config['connections_max_idle_ms']}"
-        raise KafkaConfigurationError(
-            f"expected fetch_max_wait_ms < request_timeout_ms < connections_max_idle_ms, got {got}"
-        )
-    if config["group_instance_id"] is not None and config["group_id"] is None:
-        raise KafkaConfigurationError("group_instance_id requires group_id")
+    wait, request, idle = config["fetch_max_wait_ms"], config["request_timeout_ms"], config["connections_max_idle_ms"]
+    if not wait < request < idle:
+        order = "fetch_max_wait_ms < request_timeout_ms < connections_max_idle_ms"
+        raise KafkaConfigurationError(f"expected {order}, got {wait}, {request}, {idle}")
     config["auto_offset_reset"] = _RESETS.get(config["auto_offset_reset"], config["auto_offset_reset"])
     try:
         isolation = parse_enum(IsolationLevel, config["isolation_level"])
     except ValueError as error:
         raise KafkaConfigurationError(str(error)) from error
     strategies = assignors.parse_strategies(config["partition_assignment_strategy"])
-    settings = native_settings(config, _PASSED_ON)
-    settings |= {
+    settings = {
         # As in kafka-python, any other value means that there is no default position.
         "auto_offset_reset": _RESETS.get(config["auto_offset_reset"], "none"),
-        "default_api_timeout_ms": settings["request_timeout_ms"],
+        "default_api_timeout_ms": config["request_timeout_ms"],
         "enable_auto_commit": bool(config["enable_auto_commit"]) and config["group_id"] is not None,
+        "group": config["group_id"],
         "isolation_level": isolation.name.lower(),
         "partition_assignment_strategy": [strategy.name for strategy in strategies],
     }

@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import logging
 from abc import ABC, abstractmethod
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -34,30 +35,30 @@ class AsyncConsumerRebalanceListener(ConsumerRebalanceListener):
 
 
 class ListenerCalls:
-    """Calls a listener in kafka-python's order.
+    """Calls a listener, if there is one, in kafka-python's order.
 
     With an eager strategy, each assignment follows a revocation, even if no partitions were assigned before.
     """
 
-    def __init__(self, listener: Any, is_eager: bool) -> None:
+    def __init__(self, listener: Any = None, is_eager: bool = False) -> None:
         self._listener = listener
         self._is_eager = is_eager
         self._has_revoked = False
         self._failure: Exception | None = None
 
-    def assigned(self, partitions: list[TopicPartition]) -> None:
+    def assigned(self, partitions: Iterable[TopicPartition]) -> None:
         """The `on_assign` callback of Headwater's consumer."""
         if self._is_eager and not self._has_revoked:
-            self._notify("on_partitions_revoked", [])
+            self.revoked([])
         self._has_revoked = False
         self._notify("on_partitions_assigned", partitions)
 
-    def revoked(self, partitions: list[TopicPartition]) -> None:
+    def revoked(self, partitions: Iterable[TopicPartition]) -> None:
         """The `on_revoke` callback of Headwater's consumer."""
         self._has_revoked = True
         self._notify("on_partitions_revoked", partitions)
 
-    def lost(self, partitions: list[TopicPartition]) -> None:
+    def lost(self, partitions: Iterable[TopicPartition]) -> None:
         """The `on_lost` callback of Headwater's consumer."""
         self._has_revoked = True
         self._notify("on_partitions_lost", partitions)
@@ -68,9 +69,9 @@ class ListenerCalls:
         if failure is not None:
             raise KafkaError("the rebalance listener failed") from failure
 
-    def _notify(self, method: str, partitions: list[TopicPartition]) -> None:
+    def _notify(self, method: str, partitions: Iterable[TopicPartition]) -> None:
         try:
-            result = getattr(self._listener, method)(set(partitions))
+            result = None if self._listener is None else getattr(self._listener, method)(set(partitions))
             if inspect.iscoroutine(result):
                 _run(result)
         except Exception as error:

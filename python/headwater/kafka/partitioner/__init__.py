@@ -18,11 +18,7 @@ class Partitioner(ABC):
     def partition(
         self, topic: str, key: Any, serialized_key: Data, value: Any, serialized_value: Data, cluster: ClusterMetadata
     ) -> int | None:
-        """Returns one of `cluster.partitions_for_topic(topic)`.
-
-        Raises:
-            ValueError: the topic is unknown.
-        """
+        """Returns one of `cluster.partitions_for_topic(topic)`; raises `ValueError` if the topic is unknown."""
 
 
 class DefaultPartitioner(Partitioner):

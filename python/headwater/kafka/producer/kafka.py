@@ -13,12 +13,12 @@ from headwater._headwater import Producer
 from headwater._types import GroupMetadata
 from headwater.errors import MisuseError
 from headwater.kafka import errors
-from headwater.kafka.client import COMMON, RecordClient, bootstrap_target, check_topic_name, native_settings
+from headwater.kafka.client import COMMON, RecordClient, check_topic_name
 from headwater.kafka.cluster import ClusterMetadata
 from headwater.kafka.partitioner import DefaultPartitioner, Partitioner, StickyPartitioner
 from headwater.kafka.producer.future import Deliveries, FutureRecordMetadata
 from headwater.kafka.serializer import converter, sizes
-from headwater.kafka.structs import ConsumerGroupMetadata, Offsets, as_text, to_committed
+from headwater.kafka.structs import ConsumerGroupMetadata, Offsets, as_text, expect_type, to_committed
 
 log = logging.getLogger(__name__)
 
@@ -26,6 +26,8 @@ log = logging.getLogger(__name__)
 _ABANDONED_CLOSE_SECONDS = 5.0
 # kafka-python waits for transactions without a limit.
 _NO_LIMIT = threading.TIMEOUT_MAX
+_BYTES = bytes | bytearray | memoryview | None
+_IN_FLIGHT = "max_in_flight_requests_per_connection"
 # Settings that Headwater's producer has under the same name.
 _PASSED_ON: dict[str, Any] = {
     "acks": -1,
@@ -35,12 +37,12 @@ _PASSED_ON: dict[str, Any] = {
     "enable_idempotence": True,
     "linger_ms": 0,
     "max_block_ms": 60000,
+    _IN_FLIGHT: COMMON[_IN_FLIGHT],
     "max_request_size": 1048576,
     "retries": float("inf"),
     "transaction_timeout_ms": 60000,
     "transactional_id": None,
 }
-_IN_FLIGHT = "max_in_flight_requests_per_connection"
 _numbers = itertools.count(1)
 
 
@@ -70,16 +72,11 @@ class KafkaProducer(RecordClient):
         if unknown := {name: value for name, value in configs.items() if name not in self.DEFAULT_CONFIG}:
             raise ValueError(f"Unrecognized configs: {unknown}")
         self._configure(configs)
-        _check(self.config, configs)
-        if self.config["client_id"] is None:
-            self.config["client_id"] = f"headwater-kafka-producer-{next(_numbers)}"
-        self._converters = {
-            part: converter(self.config[f"{part}_serializer"], "serialize") for part in ("key", "value")
-        }
-        target = bootstrap_target(self.config["bootstrap_servers"])
-        settings = native_settings(self.config, [*_PASSED_ON, _IN_FLIGHT])
-        self._producer = errors.translating(Producer, target, **settings)
-        self._connect(target)
+        _normalize(self.config, configs)
+        self._key_converter = converter(self.config["key_serializer"], "serialize")
+        self._value_converter = converter(self.config["value_serializer"], "serialize")
+        self._producer = self._create(Producer, _PASSED_ON)
+        self._connect()
         self._metadata = ClusterMetadata(self._fetch_partitions, self.config["metadata_max_age_ms"] / 1000)
         self._deliveries = Deliveries(self._producer)
         # Sends the remaining records if the producer is garbage collected or the interpreter exits without `close`.
@@ -88,8 +85,7 @@ class KafkaProducer(RecordClient):
     def close(self, timeout: float | None = None, null_logger: bool = False) -> None:
         """Waits up to `timeout` seconds (None: without a limit) for records in flight, then closes the producer.
 
-        Raises:
-            KafkaTimeoutError: records are still in flight; the producer stays open.
+        Raises `KafkaTimeoutError` if records are still in flight; the producer then stays open.
         """
         if self._closed:
             return
@@ -99,15 +95,10 @@ class KafkaProducer(RecordClient):
         self._closed = True
         self._finalizer.detach()
         self._deliveries.close(1.0 if timeout is None else timeout)
-        self._admin.close()
-        self._close_serializers()
+        super().close()
 
     def partitions_for(self, topic: str) -> set[int]:
-        """Returns the partitions of a topic, which is created if the broker allows it.
-
-        Raises:
-            KafkaTimeoutError: the topic is still unknown after `max_block_ms`.
-        """
+        """Returns the partitions of a topic. Creates the topic or waits for it like `send`."""
         check_topic_name(topic)
         return set(self._metadata.refresh(topic))
 
@@ -122,13 +113,8 @@ class KafkaProducer(RecordClient):
     ) -> FutureRecordMetadata:
         """Appends a record to a batch and returns at once; the future returns where it was written.
 
-        Args:
-            topic: created if it does not exist and the broker allows it.
-            value: bytes, or what `value_serializer` accepts; None (a tombstone) needs a key.
-            key: bytes, or what `key_serializer` accepts.
-            headers: pairs of name and bytes.
-            partition: chosen by the `partitioner` by default.
-            timestamp_ms: milliseconds since the epoch; the current time by default.
+        The topic is created if it does not exist and the broker allows it. `key` and `value` are bytes, or what their
+        serializers accept. By default, the `partitioner` chooses the partition, and `timestamp_ms` is the current time.
 
         Raises:
             KafkaTimeoutError: the topic is unknown, or there is no buffer space, after `max_block_ms`.
@@ -141,9 +127,12 @@ class KafkaProducer(RecordClient):
             raise errors.IllegalStateError("the producer is closed")
         if value is None and key is None:
             raise ValueError("a record needs a key or a value")
-        headers = _checked_headers(headers)
-        key_bytes = self._serialize("key", topic, headers, key)
-        value_bytes = self._serialize("value", topic, headers, value)
+        headers = [] if headers is None else headers
+        if not isinstance(headers, list) or not all(map(_is_header, headers)):
+            raise TypeError(f"headers expects a list of tuples of str and bytes, got {headers!r}")
+        key_bytes, value_bytes = self._key_converter(topic, headers, key), self._value_converter(topic, headers, value)
+        expect_type(_BYTES, "bytes as the key, or a key_serializer that returns them", key_bytes)
+        expect_type(_BYTES, "bytes as the value, or a value_serializer that returns them", value_bytes)
         future = FutureRecordMetadata()
         check_topic_name(topic)
         try:
@@ -152,41 +141,27 @@ class KafkaProducer(RecordClient):
             return future.failure(error)
         if partition is None:
             partition = self._choose_partition(topic, key, key_bytes, value, value_bytes)
-        self._deliveries.expect(future)
+        deliver = functools.partial(self._deliveries.deliver, future, sizes(key_bytes, value_bytes, headers))
+        record = {"key": key_bytes, "headers": headers, "partition": partition, "timestamp": timestamp_ms}
         try:
-            self._producer.produce(
-                topic,
-                value_bytes,
-                key=key_bytes,
-                headers=headers,
-                partition=partition,
-                timestamp=timestamp_ms,
-                on_delivery=functools.partial(self._deliveries.deliver, future, sizes(key_bytes, value_bytes, headers)),
-            )
-        except BaseException as error:
-            self._deliveries.settle(future)
+            self._producer.produce(topic, value_bytes, **record, on_delivery=deliver)
+        except errors.KafkaError as error:
             cause = error.__cause__
             if self.config["transactional_id"] is not None and isinstance(cause, MisuseError) and cause.code is None:
                 raise errors.IllegalStateError(str(cause)) from cause  # No transaction is open.
             if isinstance(error, errors.UnknownTopicOrPartitionError):
                 raise ValueError(str(cause)) from cause  # The partition does not exist.
             raise
+        finally:
+            self._deliveries.wake()  # Also after Ctrl-C, which can arrive after the record was appended.
         return future
 
     def flush(self, timeout: float | None = None) -> None:
-        """Waits until every record sent before has a result and its callbacks have run.
-
-        Raises:
-            KafkaTimeoutError: records are still in flight after `timeout` seconds.
-        """
-        self._deliveries.flush(timeout)
+        """Waits for all records sent before and their callbacks; raises `KafkaTimeoutError` after `timeout` seconds."""
+        self._producer.flush(timeout)
 
     def init_transactions(self) -> None:
-        """Takes over the `transactional_id` from an earlier producer. Call it first; further calls do nothing.
-
-        Raises:
-            KafkaTimeoutError: no coordinator responded within `max_block_ms`.
-        """
+        """Takes over the `transactional_id`, within `max_block_ms`. Call it first; further calls do nothing."""
         self._transact(self._producer.init_transactions)
 
     def begin_transaction(self) -> None:
@@ -196,15 +171,12 @@ class KafkaProducer(RecordClient):
     def send_offsets_to_transaction(self, offsets: Offsets, group_metadata: ConsumerGroupMetadata | str) -> None:
         """Commits offsets of a group together with the transaction.
 
-        Args:
-            offsets: `{partition: OffsetAndMetadata}`.
-            group_metadata: `KafkaConsumer.group_metadata()`. The name of the group also works, but does not prevent
-                consumers that have left the group from committing.
+        Pass `KafkaConsumer.group_metadata()`. The name of the group also works, but does not prevent consumers that
+        have left the group from committing.
         """
         if isinstance(group_metadata, str):
             group_metadata = ConsumerGroupMetadata(group_metadata)
-        elif not isinstance(group_metadata, ConsumerGroupMetadata):
-            raise TypeError(f"group_metadata expects a ConsumerGroupMetadata or a str, got {group_metadata!r}")
+        expect_type(ConsumerGroupMetadata, "a ConsumerGroupMetadata or a str as group_metadata", group_metadata)
         group, generation, member, instance, _ = group_metadata
         if generation > 0 and not member:
             raise ValueError(f"group_metadata of generation {generation} needs a member_id")
@@ -230,10 +202,10 @@ class KafkaProducer(RecordClient):
         finally:
             if is_end:
                 # Every record has a result by now; its future gets it before this returns.
-                self._deliveries.flush(None)
+                self.flush()
 
     def _count(self) -> dict[str, dict[str, float]]:
-        sent, failed = float(self._deliveries.sent), float(self._deliveries.failed)
+        sent, failed = float(self._deliveries.completed), float(self._deliveries.failed)
         return {"producer-metrics": {"record-send-total": sent, "record-error-total": failed}}
 
     def __str__(self) -> str:
@@ -253,19 +225,10 @@ class KafkaProducer(RecordClient):
         except (errors.KafkaTimeoutError, errors.UnknownTopicOrPartitionError) as error:
             raise errors.KafkaTimeoutError(f"topic {topic} is still unknown after {limit} s") from error.__cause__
 
-    def _serialize(self, part: str, topic: str, headers: list[tuple[str, bytes]], data: Any) -> Any:
-        data = self._converters[part](topic, headers, data)
-        if not isinstance(data, bytes | bytearray | memoryview | None):
-            got = type(data).__name__
-            raise TypeError(f"a record's {part} must be bytes, got {got}; set {part}_serializer to convert it")
-        return data
-
     def _choose_partition(self, topic: str, key: Any, key_bytes: Any, value: Any, value_bytes: Any) -> int | None:
-        partitioner = self.config["partitioner"]
+        partitioner, kind = self.config["partitioner"], type(self.config["partitioner"])
         # Headwater's producer makes the same choice as these two, but faster.
-        if type(partitioner) is StickyPartitioner or (
-            type(partitioner) is DefaultPartitioner and key_bytes is not None
-        ):
+        if kind is StickyPartitioner or (kind is DefaultPartitioner and key_bytes is not None):
             return None
         if isinstance(partitioner, Partitioner):
             chosen = partitioner.partition(topic, key, key_bytes, value, value_bytes, self._metadata)
@@ -281,37 +244,20 @@ class KafkaProducer(RecordClient):
         return int(chosen)
 
 
-def _check(config: dict[str, Any], given: dict[str, Any]) -> None:
-    """Checks settings against each other; `given` are those that the caller set."""
-    if config["transactional_id"] and not config["enable_idempotence"]:
-        raise errors.KafkaConfigurationError("transactional_id needs enable_idempotence=True")
-    if config["compression_type"] not in (None, "gzip", "snappy", "lz4", "zstd"):
-        raise ValueError(
-            f"compression_type expects gzip, snappy, lz4, zstd or None, got {config['compression_type']!r}"
-        )
+def _normalize(config: dict[str, Any], given: dict[str, Any]) -> None:
+    """Adjusts settings as kafka-python does; `given` are those that the caller set. `Producer` rejects conflicts."""
+    if (codec := config["compression_type"]) not in (None, "gzip", "snappy", "lz4", "zstd"):
+        raise ValueError(f"compression_type expects gzip, snappy, lz4, zstd or None, got {codec!r}")
+    if config["client_id"] is None:
+        config["client_id"] = f"headwater-kafka-producer-{next(_numbers)}"
     if config["acks"] == "all":
         config["acks"] = -1
-    if config["delivery_timeout_ms"] < config["linger_ms"] + config["request_timeout_ms"]:
-        raise errors.KafkaConfigurationError("delivery_timeout_ms must be at least linger_ms + request_timeout_ms")
-    bad = {"acks": config["acks"] != -1, "retries": config["retries"] == 0, _IN_FLIGHT: config[_IN_FLIGHT] > 5}
-    conflicts = ", ".join(f"{name}={config[name]!r}" for name, is_bad in bad.items() if is_bad)
-    if config["enable_idempotence"] and conflicts:
-        if "enable_idempotence" in given or config["transactional_id"]:
-            wanted = "transactional_id" if config["transactional_id"] else "enable_idempotence=True"
-            raise errors.KafkaConfigurationError(f"{wanted} cannot be combined with {conflicts}")
+    rules_out = {"acks": config["acks"] != -1, "retries": config["retries"] == 0, _IN_FLIGHT: config[_IN_FLIGHT] > 5}
+    conflicts = ", ".join(f"{name}={config[name]!r}" for name in rules_out if rules_out[name])
+    if conflicts and "enable_idempotence" not in given and not config["transactional_id"]:
         log.warning("idempotence is disabled because of %s", conflicts)
         config["enable_idempotence"] = False
 
 
-def _checked_headers(headers: Any) -> list[tuple[str, bytes]]:
-    if headers is None:
-        return []
-    if not isinstance(headers, list):
-        raise TypeError(f"headers expects a list, got {type(headers).__name__}")
-    for header in headers:
-        match header:
-            case (str(), bytes()) if isinstance(header, tuple):
-                pass
-            case _:
-                raise TypeError(f"a header must be a tuple of str and bytes, got {header!r}")
-    return headers
+def _is_header(header: object) -> bool:
+    return isinstance(header, tuple) and len(header) == 2 and all(map(isinstance, header, (str, bytes)))

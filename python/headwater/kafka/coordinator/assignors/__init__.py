@@ -9,12 +9,8 @@ from typing import Any
 
 from headwater.kafka.errors import KafkaConfigurationError
 
-
-class RebalanceProtocol(IntEnum):
-    """What a member gives up before a rebalance: all partitions, or only those that move."""
-
-    EAGER = 0
-    COOPERATIVE = 1
+RebalanceProtocol = IntEnum("RebalanceProtocol", {"EAGER": 0, "COOPERATIVE": 1})
+"""What a member gives up before a rebalance: all partitions, or only those that move."""
 
 
 class AbstractPartitionAssignor:
@@ -53,25 +49,16 @@ class CooperativeStickyAssignor(AbstractPartitionAssignor):
     protocol = RebalanceProtocol.COOPERATIVE
 
 
-_BY_NAME = {strategy.name: strategy for strategy in AbstractPartitionAssignor.__subclasses__()}
+_STRATEGIES = AbstractPartitionAssignor.__subclasses__()
 
 
 def parse_strategies(given: Any) -> list[type[AbstractPartitionAssignor]]:
-    """Returns the strategies of `partition_assignment_strategy`, given as classes, instances or names.
-
-    Raises:
-        KafkaConfigurationError: there are none, one is unknown, or eager and cooperative ones are mixed.
-    """
-    chosen = []
-    for one in given if isinstance(given, list | tuple) else [given]:
-        name = one if isinstance(one, str) else getattr(one, "name", None)
-        if name not in _BY_NAME:
-            raise KafkaConfigurationError(
-                f"partition_assignment_strategy expects any of {', '.join(_BY_NAME)} or their classes, got {one!r}"
-            )
-        chosen.append(_BY_NAME[name])
-    if len({strategy.protocol for strategy in chosen}) != 1:
+    """Returns the strategies of `partition_assignment_strategy`, given as classes, instances or names."""
+    names = [getattr(one, "name", one) for one in (given if isinstance(given, list | tuple) else [given])]
+    chosen = [strategy for name in names for strategy in _STRATEGIES if strategy.name == name]
+    if len(chosen) != len(names) or len({strategy.protocol for strategy in chosen}) != 1:
         raise KafkaConfigurationError(
-            "partition_assignment_strategy expects at least one strategy and cannot mix eager and cooperative ones"
+            "partition_assignment_strategy expects some of range, roundrobin and sticky, or only cooperative-sticky, "
+            f"as names or classes; got {given!r}"
         )
     return chosen
