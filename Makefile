@@ -80,7 +80,7 @@ docs-serve: .venv/docs.stamp ## show the documentation at http://127.0.0.1:8000 
 	@NO_MKDOCS_2_WARNING=1 $(VENV)/bin/mkdocs serve --dev-addr 127.0.0.1:8000
 
 .PHONY: wheel
-wheel: tools licenses ## build the release wheel into dist/
+wheel: .venv/demo-tools.stamp licenses ## build the release wheel into dist/
 	@rm -f dist/headwater-*.whl
 	maturin build --release --locked --out dist
 
