@@ -10,6 +10,8 @@ name: headwater
 # Docker host the published port.
 x-node: &node
   image: headwater
+  # The image is built locally. A registry may have an unrelated one with this name.
+  pull_policy: never
   entrypoint: >
     headwater start --data /data --join node1:9092,node2:9092,node3:9092
     -c listeners=CONTAINERS://:9092,HOST://:19092
