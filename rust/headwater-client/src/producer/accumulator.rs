@@ -507,7 +507,7 @@ impl Accumulator {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Readiness {
     Nothing,
-    /// As soon as there is a producer id, and the partition has been added to the transaction if there is one.
+    /// Waits for a producer id or, with transactions, until the partition has been added to the transaction.
     NoIdentity,
     Now,
     At(Instant),

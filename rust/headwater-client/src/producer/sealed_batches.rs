@@ -72,7 +72,7 @@ pub(crate) struct PartitionState {
     /// Ordinal that has sequence number 0 in the current epoch.
     epoch_start: u64,
     acknowledged_to: u64,
-    /// A batch failed and may or may not be in the log. No new batch is sent until it is clear whether there is a gap.
+    /// A batch failed after it was sent. No new batch is sent until it is clear whether the sequence has a gap.
     pub(crate) unresolved: bool,
     /// The epoch must be bumped and all outstanding batches renumbered once nothing is on the wire.
     pub(crate) bump: bool,

@@ -75,7 +75,7 @@ impl Sender {
                 self.retry(index, batch, &error);
             }
             // No bump yet: other batches may be in the log, and the broker only recognises them under their old epoch.
-            Action::Failed(error) => self.lost(index, batch, error),
+            Action::Failed(error) => self.fail_with_possible_gap(index, batch, error),
             Action::NewIdentity(error) => {
                 self.identity = None;
                 self.partitions[index].bump = false;
@@ -97,7 +97,7 @@ impl Sender {
             if error.retriable() {
                 self.retry(index, batch, error);
             } else {
-                self.lost(index, batch, error.clone());
+                self.fail_with_possible_gap(index, batch, error.clone());
             }
         }
     }
@@ -106,11 +106,11 @@ impl Sender {
         let now = self.client.runtime().now();
         batch.attempts += 1;
         if batch.attempts > self.accumulator.config.retries {
-            return self.lost(index, batch, error.clone());
+            return self.fail_with_possible_gap(index, batch, error.clone());
         }
         if batch.created + self.delivery_timeout() <= now {
             let error = self.timed_out(&batch, Some(error));
-            return self.lost(index, batch, error);
+            return self.fail_with_possible_gap(index, batch, error);
         }
         let mut backoff = self.client.backoff();
         let pauses = (1..batch.attempts.min(16)).map(|_| backoff.next(self.client.runtime())).last();
@@ -146,7 +146,7 @@ impl Sender {
     }
 
     /// Fails a batch that was sent. The epoch is bumped later, if it turns out that its sequence numbers are missing.
-    pub(super) fn lost(&mut self, index: usize, batch: Sealed, error: ClientError) {
+    pub(super) fn fail_with_possible_gap(&mut self, index: usize, batch: Sealed, error: ClientError) {
         let bumps_epochs = self.bumps_epochs();
         let partition = &mut self.partitions[index];
         partition.unresolved |= bumps_epochs && !partition.bump;
@@ -208,7 +208,7 @@ impl Sender {
             for _ in 0..old {
                 if let Some(batch) = self.partitions[index].retry.pop_front() {
                     let error = self.timed_out(&batch, None);
-                    self.lost(index, batch, error);
+                    self.fail_with_possible_gap(index, batch, error);
                 }
             }
             for batch in self.partitions[index].queue.take_older(horizon) {
