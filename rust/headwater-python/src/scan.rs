@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use arrow_array::{RecordBatch, RecordBatchIterator, RecordBatchReader};
-use arrow_schema::{ArrowError, SchemaRef};
+use arrow_schema::{ArrowError, Schema, SchemaRef};
 use headwater_arrow::source::PartitionSource;
 use headwater_arrow::{
     BatchLimits, BytesLayout, Column, DecodeError, Interrupt, Projection, ScanBound, ScanError, ScanPlan,
@@ -359,7 +359,8 @@ pub(crate) fn poll_arrow(
     let limits = PollLimits { records: max_records, bytes: POLL_BYTES };
     let fetched = consumer.poll_fetched(py, limits, seconds(py, timeout)?)?;
     let starts = FirstOffsets::of_poll(&fetched);
-    let made = || -> PyResult<ArrowBatch> {
+    let mut schema = SchemaRef::new(Schema::empty());
+    let decode = || {
         let projection = match (known, &values) {
             (Some(known), _) => known,
             (None, Some(options)) => inferred(py, consumer, &fetched, columns, options)?,
@@ -367,13 +368,11 @@ pub(crate) fn poll_arrow(
         };
         let limits = BatchLimits { rows: max_records, ..BatchLimits::default() };
         let decoded = without_gil(py, || decode_fetched(&projection, limits, fetched));
-        let batches = decoded.map_err(|error| ScanError::from(error).into_py_err(py))?;
-        Ok(ArrowBatch { schema: projection.schema().clone(), batches })
-    }();
-    if made.is_err() {
-        consumer.ahead.rewind(&starts).map_err(|error| error.into_py_err(py))?;
-    }
-    made
+        schema = projection.schema().clone();
+        decoded.map_err(|error| ScanError::from(error).into_py_err(py))
+    };
+    let batches = consumer.ahead.while_decoding(starts, decode).map_err(|error| error.into_py_err(py))??;
+    Ok(ArrowBatch { schema, batches: batches.unwrap_or_default() })
 }
 
 /// Infers the value schema from the records of this poll and stores it for later polls. Without records, returns the

@@ -86,8 +86,8 @@ pub struct ReadAhead<F: RecordFormat> {
 
 struct State<F: RecordFormat> {
     buffer: Buffer<F::Record>,
-    /// The polls that are being decoded. Their records are unread too: decoding runs code of the application, during
-    /// which a signal handler or another thread may commit, seek or close.
+    /// The polls that are being decoded. Their records are unread too: a signal handler or another thread may commit,
+    /// seek or close the consumer in the meantime.
     decoding: Vec<Arc<FirstOffsets>>,
     /// The first offsets of the records that the last call returned, unless they are in `buffer`.
     last_returned: FirstOffsets,
@@ -201,6 +201,26 @@ impl<F: RecordFormat> ReadAhead<F> {
         self.state().last_returned = FirstOffsets::of_poll(fetched);
     }
 
+    /// Runs `decode` for a poll that begins at `first`. Its records count as unread until `decode` succeeds; if it
+    /// fails, they are fetched again. Returns `None` if [`rewind_unread`](Self::rewind_unread) was called meanwhile.
+    ///
+    /// # Errors
+    /// The outer error means that the consumer cannot seek back. The inner one is that of `decode`.
+    pub fn while_decoding<T, E>(
+        &self,
+        first: FirstOffsets,
+        decode: impl FnOnce() -> Result<T, E>,
+    ) -> Result<Result<Option<T>, E>, ClientError> {
+        let first = Arc::new(first);
+        self.state().decoding.push(Arc::clone(&first));
+        let decoded = decode();
+        let is_current = self.state().decoding.extract_if(.., |other| Arc::ptr_eq(other, &first)).count() > 0;
+        if is_current && decoded.is_err() {
+            self.rewind(&first)?;
+        }
+        Ok(decoded.map(|decoded| is_current.then_some(decoded)))
+    }
+
     /// Decodes the records of one poll into a list with an initial `capacity`. If one is bad, seeks back to it and
     /// skips the rest of its partition. Its error is deferred to the next poll, unless there are no other records.
     /// Returns no records if [`rewind_unread`](Self::rewind_unread) is called in the meantime.
@@ -215,36 +235,30 @@ impl<F: RecordFormat> ReadAhead<F> {
     ) -> Result<DecodeResult<F>, ClientError> {
         let mut records = Vec::with_capacity(capacity);
         let mut bad = FirstOffsets::default();
-        let (mut first_error, mut interruption) = (None, None);
-        let poll = Arc::new(FirstOffsets::of_poll(fetched));
-        self.state().decoding.push(Arc::clone(&poll));
-        for piece in fetched {
-            let partition = piece.topic_partition();
-            if bad.0.contains_key(&partition) {
-                continue;
-            }
-            let before = records.len();
-            match decode(piece, &mut records) {
-                Ok(()) => {}
-                Err(DecodeStop::BadRecord(error)) => {
-                    let last = records[before..].last();
-                    bad.0.insert(partition, last.map_or(piece.start_offset, |last| F::offset(last) + 1));
-                    first_error.get_or_insert(error);
+        let mut first_error = None;
+        let decode_all = || {
+            for piece in fetched {
+                let partition = piece.topic_partition();
+                if bad.0.contains_key(&partition) {
+                    continue;
                 }
-                Err(DecodeStop::Interrupted(error)) => {
-                    interruption = Some(error);
-                    break;
+                let before = records.len();
+                match decode(piece, &mut records) {
+                    Ok(()) => {}
+                    Err(DecodeStop::BadRecord(error)) => {
+                        let last = records[before..].last();
+                        bad.0.insert(partition, last.map_or(piece.start_offset, |last| F::offset(last) + 1));
+                        first_error.get_or_insert(error);
+                    }
+                    Err(DecodeStop::Interrupted(error)) => return Err(error),
                 }
             }
-        }
-        let was_rewound =
-            self.state().decoding.extract_if(.., |other| Arc::ptr_eq(other, &poll)).count() == 0;
-        if was_rewound {
-            return Ok(interruption.map_or(Ok(Vec::new()), Err));
-        }
-        if let Some(error) = interruption {
-            self.rewind(&poll)?;
-            return Ok(Err(error));
+            Ok(())
+        };
+        match self.while_decoding(FirstOffsets::of_poll(fetched), decode_all)? {
+            Ok(Some(())) => {}
+            Ok(None) => return Ok(Ok(Vec::new())),
+            Err(error) => return Ok(Err(error)),
         }
         self.rewind(&bad)?;
         match first_error {
@@ -315,7 +329,7 @@ impl<F: RecordFormat> ReadAhead<F> {
 
     /// Seeks back to records that were not returned, so that a later commit does not skip them. Ignores partitions that
     /// have been revoked in the meantime, or that have moved to an earlier position because their topic was recreated.
-    pub fn rewind(&self, to: &FirstOffsets) -> Result<(), ClientError> {
+    fn rewind(&self, to: &FirstOffsets) -> Result<(), ClientError> {
         if to.0.is_empty() {
             return Ok(());
         }
