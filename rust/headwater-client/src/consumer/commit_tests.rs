@@ -48,3 +48,27 @@ fn a_commit_that_waits_for_an_earlier_one_keeps_its_timeout() {
         assert_eq!(broker.script().committed_offsets, [10]);
     });
 }
+
+#[test]
+fn a_suspended_caller_does_not_block_later_commits() {
+    sim::run(3, |env| async move {
+        let (consumer, broker) = start(env, 1);
+        let mut suspended = std::pin::pin!(commit(&consumer, 10));
+        tokio::time::timeout(Duration::from_millis(15), &mut suspended).await.unwrap_err();
+        commit(&consumer, 20).await.unwrap();
+        assert_eq!(broker.script().committed_offsets, [10, 20]);
+    });
+}
+
+#[test]
+fn periodic_commits_do_not_queue_up() {
+    sim::run(4, |env| async move {
+        let (consumer, broker) = start(env, 1);
+        let partition = TopicPartition::new("t", 0);
+        consumer.assign(std::slice::from_ref(&partition)).unwrap();
+        consumer.seek(&partition, 5).unwrap();
+        let periodic = || consumer.shared().commit_unless_busy();
+        tokio::try_join!(periodic(), periodic(), periodic()).unwrap();
+        assert_eq!(broker.script().committed_offsets, [5]);
+    });
+}

@@ -104,7 +104,7 @@ impl Consumer {
         Ok(Self { inner: Arc::new(Inner { shared, _ends_tasks: closing.drop_guard() }), limit: None })
     }
 
-    fn shared(&self) -> &Shared {
+    fn shared(&self) -> &Arc<Shared> {
         &self.inner.shared
     }
 
@@ -217,7 +217,7 @@ impl Consumer {
     pub async fn unsubscribe(&self) -> Result<(), ClientError> {
         let shared = self.shared();
         let committed = match shared.config.auto_commit() {
-            true => shared.commit_positions(true, self.limit()).await.map(drop),
+            true => shared.commit_positions(true, self.limit()).await,
             false => Ok(()),
         };
         self.replace(Subscription::None, &BTreeSet::new(), BTreeSet::new());

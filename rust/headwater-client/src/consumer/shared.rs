@@ -20,7 +20,7 @@ pub(super) struct Shared {
     pub(super) config: ConsumerConfig,
     pub(super) state: Mutex<State>,
     pub(super) membership: Mutex<Option<Committer>>,
-    /// Held during a commit and its retries, so that an earlier commit cannot overwrite a later one. The lock is fair.
+    /// Held during a commit and its retries, so that a retry cannot overwrite a commit that started later.
     pub(super) committing: tokio::sync::Mutex<()>,
     /// Notifies waiting calls to check their conditions again.
     pub(super) changed: Notify,
@@ -109,43 +109,75 @@ impl Shared {
         state.restart_recreated(&self.client.metadata(), self.config.offset_reset());
     }
 
-    /// Commits the positions of the assigned partitions and returns them. Without `all`, only records of earlier polls
-    /// count.
+    /// Commits the positions of the assigned partitions. Without `all`, only records of earlier polls count.
     pub(super) async fn commit_positions(
-        &self,
+        self: &Arc<Self>,
         all: bool,
         limit: Duration,
-    ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
-        let offsets = self.state().reached(|partition| match all {
-            true => partition.reached(),
-            false => partition.committable,
-        });
+    ) -> Result<(), ClientError> {
+        let CommitView { committer, positions } = self.committable(all);
+        self.commit(&committer, &positions, limit).await
+    }
+
+    /// Commits the records of earlier polls, unless another commit is running. Periodic commits must not queue up: they
+    /// would delay the commit of a rebalance, and carry outdated offsets.
+    pub(super) async fn commit_unless_busy(&self) -> Result<(), ClientError> {
+        let Ok(_in_order) = self.committing.try_lock() else { return Ok(()) };
+        let CommitView { committer, positions } = self.committable(false);
+        offsets::commit(&self.client, self.group()?, &committer, &positions, self.api_timeout()).await
+    }
+
+    fn committable(&self, all: bool) -> CommitView {
+        let mut state = self.state();
+        if all {
+            state.mark_processed();
+        }
         let committer = self.membership().unwrap_or_else(Committer::standalone);
-        self.commit(&committer, &offsets, limit).await?;
-        Ok(offsets)
+        CommitView { committer, positions: state.reached(|partition| partition.committable) }
     }
 
     /// Commits after all earlier commits have ended. `limit` includes the wait for them.
+    ///
+    /// A separate task holds the lock, because the caller may stop polling this future: Python runs signal handlers
+    /// while it waits, and they may commit or close the consumer.
     pub(super) async fn commit(
-        &self,
+        self: &Arc<Self>,
         committer: &Committer,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
         limit: Duration,
     ) -> Result<(), ClientError> {
-        let group = self.group()?;
+        let group = self.group()?.to_owned();
         if offsets.is_empty() {
             return Ok(());
         }
-        let (_in_order, limit) = match self.committing.try_lock() {
-            Ok(guard) => (guard, limit),
-            Err(_) => {
-                let started = self.client.runtime().now();
-                let doing = format!("waiting for an earlier commit of group {group}");
-                let guard = tokio::time::timeout(limit, self.committing.lock()).await;
-                let guard = guard.map_err(|_| ClientError::TimedOut { doing, after: limit })?;
-                (guard, limit.saturating_sub(self.client.runtime().now() - started))
+        let (shared, committer, offsets) = (Arc::clone(self), committer.clone(), offsets.clone());
+        let (mut done, outcome) = oneshot::channel();
+        self.client.runtime().spawn("client-commit", async move {
+            let commit = async {
+                let (_in_order, left) = shared.wait_for_earlier_commits(limit).await?;
+                offsets::commit(&shared.client, &group, &committer, &offsets, left).await
+            };
+            tokio::select! {
+                biased;
+                () = done.closed() => {}
+                result = commit => drop(done.send(result)),
             }
-        };
-        offsets::commit(&self.client, group, committer, offsets, limit).await
+        });
+        outcome.await.unwrap_or(Err(ClientError::Closed))
+    }
+
+    /// Returns the lock for commits, and the part of `limit` that is left.
+    async fn wait_for_earlier_commits(
+        &self,
+        limit: Duration,
+    ) -> Result<(tokio::sync::MutexGuard<'_, ()>, Duration), ClientError> {
+        if let Ok(guard) = self.committing.try_lock() {
+            return Ok((guard, limit));
+        }
+        let started = self.client.runtime().now();
+        let timed_out =
+            |_| ClientError::TimedOut { doing: "waiting for an earlier commit".into(), after: limit };
+        let guard = tokio::time::timeout(limit, self.committing.lock()).await.map_err(timed_out)?;
+        Ok((guard, limit.saturating_sub(self.client.runtime().now() - started)))
     }
 }

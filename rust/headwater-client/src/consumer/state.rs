@@ -271,7 +271,9 @@ impl State {
     pub(super) fn subscribe(&mut self, subscription: Subscription) {
         if !(self.subscription.is_membership() && subscription.is_membership()) {
             self.former = None;
-            // A rebalance in progress no longer applies to the partitions that stay assigned.
+            // A rebalance in progress no longer applies, also to partitions that stay assigned.
+            self.events.clear();
+            self.acknowledge.clear();
             self.partitions.values_mut().for_each(|partition| partition.revoking = false);
         }
         self.subscription = subscription;
@@ -480,6 +482,11 @@ impl State {
     pub(super) fn begin_poll(&mut self, now: Instant) {
         self.last_poll = Some(now);
         self.acknowledge();
+        self.mark_processed();
+    }
+
+    /// Makes all records that polls have returned committable.
+    pub(super) fn mark_processed(&mut self) {
         for partition in self.partitions.values_mut() {
             partition.committable = partition.reached();
         }

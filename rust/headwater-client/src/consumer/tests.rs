@@ -376,3 +376,20 @@ fn a_seek_does_not_commit_the_records_before_it() {
         assert_eq!((partition.offset(), partition.committable), (Some(target), Some(committable)));
     }
 }
+
+#[test]
+fn a_rebalance_does_not_apply_after_a_manual_assignment() {
+    let owned = BTreeSet::from([TopicPartition::new("t", 0)]);
+    let mut state = State::default();
+    state.subscribe(Subscription::Topics(BTreeSet::from(["t".into()])));
+    state.take_over(&owned);
+    drop(state.revoke(&owned));
+    state.subscribe(Subscription::Partitions);
+    drop(state.revoke(&owned));
+    state.remove(&owned);
+    state.take_over(&BTreeSet::new());
+    assert_eq!(state.assigned(), owned);
+    assert!(state.partitions.values().all(|partition| partition.is_wanted()));
+    let limits = PollLimits { records: 1, bytes: usize::MAX };
+    assert!(state.take(limits, None, Checksums::Verified).unwrap().is_none(), "no events are left");
+}

@@ -263,7 +263,7 @@ impl Member {
             tokio::select! {
                 biased;
                 () = closing.cancelled() => {}
-                outcome = shared.commit_positions(false, shared.api_timeout()) => if let Err(error) = outcome {
+                outcome = shared.commit_unless_busy() => if let Err(error) = outcome {
                     tracing::warn!(group, %error, "automatic commit failed");
                 }
             }

@@ -214,8 +214,13 @@ impl Member {
     }
 
     pub(super) fn keep_topics(&self, topics: BTreeSet<Arc<str>>) {
-        let all = matches!(self.shared.state().subscription, Subscription::Pattern(_));
-        let scope = if all { Scope::All } else { Scope::Topics(topics) };
+        // The state stays locked, so that this cannot replace the scope of a later `assign`.
+        let state = self.shared.state();
+        let scope = match state.subscription {
+            Subscription::Pattern(_) => Scope::All,
+            Subscription::Topics(_) => Scope::Topics(topics),
+            Subscription::None | Subscription::Partitions | Subscription::AllOf(_) => return,
+        };
         self.shared.client.keep_scope(scope, self.shared.config.allow_auto_create_topics);
     }
 
