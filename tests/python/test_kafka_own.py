@@ -182,13 +182,16 @@ def test_a_commit_during_deserialization_skips_no_records(target: Target, topic:
         assert (next(consumer).offset, consumer.committed(partition)) == (0, 0)
 
 
-def test_a_commit_follows_earlier_background_commits(target: Target, topic: str) -> None:
+@pytest.mark.parametrize("call", ["commit", "unsubscribe"])
+def test_a_commit_follows_earlier_background_commits(target: Target, topic: str, call: str) -> None:
     partition = TopicPartition(topic, 0)
-    with KafkaConsumer(bootstrap_servers=target, group_id=topic, enable_auto_commit=False) as consumer:
+    with KafkaConsumer(bootstrap_servers=target, group_id=topic, auto_commit_interval_ms=600_000) as consumer:
         consumer.assign([partition])
+        consumer.pause(partition)
+        consumer.seek(partition, 1000)
         for offset in range(100):
             last = consumer.commit_async({partition: headwater.kafka.OffsetAndMetadata(offset)})
-        consumer.commit({partition: headwater.kafka.OffsetAndMetadata(1000)})
+        getattr(consumer, call)()
         last.get(30)
         assert consumer.committed(partition) == 1000
 

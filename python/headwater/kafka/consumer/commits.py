@@ -1,5 +1,6 @@
 """Commits, in the foreground or on a background thread."""
 
+import time
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -25,13 +26,15 @@ class Commits:
         self._newest = Future[None]().success(None)
         self._completed: deque[tuple[Callback, Offsets, Any]] = deque()
 
-    def commit(self, offsets: Offsets, as_member: bool, timeout_ms: float | None) -> None:
-        """Commits after the background commits have ended; `as_member` is false for partitions assigned by hand."""
-        if not self._newest.wait(seconds(self._timeout_ms if timeout_ms is None else timeout_ms)):
+    def wait(self, timeout_ms: float | None = None) -> float:
+        """Waits for the background commits, which would overwrite a later commit; returns the milliseconds left."""
+        timeout_ms, started = self._timeout_ms if timeout_ms is None else timeout_ms, time.monotonic()
+        if not self._newest.wait(seconds(timeout_ms)):
             raise KafkaTimeoutError("earlier commits are still running in the background")
-        self._send(offsets, as_member, timeout_ms)
+        return timeout_ms - int((time.monotonic() - started) * 1000)
 
-    def _send(self, offsets: Offsets, as_member: bool, timeout_ms: float | None = None) -> None:
+    def commit(self, offsets: Offsets, as_member: bool, timeout_ms: float | None = None) -> None:
+        """Commits these offsets and waits for the response; `as_member` is false for partitions assigned by hand."""
         if not offsets:
             return
         if as_member and self._consumer.membership is None:
@@ -52,7 +55,7 @@ class Commits:
             try:
                 if offsets and self._consumer.group_metadata != requested_by:
                     raise CommitFailedError("the group has rebalanced since the commit was requested")
-                self._send(offsets, as_member)
+                self.commit(offsets, as_member)
             except BaseException as error:
                 future.failure(error)
             else:

@@ -104,6 +104,7 @@ class KafkaConsumer(RecordClient):
 
     def unsubscribe(self) -> None:
         """Commits if auto-commit is on, leaves the group and removes all partitions."""
+        self._commits.wait()
         self._consumer.unsubscribe()
         self._topics, self._pattern, self._listener = None, None, ListenerCalls()
 
@@ -153,9 +154,10 @@ class KafkaConsumer(RecordClient):
     def __next__(self) -> ConsumerRecord:
         if self._closed:
             raise StopIteration("the consumer is closed")
-        limit = self.config["consumer_timeout_ms"]
-        deadline = time.monotonic() + limit / 1000 if limit >= 0 else math.inf
+        deadline = None
         while (record := self._take()) is None:
+            limit = self.config["consumer_timeout_ms"]
+            deadline = deadline or (time.monotonic() + limit / 1000 if limit >= 0 else math.inf)
             if (left := deadline - time.monotonic()) <= 0:
                 raise StopIteration
             self._read_ahead(self.config["max_poll_records"], min(left, _ITERATION_SECONDS))
@@ -237,7 +239,7 @@ class KafkaConsumer(RecordClient):
         Raises `IllegalStateError` without a group, and `CommitFailedError` if the group has rebalanced without this
         member. After a `KafkaTimeoutError`, the commit may or may not have taken effect.
         """
-        self._commits.commit(self._to_commit(offsets), self._topics is not None, timeout_ms)
+        self._commits.commit(self._to_commit(offsets), self._topics is not None, self._commits.wait(timeout_ms))
 
     def commit_async(self, offsets: Offsets | None = None, callback: Callback | None = None) -> Future[None]:
         """Like `commit`, in the background. `callback(offsets, None or the exception)` runs during a later call."""
