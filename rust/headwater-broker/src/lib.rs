@@ -5,7 +5,7 @@
 //!   node.rs       creates the parts below and connects them
 //!   network/      frames, request order, limits             independent of the APIs
 //!   handlers/     one file per API, and the table of them   independent of sockets
-//!   server.rs     what connections share; the table lends parts of it to each handler
+//!   server.rs     what connections share; the table passes parts of it to each handler
 //!   call.rs       what a handler knows about its request
 //!   coordinator/  runs the group and transaction coordinators
 //!   reconcile/    creates and deletes replicas, and changes their roles, to match the metadata

@@ -1,4 +1,4 @@
-//! The state that all connections share. Handlers do not see it: `handlers/table.rs` lends them single parts.
+//! The state that all connections share. Handlers do not see it: `handlers/table.rs` passes them single parts.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
