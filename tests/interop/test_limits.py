@@ -35,11 +35,11 @@ def test_the_server_survives_the_file_size_limit(tmp_path: Path) -> None:
     def limit(size: int) -> None:
         resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
 
-    impatient = {"delivery_timeout_ms": 3000, "request_timeout_ms": 1000}
-    with Server(tmp_path / "data") as server, headwater.Producer(server.bootstrap, **impatient) as producer:
+    # Not a short timeout: a record that has timed out may still be written.
+    with Server(tmp_path / "data") as server, headwater.Producer(server.bootstrap, retries=1) as producer:
         assert producer.send("topic", b"1").result(30).offset == 0
         limit(100_000)
-        with pytest.raises(headwater.HeadwaterError):
+        with pytest.raises(headwater.BrokerError):
             producer.send("topic", b"x" * 500_000).result(30)
         limit(resource.RLIM_INFINITY)
         assert producer.send("topic", b"2").result(30).offset == 1

@@ -293,6 +293,8 @@ impl Sender {
     }
 
     fn readiness(&mut self, index: usize, now: Instant, hurry: bool) -> Readiness {
+        // `expire` only runs periodically. A late retry would time out at once, although the broker may store it.
+        self.expire_retries(index, now);
         let partition = &mut self.partitions[index];
         partition.resolve();
         if partition.bump && partition.on_wire == 0 {

@@ -166,6 +166,25 @@ fn records_without_a_response_fail_after_the_delivery_timeout() {
 }
 
 #[test]
+fn a_batch_is_not_retried_after_the_delivery_timeout() {
+    for timeout_ms in (4_100..6_000).step_by(100) {
+        sim::run(3, |env| async move {
+            let timeout = timeout_ms.to_string();
+            let settings =
+                [("delivery.timeout.ms", &*timeout), ("request.timeout.ms", "1000"), ("linger.ms", "0")];
+            let (producer, broker) =
+                start(env, script(&[Fault::Refuse(ErrorCode::NotEnoughReplicas); 20]), &settings);
+            let handles = send(&producer, 1).await;
+            tokio::time::sleep(Duration::from_millis(timeout_ms + 1)).await;
+            broker.script().produce.clear();
+            let error = handles[0].wait().await.unwrap_err();
+            assert!(matches!(error, ClientError::TimedOut { .. }), "{error}");
+            assert_eq!(numbers(&broker), []);
+        });
+    }
+}
+
+#[test]
 fn produce_blocks_on_full_memory_until_records_are_delivered() {
     sim::run(4, |env| async move {
         let mut stuck = script(&[]);

@@ -203,17 +203,21 @@ impl Sender {
         next.add(self.next_expiry);
         let Some(horizon) = now.checked_sub(self.delivery_timeout()) else { return };
         for index in self.active.clone() {
-            let old =
-                self.partitions[index].retry.iter().take_while(|batch| batch.created <= horizon).count();
-            for _ in 0..old {
-                if let Some(batch) = self.partitions[index].retry.pop_front() {
-                    let error = self.timed_out(&batch, None);
-                    self.fail_with_possible_gap(index, batch, error);
-                }
-            }
+            self.expire_retries(index, now);
             for batch in self.partitions[index].queue.take_older(horizon) {
                 self.never_sent(batch, None);
             }
+        }
+    }
+
+    /// Fails the batches of a partition that wait for a retry and have reached `delivery.timeout.ms`.
+    pub(super) fn expire_retries(&mut self, index: usize, now: Instant) {
+        let timeout = self.delivery_timeout();
+        while let Some(batch) =
+            self.partitions[index].retry.pop_front_if(|batch| batch.created + timeout <= now)
+        {
+            let error = self.timed_out(&batch, None);
+            self.fail_with_possible_gap(index, batch, error);
         }
     }
 
