@@ -18,23 +18,26 @@ Callback = Callable[[Offsets, Any], object]
 class Commits:
     """The commits of one consumer. Callbacks of background commits run on the thread that uses the consumer."""
 
-    def __init__(self, consumer: Consumer, timeout_ms: float) -> None:
+    def __init__(self, consumer: Consumer) -> None:
         self._consumer = consumer
-        self._timeout_ms = timeout_ms
         # Starts its thread with the first commit.
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="headwater-commits")
         self._newest = Future[None]().success(None)
         self._completed: deque[tuple[Callback, Offsets, Any]] = deque()
 
-    def wait(self, timeout_ms: float | None = None) -> float:
-        """Waits for the background commits, which would overwrite a later commit; returns the milliseconds left."""
-        timeout_ms, started = self._timeout_ms if timeout_ms is None else timeout_ms, time.monotonic()
+    def wait(self, timeout_ms: float) -> None:
+        """Waits for the background commits, which would overwrite a later commit."""
         if not self._newest.wait(seconds(timeout_ms)):
             raise KafkaTimeoutError("earlier commits are still running in the background")
-        return timeout_ms - int((time.monotonic() - started) * 1000)
 
-    def commit(self, offsets: Offsets, as_member: bool, timeout_ms: float | None = None) -> None:
-        """Commits these offsets and waits for the response; `as_member` is false for partitions assigned by hand."""
+    def commit(self, offsets: Offsets, as_member: bool, timeout_ms: float) -> None:
+        """Commits after the background commits have ended; `as_member` is false for partitions assigned by hand."""
+        started = time.monotonic()
+        self.wait(timeout_ms)
+        waited_ms = int((time.monotonic() - started) * 1000)
+        self._send(offsets, as_member, timeout_ms - waited_ms)
+
+    def _send(self, offsets: Offsets, as_member: bool, timeout_ms: float | None = None) -> None:
         if not offsets:
             return
         if as_member and self._consumer.membership is None:
@@ -55,7 +58,7 @@ class Commits:
             try:
                 if offsets and self._consumer.group_metadata != requested_by:
                     raise CommitFailedError("the group has rebalanced since the commit was requested")
-                self.commit(offsets, as_member)
+                self._send(offsets, as_member)
             except BaseException as error:
                 future.failure(error)
             else:

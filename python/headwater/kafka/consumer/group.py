@@ -46,7 +46,7 @@ class KafkaConsumer(RecordClient):
         settings, self._is_eager = translate(self.config)
         self._consumer = self._create(Consumer, PASSED_ON, **settings)
         self._connect()
-        self._commits = Commits(self._consumer, self.config["request_timeout_ms"])
+        self._commits = Commits(self._consumer)
         self._listener = ListenerCalls()
         self._topics: set[str] | None = None
         self._pattern: re.Pattern[str] | None = None
@@ -104,7 +104,7 @@ class KafkaConsumer(RecordClient):
 
     def unsubscribe(self) -> None:
         """Commits if auto-commit is on, leaves the group and removes all partitions."""
-        self._commits.wait()
+        self._commits.wait(self.config["request_timeout_ms"])
         self._consumer.unsubscribe()
         self._topics, self._pattern, self._listener = None, None, ListenerCalls()
 
@@ -239,7 +239,8 @@ class KafkaConsumer(RecordClient):
         Raises `IllegalStateError` without a group, and `CommitFailedError` if the group has rebalanced without this
         member. After a `KafkaTimeoutError`, the commit may or may not have taken effect.
         """
-        self._commits.commit(self._to_commit(offsets), self._topics is not None, self._commits.wait(timeout_ms))
+        limit = self.config["request_timeout_ms"] if timeout_ms is None else timeout_ms
+        self._commits.commit(self._to_commit(offsets), self._topics is not None, limit)
 
     def commit_async(self, offsets: Offsets | None = None, callback: Callback | None = None) -> Future[None]:
         """Like `commit`, in the background. `callback(offsets, None or the exception)` runs during a later call."""
