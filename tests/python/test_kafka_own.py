@@ -347,7 +347,7 @@ def test_kafka_python_import_paths(path: str) -> None:
 
 def test_admin_methods_have_the_documentation_of_their_handlers() -> None:
     text = pydoc.plain(pydoc.render_doc(KafkaAdminClient.delete_groups))
-    assert "delete_groups(self, group_ids" in text
+    assert "delete_groups(self: headwater.kafka.client.Client, group_ids" in text
     assert "Deletes groups without members" in text
 
 

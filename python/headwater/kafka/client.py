@@ -4,7 +4,7 @@ import re
 import selectors
 import socket
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn, TypeAlias, TypeVar
 
 from headwater._headwater import Admin, Broker, __version__
 from headwater.kafka import errors
@@ -12,6 +12,8 @@ from headwater.kafka.serializer import is_function
 from headwater.kafka.structs import as_text, expect_type
 
 T = TypeVar("T")
+Ignored: TypeAlias = object
+"""An argument that kafka-python has and that has no effect here."""
 
 # Settings that Headwater's client has under the same name.
 _PASSED_ON: dict[str, Any] = {

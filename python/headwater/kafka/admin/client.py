@@ -1,14 +1,16 @@
 """`KafkaAdminClient`: the table of admin calls.
 
-Each call consists of two functions. Its handler takes kafka-python's arguments and calls Headwater's admin client. The
-second function converts the result to kafka-python's form, which is the one that the handler's docstring describes.
+Each call is described once, by its handler: a function that takes kafka-python's arguments, calls Headwater's admin
+client, and returns kafka-python's form of the result. Its row in the table makes the handler a method.
 """
 
-from typing import Any
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, NoReturn
 
-from headwater.kafka.admin import configs, groups, results, topics
-from headwater.kafka.admin.calls import call, unavailable
-from headwater.kafka.client import COMMON, Client
+from headwater.kafka.admin import configs, groups, topics
+from headwater.kafka.client import COMMON, Client, Ignored, not_in_headwater
+
+_INSTEAD = {"describe_topic_partitions": "use describe_topics", "list_config_resources": "use list_topics"}
 
 
 class KafkaAdminClient(Client):
@@ -27,40 +29,57 @@ class KafkaAdminClient(Client):
         self._configure(configs)
         self._connect()
 
-    describe_cluster = call(topics.describe_cluster, results.as_dict)
-    list_topics = call(topics.list_topics, results.unchanged)
-    create_topics = call(topics.create_topics, results.created_topics)
-    wait_for_topics = call(topics.wait_for_topics, results.unchanged)
-    describe_topics = call(topics.describe_topics, results.described_topics)
-    delete_topics = call(topics.delete_topics, results.changed_topics)
-    create_partitions = call(topics.create_partitions, results.created_partitions)
-    delete_records = call(topics.delete_records, results.unchanged)
-    list_partition_offsets = call(topics.list_partition_offsets, results.unchanged)
+    describe_cluster = topics.describe_cluster
+    list_topics = topics.list_topics
+    create_topics = topics.create_topics
+    wait_for_topics = topics.wait_for_topics
+    describe_topics = topics.describe_topics
+    delete_topics = topics.delete_topics
+    create_partitions = topics.create_partitions
+    delete_records = topics.delete_records
+    list_partition_offsets = topics.list_partition_offsets
 
-    describe_configs = call(configs.describe_configs, results.by_resource)
-    alter_configs = call(configs.alter_configs, results.by_resource)
-    reset_configs = call(configs.reset_configs, results.by_resource)
+    describe_configs = configs.describe_configs
+    alter_configs = configs.alter_configs
+    reset_configs = configs.reset_configs
 
-    list_groups = call(groups.list_groups, lambda found: [results.as_dict(group) for group in found])
-    describe_groups = call(groups.describe_groups, results.described_groups)
-    delete_groups = call(groups.delete_groups, results.error_names)
-    remove_group_members = call(groups.remove_group_members, results.error_classes)
-    list_group_offsets = call(groups.list_group_offsets, results.unchanged)
-    alter_group_offsets = call(groups.alter_group_offsets, results.error_classes)
-    reset_group_offsets = call(groups.reset_group_offsets, results.unchanged)
-    delete_group_offsets = call(groups.delete_group_offsets, results.error_classes)
+    list_groups = groups.list_groups
+    describe_groups = groups.describe_groups
+    delete_groups = groups.delete_groups
+    remove_group_members = groups.remove_group_members
+    list_group_offsets = groups.list_group_offsets
+    alter_group_offsets = groups.alter_group_offsets
+    reset_group_offsets = groups.reset_group_offsets
+    delete_group_offsets = groups.delete_group_offsets
 
     # The names of kafka-python 2.
-    list_consumer_groups = call(
-        groups.list_groups, lambda found: [one[:2] for one in found], "Returns pairs of group and protocol type."
-    )
-    describe_consumer_groups = call(
-        groups.describe_groups, lambda found: [*results.described_groups(found).values()], "Returns a list of groups."
-    )
-    delete_consumer_groups = call(
-        groups.delete_groups, lambda done: [*results.error_names(done).items()], "Returns pairs of group and outcome."
-    )
-    list_consumer_group_offsets = call(groups.list_consumer_group_offsets, results.unchanged)
+    list_consumer_group_offsets = groups.list_consumer_group_offsets
+
+    def list_consumer_groups(
+        self, broker_ids: Sequence[int] | None = None, states_filter: Any = None, types_filter: Any = None
+    ) -> list[tuple[str, str]]:
+        """Returns pairs of group and protocol type."""
+        found = groups.list_groups(self, broker_ids, states_filter, types_filter)
+        return [(group["group_id"], group["protocol_type"]) for group in found]
+
+    def describe_consumer_groups(
+        self,
+        group_ids: Iterable[str],
+        group_coordinator_id: Ignored = None,
+        include_authorized_operations: Ignored = False,
+    ) -> list[dict[str, Any]]:
+        """Returns a list of groups."""
+        return list(groups.describe_groups(self, group_ids).values())
+
+    def delete_consumer_groups(
+        self, group_ids: Iterable[str], group_coordinator_id: Ignored = None
+    ) -> list[tuple[str, str]]:
+        """Returns pairs of group and outcome."""
+        return list(groups.delete_groups(self, group_ids).items())
+
+
+def _unavailable(name: str) -> Callable[..., NoReturn]:
+    return lambda *args, **kwargs: not_in_headwater(name, _INSTEAD.get(name, ""))
 
 
 # These calls raise `NotInHeadwaterError`. They are added at run time, so that type checkers reject them.
@@ -71,4 +90,4 @@ for _name in (
     "alter_replica_log_dirs", "describe_log_dirs", "describe_metadata_quorum", "describe_features", "update_features",
     "get_broker_version_data", "api_versions", "describe_topic_partitions", "list_config_resources",
 ):  # fmt: skip
-    setattr(KafkaAdminClient, _name, unavailable(_name))
+    setattr(KafkaAdminClient, _name, _unavailable(_name))

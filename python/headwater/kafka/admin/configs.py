@@ -3,20 +3,19 @@
 Not supported: settings of loggers and of client metrics, and changes that reset all settings they do not name.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import IntEnum
 from functools import partial
 from typing import Any, TypeAlias
 
 from headwater._headwater import Admin
 from headwater._types import ConfigValue
-from headwater.kafka.admin.calls import Ignored, call_each
-from headwater.kafka.admin.results import as_dict
-from headwater.kafka.client import not_in_headwater
+from headwater.kafka.admin.results import as_dict, call_each
+from headwater.kafka.client import Client, Ignored, not_in_headwater
 from headwater.kafka.structs import expect_type, parse_enum
 
 Resources: TypeAlias = Sequence["ConfigResource"]
-Results: TypeAlias = list[tuple["ConfigResource", Any]]
+Results: TypeAlias = dict[str, dict[str, Any]]
 Changes: TypeAlias = dict[str, dict[str, Any]]
 """Keyword arguments of `alter_config`: `changes` (None resets a setting), `append` and `subtract`, each by setting."""
 
@@ -64,7 +63,7 @@ class ConfigResource:
 
 
 def describe_configs(
-    admin: Admin, config_resources: Resources, include_synonyms: bool = False, config_filter: int | str = "modified"
+    self: Client, config_resources: Resources, include_synonyms: bool = False, config_filter: int | str = "modified"
 ) -> Results:
     """Returns settings by resource type, resource name and setting name; by default those that were changed.
 
@@ -76,15 +75,15 @@ def describe_configs(
     def describe(resource: ConfigResource) -> dict[str, dict[str, Any]]:
         return {
             name: as_dict(value._replace(documentation=None, synonyms=value.synonyms if include_synonyms else []))
-            for name, value in _settings(admin, resource, wanted).items()
+            for name, value in _settings(self._admin, resource, wanted).items()
             if resource.configs is None or name in resource.configs
         }
 
-    return [(resource, describe(resource)) for resource in config_resources]
+    return _by_resource((resource, describe(resource)) for resource in config_resources)
 
 
 def alter_configs(
-    admin: Admin,
+    self: Client,
     config_resources: Resources,
     validate_only: bool = False,
     raise_on_unknown: bool = True,
@@ -97,22 +96,22 @@ def alter_configs(
     `raise_on_unknown` for a setting that does not exist or cannot be changed.
     """
     changes = {resource: _parse_changes(resource, incremental is False) for resource in config_resources}
-    return _alter(admin, changes, validate_only, raise_on_unknown)
+    return _alter(self._admin, changes, validate_only, raise_on_unknown)
 
 
 def reset_configs(
-    admin: Admin,
+    self: Client,
     config_resources: Resources,
     validate_only: bool = False,
     raise_on_unknown: bool = True,
     incremental: Ignored = None,
 ) -> Results:
     """Resets the named settings to their defaults; without names, all that were changed."""
-    changes = {
-        resource: {"changes": dict.fromkeys(resource.configs or _settings(admin, resource, ConfigFilterType.MODIFIED))}
-        for resource in config_resources
-    }
-    return _alter(admin, changes, validate_only, raise_on_unknown)
+    changes: dict[ConfigResource, Changes] = {}
+    for resource in config_resources:
+        names = resource.configs or _settings(self._admin, resource, ConfigFilterType.MODIFIED)
+        changes[resource] = {"changes": dict.fromkeys(names)}
+    return _alter(self._admin, changes, validate_only, raise_on_unknown)
 
 
 def _alter(admin: Admin, changes: Mapping[ConfigResource, Changes], validate_only: bool, check_names: bool) -> Results:
@@ -121,7 +120,15 @@ def _alter(admin: Admin, changes: Mapping[ConfigResource, Changes], validate_onl
         if unknown := {name for settings in change.values() for name in settings if name not in known}:
             raise ValueError(f"Unrecognized configs: {unknown}")
     altered = call_each(lambda one: _calls(admin, one)[1](**changes[one], validate_only=validate_only), changes)
-    return [(one.item, str(one.error or "OK")) for one in altered]
+    return _by_resource((one.item, str(one.error or "OK")) for one in altered)
+
+
+def _by_resource(results: Iterable[tuple[ConfigResource, Any]]) -> Results:
+    """Groups results by the type and the name of their resource."""
+    found: Results = {}
+    for resource, result in results:
+        found.setdefault(resource.resource_type.name.lower(), {})[str(resource.name)] = result
+    return found
 
 
 def _settings(admin: Admin, resource: ConfigResource, wanted: ConfigFilterType) -> dict[str, ConfigValue]:

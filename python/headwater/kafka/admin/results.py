@@ -1,11 +1,13 @@
-"""Converts what the handlers of admin calls return to the dicts and tuples that kafka-python returns."""
+"""Converts the results and errors of Headwater's admin client to the forms that kafka-python returns."""
 
-from collections.abc import Iterable
-from typing import Any, NamedTuple
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, NamedTuple, TypeVar
 
 from headwater import _types
+from headwater.errors import HeadwaterError
 from headwater.kafka import errors
-from headwater.kafka.admin.calls import Outcomes, T
+
+T = TypeVar("T")
 
 FIELDS: dict[type, str] = {
     _types.ClusterDescription: "cluster_id controller_id brokers",
@@ -19,20 +21,6 @@ FIELDS: dict[type, str] = {
     _types.MemberDescription: "member_id group_instance_id client_id client_host member_assignment",
 }
 """kafka-python's names for the fields of Headwater's results, in the order of the fields."""
-
-
-class CreatePartitionsTopicResult(NamedTuple):
-    name: str
-    error_code: int
-    error_message: str | None
-
-
-class CreatePartitionsResponse(NamedTuple):
-    results: list[CreatePartitionsTopicResult]
-
-
-def unchanged(result: T) -> T:
-    return result
 
 
 def as_dict(result: tuple[Any, ...]) -> dict[str, Any]:
@@ -54,51 +42,33 @@ def as_dict(result: tuple[Any, ...]) -> dict[str, Any]:
     return fields
 
 
-def changed_topics(outcomes: Outcomes, **defaults: Any) -> dict[str, Any]:
-    """Returns one row per topic, in which the value of its outcome overrides the `defaults`."""
-    rows = [
-        {"name": str(topic), "topic_id": None, "error_code": code, "error_message": message} | defaults | (value or {})
-        for topic, value, _, code, message in outcomes
-    ]
-    return {"topics": rows}
+class Outcome(NamedTuple):
+    """The value or the error of a call for one item, such as a topic or a group."""
+
+    item: Any
+    value: Any
+    error: errors.KafkaError | None = None
+    code: int = 0
+    message: str | None = None
 
 
-def created_topics(outcomes: Outcomes) -> dict[str, Any]:
-    named = [one._replace(item=one.item.name) for one in outcomes]
-    return changed_topics(named, num_partitions=-1, replication_factor=-1)
+def call_each(
+    function: Callable[[T], object], items: Iterable[T], raise_errors: bool = False, codes: Collection[str] = ()
+) -> list[Outcome]:
+    """Calls `function(item)` for all items. With `raise_errors`, raises the first error after trying all of them.
 
-
-def described_topics(outcomes: Outcomes) -> list[dict[str, Any]]:
-    unknown: dict[str, Any] = {"topic_id": None, "is_internal": False, "partitions": []}
-    return [
-        {"error_code": code, "name": name} | (as_dict(found) if found else unknown)
-        for name, found, _, code, _ in outcomes
-    ]
-
-
-def created_partitions(outcomes: Outcomes) -> CreatePartitionsResponse:
-    rows = [CreatePartitionsTopicResult(str(one.item), one.code, one.message) for one in outcomes]
-    return CreatePartitionsResponse(rows)
-
-
-def described_groups(outcomes: Outcomes) -> dict[str, dict[str, Any]]:
-    return {
-        group: as_dict(found or _types.GroupDescription(group, "Dead", "", "", [])) | {"error": error and str(error)}
-        for group, found, error, *_ in outcomes
-    }
-
-
-def error_names(outcomes: Outcomes) -> dict[str, str]:
-    return {one.item: type(one.error).__name__ if one.error else "OK" for one in outcomes}
-
-
-def error_classes(outcomes: Outcomes) -> dict[Any, type[errors.BrokerResponseError]]:
-    return {one.item: errors.for_code(one.code) for one in outcomes}
-
-
-def by_resource(results: Iterable[tuple[Any, Any]]) -> dict[str, dict[str, Any]]:
-    """Groups pairs of `ConfigResource` and result by the type and the name of the resource."""
-    found: dict[str, dict[str, Any]] = {}
-    for resource, result in results:
-        found.setdefault(resource.resource_type.name.lower(), {})[str(resource.name)] = result
-    return found
+    An error without a Kafka error code is raised immediately. If `codes` is given, so is an error with any other code.
+    """
+    outcomes = []
+    for item in items:
+        try:
+            outcomes.append(Outcome(item, function(item)))
+        except errors.KafkaError as error:
+            cause = error.__cause__
+            if not isinstance(cause, HeadwaterError) or cause.code is None or (codes and cause.code not in codes):
+                raise
+            outcomes.append(Outcome(item, None, error, errors.errno_of(cause), str(cause)))
+    for outcome in outcomes:
+        if raise_errors and outcome.error is not None:
+            raise outcome.error
+    return outcomes

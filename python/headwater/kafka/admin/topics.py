@@ -3,15 +3,14 @@
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import UUID
 
 from headwater._headwater import Admin
-from headwater._types import ClusterDescription, ConfigValue
+from headwater._types import ConfigValue
 from headwater.kafka import errors
-from headwater.kafka.admin.calls import Ignored, Outcomes, call_each
-from headwater.kafka.admin.results import FIELDS
-from headwater.kafka.client import not_in_headwater, seconds
+from headwater.kafka.admin.results import FIELDS, Outcome, as_dict, call_each
+from headwater.kafka.client import Client, Ignored, not_in_headwater, seconds
 from headwater.kafka.structs import (
     IsolationLevel,
     OffsetAndTimestamp,
@@ -54,24 +53,34 @@ class NewPartitions:
     new_assignments: Any = None
 
 
-def describe_cluster(admin: Admin) -> ClusterDescription:
+class CreatePartitionsTopicResult(NamedTuple):
+    name: str
+    error_code: int
+    error_message: str | None
+
+
+class CreatePartitionsResponse(NamedTuple):
+    results: list[CreatePartitionsTopicResult]
+
+
+def describe_cluster(self: Client) -> dict[str, Any]:
     """Returns `cluster_id`, `controller_id`, and `brokers` with `broker_id`, `host`, `port` and `rack`."""
-    return admin.describe_cluster()
+    return as_dict(self._admin.describe_cluster())
 
 
-def list_topics(admin: Admin) -> list[str]:
+def list_topics(self: Client) -> list[str]:
     """Returns the names of all topics, including internal ones."""
-    return admin.list_topics(internal=True)
+    return self._admin.list_topics(internal=True)
 
 
 def create_topics(
-    admin: Admin,
+    self: Client,
     new_topics: Any,
     timeout_ms: Ignored = None,
     validate_only: bool = False,
     raise_errors: bool = True,
     wait_for_metadata: bool = False,
-) -> Outcomes:
+) -> dict[str, Any]:
     """Creates topics one after the other; always waits up to 30 s until the brokers know them.
 
     `new_topics` is a list of names or of `NewTopic`, or `{name: {num_partitions, replication_factor, assignments,
@@ -80,7 +89,8 @@ def create_topics(
     """
     if validate_only and wait_for_metadata:
         raise ValueError("validate_only and wait_for_metadata are mutually exclusive")
-    return call_each(lambda topic: _create(admin, topic, validate_only), _parse_topics(new_topics), raise_errors)
+    created = call_each(lambda one: _create(self._admin, one, validate_only), _parse_topics(new_topics), raise_errors)
+    return {"topics": [_topic_row(one.item.name, one, num_partitions=-1, replication_factor=-1) for one in created]}
 
 
 def _create(admin: Admin, topic: NewTopic, validate_only: bool) -> dict[str, Any]:
@@ -111,40 +121,45 @@ def _create(admin: Admin, topic: NewTopic, validate_only: bool) -> dict[str, Any
         time.sleep(_RETRY_SECONDS)
 
 
-def wait_for_topics(admin: Admin, topic_names: Sequence[str], timeout_ms: float = 10000) -> None:
+def wait_for_topics(self: Client, topic_names: Sequence[str], timeout_ms: float = 10000) -> None:
     """Waits until all partitions of these topics have a leader; raises `KafkaTimeoutError` after `timeout_ms`."""
     deadline = time.monotonic() + timeout_ms / 1000
-    while pending := [one.item for one in describe_topics(admin, topic_names) if not _has_leaders(one.value)]:
+    while pending := [topic["name"] for topic in describe_topics(self, topic_names) if not _has_leaders(topic)]:
         if time.monotonic() >= deadline:
             raise errors.KafkaTimeoutError(f"topics without leaders after {timeout_ms} ms: {', '.join(pending)}")
         time.sleep(_RETRY_SECONDS)
 
 
-def describe_topics(admin: Admin, topics: Sequence[str] | None = None) -> Outcomes:
+def describe_topics(self: Client, topics: Sequence[str] | None = None) -> list[dict[str, Any]]:
     """Returns `error_code`, `name`, `topic_id`, `is_internal` and `partitions` of these topics, or of all."""
-    return call_each(admin.describe_topic, map(_topic_name, list_topics(admin) if topics is None else topics))
+    names = map(_topic_name, list_topics(self) if topics is None else topics)
+    unknown: dict[str, Any] = {"topic_id": None, "is_internal": False, "partitions": []}
+    return [
+        {"error_code": one.code, "name": one.item} | (as_dict(one.value) if one.value else unknown)
+        for one in call_each(self._admin.describe_topic, names)
+    ]
 
 
 def delete_topics(
-    admin: Admin, topics: Sequence[str], timeout_ms: Ignored = None, raise_errors: bool = True
-) -> Outcomes:
+    self: Client, topics: Sequence[str], timeout_ms: Ignored = None, raise_errors: bool = True
+) -> dict[str, Any]:
     """Deletes topics and their records, one after the other."""
 
     def delete(topic: str) -> dict[str, str]:
-        topic_id = admin.describe_topic(topic).topic_id
-        admin.delete_topics(topic)
+        topic_id = self._admin.describe_topic(topic).topic_id
+        self._admin.delete_topics(topic)
         return {"topic_id": topic_id}
 
-    return call_each(delete, map(_topic_name, topics), raise_errors)
+    return {"topics": [_topic_row(one.item, one) for one in call_each(delete, map(_topic_name, topics), raise_errors)]}
 
 
 def create_partitions(
-    admin: Admin,
+    self: Client,
     topic_partitions: Mapping[str, Any],
     timeout_ms: Ignored = None,
     validate_only: bool = False,
     raise_errors: bool = True,
-) -> Outcomes:
+) -> CreatePartitionsResponse:
     """Increases the number of partitions of topics.
 
     `topic_partitions` has a count or `NewPartitions` by topic, or `{"count": count, "assignments": [[broker_id]]}` with
@@ -158,25 +173,27 @@ def create_partitions(
         elif isinstance(wanted, Mapping):
             wanted = NewPartitions(wanted["count"], wanted.get("assignments"))
         count, assignment = int(wanted.total_count), wanted.new_assignments
-        admin.create_partitions(str(topic), count, assignment=assignment, validate_only=validate_only)
+        self._admin.create_partitions(str(topic), count, assignment=assignment, validate_only=validate_only)
 
-    return call_each(create, topic_partitions, raise_errors)
+    created = call_each(create, topic_partitions, raise_errors)
+    rows = [CreatePartitionsTopicResult(str(one.item), one.code, one.message) for one in created]
+    return CreatePartitionsResponse(rows)
 
 
 def delete_records(
-    admin: Admin,
+    self: Client,
     records_to_delete: Mapping[TopicPartition, int],
     timeout_ms: Ignored = None,
     partition_leader_id: Ignored = None,
 ) -> dict[TopicPartition, dict[str, int]]:
     """Deletes all records before these offsets (-1: all records); `low_watermark` is the new first offset."""
-    _expect_known(admin, records_to_delete)
-    starts = admin.delete_records(dict(records_to_delete))
+    _expect_known(self._admin, records_to_delete)
+    starts = self._admin.delete_records(dict(records_to_delete))
     return {at: {"partition_index": at.partition, "low_watermark": starts[at], "error_code": 0} for at in starts}
 
 
 def list_partition_offsets(
-    admin: Admin,
+    self: Client,
     topic_partition_specs: Mapping[TopicPartition, int],
     isolation_level: IsolationLevel | str | int = IsolationLevel.READ_UNCOMMITTED,
     timeout_ms: float | None = None,
@@ -184,8 +201,8 @@ def list_partition_offsets(
     """Looks up an `OffsetSpec`, or the first record at or after a time in ms; offset -1 if there is none."""
     isolation: Any = parse_enum(IsolationLevel, isolation_level).name.lower()
     specs = {partition: to_lookup(partition, spec) for partition, spec in topic_partition_specs.items()}
-    _expect_known(admin, specs)
-    found = admin.find_offsets(specs, isolation_level=isolation, timeout=seconds(timeout_ms))
+    _expect_known(self._admin, specs)
+    found = self._admin.find_offsets(specs, isolation_level=isolation, timeout=seconds(timeout_ms))
     return {partition: OffsetAndTimestamp(*(at or (-1, -1, None))) for partition, at in found.items()}
 
 
@@ -203,8 +220,14 @@ def _topic_name(topic: object) -> str:
     return str(topic)
 
 
-def _has_leaders(topic: Any) -> bool:
-    return bool(topic and topic.partitions) and all(partition.leader is not None for partition in topic.partitions)
+def _topic_row(name: object, outcome: Outcome, **defaults: Any) -> dict[str, Any]:
+    """Returns the result for a created or deleted topic; the value of its outcome overrides the `defaults`."""
+    row = {"name": str(name), "topic_id": None, "error_code": outcome.code, "error_message": outcome.message}
+    return {**row, **defaults, **(outcome.value or {})}
+
+
+def _has_leaders(topic: dict[str, Any]) -> bool:
+    return bool(topic["partitions"]) and all(partition["leader_id"] != -1 for partition in topic["partitions"])
 
 
 def _parse_topics(given: Any) -> list[NewTopic]:
