@@ -9,7 +9,7 @@ use headwater_record::{
 
 use super::PollLimits;
 use super::fetched::{Decoded, FetchedPartition, count_between};
-use super::state::OffsetAndEpoch;
+use super::partition::OffsetAndEpoch;
 use crate::error::ClientError;
 
 /// The data of one fetch response that is not consumed yet.

@@ -23,8 +23,9 @@ use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
 use super::Shared;
+use super::partition::{PartitionState, Position};
 use super::session::Session;
-use super::state::{PartitionState, Position, State, Subscription};
+use super::state::{State, Subscription};
 use crate::client::Destination;
 use crate::error::ClientError;
 use crate::metadata::ClusterMetadata;
@@ -280,6 +281,12 @@ impl Fetcher {
                 stale = true;
                 continue;
             };
+            let limit = shared.client.config().request_timeout();
+            if let Some(until) = partition.wait_for_newer_leader(leader_epoch, now, limit) {
+                stale = true;
+                later(until);
+                continue;
+            }
             let full = partition.queued_bytes > 0
                 && (partition.queued_bytes >= share || queued >= config.headwater_queued_bytes_max);
             if full {
@@ -296,7 +303,7 @@ impl Fetcher {
             by_node.entry(node).or_default().insert(name.clone(), (wanted, partition.version));
         }
         if stale {
-            // Without a leader there is no broker to ask. The refreshed metadata wakes this task.
+            // Without a current leader there is no broker to ask. The refreshed metadata wakes this task.
             self.shared.client.request_refresh();
         }
         let room = config.headwater_queued_bytes_max.saturating_sub(queued).max(1);

@@ -13,6 +13,7 @@ mod buffer;
 mod fetched;
 mod fetcher;
 mod group;
+mod partition;
 mod polled;
 mod queries;
 mod read_ahead;
@@ -33,10 +34,11 @@ pub(crate) use group::assignment_of;
 pub(crate) use group::read_group_bytes;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
+use partition::Position;
 pub use polled::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
 pub use read_ahead::{DecodeStop, FirstOffsets, ReadAhead, RecordFormat};
 use shared::Shared;
-use state::{CommitView, Pattern, Position, Subscription};
+use state::{CommitView, Pattern, Subscription};
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -396,7 +398,7 @@ impl Consumer {
     fn on(
         &self,
         partition: &TopicPartition,
-        act: impl FnOnce(&mut state::PartitionState),
+        act: impl FnOnce(&mut partition::PartitionState),
     ) -> Result<(), ClientError> {
         self.open()?;
         let mut state = self.shared().state();

@@ -1,22 +1,18 @@
 //! State shared by the polling thread, the fetch task and the group task of one consumer.
 //!
-//! ```text
-//!  position ≤ fetch_offset: what a poll returns next, and what the next fetch requests
-//!  committable: the position when the last poll began; all records before it count as processed
-//! ```
-//!
 //! One lock protects it. It is held briefly and never across an `await`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use headwater_record::{TopicPartition, Uuid};
+use headwater_record::TopicPartition;
 use regex::Regex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::buffer::{Checksums, FetchBuffer, PollBudget};
+use super::buffer::{Checksums, PollBudget};
 use super::fetched::FetchedPartition;
+use super::partition::{OffsetAndEpoch, PartitionState, Position};
 use super::{PollLimits, Polled, RebalanceEvent, RebalanceKind};
 use crate::config::AutoOffsetReset;
 use crate::error::ClientError;
@@ -59,153 +55,6 @@ impl Subscription {
             Self::Pattern(pattern) => pattern.matching.clone(),
             Self::None | Self::Partitions => BTreeSet::new(),
         }
-    }
-}
-
-/// A position as it is committed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct OffsetAndEpoch {
-    /// The offset of the next record.
-    pub(super) offset: i64,
-    /// Leader epoch of the last batch before it; `None` if no batch was read before it.
-    pub(super) leader_epoch: Option<i32>,
-}
-
-impl From<OffsetAndEpoch> for OffsetAndMetadata {
-    fn from(reached: OffsetAndEpoch) -> Self {
-        Self { leader_epoch: reached.leader_epoch, ..Self::from(reached.offset) }
-    }
-}
-
-/// Where a partition is read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Position {
-    /// Not known yet: use the committed offset, or else the reset policy.
-    Unknown,
-    /// To be looked up at the leader: [`offsets::EARLIEST`], [`offsets::LATEST`], or a timestamp.
-    Reset(i64),
-    /// The offset of the next record that a poll returns.
-    At(i64),
-}
-
-pub(super) struct PartitionState {
-    pub(super) position: Position,
-    /// Leader epoch of the last batch before the position. Never a guess: a wrong epoch makes a broker report
-    /// truncation.
-    leader_epoch: Option<i32>,
-    pub(super) committable: Option<OffsetAndEpoch>,
-    pub(super) fetch_offset: i64,
-    /// Leader epoch of the last batch before `fetch_offset`. With it, the broker detects that the log was truncated.
-    pub(super) fetch_epoch: Option<i32>,
-    /// Batches that begin at or after this offset are not fetched.
-    pub(super) fetch_end: Option<i64>,
-    pub(super) paused: bool,
-    /// Being revoked: polls return no more records, because the next owner would return them again.
-    pub(super) revoking: bool,
-    pub(super) answers: VecDeque<FetchBuffer>,
-    pub(super) queued_bytes: usize,
-    /// A lookup of the position is in progress.
-    pub(super) resolving: bool,
-    /// Id of the topic, known since the first metadata response after the assignment.
-    topic_id: Option<Uuid>,
-    /// Changes with every seek and assignment; responses to requests of an older version are dropped.
-    pub(super) version: u64,
-    pub(super) high_watermark: Option<i64>,
-    pub(super) end: Option<i64>,
-    /// After a failure, no request is sent before this time.
-    pub(super) not_before: Option<Instant>,
-    pub(super) preferred: Option<(i32, Instant)>,
-}
-
-impl PartitionState {
-    fn new(position: Position, version: u64) -> Self {
-        let fetch_offset = if let Position::At(offset) = position { offset } else { -1 };
-        Self {
-            position,
-            leader_epoch: None,
-            committable: None,
-            fetch_offset,
-            fetch_epoch: None,
-            fetch_end: None,
-            paused: false,
-            revoking: false,
-            answers: VecDeque::new(),
-            queued_bytes: 0,
-            resolving: false,
-            topic_id: None,
-            version,
-            high_watermark: None,
-            end: None,
-            not_before: None,
-            preferred: None,
-        }
-    }
-
-    /// Moves to another position, and drops data that was fetched for the old one.
-    pub(super) fn go_to(&mut self, position: Position) {
-        self.position = position;
-        self.leader_epoch = None;
-        self.committable = None;
-        if let Position::At(offset) = position {
-            self.fetch_offset = offset;
-        }
-        self.fetch_epoch = None;
-        self.fetch_end = None;
-        self.answers.clear();
-        self.queued_bytes = 0;
-        self.resolving = false;
-        self.not_before = None;
-        self.version += 1;
-    }
-
-    /// Applies the result of a position lookup.
-    pub(super) fn found(&mut self, found: OffsetAndEpoch) {
-        self.go_to(Position::At(found.offset));
-        self.leader_epoch = found.leader_epoch;
-        self.fetch_epoch = found.leader_epoch;
-        self.committable = Some(found);
-    }
-
-    /// Drops the fetched data, because the log diverges after `end`. Caps the offset and epoch of each position at
-    /// `end`; with a later epoch, the broker would report the divergence again.
-    pub(super) fn truncate(&mut self, end: OffsetAndEpoch) {
-        let back = |reached: OffsetAndEpoch| OffsetAndEpoch {
-            offset: reached.offset.min(end.offset),
-            leader_epoch: reached.leader_epoch.min(end.leader_epoch),
-        };
-        let committable = self.committable.map(back);
-        if let Some(position) = self.reached().map(back) {
-            self.found(position);
-            self.committable = committable;
-        }
-    }
-
-    /// Returns whether polls may return records.
-    pub(super) fn is_wanted(&self) -> bool {
-        !self.paused && !self.revoking
-    }
-
-    /// Returns whether to fetch more, judging by the partition alone.
-    pub(super) fn is_fetchable(&self) -> bool {
-        self.is_wanted()
-            && self.offset().is_some()
-            && self.fetch_end.is_none_or(|end| self.fetch_offset < end)
-    }
-
-    pub(super) fn offset(&self) -> Option<i64> {
-        if let Position::At(offset) = self.position { Some(offset) } else { None }
-    }
-
-    /// Returns the position and the leader epoch of the batch before it.
-    pub(super) fn reached(&self) -> Option<OffsetAndEpoch> {
-        self.offset().map(|offset| OffsetAndEpoch { offset, leader_epoch: self.leader_epoch })
-    }
-
-    pub(super) fn push(&mut self, answer: FetchBuffer, end: OffsetAndEpoch) {
-        self.queued_bytes += answer.size();
-        self.fetch_offset = end.offset;
-        self.fetch_epoch = end.leader_epoch;
-        self.answers.push_back(answer);
     }
 }
 
@@ -446,15 +295,8 @@ impl State {
             return true;
         }
         let Some(partition) = self.partitions.get_mut(name) else { return false };
-        let committable = partition.committable;
-        partition.go_to(position);
+        partition.seek(position);
         partition.fetch_end = fetch_end;
-        if let Position::At(offset) = position {
-            // After a forward seek, the application may still be processing earlier records. They only become
-            // committable with the next poll.
-            let before = committable.filter(|committable| committable.offset < offset);
-            partition.committable = before.or(Some(OffsetAndEpoch { offset, leader_epoch: None }));
-        }
         self.errors.retain(|error| match error {
             ClientError::NoOffset { topic, partition }
             | ClientError::OffsetOutOfRange { topic, partition, .. } => {
@@ -514,7 +356,7 @@ impl State {
         self.remember_membership(member);
         let owned = self.assigned();
         if self.subscription.is_membership() && !owned.is_empty() {
-            self.remove(&owned);
+            self.partitions.clear();
             drop(self.push_event(RebalanceKind::Lost, &owned));
         }
     }
@@ -605,40 +447,6 @@ impl State {
             // A partition with more data keeps its turn, so that its response is consumed before the next one.
             self.turn = if partition.answers.is_empty() { index + 1 } else { index };
             if left.records == 0 || left.bytes == 0 {
-                break;
-            }
-        }
-        Ok(taken)
-    }
-}
-
-impl PartitionState {
-    fn take(
-        &mut self,
-        name: &TopicPartition,
-        left: &mut PollBudget,
-        checksums: Checksums,
-    ) -> Result<Vec<FetchedPartition>, ClientError> {
-        let mut taken: Vec<FetchedPartition> = Vec::new();
-        while let (Some(answer), Position::At(offset)) = (self.answers.front_mut(), self.position) {
-            let cut = match answer.cut(name, offset, *left, checksums) {
-                Ok(cut) => cut,
-                Err(error) if taken.is_empty() => return Err(error),
-                Err(_) => break,
-            };
-            self.position = Position::At(cut.next_offset);
-            if cut.next_offset > offset {
-                self.leader_epoch = cut.leader_epoch;
-            }
-            if cut.finished {
-                self.queued_bytes -= answer.size();
-                self.answers.pop_front();
-            }
-            left.records = left.records.saturating_sub(cut.records);
-            let bytes = cut.fetched.as_ref().map_or(0, |fetched| fetched.bytes.len());
-            left.bytes = left.bytes.saturating_sub(bytes);
-            taken.extend(cut.fetched);
-            if !cut.finished || left.records == 0 || left.bytes == 0 {
                 break;
             }
         }

@@ -2,16 +2,20 @@
 //! batches, partitions that are being revoked.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_env::{Env, sim};
 use headwater_record::control::ControlType;
 use headwater_record::{AbortedTransaction, BatchBuilder, Compression, TopicPartition};
 
 use super::buffer::{Checksums, FetchBuffer, LogOffsets, PollBudget};
 use super::fetched::FetchedPartition;
-use super::state::{OffsetAndEpoch, Position, State, Subscription};
+use super::partition::{OffsetAndEpoch, PartitionState, Position};
+use super::state::{State, Subscription};
 use super::{PollLimits, RebalanceKind};
 use crate::error::ClientError;
+use crate::offsets;
 
 /// A batch of records whose values are their offsets.
 fn batch(codec: Compression, base: i64, count: i64, producer: Option<i64>) -> Vec<u8> {
@@ -375,6 +379,38 @@ fn a_seek_does_not_commit_the_records_before_it() {
         let partition = &state.partitions[&name];
         assert_eq!((partition.offset(), partition.committable), (Some(target), Some(committable)));
     }
+}
+
+#[test]
+fn a_seek_to_the_end_or_beginning_does_not_commit_the_records_before_it() {
+    let name = TopicPartition::new("t", 0);
+    for (spec, found, committable) in
+        [(offsets::LATEST, 7, at(2, Some(0))), (offsets::EARLIEST, 1, at(1, None))]
+    {
+        let mut state = State::default();
+        state.assign(&BTreeSet::from([name.clone()]), Position::Unknown);
+        state.partitions.get_mut(&name).unwrap().found(at(2, Some(0)));
+        assert!(state.seek(&name, Position::Reset(spec), None));
+        state.partitions.get_mut(&name).unwrap().found(at(found, None));
+        assert_eq!(state.partitions[&name].committable, Some(committable));
+        state.mark_processed();
+        assert_eq!(state.partitions[&name].committable, Some(at(found, None)));
+    }
+}
+
+#[test]
+fn the_wait_for_a_leader_with_the_epoch_of_the_position_is_limited() {
+    sim::run(1, |env| async move {
+        let (now, limit) = (env.now(), Duration::from_secs(30));
+        let mut partition = PartitionState::new(Position::Unknown, 0);
+        partition.found(at(4, Some(5)));
+        for current_or_unknown in [5, 6, -1] {
+            assert_eq!(partition.wait_for_newer_leader(current_or_unknown, now, limit), None);
+        }
+        assert_eq!(partition.wait_for_newer_leader(4, now, limit), Some(now + limit));
+        assert_eq!(partition.wait_for_newer_leader(4, now + limit / 2, limit), Some(now + limit));
+        assert_eq!(partition.wait_for_newer_leader(4, now + limit, limit), None);
+    });
 }
 
 #[test]

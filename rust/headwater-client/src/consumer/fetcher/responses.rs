@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use super::{Event, FetchParameters, Fetcher, Versions};
 use crate::config::{AutoOffsetReset, IsolationLevel};
 use crate::consumer::buffer::{FetchBuffer, LogOffsets, end_of};
-use crate::consumer::state::{OffsetAndEpoch, PartitionState, Position, State};
+use crate::consumer::partition::{OffsetAndEpoch, PartitionState, Position};
+use crate::consumer::state::State;
 use crate::error::ClientError;
 use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp, Outcomes};
 
