@@ -73,6 +73,11 @@ impl ConnectionContext {
         self.peer_node.get_or_init(|| (node_id, incarnation));
     }
 
+    /// Returns whether a request has shown that the client is a node of the cluster.
+    pub(crate) fn is_from_node(&self) -> bool {
+        self.peer_node.get().is_some()
+    }
+
     /// Returns whether this is a TCP connection from this machine: both ends then have the same address.
     pub(crate) fn is_from_this_machine(&self) -> bool {
         matches!(self.peer, PeerAddress::Tcp(peer) if self.local == Some(peer.ip()))

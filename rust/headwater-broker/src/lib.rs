@@ -56,6 +56,7 @@ mod request_memory;
 mod server;
 mod start_error;
 mod tasks;
+mod tcp_clients;
 
 pub use broker::{Broker, BrokerHandle};
 pub use config::{BrokerConfig, ConfigError, Listener};

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use arc_swap::ArcSwap;
 use headwater_controller::{Controller, ControllerOptions, METADATA_DIRECTORY, OpenError};
 use headwater_env::Env;
 use headwater_log::LogDir;
@@ -30,6 +29,7 @@ use crate::reconcile::{ReconcileContext, RoleChanges};
 use crate::replication::{Replication, ReplicationContext};
 use crate::server::Server;
 use crate::tasks::Tasks;
+use crate::tcp_clients::TcpClients;
 
 /// The parts of a running broker.
 pub(crate) struct Node<E: Env> {
@@ -127,7 +127,7 @@ impl<E: Env> Node<E> {
             limits: Limits::new(&self.config),
             compute_pool: ComputePool::new(self.env.clone()),
             local_name,
-            connected: ArcSwap::from_pointee(self.tasks.stop.child_token()),
+            tcp_clients: TcpClients::new(self.tasks.stop.clone()),
             is_ready: AtomicBool::new(false),
         }
     }

@@ -92,6 +92,9 @@ pub(crate) enum HandlerError {
     /// The sender should try another node, or this one later.
     #[error("the broker is starting or stopping")]
     NotRunning,
+    /// The sender should try another node, which has newer metadata.
+    #[error("the broker is cut off from the cluster")]
+    Isolated,
 }
 
 /// The outcome of a handler.

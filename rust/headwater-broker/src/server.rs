@@ -3,9 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use arc_swap::ArcSwap;
 use headwater_env::Env;
-use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
 use crate::compute_pool::ComputePool;
@@ -19,6 +17,7 @@ use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::producer_ids::ProducerIds;
 use crate::tasks::Tasks;
+use crate::tcp_clients::TcpClients;
 
 /// Serves the requests of clients and of other nodes.
 pub(crate) struct Server<E: Env> {
@@ -41,15 +40,7 @@ pub(crate) struct Server<E: Env> {
     pub(crate) compute_pool: ComputePool<E>,
     /// The name of the socket for clients on the same machine, if there is one.
     pub(crate) local_name: Option<Arc<str>>,
-    /// Closes all current TCP connections when it is cancelled.
-    pub(crate) connected: ArcSwap<CancellationToken>,
+    pub(crate) tcp_clients: TcpClients,
     /// Whether client requests are served. Requests of other nodes are served earlier.
     pub(crate) is_ready: AtomicBool,
-}
-
-impl<E: Env> Server<E> {
-    /// Closes all TCP connections. Clients can connect again at once.
-    pub(crate) fn disconnect_clients(&self) {
-        self.connected.swap(Arc::new(self.tasks.stop.child_token())).cancel();
-    }
 }

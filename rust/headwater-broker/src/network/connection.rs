@@ -37,7 +37,7 @@ pub(super) struct Connection<E: Env, T: Transport<E>> {
     context: Arc<ConnectionContext>,
     transport: T,
     limits: Limits,
-    stop: CancellationToken,
+    stop: Stop,
     /// Unanswered requests, in arrival order.
     pending: FuturesOrdered<Either<Ready<Answered<E>>, Waiting<E>>>,
     /// The size of the pending requests and their finished replies, in bytes.
@@ -50,6 +50,18 @@ pub(super) struct Connection<E: Env, T: Transport<E>> {
     order: Order,
     /// No request is read before this time (KIP-219).
     muted_until: Option<Instant>,
+}
+
+/// What closes a connection. Other nodes stay connected when the broker disconnects its clients.
+struct Stop {
+    client: CancellationToken,
+    node: CancellationToken,
+}
+
+impl Stop {
+    fn of(&self, context: &ConnectionContext) -> &CancellationToken {
+        if context.is_from_node() { &self.node } else { &self.client }
+    }
 }
 
 /// The event that ended a wait of the loop.
@@ -69,6 +81,7 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
         stop: CancellationToken,
     ) -> Connection<E, T> {
         let limits = server.limits.clone();
+        let stop = Stop { client: stop, node: server.tasks.stop.clone() };
         Connection {
             server,
             context,
@@ -93,7 +106,7 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
                 let replies = std::mem::take(&mut self.outbox);
                 tokio::select! { biased;
                     // A client that does not read must not delay the stop of the broker.
-                    () = self.stop.cancelled() => return Ok(()),
+                    () = self.stop.of(&self.context).cancelled() => return Ok(()),
                     sent = self.transport.send(replies) => sent?,
                 }
                 self.outbox_bytes = 0;
@@ -206,7 +219,7 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
         let idle = self.limits.idle_max.filter(|_| self.pending.is_empty() && has_room);
         let muted_until = self.muted_until;
         tokio::select! { biased;
-            () = self.stop.cancelled() => Ok(Wake::Stop),
+            () = self.stop.of(&self.context).cancelled() => Ok(Wake::Stop),
             Some(answered) = self.pending.next(), if !self.pending.is_empty() => Ok(Wake::Answered(answered)),
             frame = self.transport.receive(), if has_room => Ok(Wake::Frame(frame?)),
             () = sleep_until(muted_until) , if muted_until.is_some() => Ok(Wake::Unmuted),

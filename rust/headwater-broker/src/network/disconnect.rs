@@ -7,32 +7,29 @@ use headwater_env::Env;
 
 use crate::server::Server;
 
-/// The delay before each round of disconnections, once this broker's session has expired. Other brokers take over
-/// immediately, or after another session timeout if this one also led the metadata quorum.
-const DISCONNECTIONS: [Duration; 5] = [
-    Duration::from_millis(500),
-    Duration::from_secs(1),
-    Duration::from_secs(2),
-    Duration::from_secs(4),
-    Duration::from_secs(8),
-];
+/// The delay between the expiry of this broker's session and the first disconnection. Each further delay is twice as
+/// long: other brokers take over immediately, or after another session timeout if this one led the metadata quorum.
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
+/// The longest delay between two disconnections. The broker serves clients in this time, because it cannot tell whether
+/// it is cut off or the other nodes have failed.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How long clients cannot reconnect. Otherwise kafka-python and aiokafka often request metadata here again, and this
+/// broker still names itself as the leader.
+const REJECTION: Duration = Duration::from_secs(1);
 
-/// Disconnects clients when this broker is isolated, so that they look for the leaders on other brokers. If these have
-/// no new leaders yet, clients return here and are disconnected again, but only a few times: all other brokers may have
-/// failed.
+/// Disconnects clients repeatedly while this broker is isolated, so that they look for the leaders on other brokers.
 pub(crate) async fn disconnect_clients<E: Env>(server: Arc<Server<E>>) {
     let work = async {
         loop {
             server.session_expiry.isolation_changed(false).await;
-            for pause in DISCONNECTIONS {
-                if tokio::time::timeout(pause, server.session_expiry.isolation_changed(true)).await.is_err()
-                    && server.cluster.shares_led_partitions()
-                {
+            let mut pause = FIRST_PAUSE;
+            while tokio::time::timeout(pause, server.session_expiry.isolation_changed(true)).await.is_err() {
+                if server.cluster.shares_led_partitions() {
                     tracing::warn!("disconnecting clients, because this broker is cut off from the cluster");
-                    server.disconnect_clients();
+                    server.tcp_clients.reject_for(REJECTION).await;
                 }
+                pause = PAUSE_MAX.min(pause * 2);
             }
-            server.session_expiry.isolation_changed(true).await;
         }
     };
     tokio::select! { biased;

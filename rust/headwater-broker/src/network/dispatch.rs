@@ -12,7 +12,7 @@ use headwater_protocol::{ApiKey, Reader, RequestHeader, Str};
 
 use super::{ConnectionError, Frame};
 use crate::call::Call;
-use crate::context::{ConnectionContext, Order, RequestContext};
+use crate::context::{ConnectionContext, Order, PeerAddress, RequestContext};
 use crate::handlers;
 use crate::metrics::Metrics;
 use crate::reply::{HandlerError, Reply};
@@ -52,8 +52,8 @@ async fn handle<E: Env>(
     let (key, version) = peek(&frame.bytes)?;
     let api_key =
         ApiKey::from_i16(key).ok_or(HandlerError::Disconnect("the request has an unknown API key"))?;
-    if api_key != ApiKey::Peer && !server.is_ready.load(Ordering::Acquire) {
-        return Err(HandlerError::NotRunning);
+    if api_key != ApiKey::Peer {
+        admit(&server, &connection)?;
     }
     if handlers::is_rejected_produce(api_key, version) {
         let (call, reader) = open(&server.metrics, connection, api_key, version, frame, order)?;
@@ -65,6 +65,18 @@ async fn handle<E: Env>(
     }
     let (call, reader) = open(&server.metrics, connection, api_key, version, frame, order)?;
     (row.handle)(server, call, reader).await
+}
+
+/// Fails if the broker does not serve Kafka requests on this connection now.
+fn admit<E: Env>(server: &Server<E>, connection: &ConnectionContext) -> Result<(), HandlerError> {
+    if !server.is_ready.load(Ordering::Acquire) {
+        return Err(HandlerError::NotRunning);
+    }
+    let is_tcp_client = || matches!(connection.peer, PeerAddress::Tcp(_)) && !connection.is_from_node();
+    if server.tcp_clients.are_rejected() && is_tcp_client() {
+        return Err(HandlerError::Isolated);
+    }
+    Ok(())
 }
 
 /// Decodes the request header and returns the arguments for the handler.

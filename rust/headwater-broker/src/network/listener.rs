@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryConnection, MemoryListener};
-use tokio_util::sync::CancellationToken;
 
 use super::connection::Connection;
 use super::local::LocalTransport;
@@ -123,7 +122,7 @@ fn serve<E: Env, T: Transport<E> + 'static>(
     let peer = context.peer;
     let ended = context.clone();
     let stop = match peer {
-        PeerAddress::Tcp(_) => CancellationToken::clone(&server.connected.load()),
+        PeerAddress::Tcp(_) => server.tcp_clients.stop_token(),
         PeerAddress::Local | PeerAddress::Memory => server.tasks.stop.clone(),
     };
     let connection = Connection::new(server.clone(), context, transport, stop);
@@ -146,8 +145,8 @@ fn report(metrics: &Metrics, peer: PeerAddress, error: &ConnectionError) {
     match error {
         // Normal: clients disconnect at any time.
         ConnectionError::Io(error) => tracing::debug!(%peer, %error, "connection lost"),
-        // Normal: clients retry during every restart.
-        ConnectionError::Handler(HandlerError::NotRunning) => {
+        // Normal: clients retry during every restart, and while this broker is cut off.
+        ConnectionError::Handler(HandlerError::NotRunning | HandlerError::Isolated) => {
             tracing::debug!(%peer, %error, "connection closed")
         }
         ConnectionError::Panic(_) => {

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use bytes::{Bytes, BytesMut};
 use headwater_broker::BrokerHandle;
 use headwater_env::Env;
-use headwater_env::net::{MemoryConnection, TcpStream, connect};
+use headwater_env::net::{Connection, MemoryConnection, TcpStream, connect};
+use headwater_env::sim::SimEnv;
 use headwater_protocol::{Request, frame};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -31,6 +32,13 @@ impl Client {
     pub(crate) async fn memory<E: Env>(broker: &BrokerHandle<E>) -> Client {
         let network = broker.memory_network().unwrap();
         let connection = network.connect(broker.node_id()).await.unwrap();
+        Client { wire: Wire::Memory(connection), next_id: 0 }
+    }
+
+    /// Connects from the machine `env` over the simulated network, which a broker treats as TCP.
+    pub(crate) async fn simulated(env: &SimEnv, address: SocketAddr) -> Client {
+        let connected = env.connect(&address.ip().to_string(), address.port()).await;
+        let Ok(Connection::Memory(connection)) = connected else { panic!("{connected:?}") };
         Client { wire: Wire::Memory(connection), next_id: 0 }
     }
 

@@ -2,6 +2,7 @@
 
 mod administration;
 mod failing_disks;
+mod isolated_brokers;
 mod replaced_disks;
 mod silent_brokers;
 
@@ -113,6 +114,13 @@ impl Cluster {
             config.set("node.id", &node_id.to_string()).unwrap();
         }
         config
+    }
+
+    /// Cuts a broker off from the others, but not from its clients.
+    pub(crate) fn isolate(&self, env: &SimEnv, index: usize) {
+        for other in (0..self.machines.len()).filter(|other| *other != index) {
+            env.network().cut_both(self.machines[index].env.ip(), self.machines[other].env.ip());
+        }
     }
 
     async fn kill(&mut self, index: usize) {

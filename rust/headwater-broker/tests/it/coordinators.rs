@@ -65,13 +65,6 @@ impl Cluster {
         }
         panic!("broker {wanted} coordinates no group");
     }
-
-    /// Cuts a broker off from the others, but not from its clients.
-    fn isolate(&self, env: &SimEnv, index: usize) {
-        for other in (0..self.machines.len()).filter(|other| *other != index) {
-            env.network().cut_both(self.machines[index].env.ip(), self.machines[other].env.ip());
-        }
-    }
 }
 
 async fn commit(client: &mut Client, group: &str, offset: i64) -> ErrorCode {

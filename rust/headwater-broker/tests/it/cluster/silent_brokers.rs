@@ -21,7 +21,7 @@ fn consumer(cluster: &Cluster, env: &SimEnv) -> Consumer {
 }
 
 /// Polls once. Returns the number of records and the kinds of the events.
-async fn poll(consumer: &Consumer) -> (usize, Vec<RebalanceKind>) {
+pub(super) async fn poll(consumer: &Consumer) -> (usize, Vec<RebalanceKind>) {
     let limits = PollLimits { records: 500, bytes: usize::MAX };
     let polled = consumer.poll(limits, Duration::from_millis(100)).await.unwrap();
     let mut count = 0;
@@ -46,7 +46,7 @@ async fn coordinator(cluster: &Cluster) -> usize {
     }
 }
 
-async fn send(producer: &Producer, partition: i32) {
+pub(super) async fn send(producer: &Producer, partition: i32) {
     let record = ProduceRecord { value: Some(b"v"), partition: Some(partition), ..ProduceRecord::default() };
     let topic = producer.topic(TOPIC).unwrap();
     producer.send(&topic, &record).await.unwrap().wait().await.unwrap();
@@ -84,11 +84,7 @@ fn clients_move_to_the_new_leader_while_the_former_one_is_paused() {
 /// Clients can still reach the former leader, but it no longer reaches the other nodes.
 #[test]
 fn clients_move_to_the_new_leader_while_the_former_one_is_isolated() {
-    clients_move_to_a_new_leader(|env, cluster, leader| {
-        for other in (0..3).filter(|other| *other != leader) {
-            env.network().cut_both(cluster.machines[leader].env.ip(), cluster.machines[other].env.ip());
-        }
-    });
+    clients_move_to_a_new_leader(|env, cluster, leader| cluster.isolate(env, leader));
 }
 
 #[test]
