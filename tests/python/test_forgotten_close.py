@@ -1,11 +1,13 @@
-"""Producers that a program forgets to flush or close."""
+"""Producers and consumers that a program forgets to flush or close."""
 
 from __future__ import annotations
 
+import gc
 import os
 import subprocess
 import sys
 import textwrap
+import weakref
 from pathlib import Path
 
 import headwater
@@ -65,3 +67,26 @@ def test_lost_records_cause_a_warning(broker: headwater.Broker) -> None:
     producer.produce("only-small", os.urandom(5_000))
     with pytest.warns(RuntimeWarning, match="not closed, and some of its records were not delivered.*flush"):
         del producer
+
+
+class Application:
+    """Owns a consumer that refers back to it."""
+
+    consumer: headwater.Consumer
+
+    def callback(self, argument: object) -> object:
+        return argument
+
+
+@pytest.mark.parametrize("name", ["key_deserializer", "value_deserializer", "on_assign", "on_revoke", "on_lost"])
+def test_a_consumer_in_a_reference_cycle_is_collected(broker: headwater.Broker, topic: str, name: str) -> None:
+    application = Application()
+    if name.startswith("on_"):
+        application.consumer = headwater.Consumer(broker)
+        application.consumer.subscribe(topic, **{name: application.callback})
+    else:
+        application.consumer = headwater.Consumer(broker, topic, **{name: application.callback})
+    reference = weakref.ref(application)
+    del application
+    gc.collect()
+    assert reference() is None

@@ -378,6 +378,19 @@ def test_a_consumer_whose_deserializer_refers_to_it_is_collected(target: Target,
     assert reference() is None
 
 
+def test_a_consumer_with_a_deferred_error_is_collected(target: Target, topic: str) -> None:
+    with KafkaProducer(bootstrap_servers=target, linger_ms=60_000) as producer:
+        for value in (b"1", b"not a number"):
+            producer.send(topic, value, partition=0)
+    consumer = KafkaConsumer(topic, bootstrap_servers=target, auto_offset_reset="earliest", value_deserializer=int)
+    # The error of the second record waits for the next call, and its traceback refers to the consumer.
+    assert next(consumer).value == 1
+    reference = weakref.ref(consumer)
+    del consumer
+    gc.collect()
+    assert reference() is None
+
+
 def test_an_async_listener_within_a_running_loop(target: Target, topic: str) -> None:
     heard: list[str] = []
 

@@ -14,9 +14,10 @@ use headwater_client::{
     Runtime,
 };
 use headwater_record::TopicPartition;
-use pyo3::exceptions::PyException;
+use pyo3::exceptions::{PyBaseException, PyException};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
+use pyo3::{PyTraverseError, PyVisit};
 
 use crate::config::{pairs, take_callable};
 use crate::errors::{IntoPyErr, misuse};
@@ -212,7 +213,6 @@ impl Consumer {
         }
     }
 
-    /// `convert` is an argument, not a field: Python's garbage collector cannot see references from this class.
     #[pyo3(name = "_read_ahead")]
     fn read_ahead(
         &self,
@@ -422,6 +422,17 @@ impl Consumer {
         Ok(())
     }
 
+    /// Lets Python collect a consumer that its callbacks, its deserializers or a traceback refer to.
+    fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
+        visit.call(&self.deserializers.key)?;
+        visit.call(&self.deserializers.value)?;
+        // A consumer whose lock is held is in use, so it is not garbage.
+        if let Ok(state) = self.state.try_lock() {
+            state.listener.traverse(&visit)?;
+        }
+        self.ahead.visit_deferred_error(|error| visit.call(error)).unwrap_or(Ok(()))
+    }
+
     fn __repr__(&self) -> String {
         let state = if self.closed.load(Ordering::Relaxed) { "closed" } else { "open" };
         format!("Consumer({state}, topics={:?})", self.inner.subscription())
@@ -488,18 +499,19 @@ impl Consumer {
         timeout: Option<Duration>,
         convert: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Vec<Py<Record>>> {
-        self.ahead.begin_poll()?;
+        let raise = |error: Py<PyBaseException>| PyErr::from_value(error.into_bound(py).into_any());
+        self.ahead.begin_poll().map_err(raise)?;
         let fetched = self.poll_fetched(py, PollLimits { records, bytes: BYTES_MAX }, timeout)?;
         let decoded = self.ahead.decode(&fetched, records.min(1024), |piece, into| {
             let topic = self.topic_name(py, &piece.topic);
             decode(py, piece, &topic, &self.deserializers, convert, into).map_err(|error| {
                 match error.is_instance_of::<PyException>(py) {
-                    true => DecodeStop::BadRecord(error),
-                    false => DecodeStop::Interrupted(error),
+                    true => DecodeStop::BadRecord(error.into_value(py)),
+                    false => DecodeStop::Interrupted(error.into_value(py)),
                 }
             })
         });
-        decoded.map_err(|error| error.into_py_err(py))?
+        decoded.map_err(|error| error.into_py_err(py))?.map_err(raise)
     }
 
     pub(crate) fn rewind_unread(&self, py: Python<'_>) -> PyResult<()> {

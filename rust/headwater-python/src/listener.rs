@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use headwater_client::{RebalanceEvent, RebalanceKind};
 use pyo3::prelude::*;
+use pyo3::{PyTraverseError, PyVisit};
 
 use crate::tuples;
 
@@ -25,6 +26,12 @@ impl Listener {
             on_revoke: on_revoke.map(Arc::new),
             on_lost: on_lost.map(Arc::new),
         }
+    }
+
+    /// Shows the callbacks to the garbage collector.
+    pub(crate) fn traverse(&self, visit: &PyVisit<'_>) -> Result<(), PyTraverseError> {
+        let callbacks = [&self.on_assign, &self.on_revoke, &self.on_lost];
+        callbacks.into_iter().try_for_each(|callback| visit.call(callback.as_deref()))
     }
 
     /// Calls the callback for an event, if there is one.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use headwater_client::{FetchedPartition, RecordFormat};
 use headwater_record::{BatchHeader, Compression, RecordView, TopicPartition};
+use pyo3::exceptions::PyBaseException;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyString};
 
@@ -163,7 +164,8 @@ fn shortened(text: &str) -> String {
 
 impl RecordFormat for Record {
     type Record = Py<Record>;
-    type Error = PyErr;
+    /// Not a `PyErr`, whose references the garbage collector cannot visit.
+    type Error = Py<PyBaseException>;
 
     fn partition(record: &Py<Record>) -> &TopicPartition {
         &record.get().batch.source

@@ -165,7 +165,7 @@ impl<F: RecordFormat> ReadAhead<F> {
     }
 
     /// Reads the records of `poll` ahead, unless there are still unread ones.
-    pub fn fill(&self, poll: impl FnOnce() -> DecodeResult<F>) -> Result<(), F::Error> {
+    pub fn fill<E>(&self, poll: impl FnOnce() -> Result<Vec<F::Record>, E>) -> Result<(), E> {
         if !self.state().buffer.unread().is_empty() {
             return Ok(());
         }
@@ -270,6 +270,12 @@ impl<F: RecordFormat> ReadAhead<F> {
         }
     }
 
+    /// Calls `visit` with the error that the next poll will return, for a garbage collector. Does nothing while another
+    /// call holds the lock, so it never blocks.
+    pub fn visit_deferred_error<T>(&self, visit: impl FnOnce(&F::Error) -> T) -> Option<T> {
+        self.state.try_lock().ok()?.deferred_error.as_ref().map(visit)
+    }
+
     /// Returns the position of a partition that has unread records. For others, use [`Consumer::position`].
     pub fn unread_position(&self, partition: &TopicPartition) -> Option<i64> {
         self.state().first_unread().0.remove(partition)
@@ -279,7 +285,7 @@ impl<F: RecordFormat> ReadAhead<F> {
     pub fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         let lag = self.consumer.lag(partition)?;
         let Some(unread) = self.unread_position(partition) else { return Some(lag) };
-        Some(lag + (self.consumer.positions().get(partition)?.offset - unread).max(0))
+        Some(lag + (self.consumer.known_position(partition)? - unread).max(0))
     }
 
     /// Returns the positions after the records that the application has received.
