@@ -305,7 +305,7 @@ def apache_kafka(directory: Path) -> Iterator[str | None]:
     if not shutil.which("java") or not ((jars / ".complete").exists() or shutil.which("mvn")):
         yield None
         return
-    environment = os.environ | {"KAFKA_DATA": str(directory), "KAFKA_PORT": str(free_port_pair())}
+    environment = os.environ | {"KAFKA_DATA": str(directory), "KAFKA_PORT": str(free_port_pair()), "KAFKA_QUICK": "1"}
     try:
         # Its output goes to a file: the broker would inherit a pipe and keep it open.
         with (directory.parent / "kafka.out").open("w+") as out:
@@ -332,6 +332,8 @@ def run(path: Path, keep: Path | None) -> str:
             "PYTHONPATH": os.pathsep.join(filter(None, [str(HERE), inherited])),
             # A failed notebook leaves its broker's data behind; this directory is removed after the run.
             "TMPDIR": str(temporary),
+            # Spark runs too briefly to benefit from optimized compilation.
+            "SPARK_SUBMIT_OPTS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
         }
         summary = f"{exercises} exercises"
         if notebook.metadata.get("headwater", {}).get("kafka") and KAFKA_VARIABLE not in environment:

@@ -14,7 +14,7 @@ def java_command(*command: str, client: str = "") -> list[str]:
     `client` is an older version of kafka-clients, one of those that `kafka.sh` fetches.
     """
     old_client = f"{KAFKA_HOME}/old-clients/kafka-clients-{client}.jar:" if client else ""
-    options = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{old_client}{KAFKA_HOME}/lib/*"]
+    options = ["-Xmx512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{old_client}{KAFKA_HOME}/lib/*"]
     return ["java", *options, *command]
 
 

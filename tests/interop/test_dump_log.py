@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -22,6 +23,7 @@ ERROR_PATTERN = re.compile(
 def dump(*arguments: str) -> str:
     done = subprocess.run(
         [str(KAFKA), "run", "org.apache.kafka.tools.DumpLogSegments", *arguments],
+        env=os.environ | {"KAFKA_QUICK": "1"},
         capture_output=True,
         text=True,
         check=False,

@@ -24,11 +24,7 @@ class Kafka:
     def __init__(self, data: Path) -> None:
         self.data = data
         first_port = str(min(free_port(), 31_900))
-        self.env = os.environ | {
-            "KAFKA_DATA": str(data),
-            "KAFKA_PORT": first_port,
-            "KAFKA_HEAP_OPTS": "-Xmx384M -Xms128M",
-        }
+        self.env = os.environ | {"KAFKA_DATA": str(data), "KAFKA_PORT": first_port, "KAFKA_QUICK": "1"}
 
     def run(self, *arguments: str) -> str:
         return subprocess.run(
@@ -50,6 +46,7 @@ def kafka(tmp_path: Path) -> Iterator[Kafka]:
     kafka.run("stop")
 
 
+@pytest.mark.timeout(400)
 def test_a_leader_is_killed(kafka: Kafka, fresh: Callable[[str], str]) -> None:
     bootstrap, topic = kafka.start(), fresh("numbers")
     admin = Admin(bootstrap)

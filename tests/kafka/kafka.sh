@@ -10,7 +10,7 @@
 #
 # KAFKA_HOME (default .cache/apache-kafka), KAFKA_DATA (default: in the temporary directory), KAFKA_PORT (default 19092;
 # node N has port KAFKA_PORT+10*(N-1))
-# KAFKA_HEAP_OPTS: heap of the node (default -Xmx1G -Xms1G, as in Kafka's own start script)
+# KAFKA_QUICK=1: nodes and tools start faster and run slower. Otherwise nodes have the JVM options of Kafka's start script.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 # Older Java clients, which many programs still contain. 3.7 is the last version with a stricter check of ApiVersions.
@@ -19,7 +19,9 @@ KAFKA_HOME=${KAFKA_HOME:-$here/../../.cache/apache-kafka}
 KAFKA_DATA=${KAFKA_DATA:-${TMPDIR:-/tmp}/headwater-kafka}
 KAFKA_PORT=${KAFKA_PORT:-19092}
 # The JVM options of bin/kafka-run-class.sh and bin/kafka-server-start.sh.
-NODE_OPTS="${KAFKA_HEAP_OPTS:--Xmx1G -Xms1G} -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -Djava.awt.headless=true"
+NODE_OPTS="-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -Djava.awt.headless=true"
+QUICK_OPTS="-Xmx512M -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+if [ -n "${KAFKA_QUICK:-}" ]; then NODE_OPTS=$QUICK_OPTS JVM_OPTS=$QUICK_OPTS; fi
 
 log_config() { # FILE: warnings into FILE, nothing on the terminal
   printf '%s\n' 'status=error' 'appender.f.type=File' 'appender.f.name=F' "appender.f.fileName=$1" \
@@ -79,21 +81,29 @@ start() { # COUNT
     is_running "$i" && continue
     started+=" $i"; d=$KAFKA_DATA/node$i
     mkdir -p "$d"; rm -f "$d/server.log"; configure "$i" "$1" > "$d/server.properties"
-    [ -d "$d/logs" ] || (java_run "$d/format.log" kafka.tools.StorageTool format -t 4L6g3nShT-eMCtK--X86sw -c "$d/server.properties") >/dev/null
-    (JVM_OPTS=$NODE_OPTS java_run "$d/server.log" kafka.Kafka "$d/server.properties") > "$d/out.log" 2>&1 &
+    (
+      [ -d "$d/logs" ] || (JVM_OPTS=$QUICK_OPTS java_run "$d/format.log" kafka.tools.StorageTool format -t 4L6g3nShT-eMCtK--X86sw -c "$d/server.properties")
+      JVM_OPTS=$NODE_OPTS java_run "$d/server.log" kafka.Kafka "$d/server.properties"
+    ) > "$d/out.log" 2>&1 &
     echo $! > "$d/pid"
   done
   for i in $started; do
-    for _ in $(seq 600); do grep -q 'Kafka Server started' "$KAFKA_DATA/node$i/server.log" 2>/dev/null && continue 2; sleep .1; done
+    for _ in $(seq 1800); do
+      grep -qs 'Kafka Server started' "$KAFKA_DATA/node$i/server.log" && continue 2
+      is_running "$i" || break
+      sleep .1
+    done
     echo "error: Apache Kafka did not start, see $KAFKA_DATA/node$i/out.log" >&2; return 1
   done
   echo "$bootstrap"
 }
 
 stop() {
-  local pids; pids=$(cat "$KAFKA_DATA"/node*/pid 2>/dev/null || true)
-  for pid in $pids; do kill "$pid" 2>/dev/null || true; done
-  for pid in $pids; do while kill -0 "$pid" 2>/dev/null; do sleep .1; done; done
+  local d
+  for d in "$KAFKA_DATA"/node*; do
+    # A clean shutdown is slow, and the data is removed anyway.
+    while is_running "${d##*/node}"; do kill -9 "$(cat "$d/pid")" 2>/dev/null || true; sleep .1; done
+  done
   rm -rf "$KAFKA_DATA"
 }
 
