@@ -29,10 +29,14 @@ HEADWATER = (
 )
 
 
+# Shuffled and used once each, because a returned port may not be bound yet.
+_ports = iter(random.sample(range(20_000, 32_000), 12_000))
+
+
 def free_port(host: str = "127.0.0.1") -> int:
     """Returns a free port below the ephemeral range."""
     while True:
-        port = random.randrange(20_000, 32_000)
+        port = next(_ports)
         with socket.socket() as probe:
             if probe.connect_ex((host, port)) != 0:
                 return port

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from types import ModuleType
 
@@ -21,7 +22,12 @@ ROUNDS = 60
 
 
 def size(data: Path) -> int:
-    return sum(path.stat().st_size for path in data.glob(f"{TOPIC}-0/*.log"))
+    total = 0
+    for path in data.glob(f"{TOPIC}-0/*.log"):
+        # The cleaner may have deleted the segment in the meantime.
+        with suppress(FileNotFoundError):
+            total += path.stat().st_size
+    return total
 
 
 @pytest.fixture(scope="module")

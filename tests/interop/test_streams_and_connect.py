@@ -13,10 +13,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import headwater
+from java import java_command
 from server import free_port
 
-JARS = Path(__file__).parents[2] / ".cache" / "apache-kafka" / "lib"
-QUICK_JVM = ["-Xmx512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 SECONDS_MAX = 120
 
 
@@ -26,9 +25,7 @@ class Java:
     def __init__(self, log: Path, *command: str) -> None:
         self.log = log
         with log.open("a") as file:
-            self.process = subprocess.Popen(
-                ["java", *QUICK_JVM, "-cp", f"{JARS}/*", *command], stdout=file, stderr=file
-            )
+            self.process = subprocess.Popen(java_command(*command), stdout=file, stderr=file)
 
     def kill(self) -> None:
         self.process.kill()
@@ -133,8 +130,9 @@ def test_kafka_connect_copies_every_line_once(bootstrap: str, fresh: Callable[[s
         except OSError:
             return False
 
-    def copied(lines: int) -> bool:
-        return sink.exists() and sink.read_text().count("\n") >= lines
+    def is_copied(number: int) -> bool:
+        """Looks for the line itself, because the sink repeats lines after a restart."""
+        return sink.exists() and f"line {number}\n" in sink.read_text()
 
     source.write_text("".join(f"line {number}\n" for number in range(500)))
     reads = {
@@ -147,10 +145,10 @@ def test_kafka_connect_copies_every_line_once(bootstrap: str, fresh: Callable[[s
     with java(tmp_path / "log", *worker) as first:
         first.until(lambda: put("source", reads))
         first.until(lambda: put("sink", writes))
-        first.until(lambda: copied(500))
+        first.until(lambda: is_copied(499))
     with source.open("a") as more:
         more.writelines(f"line {number}\n" for number in range(500, 1000))
+    output = Committed(bootstrap, topic, 1)
     with java(tmp_path / "log", *worker) as second:
-        second.until(lambda: copied(1000))
-    lines = [record.value.decode() for record in Committed(bootstrap, topic, 1).read()]
-    assert lines == [f"line {number}" for number in range(1000)]
+        second.until(lambda: is_copied(999) and len(output.read()) >= 1000)
+    assert [record.value.decode() for record in output.read()] == [f"line {number}" for number in range(1000)]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -12,6 +11,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka import TopicPartition as AioPartition
 from confluent_kafka import Consumer, Producer
 from confluent_kafka import TopicPartition as ConfluentPartition
+from java import java
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import KafkaAdminClient, NewTopic
 from kafka.structs import OffsetAndMetadata
@@ -115,10 +115,7 @@ def copy_with_aiokafka(bootstrap: str, source: str, target: str, group: str, las
 
 def copy_with_java(bootstrap: str, source: str, target: str, group: str, last: int) -> None:
     script = Path(__file__).with_name("Copy.java")
-    home = Path(__file__).parents[2] / ".cache" / "apache-kafka"
-    command = ["java", "-cp", f"{home}/lib/*", str(script), bootstrap, source, target, group]
-    done = subprocess.run([*command, *decisions(last)], capture_output=True, check=False, timeout=120)
-    assert done.returncode == 0, done.stderr.decode()[-4000:]
+    java(str(script), bootstrap, source, target, group, *decisions(last))
 
 
 @pytest.mark.parametrize("copy", [copy_with_confluent, copy_with_kafka_python, copy_with_aiokafka, copy_with_java])
@@ -144,5 +141,7 @@ def test_a_topic_is_copied_exactly_once(copy: Copy, bootstrap: str, fresh: Calla
         auto_offset_reset="earliest",
         consumer_timeout_ms=2000,
     )
-    assert [record.value for record in consumer] == expected
+    # The timeout detects the end of the records, and must not include the start of the consumer.
+    first = [record for records in consumer.poll(timeout_ms=60_000).values() for record in records]
+    assert [record.value for record in (*first, *consumer)] == expected
     consumer.close()

@@ -9,7 +9,6 @@ import subprocess
 import sys
 import textwrap
 import threading
-import time
 from pathlib import Path
 
 import headwater
@@ -125,9 +124,9 @@ def test_acknowledged_records_survive_kill_9(tmp_path: Path) -> None:
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
-        time.sleep(0.5)
+        first_offsets = process.stdout.read(2000)
         process.send_signal(signal.SIGKILL)
-        offsets = process.stdout.read().split()
+        offsets = (first_offsets + process.stdout.read()).split()
         process.wait()
         process.stdout.close()
         assert len(offsets) > 50

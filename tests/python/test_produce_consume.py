@@ -144,10 +144,11 @@ def test_a_callback_on_another_thread_is_awaited(broker: headwater.Broker, topic
 
 
 def test_callbacks_on_two_threads_can_both_flush(broker: headwater.Broker, topic: str) -> None:
-    both_started = threading.Barrier(2)
+    first_started, both_started = threading.Event(), threading.Barrier(2)
     flushed: list[int] = []
 
     def flush(_error: object, metadata: headwater.RecordMetadata) -> None:
+        first_started.set()
         both_started.wait(30)
         producer.flush(30)
         flushed.append(metadata.partition)
@@ -158,8 +159,10 @@ def test_callbacks_on_two_threads_can_both_flush(broker: headwater.Broker, topic
 
     with headwater.Producer(broker) as producer:
         threads = [threading.Thread(target=send, args=(partition,)) for partition in (0, 1)]
-        for thread in threads:
-            thread.start()
+        threads[0].start()
+        # Otherwise the second thread could run the callback of the first.
+        assert first_started.wait(30)
+        threads[1].start()
         for thread in threads:
             thread.join()
     assert sorted(flushed) == [0, 1]

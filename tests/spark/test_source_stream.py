@@ -184,7 +184,8 @@ def test_available_now_with_a_rate_limit(stream: Stream, bootstrap: str, topic: 
 def test_a_batch_waits_for_enough_records_but_not_forever(stream: Stream, bootstrap: str, topic: str) -> None:
     write_events(bootstrap, topic, range(30))
     collector = _Collector()
-    limits = {"minOffsetsPerTrigger": "20", "maxTriggerDelay": "1h"}
+    # A lower minimum could be reached in the middle of a write to several partitions.
+    limits = {"minOffsetsPerTrigger": "30", "maxTriggerDelay": "1h"}
     writer = stream.source(**limits).writeStream.foreachBatch(collector)
     query = writer.option("checkpointLocation", str(stream.checkpoint)).trigger(processingTime="0 seconds").start()
     try:

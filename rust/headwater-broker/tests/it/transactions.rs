@@ -216,7 +216,8 @@ async fn a_transaction_that_takes_too_long_is_aborted() {
     let server = Server::start().await;
     let mut client = server.tcp().await;
     create_topic(&mut client, "t", 1, &[]).await;
-    let mut producer = Producer::with_timeout(&server, "tx", 50).await;
+    // The write must fit into the timeout, also on a slow disk.
+    let mut producer = Producer::with_timeout(&server, "tx", 2000).await;
     producer.write("t", 0, "too slow").await;
     assert!(committed_values(&mut client, "t", 0).await.is_empty());
     assert_eq!(producer.end(true, 4).await, ErrorCode::ProducerFenced);

@@ -1,10 +1,13 @@
 //! Pipes with empty, endless and binary data, and closed pipes.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::process::Child;
+use std::thread::sleep;
+use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::{server, signal, wait};
+use crate::support::{Server, server, signal, wait};
 
 #[test]
 fn empty_and_binary_lines_are_records() {
@@ -92,25 +95,32 @@ fn records_are_delivered_while_the_input_is_open() {
 fn an_interrupted_producer_delivers_what_it_has_read() {
     let (server, _directory) = server();
     server.create("t", "1");
-    let mut producer = server.spawn(&["produce", "t", "-X", "linger.ms=3000"]);
+    let mut producer = server.spawn(&["produce", "t", "-X", "linger.ms=20000"]);
     let mut input = producer.stdin.take().unwrap();
     writeln!(input, "read").unwrap();
     // The signal arrives while the record still waits for `linger.ms`.
-    std::thread::sleep(std::time::Duration::from_millis(800));
+    sleep(Duration::from_secs(3));
     signal(&producer, Signal::TERM);
     assert_eq!(wait(&mut producer).code(), Some(130));
     assert_eq!(server.run(&["consume", "t"]).ok().stdout, b"read\n");
 }
 
-#[test]
-fn a_consumer_with_blocked_output_handles_signals() {
-    let (server, _directory) = server();
+/// Starts a consumer and stops reading its output, so that its writing thread blocks forever.
+fn blocked_consumer(server: &Server) -> Child {
     server.create("t", "1");
     let line = "x".repeat(1000) + "\n";
     server.run_with(&["produce", "t"], line.repeat(3000).as_bytes()).ok();
-    // The test does not read stdout, so the writing thread blocks forever.
     let mut consumer = server.spawn(&["consume", "t"]);
-    std::thread::sleep(std::time::Duration::from_millis(800));
+    // The first byte shows that the signal handlers are installed.
+    consumer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    sleep(Duration::from_millis(500));
+    consumer
+}
+
+#[test]
+fn a_consumer_with_blocked_output_handles_signals() {
+    let (server, _directory) = server();
+    let mut consumer = blocked_consumer(&server);
     signal(&consumer, Signal::INT);
     assert_eq!(wait(&mut consumer).code(), Some(130));
 }
@@ -118,14 +128,10 @@ fn a_consumer_with_blocked_output_handles_signals() {
 #[test]
 fn a_second_signal_ends_the_process_immediately() {
     let (server, _directory) = server();
-    server.create("t", "1");
-    let line = "x".repeat(1000) + "\n";
-    server.run_with(&["produce", "t"], line.repeat(3000).as_bytes()).ok();
-    let mut consumer = server.spawn(&["consume", "t"]);
-    std::thread::sleep(std::time::Duration::from_millis(800));
+    let mut consumer = blocked_consumer(&server);
     let start = std::time::Instant::now();
     signal(&consumer, Signal::INT);
-    std::thread::sleep(std::time::Duration::from_millis(200));
+    sleep(Duration::from_millis(200));
     signal(&consumer, Signal::INT);
     assert_eq!(wait(&mut consumer).code(), Some(130));
     assert!(start.elapsed().as_secs() < 2, "a clean shutdown would take longer");
