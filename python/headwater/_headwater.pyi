@@ -81,7 +81,8 @@ class Broker:
 
     Args:
         data: data directory; None creates a temporary one that is removed when the broker stops. If the process is
-            killed, the next broker with a temporary directory removes it, unless it was renamed or opened by name.
+            killed, the next broker with a temporary directory removes it, unless you renamed it or passed its path
+            to a `Broker`.
         listen: address for other processes (port 0 picks a free port); None opens no port, so only clients in this
             process can connect.
         config: settings by their Kafka names, such as `{"num.partitions": 3}`.
@@ -486,7 +487,7 @@ class Consumer:
     def position(self, partition: _Partition, *, timeout: float | None = None) -> int:
         """Returns the offset of the next record that `poll` will return; waits until it is known.
 
-        Here and below, `timeout` (in seconds) overrides `default_api_timeout_ms`.
+        In this and the other offset methods, `timeout` (in seconds) overrides `default_api_timeout_ms`.
 
         Raises:
             TimedOutError: the position is still unknown after the timeout.
@@ -773,7 +774,7 @@ class InferredSchema:
         """The number of sampled records; 0 in `Scan.value_schema`."""
     @property
     def bad_records(self) -> int:
-        """The number of sampled records whose value is not a JSON object, without tombstones."""
+        """The number of sampled records whose value is not a JSON object; tombstones are not counted."""
     def __arrow_c_schema__(self) -> object: ...
     def _repr_html_(self) -> str: ...
     def __hash__(self) -> int: ...

@@ -106,7 +106,7 @@ REJECTED_IN_READS = {
 #: Rejected in writes: the first two as by spark-sql-kafka, the others because they need Java classes or a transaction.
 REJECTED_IN_WRITES = {
     "key.serializer": "cast the column key to string or binary",
-    "value.serializer": "cast the column value to string or binary, or set valueFormat=json",
+    "value.serializer": "cast the `value` column to string or binary, or set valueFormat=json",
     "interceptor.classes": "records cannot be changed between Spark and the brokers",
     "partitioner.class": "Java classes are not available; set the column partition instead",
     "transactional.id": "tasks write with an idempotent producer, without transactions",

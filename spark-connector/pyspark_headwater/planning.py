@@ -107,11 +107,11 @@ def _shared(offset_ranges: Iterable[OffsetRange]) -> list[list[OffsetRange]]:
 
 
 def _cut(offset_range: OffsetRange, count: int) -> list[OffsetRange]:
-    borders = [offset_range.start + offset_range.size * i // count for i in range(count + 1)]
+    boundaries = [offset_range.start + offset_range.size * i // count for i in range(count + 1)]
     return [
-        OffsetRange(offset_range.topic, offset_range.partition, borders[i], borders[i + 1])
+        OffsetRange(offset_range.topic, offset_range.partition, boundaries[i], boundaries[i + 1])
         for i in range(count)
-        if borders[i + 1] > borders[i]
+        if boundaries[i + 1] > boundaries[i]
     ]
 
 

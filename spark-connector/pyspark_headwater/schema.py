@@ -205,12 +205,12 @@ def _record_column(field: StructField) -> str:
     scan_name, kind = _BY_LOWER_NAME[field.name.lower()]
     if scan_name == "value":
         raise OptionError(
-            "valueFormat=json replaces the column value with its fields: remove value from the schema, or use the name "
-            "value_value to select a field called value"
+            "valueFormat=json replaces the `value` column with its fields: remove value from the schema, or use the "
+            "name value_value to select a field called value"
         )
     if field.dataType != kind:
         raise OptionError(
-            f"the column {field.name} of the schema is a record column with the type {kind.simpleString()}: use the "
+            f"column `{field.name}` of the schema is a record column with the type {kind.simpleString()}: use the "
             f"name value_{field.name} to select a field of the value called {field.name}"
         )
     return scan_name

@@ -54,10 +54,10 @@ class Columns:
         topic = _column(schema, "topic", (StringType(),))
         value = None if json and "value" not in schema.names else _column(schema, "value", () if json else text)
         if write.topic is None and topic is None:
-            raise OptionError("the option topic is required if the rows have no column topic")
+            raise OptionError("option `topic` is required if there is no `topic` column")
         if value is None and not json:
             raise OptionError(
-                "the column value is required; to write all columns as a JSON object, set valueFormat=json"
+                "a `value` column is required; to write all columns as a JSON object, set valueFormat=json"
             )
         return cls(
             topic=topic if write.topic is None else None,
@@ -74,7 +74,7 @@ def _column(schema: StructType, name: str, allowed: tuple[DataType, ...]) -> str
         return None
     if allowed and not any(_same_type(found.dataType, kind) for kind in allowed):
         expected = " or ".join(kind.simpleString() for kind in allowed)
-        raise OptionError(f"the column {name} has the type {found.dataType.simpleString()}, expected {expected}")
+        raise OptionError(f"column `{name}` has the type {found.dataType.simpleString()}, expected {expected}")
     return name
 
 
@@ -98,7 +98,7 @@ class _Write(SentToWorkers):
 
     def write(self, iterator: Iterator[pa.RecordBatch]) -> Written:
         """Writes the batches of one task and waits until all records are acknowledged."""
-        write, to = self.write_options, self.write_options.topic or "the topics in the column topic"
+        write, to = self.write_options, self.write_options.topic or "the topics in the `topic` column"
         with (
             without_traceback(f"writing to {to}"),
             import_headwater().Producer(write.bootstrap, **write.settings) as producer,
@@ -110,7 +110,7 @@ class _Write(SentToWorkers):
     def _send(self, producer: Any, batch: pa.RecordBatch) -> int:
         columns, topic = self.columns, self.write_options.topic
         if columns.topic is not None and batch.column(columns.topic).null_count:
-            raise SourceError("the column topic is null in some rows: fill it, or set the option topic")
+            raise SourceError("column `topic` has nulls: fill them, or set option `topic`")
         if columns.topic is None and "topic" in batch.schema.names and columns.value is None:
             batch = batch.drop_columns(["topic"])
         return int(

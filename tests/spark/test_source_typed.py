@@ -228,8 +228,8 @@ def test_large_integers_are_inferred_as_by_spark(read: Read, bootstrap: str, top
 @pytest.mark.parametrize(
     ("schema", "options", "message"),
     [
-        ("a long, value binary", {}, "valueFormat=json replaces the column value with its fields"),
-        ("offset string", {}, "the column offset of the schema is a record column with the type bigint"),
+        ("a long, value binary", {}, "valueFormat=json replaces the `value` column with its fields"),
+        ("offset string", {}, "column `offset` of the schema is a record column with the type bigint"),
         (None, {"valueSchema": "a lung"}, "lung"),
     ],
 )

@@ -46,7 +46,7 @@ def test_a_topic_is_copied_row_by_row(spark: SparkSession, bootstrap: str, topic
     source = (
         spark.read.format("headwater").option("kafka.bootstrap.servers", bootstrap).option("includeHeaders", "true")
     )
-    # The column topic still contains the original topic; the option overrides it.
+    # The `topic` column still contains the original topic; the option overrides it.
     write(source.option("subscribe", topic).load(), topic=copy)
     copied = scan_rows(bootstrap, copy)
     assert [(row.partition, row.offset, row.key, row.value, row.headers) for row in copied] == [
@@ -136,20 +136,20 @@ def test_more_rows_than_a_batch(spark: SparkSession, bootstrap: str, topic: str,
 @pytest.mark.parametrize(
     ("columns", "options", "message"),
     [
-        (["'v' value"], {}, "the option topic is required if the rows have no column topic"),
-        (["'k' key"], {"topic": "t"}, "the column value is required; .* set valueFormat=json"),
-        (["1 value"], {"topic": "t"}, "the column value has the type int, expected string or binary"),
+        (["'v' value"], {}, "option `topic` is required if there is no `topic` column"),
+        (["'k' key"], {"topic": "t"}, "a `value` column is required; .* set valueFormat=json"),
+        (["1 value"], {"topic": "t"}, "column `value` has the type int, expected string or binary"),
         (
             ["'v' value", "1.5 key"],
             {"topic": "t"},
-            r"the column key has the type decimal\(2,1\), expected string or binary",
+            r"column `key` has the type decimal\(2,1\), expected string or binary",
         ),
-        (["'v' value", "'0' partition"], {"topic": "t"}, "the column partition has the type string, expected int"),
-        (["'v' value", "5 topic"], {"topic": "t"}, "the column topic has the type int, expected string"),
+        (["'v' value", "'0' partition"], {"topic": "t"}, "column `partition` has the type string, expected int"),
+        (["'v' value", "5 topic"], {"topic": "t"}, "column `topic` has the type int, expected string"),
         (
             ["'v' value", "array(1) headers"],
             {"topic": "t"},
-            "the column headers has the type array<int>, expected array<struct",
+            "column `headers` has the type array<int>, expected array<struct",
         ),
         (
             ["'v' value"],
@@ -167,7 +167,7 @@ def test_rows_that_cannot_be_written(
 
 
 def test_column_errors_are_reported_before_writing(spark: SparkSession, write: Write) -> None:
-    with pytest.raises(AnalysisException, match="the column value has the type int, expected string or binary"):
+    with pytest.raises(AnalysisException, match="column `value` has the type int, expected string or binary"):
         write(spark.range(1).selectExpr("1 value"), topic="t")
 
 
@@ -185,7 +185,7 @@ def test_a_row_that_cannot_be_written(spark: SparkSession, bootstrap: str, topic
         write(spark.range(1).selectExpr("'v' value", "7 partition"), topic=topic)
     assert f"writing to {topic}" in str(error.value)
     assert "Traceback" not in str(error.value)
-    with pytest.raises(PythonException, match="the column topic is null in some rows"):
+    with pytest.raises(PythonException, match="column `topic` has nulls"):
         write(spark.range(1).selectExpr("'v' value", "cast(null as string) topic"))
 
 

@@ -21,7 +21,7 @@ const PROSE: [(&[&str], &str); 12] = [
     (&["for ever"], "write `forever`"),
     (&["midst"], "write `in the middle of` or `during`"),
     (&["goes on", "went on"], "write `continues`"),
-    (&["is told", "are told", "was told", "were told"], "write `receives` or `is notified`"),
+    (&["told"], "write `receives` or `is notified`"),
     (&["of its own", "of their own"], "write `its own` or `separate`"),
     (&["gives back", "gave back"], "write `returns`"),
     (&["hands out", "handed out"], "write `returns` or `assigns`"),

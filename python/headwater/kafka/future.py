@@ -21,7 +21,7 @@ T = TypeVar("T")
 class Future(Generic[T]):
     """A result that arrives later: once `is_done`, it has a `value` or an `exception`.
 
-    Callbacks run on the thread that sets the result, or at once if it is already there.
+    Callbacks run on the thread that sets the result, or immediately if it is already there.
     """
 
     __slots__ = ("_arrived", "_callbacks", "_lock", "exception", "is_done", "value")

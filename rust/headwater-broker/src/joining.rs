@@ -136,7 +136,7 @@ impl<E: Env> Search<'_, E> {
             metadata_level_max: METADATA_LEVEL_MAX,
         };
         let message = (Kind::Join, encode(&joining_node));
-        let answer = self.peers.ask((&address.host, address.port), message, JOIN_TIMEOUT).await;
+        let answer = self.peers.send_to_address((&address.host, address.port), message, JOIN_TIMEOUT).await;
         match answer.map(|answer| decode::<Result<Membership, JoinError>>(&answer)) {
             Ok(Some(Ok(membership))) => {
                 tracing::info!(cluster_id = %membership.cluster_id, node_id = membership.node_id, "joined the cluster");
@@ -198,7 +198,7 @@ fn check_lists(own: &Hello, answered: &[(&Address, Hello)]) -> Result<(), JoinFa
 
 async fn greet<E: Env>(peers: &Peers<E>, address: &Address, hello: &Hello) -> Result<Hello, String> {
     let message = (Kind::Hello, encode(hello));
-    match peers.ask((&address.host, address.port), message, HELLO_TIMEOUT).await {
+    match peers.send_to_address((&address.host, address.port), message, HELLO_TIMEOUT).await {
         Ok(answer) => decode(&answer).ok_or_else(|| "it may run another version".to_owned()),
         Err(error) => Err(error.to_string()),
     }

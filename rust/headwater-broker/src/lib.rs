@@ -17,7 +17,7 @@
 //!   tasks.rs      spawns and stops background tasks
 //! ```
 //!
-//! No module imports one that is listed above it. `cargo xtask layers` rejects import cycles.
+//! These are the main modules. None imports one that is listed above it; `cargo xtask layers` rejects import cycles.
 //!
 //! [`Broker::start`] runs a broker in the caller's runtime. There is no global state: one process can run several
 //! brokers. Deliberately absent: TLS and SASL.

@@ -151,7 +151,7 @@ pub(crate) async fn keep_introducing<E: Env>(
         let addresses = addresses::of_others(config, cluster);
         let asked = addresses.iter().map(|address| {
             let message = (Kind::Register, encode(registration));
-            cluster.peers.ask((&address.host, address.port), message, CONTROLLER_TIMEOUT)
+            cluster.peers.send_to_address((&address.host, address.port), message, CONTROLLER_TIMEOUT)
         });
         for answer in join_all(asked).await.into_iter().flatten() {
             match decode::<Result<i64, BrokerError>>(&answer) {

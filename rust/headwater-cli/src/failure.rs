@@ -6,7 +6,7 @@ use std::io;
 use headwater_client::{ClientError, ConfigError, ErrorCode, ProduceError};
 
 /// Exit code for success.
-pub(crate) const DONE: i32 = 0;
+pub(crate) const EXIT_SUCCESS: i32 = 0;
 /// Exit code for a failed command.
 pub(crate) const FAILED: i32 = 1;
 /// Exit code for invalid arguments.
@@ -56,7 +56,7 @@ impl Failure {
             Self::Failed { .. } | Self::AlreadyPrinted => FAILED,
             Self::Usage { .. } => USAGE,
             Self::Interrupted => INTERRUPTED,
-            Self::OutputClosed => DONE,
+            Self::OutputClosed => EXIT_SUCCESS,
         }
     }
 

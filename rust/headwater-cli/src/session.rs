@@ -21,7 +21,7 @@ use tracing_subscriber::EnvFilter;
 
 use crate::arguments::{Arguments, Command};
 use crate::commands::PreparedCommand;
-use crate::failure::{DONE, Failure};
+use crate::failure::{EXIT_SUCCESS, Failure};
 use crate::output::Output;
 
 /// How long shutdown waits for blocking threads. A thread that reads a terminal never ends by itself.
@@ -66,7 +66,7 @@ impl Session {
 pub(crate) fn run(arguments: Arguments) -> i32 {
     log_to_stderr(&arguments);
     match prepare_and_run(arguments.command) {
-        Ok(()) => DONE,
+        Ok(()) => EXIT_SUCCESS,
         Err(failure) => {
             failure.print();
             failure.exit_code()

@@ -206,13 +206,13 @@ impl Client {
     pub(crate) async fn retrying<T, A>(
         &self,
         timeout: Duration,
-        doing: &(dyn Fn() -> String + Send + Sync),
+        operation: &(dyn Fn() -> String + Send + Sync),
         attempt: impl FnMut() -> A,
     ) -> Result<T, ClientError>
     where
         A: Future<Output = Result<T, ClientError>>,
     {
-        self.retrying_after(self.backoff(), timeout, doing, attempt).await
+        self.retrying_after(self.backoff(), timeout, operation, attempt).await
     }
 
     /// Like [`retrying`](Self::retrying), with the given backoff.
@@ -220,7 +220,7 @@ impl Client {
         &self,
         mut backoff: Backoff,
         timeout: Duration,
-        doing: &(dyn Fn() -> String + Send + Sync),
+        operation: &(dyn Fn() -> String + Send + Sync),
         mut attempt: impl FnMut() -> A,
     ) -> Result<T, ClientError>
     where
@@ -229,7 +229,7 @@ impl Client {
         let began = self.runtime().now();
         let deadline = began + timeout;
         let mut last = None;
-        let timed_out = || ClientError::TimedOut { doing: doing(), after: timeout };
+        let timed_out = || ClientError::TimedOut { operation: operation(), after: timeout };
         loop {
             let outcome = tokio::time::timeout_at(deadline, attempt()).await;
             match outcome {
@@ -260,13 +260,13 @@ impl Client {
         &self,
         group: &str,
         timeout: Duration,
-        doing: &(dyn Fn() -> String + Send + Sync),
+        operation: &(dyn Fn() -> String + Send + Sync),
         mut attempt: impl FnMut() -> A,
     ) -> Result<T, ClientError>
     where
         A: Future<Output = Result<T, ClientError>>,
     {
-        self.retrying(timeout, doing, || {
+        self.retrying(timeout, operation, || {
             let attempt = attempt();
             async move { attempt.await.inspect_err(|error| self.coordinator_failed(Kind::Group, group, error)) }
         })
@@ -454,8 +454,8 @@ impl Client {
         scope: Scope,
         timeout: Duration,
     ) -> Result<Arc<ClusterMetadata>, ClientError> {
-        let doing = || "fetching metadata".to_owned();
-        let answer = self.retrying(timeout, &doing, || self.request_metadata(&scope, false)).await?;
+        let operation = || "fetching metadata".to_owned();
+        let answer = self.retrying(timeout, &operation, || self.request_metadata(&scope, false)).await?;
         Ok(self.inner.metadata.publish(&answer, scope == Scope::All))
     }
 

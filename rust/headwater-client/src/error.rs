@@ -35,10 +35,10 @@ pub enum ClientError {
         reason: String,
     },
     /// Retry, or allow more time: whether the request took effect is unknown.
-    #[error("{doing} took longer than {after:?}")]
+    #[error("{operation} took longer than {after:?}")]
     TimedOut {
         /// What was being done, with its subject.
-        doing: String,
+        operation: String,
         /// The time allowed.
         after: Duration,
     },

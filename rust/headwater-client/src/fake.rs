@@ -134,14 +134,14 @@ impl FakeBroker {
                 let api_keys = vec![
                     entry(ApiKey::ApiVersions, script.api_versions_max),
                     entry(ApiKey::Metadata, 12),
-                    entry(ApiKey::Produce, if script.coordinator.is_second_version { 12 } else { 9 }),
+                    entry(ApiKey::Produce, if script.coordinator.uses_transactions_v2 { 12 } else { 9 }),
                     entry(ApiKey::InitProducerId, 4),
                     entry(ApiKey::FindCoordinator, 3),
                     entry(ApiKey::AddPartitionsToTxn, 3),
                     entry(ApiKey::EndTxn, 5),
                     entry(ApiKey::OffsetCommit, 8),
                 ];
-                let level = if script.coordinator.is_second_version { 2 } else { 1 };
+                let level = if script.coordinator.uses_transactions_v2 { 2 } else { 1 };
                 let transactions = FinalizedFeatureKey {
                     name: "transaction.version".into(),
                     max_version_level: level,

@@ -103,8 +103,8 @@ pub(crate) async fn list(
         // Keep the error of an earlier round: it is more informative than this timeout.
         let Ok(answered) = asked else {
             for partition in open.into_keys() {
-                let doing = format!("finding an offset of {partition}");
-                let timed_out = || Err(ClientError::TimedOut { doing, after: timeout });
+                let operation = format!("finding an offset of {partition}");
+                let timed_out = || Err(ClientError::TimedOut { operation, after: timeout });
                 outcomes.entry(partition).or_insert_with(timed_out);
             }
             break;
@@ -112,7 +112,9 @@ pub(crate) async fn list(
         for (partition, outcome) in answered {
             // Report the timeout of the whole call, not what was left of it for this round.
             let outcome = outcome.map_err(|error| match error {
-                ClientError::TimedOut { doing, .. } => ClientError::TimedOut { doing, after: timeout },
+                ClientError::TimedOut { operation, .. } => {
+                    ClientError::TimedOut { operation, after: timeout }
+                }
                 error => error,
             });
             let waited = client.runtime().now() - began;
@@ -332,12 +334,12 @@ pub(crate) async fn commit(
     if offsets.is_empty() {
         return Ok(());
     }
-    let doing = || format!("committing offsets of group {group}");
+    let operation = || format!("committing offsets of group {group}");
     let attempt = || async {
         let outcomes = commit_once(client, group, committer, offsets).await?;
         outcomes.into_values().collect::<Result<(), _>>()
     };
-    client.retrying_group(group, timeout, &doing, attempt).await
+    client.retrying_group(group, timeout, &operation, attempt).await
 }
 
 /// Returns the committed offsets of a group, for these partitions or (`None`) for all. Partitions without one are
@@ -348,8 +350,8 @@ pub(crate) async fn committed(
     partitions: Option<&BTreeSet<TopicPartition>>,
     timeout: Duration,
 ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
-    let doing = || format!("reading committed offsets of group {group}");
-    client.retrying_group(group, timeout, &doing, || committed_once(client, group, partitions)).await
+    let operation = || format!("reading committed offsets of group {group}");
+    client.retrying_group(group, timeout, &operation, || committed_once(client, group, partitions)).await
 }
 
 async fn committed_once(

@@ -6,7 +6,7 @@
 /// Maximum number of ranges stored per segment. Beyond this the smallest range is dropped, which costs another check.
 const RANGES_MAX: usize = 64;
 
-/// The checked ranges `from..to`, sorted and disjoint. Each begins and ends at a batch border.
+/// The checked ranges `from..to`, sorted and disjoint. Each begins and ends at a batch boundary.
 #[derive(Debug, Default)]
 pub(crate) struct CheckedRanges {
     /// Bytes from here on were appended by this process.

@@ -139,29 +139,29 @@ impl<T: IndexEntry> SparseIndex<T> {
         Ok(floor_of(&block, key))
     }
 
-    /// Finds the first entry in the file for which `behind` is true. It must be true for all later entries, too.
+    /// Finds the first entry in the file for which `is_past_target` is true. It must be true for all later entries, too.
     pub(crate) fn first_in_file<F: DiskFile>(
         &self,
         file: &F,
-        behind: impl Fn(&T) -> bool,
+        is_past_target: impl Fn(&T) -> bool,
     ) -> io::Result<Option<T>> {
-        let block = self.block_around(file, &behind)?;
-        Ok(block.into_iter().find(|entry| behind(entry)))
+        let block = self.block_around(file, &is_past_target)?;
+        Ok(block.into_iter().find(|entry| is_past_target(entry)))
     }
 
-    /// Reads a block of entries that contains the first one for which `behind` is true, and the entry before it.
-    fn block_around<F: DiskFile>(&self, file: &F, behind: impl Fn(&T) -> bool) -> io::Result<Vec<T>> {
-        // Invariant: `behind` is false for entries below `low`, and true from `high` on.
+    /// Reads a block of entries that contains the first one for which `is_past_target` is true, and the entry before it.
+    fn block_around<F: DiskFile>(&self, file: &F, is_past_target: impl Fn(&T) -> bool) -> io::Result<Vec<T>> {
+        // Invariant: `is_past_target` is false for entries below `low`, and true from `high` on.
         let (mut low, mut high) = (0, self.count);
         while high - low > BLOCK_ENTRIES {
             let middle = low + (high - low) / 2;
-            if self.read_range(file, middle, middle + 1)?.first().is_none_or(&behind) {
+            if self.read_range(file, middle, middle + 1)?.first().is_none_or(&is_past_target) {
                 high = middle;
             } else {
                 low = middle;
             }
         }
-        // Read one more entry on either side, so that the border is inside the block.
+        // Read one more entry on either side, so that the boundary is inside the block.
         self.read_range(file, low.saturating_sub(1), high + 1)
     }
 

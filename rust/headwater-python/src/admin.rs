@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use headwater_client::admin::{
-    ConfigChange, ConfigResource, Each, GroupDescription, MemberName, NewPartitions, NewTopic, OffsetSpec,
-    TopicDescription,
+    ConfigChange, ConfigResource, GroupDescription, ItemResults, MemberName, NewPartitions, NewTopic,
+    OffsetSpec, TopicDescription,
 };
 use headwater_client::{
     AdminConfig, ClientError, IsolationLevel, Node, OffsetAndMetadata, PartitionMetadata, Runtime,
@@ -429,7 +429,7 @@ impl Drop for Admin {
 }
 
 /// Returns all values, or the first error together with the number of failures.
-fn all_or_error<K: Ord, T>(py: Python<'_>, outcomes: Each<K, T>) -> PyResult<BTreeMap<K, T>> {
+fn all_or_error<K: Ord, T>(py: Python<'_>, outcomes: ItemResults<K, T>) -> PyResult<BTreeMap<K, T>> {
     let count = outcomes.len();
     let mut done = BTreeMap::new();
     let mut failed: Vec<ClientError> = Vec::new();

@@ -76,11 +76,11 @@ impl Prepared {
         let (mut settings, unknown) = BrokerConfig::from_properties(Some(data.clone()), settings)
             .map_err(|error| error.into_py_err(py))?;
         if let Some(key) = unknown.first() {
-            let meant = match nearest_key(broker_keys(), key) {
-                Some(meant) => format!("did you mean {meant}?"),
+            let suggestion = match nearest_key(broker_keys(), key) {
+                Some(suggestion) => format!("did you mean {suggestion}?"),
                 None => "docs/configuration.md lists the settings of a broker".to_owned(),
             };
-            let message = format!("unknown setting {key}; {meant}");
+            let message = format!("unknown setting {key}; {suggestion}");
             return Err(ExceptionClass::Config.error(py, &message, None, false, false));
         }
         settings.listen(listeners.into_iter().collect());
@@ -286,12 +286,12 @@ impl Drop for Broker {
 
 /// Returns the error for an unknown topic, with the most similar name.
 fn unknown_topic(py: Python<'_>, topic: &str, known: &[String]) -> PyErr {
-    let meant = match hints::did_you_mean(py, topic, known) {
-        Ok(meant) => meant,
+    let suggestion = match hints::did_you_mean(py, topic, known) {
+        Ok(suggestion) => suggestion,
         Err(error) => return error,
     };
     let message =
-        hints::with_hint(&format!("topic {topic:?} does not exist{meant}"), Some(hints::UNKNOWN_TOPIC));
+        hints::with_hint(&format!("topic {topic:?} does not exist{suggestion}"), Some(hints::UNKNOWN_TOPIC));
     ExceptionClass::Broker.error(py, &message, Some("UNKNOWN_TOPIC_OR_PARTITION"), true, false)
 }
 

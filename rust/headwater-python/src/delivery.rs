@@ -172,7 +172,7 @@ impl Reports {
         wait(py, async move {
             let finished = changes.wait_for(|running| running.threads.range(..=last).next().is_none());
             let timed_out =
-                |_| ClientError::TimedOut { doing: "waiting for delivery callbacks".into(), after };
+                |_| ClientError::TimedOut { operation: "waiting for delivery callbacks".into(), after };
             tokio::time::timeout(after, finished).await.map(drop).map_err(timed_out)
         })
     }
@@ -254,8 +254,8 @@ impl Delivery {
         let waited = wait(py, async {
             let Some(timeout) = timeout else { return self.handle.wait().await };
             tokio::time::timeout(timeout, self.handle.wait()).await.unwrap_or_else(|_| {
-                let doing = format!("delivery to {}-{}", self.handle.topic(), self.handle.partition());
-                Err(ClientError::TimedOut { doing, after: timeout })
+                let operation = format!("delivery to {}-{}", self.handle.topic(), self.handle.partition());
+                Err(ClientError::TimedOut { operation, after: timeout })
             })
         });
         waited.map(Into::into)

@@ -15,7 +15,7 @@ pub(crate) fn with_hint(message: &str, hint: Option<&str>) -> String {
 pub(crate) fn did_you_mean(py: Python<'_>, name: &str, known: &[String]) -> PyResult<String> {
     let similar = py.import("difflib")?.call_method1("get_close_matches", (name, known, 1))?;
     let similar: Vec<String> = similar.extract()?;
-    Ok(similar.first().map(|meant| format!(" (did you mean {meant:?}?)")).unwrap_or_default())
+    Ok(similar.first().map(|suggestion| format!(" (did you mean {suggestion:?}?)")).unwrap_or_default())
 }
 
 /// Returns the hint for an error of the client.

@@ -68,9 +68,9 @@ impl PollWarning {
         let message = match reason {
             Reason::Unreachable(error) => format!("no records yet, still retrying: {error}"),
             Reason::MissingTopic(topic) => {
-                let meant = hints::did_you_mean(py, &topic, &topics(py, consumer)?)?;
+                let suggestion = hints::did_you_mean(py, &topic, &topics(py, consumer)?)?;
                 let hint = hints::UNKNOWN_TOPIC;
-                format!("no records yet, still waiting: topic {topic:?} does not exist{meant}; {hint}")
+                format!("no records yet, still waiting: topic {topic:?} does not exist{suggestion}; {hint}")
             }
         };
         PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), &CString::new(message)?, 1)

@@ -125,7 +125,7 @@ class KafkaConsumer(RecordClient):
     def poll(
         self, timeout_ms: float = 0, max_records: int | None = None, update_offsets: bool = True
     ) -> dict[TopicPartition, list[ConsumerRecord]]:
-        """Returns records by partition, at most `max_records` (default: `max_poll_records`), at once if there are any.
+        """Returns records by partition, at most `max_records` (default: `max_poll_records`), as soon as there are any.
 
         Waits up to `timeout_ms` for the first one, and returns an empty dict after that. If a deserializer fails, the
         records before that one are returned; the next call starts with it and raises. Raises

@@ -111,7 +111,7 @@ class KafkaProducer(RecordClient):
         partition: int | None = None,
         timestamp_ms: int | None = None,
     ) -> FutureRecordMetadata:
-        """Appends a record to a batch and returns at once; the future returns where it was written.
+        """Appends a record to a batch and returns immediately; the future returns where it was written.
 
         The topic is created if it does not exist and the broker allows it. `key` and `value` are bytes, or what their
         serializers accept. By default, the `partitioner` chooses the partition, and `timestamp_ms` is the current time.

@@ -272,8 +272,8 @@ impl Shared {
     /// Returns the error for a partition that made no progress within `limit`.
     fn timed_out(&self, partition: &TopicPartition, offset: i64, limit: Duration) -> SourceError {
         let unreachable = self.consumer.client().connect_error().map(Arc::unwrap_or_clone);
-        let doing = format!("reading {partition} at offset {offset}");
-        unreachable.unwrap_or(ClientError::TimedOut { doing, after: limit }).into()
+        let operation = format!("reading {partition} at offset {offset}");
+        unreachable.unwrap_or(ClientError::TimedOut { operation, after: limit }).into()
     }
 }
 

@@ -145,9 +145,9 @@ impl<'a> Reader<'a> {
     /// Skips `not null`, which has no effect: any field can be missing in any record.
     fn skip_not_null(&mut self) {
         let before = self.at;
-        let said = self.word().is_some_and(|word| word.eq_ignore_ascii_case("not"))
+        let is_not_null = self.word().is_some_and(|word| word.eq_ignore_ascii_case("not"))
             && self.word().is_some_and(|word| word.eq_ignore_ascii_case("null"));
-        if !said {
+        if !is_not_null {
             self.at = before;
         }
     }

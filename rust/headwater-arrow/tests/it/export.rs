@@ -268,7 +268,7 @@ fn a_power_cut_while_overwriting_leaves_the_old_or_the_new() {
 #[test]
 fn a_full_disk_is_reported_and_leaves_no_files() {
     let disk = SimDisk::new(3);
-    disk.fill(1000);
+    disk.set_capacity(1000);
     let error = run(&disk, "v", Path::new("/t"), false).unwrap_err();
     assert!(
         matches!(&error, ExportError::Write { source, .. } if source.kind() == std::io::ErrorKind::StorageFull),

@@ -106,7 +106,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("log.segment.bytes", "1073741824", "The default for `segment.bytes`.").at_least(1_048_576).dynamic(),
     Key::long("log.segment.delete.delay.ms", "60000", "The default for `file.delete.delay.ms`.").at_least(0).ignored().dynamic(),
     Key::int("max.connection.creation.rate", MAX_INT, "The largest number of new connections per second.").at_least(0).ignored().dynamic(),
-    Key::int("max.connections", MAX_INT, "The largest number of open connections. Further connections are closed at once.").at_least(0),
+    Key::int("max.connections", MAX_INT, "The largest number of open connections. Further connections are closed immediately.").at_least(0),
     Key::int("max.connections.per.ip", MAX_INT, "The largest number of connections from one IP address.").at_least(0).ignored().dynamic(),
     Key::string("max.connections.per.ip.overrides", "", "Exceptions from `max.connections.per.ip` for single addresses, `address:count`.").ignored().dynamic(),
     Key::int("max.incremental.fetch.session.cache.slots", "1000", "The largest number of fetch sessions.").at_least(0),

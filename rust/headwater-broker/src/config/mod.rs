@@ -61,9 +61,9 @@ pub(crate) fn without_effect<'a>(
 pub fn nearest_key(keys: &'static [Key], name: &str) -> Option<&'static str> {
     const SIMILAR: f64 = 0.85;
     let name = name.trim().replace(['_', '-'], ".").to_ascii_lowercase();
-    let likeness = |key: &Key| if key.name == name { 1.0 } else { strsim::jaro_winkler(key.name, &name) };
-    let best = keys.iter().map(|key| (likeness(key), key.name)).max_by(|a, b| a.0.total_cmp(&b.0));
-    best.filter(|(likeness, _)| *likeness >= SIMILAR).map(|(_, name)| name)
+    let similarity = |key: &Key| if key.name == name { 1.0 } else { strsim::jaro_winkler(key.name, &name) };
+    let best = keys.iter().map(|key| (similarity(key), key.name)).max_by(|a, b| a.0.total_cmp(&b.0));
+    best.filter(|(similarity, _)| *similarity >= SIMILAR).map(|(_, name)| name)
 }
 
 fn find(keys: &'static [Key], name: &str) -> Option<&'static Key> {
@@ -92,13 +92,13 @@ mod tests {
 
     #[test]
     fn unknown_names_suggest_a_similar_key() {
-        for (written, meant) in [
+        for (written, suggestion) in [
             ("retention_ms", Some("retention.ms")),
             ("retention", Some("retention.ms")),
             ("cleanup.polcy", Some("cleanup.policy")),
             ("colour", None),
         ] {
-            assert_eq!(nearest_key(topic_keys(), written), meant, "{written}");
+            assert_eq!(nearest_key(topic_keys(), written), suggestion, "{written}");
         }
         assert_eq!(nearest_key(broker_keys(), "num.partition"), Some("num.partitions"));
     }

@@ -25,7 +25,7 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
     Key::long("delete.retention.ms", "86400000", "How long tombstones of a compacted topic are kept, in milliseconds.")
         .at_least(0)
         .synonyms(&[("log.cleaner.delete.retention.ms", Unit::Same)]),
-    Key::long("file.delete.delay.ms", "60000", "How long the files of a deleted segment stay on disk, in milliseconds. Headwater removes them at once.")
+    Key::long("file.delete.delay.ms", "60000", "How long the files of a deleted segment stay on disk, in milliseconds. Headwater removes them immediately.")
         .at_least(0)
         .synonyms(&[("log.segment.delete.delay.ms", Unit::Same)])
         .ignored(),

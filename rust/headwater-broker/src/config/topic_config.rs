@@ -128,7 +128,7 @@ pub(crate) fn check_topic_configs(values: &Values, changed: &BTreeSet<String>) -
 /// Kafka starts this message with the same words.
 fn unknown(name: &str) -> String {
     match nearest_key(topic_keys(), name) {
-        Some(meant) => format!("unknown topic config name: {name}; did you mean {meant}?"),
+        Some(suggestion) => format!("unknown topic config name: {name}; did you mean {suggestion}?"),
         None => format!("unknown topic config name: {name}"),
     }
 }

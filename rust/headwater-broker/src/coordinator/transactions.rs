@@ -15,7 +15,7 @@ use headwater_record::TopicPartition;
 use super::{Coordinator, CoordinatorContext, RuntimeSettings, TRANSACTIONS};
 use crate::context::Order;
 use crate::metrics::CoordinatorMetrics;
-use crate::peers::{Kind, Purpose, TransactionQuestion, decode, encode};
+use crate::peers::{Kind, Purpose, TransactionCheck, decode, encode};
 
 /// How long a coordinator on another node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,19 +71,19 @@ impl<E: Env> TransactionCoordinator<E> {
         }
     }
 
-    /// Sends the question to the transaction coordinator, on this node or another one.
-    pub(crate) async fn route_question(&self, question: TransactionQuestion) -> Result<(), ErrorCode> {
+    /// Sends the check to the transaction coordinator, on this node or another one.
+    pub(crate) async fn route_check(&self, check: TransactionCheck) -> Result<(), ErrorCode> {
         let cluster = &self.context.cluster;
         let image = cluster.controller.image();
-        let partition = self.partition_of(&image, &question.transactional_id);
+        let partition = self.partition_of(&image, &check.transactional_id);
         let found = partition.and_then(|partition| image.topics.partition(TRANSACTIONS.name, partition));
         let coordinator = found.ok_or(ErrorCode::CoordinatorNotAvailable)?.leader;
         if coordinator == cluster.node_id {
-            return self.answer_question(question).await;
+            return self.handle_check(check).await;
         }
         let peer = cluster.peer(coordinator).ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let message = (Kind::Transaction, encode(&question));
-        let answer = cluster.peers.tell(&peer, Purpose::Transaction, message, ANSWER_TIMEOUT).await;
+        let message = (Kind::Transaction, encode(&check));
+        let answer = cluster.peers.send_to_peer(&peer, Purpose::Transaction, message, ANSWER_TIMEOUT).await;
         let answer = answer.map_err(|error| {
             tracing::debug!(%error, "no answer from the transaction coordinator");
             ErrorCode::CoordinatorNotAvailable
@@ -92,12 +92,12 @@ impl<E: Env> TransactionCoordinator<E> {
         answer.map_err(ErrorCode::from_wire)
     }
 
-    /// Answers the question as the transaction coordinator.
-    pub(crate) async fn answer_question(&self, question: TransactionQuestion) -> Result<(), ErrorCode> {
-        let id = Name::from(question.transactional_id);
-        let producer = Producer { id: question.producer_id, epoch: question.producer_epoch };
+    /// Answers the check as the transaction coordinator.
+    pub(crate) async fn handle_check(&self, check: TransactionCheck) -> Result<(), ErrorCode> {
+        let id = Name::from(check.transactional_id);
+        let producer = Producer { id: check.producer_id, epoch: check.producer_epoch };
         let partition = |(topic, index): (String, i32)| TopicPartition::new(Name::from(topic), index);
-        let partitions: Vec<TopicPartition> = question.partitions.into_iter().map(partition).collect();
+        let partitions: Vec<TopicPartition> = check.partitions.into_iter().map(partition).collect();
         let image = self.context.cluster.controller.image();
         let is_known = |one: &TopicPartition| image.topics.partition(&one.topic, one.partition).is_some();
         if !partitions.iter().all(is_known) {
@@ -107,7 +107,7 @@ impl<E: Env> TransactionCoordinator<E> {
         }
         // Callers hold back the producer's connection themselves if the order of requests matters.
         let order = Order::default();
-        if question.joins {
+        if check.joins {
             let add = Change::AddPartitions {
                 producer,
                 partitions: partitions.into_iter().collect(),

@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments: adds, moves and removes the replicas of partitions, or cancels this (KIP-455).
+//! AlterPartitionReassignments: adds, moves and removes the replicas of partitions, or cancels a reassignment (KIP-455).
 
 use headwater_controller::{Controller, Reassignment, ReplicaTarget};
 use headwater_env::Env;
@@ -46,7 +46,7 @@ pub(crate) async fn handle<E: Env>(
                     let may_change_count = request.allow_replication_factor_change;
                     let target = match partition.replicas {
                         Some(replicas) => ReplicaTarget::Partition { index, replicas, may_change_count },
-                        None => ReplicaTarget::Former { index },
+                        None => ReplicaTarget::Cancel { index },
                     };
                     let position = (response.responses.len(), partitions.len());
                     wanted.push((position, Reassignment { topic: topic.name.to_string(), target }));

@@ -56,9 +56,9 @@ pub(crate) async fn handle<E: Env>(
         },
         Kind::Hello => encode(&hello(cluster)),
         Kind::Transaction => {
-            let question =
+            let check =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed transaction request"))?;
-            let answer = transactions.answer_question(question).await;
+            let answer = transactions.handle_check(check).await;
             encode(&answer.map_err(ErrorCode::code))
         }
         Kind::Join => {
@@ -126,7 +126,8 @@ async fn check_not_running<E: Env>(cluster: &Cluster<E>, node_id: i32) -> Result
 /// Asks which node listens at an endpoint; `None` if it sends another answer.
 async fn greet<E: Env>(cluster: &Cluster<E>, endpoint: &Endpoint) -> io::Result<Option<Hello>> {
     let message = (Kind::Hello, encode(&hello(cluster)));
-    let answer = cluster.peers.ask((&endpoint.host, endpoint.port), message, HELLO_TIMEOUT).await?;
+    let answer =
+        cluster.peers.send_to_address((&endpoint.host, endpoint.port), message, HELLO_TIMEOUT).await?;
     Ok(decode(&answer))
 }
 

@@ -15,7 +15,7 @@ pub(crate) enum Kind {
     Controller,
     /// [`Hello`], answered with a `Hello`.
     Hello,
-    /// [`TransactionQuestion`], answered with a `Result<(), i16>` that contains a Kafka error code.
+    /// [`TransactionCheck`], answered with a `Result<(), i16>` that contains a Kafka error code.
     Transaction,
     /// A `JoiningNode` that wants to join the cluster, answered with its `Membership` or a `JoinError`.
     Join,
@@ -56,7 +56,7 @@ pub(crate) struct Hello {
 
 /// Sent by the leader of partitions to a transaction coordinator, to check that a producer may write to them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct TransactionQuestion {
+pub(crate) struct TransactionCheck {
     pub(crate) transactional_id: String,
     pub(crate) producer_id: i64,
     pub(crate) producer_epoch: i16,

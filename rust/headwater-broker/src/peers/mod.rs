@@ -24,7 +24,7 @@ use headwater_env::net::first_success;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_protocol::{ErrorCode, Request};
 use headwater_record::{Recycler, Uuid};
-pub(crate) use messages::{Hello, Kind, TransactionQuestion, decode, encode};
+pub(crate) use messages::{Hello, Kind, TransactionCheck, decode, encode};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -48,7 +48,7 @@ pub(crate) enum Purpose {
     Controller(Lane),
     /// Long-polling fetches of followers.
     Fetch,
-    /// Questions to transaction coordinators.
+    /// Requests to transaction coordinators.
     Transaction,
     /// Transaction markers. A marker is acknowledged when it is committed, which can take long.
     Markers,
@@ -127,7 +127,7 @@ impl<E: Env> Peers<E> {
     }
 
     /// Sends one of Headwater's own messages and waits for the response.
-    pub(crate) async fn tell(
+    pub(crate) async fn send_to_peer(
         &self,
         peer: &Peer,
         purpose: Purpose,
@@ -140,7 +140,7 @@ impl<E: Env> Peers<E> {
     }
 
     /// Sends a message to the node that listens at an address, over a new connection.
-    pub(crate) async fn ask(
+    pub(crate) async fn send_to_address(
         &self,
         address: (&str, u16),
         message: (Kind, Bytes),
@@ -291,7 +291,7 @@ impl<E: Env> Transport for Peers<E> {
     fn call(&self, peer: &Peer, lane: Lane, message: Bytes, timeout: Duration) -> Answer {
         let (peers, peer) = (self.clone(), peer.clone());
         Box::pin(async move {
-            peers.tell(&peer, Purpose::Controller(lane), (Kind::Controller, message), timeout).await
+            peers.send_to_peer(&peer, Purpose::Controller(lane), (Kind::Controller, message), timeout).await
         })
     }
 }

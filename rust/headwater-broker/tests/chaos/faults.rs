@@ -158,7 +158,7 @@ impl Faults {
             SlowDisk => node.env.set_blocking_delay_max(pick(env, &[100, 1500])),
             FullDisk => {
                 let space = node.env.disk().space(Path::new("/")).unwrap();
-                node.env.disk().fill(space.total - space.usable + env.random_below(2000));
+                node.env.disk().set_capacity(space.total - space.usable + env.random_below(2000));
             }
             FailedSync => {
                 node.may_fail = true;
@@ -188,7 +188,7 @@ async fn repair(injected: &Injected, node: &mut Node) {
         Pause => node.env.resume(),
         PowerCutWhileWriting => node.env.disk().crash_at_op(0),
         SlowDisk => node.env.set_blocking_delay_max(DISK_DELAY_MS_MAX),
-        FullDisk => node.env.disk().unfill(),
+        FullDisk => node.env.disk().remove_capacity_limit(),
         // A data directory stays offline until the broker is restarted.
         FailedSync => {
             node.env.disk().clear_faults();

@@ -120,7 +120,7 @@ impl Nodes {
             };
             tokio::time::timeout(RECOVERY_MAX, stopped).await.expect("the broker stops").unwrap();
             let report = verify_directory(node.env.disk(), Path::new(DATA)).unwrap();
-            assert!(report.is_sound(), "node {}: {:?}", node.id, report.findings);
+            assert!(report.has_no_errors(), "node {}: {:?}", node.id, report.findings);
         }
     }
 }

@@ -313,11 +313,11 @@ fn a_full_disk_rejects_writes_until_there_is_space() {
         let mut client = Client::memory(&broker).await;
         create_topic(&mut client, "t", 1, &[]).await;
         produce_ok(&mut client, "t", 0, batch(&["before"])).await;
-        env.disk().fill(0);
+        env.disk().set_capacity(0);
         let full = produce(&mut client, "t", 0, batch(&["x".repeat(5000).as_str()])).await;
         assert_eq!(ErrorCode::from_wire(full.error_code), ErrorCode::KafkaStorageError);
         assert_eq!(read_all(&mut client, "t", 0).await.len(), 1, "reads still work");
-        env.disk().unfill();
+        env.disk().remove_capacity_limit();
         assert_eq!(produce_ok(&mut client, "t", 0, batch(&["after"])).await, 1);
         broker.stop().await.unwrap();
     });

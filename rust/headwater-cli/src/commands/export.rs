@@ -158,7 +158,7 @@ impl Export {
                 working.await
             }
         };
-        self.conclude(session, &outcome?).await
+        self.print_summary(session, &outcome?).await
     }
 
     async fn consumer(&self, session: &Session) -> Result<Consumer, Failure> {
@@ -190,7 +190,7 @@ impl Export {
         )
     }
 
-    async fn conclude(&self, session: &Session, report: &ExportReport) -> Result<(), Failure> {
+    async fn print_summary(&self, session: &Session, report: &ExportReport) -> Result<(), Failure> {
         if self.json {
             return session.print(table::json(&Report::from(report))).await;
         }

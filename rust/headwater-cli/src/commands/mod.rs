@@ -11,7 +11,7 @@ pub(crate) mod topic;
 pub(crate) mod verify;
 
 use headwater_client::ErrorCode;
-use headwater_client::admin::Each;
+use headwater_client::admin::ItemResults;
 
 use crate::arguments::{Command, ToolCommand};
 use crate::failure::{Failure, print_to_stderr};
@@ -65,7 +65,7 @@ async fn run_tool(command: ToolCommand, session: &Session) -> Result<(), Failure
 /// Reports what was deleted. Items that fail with `ignored_code` did not exist, which is not an error.
 pub(crate) fn report_deleted(
     kind: &str,
-    outcomes: Each<String, ()>,
+    outcomes: ItemResults<String, ()>,
     ignored_code: Option<ErrorCode>,
 ) -> Result<(), Failure> {
     let outcomes = outcomes.into_iter().map(|(name, outcome)| match outcome {

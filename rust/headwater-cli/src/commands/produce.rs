@@ -157,11 +157,11 @@ impl Produce {
         let timeout = session.interrupt.is_cancelled().then_some(SHUTDOWN_TIMEOUT);
         let flushed = producer.flush(timeout).await;
         let closed = producer.close(if timeout.is_some() { Duration::ZERO } else { SHUTDOWN_TIMEOUT }).await;
-        self.conclude(&tally, read, flushed.and(closed))
+        self.print_summary(&tally, read, flushed.and(closed))
     }
 
     /// Prints the summary and returns the first failure.
-    fn conclude(
+    fn print_summary(
         &self,
         tally: &Tally,
         read: Result<(), Failure>,

@@ -44,7 +44,7 @@ struct Report<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     directory: Option<&'a Path>,
     directories: &'a [PathBuf],
-    sound: bool,
+    ok: bool,
     partitions: u64,
     segments: u64,
     batches: u64,
@@ -82,7 +82,7 @@ impl Verify {
         if !self.json {
             print_to_stderr(&summary(&verified));
         }
-        if verified.report.is_sound() { Ok(()) } else { Err(Failure::AlreadyPrinted) }
+        if verified.report.has_no_errors() { Ok(()) } else { Err(Failure::AlreadyPrinted) }
     }
 }
 
@@ -169,7 +169,7 @@ impl<'a> Report<'a> {
             },
             directories,
             compared: *compared,
-            sound: report.is_sound(),
+            ok: report.has_no_errors(),
             partitions: report.partitions,
             segments: report.segments,
             batches: report.batches,

@@ -37,7 +37,7 @@ fn verify_reports_file_and_position_of_damage() {
     assert!(line.starts_with("error: ") && line.contains(" at byte "), "{line}");
     let done = run(&["verify", data.to_str().unwrap(), "--json"]);
     assert_eq!(done.code, Some(1));
-    assert_eq!(done.json()["sound"], json!(false));
+    assert_eq!(done.json()["ok"], json!(false));
     assert!(done.json()["findings"][0]["position"].is_u64());
 }
 

@@ -26,19 +26,19 @@ impl Admin {
 
     /// Unregisters a broker that is permanently gone. If the broker is still running, it stops.
     pub async fn unregister_broker(&self, node_id: i32) -> Result<(), ClientError> {
-        let doing = || format!("removing broker {node_id}");
+        let operation = || format!("removing broker {node_id}");
         let attempt = || async {
             let request = UnregisterBrokerRequest { broker_id: node_id };
             let answer = self.client.send(&Destination::Controller, request).await?;
             let message = answer.error_message.as_deref();
             ClientError::check_with(answer.error_code, message, || format!("broker {node_id}"))
         };
-        self.client.retrying(self.limit(), &doing, attempt).await
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 
     async fn describe(&self, with_fenced: bool) -> Result<ClusterDescription, ClientError> {
-        let doing = || "describing the cluster".to_owned();
-        self.client.retrying(self.limit(), &doing, || self.describe_once(with_fenced)).await
+        let operation = || "describing the cluster".to_owned();
+        self.client.retrying(self.limit(), &operation, || self.describe_once(with_fenced)).await
     }
 
     async fn describe_once(&self, with_fenced: bool) -> Result<ClusterDescription, ClientError> {

@@ -11,7 +11,7 @@ use headwater_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 
-use super::{Admin, ConfigChange, ConfigEntry, ConfigResource, Each};
+use super::{Admin, ConfigChange, ConfigEntry, ConfigResource, ItemResults};
 use crate::client::Destination;
 use crate::error::ClientError;
 
@@ -49,13 +49,13 @@ impl Admin {
     pub async fn describe_configs(
         &self,
         resources: &[ConfigResource],
-    ) -> Result<Each<ConfigResource, Vec<ConfigEntry>>, ClientError> {
+    ) -> Result<ItemResults<ConfigResource, Vec<ConfigEntry>>, ClientError> {
         let mut by_destination: BTreeMap<Destination, Vec<&ConfigResource>> = BTreeMap::new();
         for resource in resources {
             by_destination.entry(resource.destination()).or_default().push(resource);
         }
         let asked = by_destination.iter().map(|(to, resources)| self.describe_configs_at(to, resources));
-        let mut outcomes = Each::new();
+        let mut outcomes = ItemResults::new();
         for part in join_all(asked).await {
             outcomes.extend(part?);
         }
@@ -66,8 +66,8 @@ impl Admin {
         &self,
         to: &Destination,
         resources: &[&ConfigResource],
-    ) -> Result<Each<ConfigResource, Vec<ConfigEntry>>, ClientError> {
-        let doing = || "describing configs".to_owned();
+    ) -> Result<ItemResults<ConfigResource, Vec<ConfigEntry>>, ClientError> {
+        let operation = || "describing configs".to_owned();
         let attempt = || async {
             let resource = |resource: &&ConfigResource| {
                 let (resource_type, name) = resource.wire();
@@ -92,7 +92,7 @@ impl Admin {
             });
             Ok(outcomes.collect())
         };
-        self.client.retrying(self.limit(), &doing, attempt).await
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 
     /// Changes individual settings; all others keep their values.
@@ -100,9 +100,9 @@ impl Admin {
         &self,
         changes: &BTreeMap<ConfigResource, Vec<ConfigChange>>,
         validate_only: bool,
-    ) -> Result<Each<ConfigResource, ()>, ClientError> {
-        let doing = || "altering configs".to_owned();
-        let mut outcomes = Each::new();
+    ) -> Result<ItemResults<ConfigResource, ()>, ClientError> {
+        let operation = || "altering configs".to_owned();
+        let mut outcomes = ItemResults::new();
         for (resource, changes) in changes {
             let to = match resource.destination() {
                 Destination::Any => Destination::Controller,
@@ -130,7 +130,7 @@ impl Admin {
                 let message = result.error_message.as_deref();
                 ClientError::check_with(result.error_code, message, || resource.to_string())
             };
-            let outcome = self.client.retrying(self.limit(), &doing, attempt).await;
+            let outcome = self.client.retrying(self.limit(), &operation, attempt).await;
             outcomes.insert(resource.clone(), outcome);
         }
         Ok(outcomes)

@@ -14,7 +14,8 @@ use headwater_protocol::messages::offset_delete::{
 use headwater_record::TopicPartition;
 
 use super::{
-    Admin, Each, GroupDescription, GroupListing, MemberDescription, MemberName, OffsetSpec, PartitionLag,
+    Admin, GroupDescription, GroupListing, ItemResults, MemberDescription, MemberName, OffsetSpec,
+    PartitionLag,
 };
 use crate::client::Destination;
 use crate::config::IsolationLevel;
@@ -27,9 +28,9 @@ impl Admin {
     /// Returns the groups of all brokers, sorted by id.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let image = self.client.fetch_metadata(Scope::Topics(BTreeSet::new()), self.limit()).await?;
-        let doing = || "listing groups".to_owned();
+        let operation = || "listing groups".to_owned();
         let asked = image.nodes.keys().map(|node| async move {
-            self.client.retrying(self.limit(), &doing, || self.list_groups_at(*node)).await
+            self.client.retrying(self.limit(), &operation, || self.list_groups_at(*node)).await
         });
         let mut groups = Vec::new();
         for part in join_all(asked).await {
@@ -56,11 +57,11 @@ impl Admin {
     pub async fn describe_groups(
         &self,
         groups: &[&str],
-    ) -> Result<Each<String, GroupDescription>, ClientError> {
+    ) -> Result<ItemResults<String, GroupDescription>, ClientError> {
         let asked = groups.iter().map(|group| async move {
-            let doing = || format!("describing group {group}");
+            let operation = || format!("describing group {group}");
             let attempt = || self.describe_group(group);
-            ((*group).to_owned(), self.client.retrying_group(group, self.limit(), &doing, attempt).await)
+            ((*group).to_owned(), self.client.retrying_group(group, self.limit(), &operation, attempt).await)
         });
         Ok(join_all(asked).await.into_iter().collect())
     }
@@ -81,9 +82,9 @@ impl Admin {
     }
 
     /// Deletes groups that have no members.
-    pub async fn delete_groups(&self, groups: &[&str]) -> Result<Each<String, ()>, ClientError> {
+    pub async fn delete_groups(&self, groups: &[&str]) -> Result<ItemResults<String, ()>, ClientError> {
         let asked = groups.iter().map(|group| async move {
-            let doing = || format!("deleting group {group}");
+            let operation = || format!("deleting group {group}");
             let attempt = || async {
                 let request = DeleteGroupsRequest { groups_names: vec![Str::from(*group)] };
                 let answer = self.client.send(&Destination::Group((*group).to_owned()), request).await?;
@@ -92,7 +93,7 @@ impl Admin {
                     .iter()
                     .try_for_each(|result| ClientError::check(result.error_code, || format!("group {group}")))
             };
-            ((*group).to_owned(), self.client.retrying_group(group, self.limit(), &doing, attempt).await)
+            ((*group).to_owned(), self.client.retrying_group(group, self.limit(), &operation, attempt).await)
         });
         Ok(join_all(asked).await.into_iter().collect())
     }
@@ -104,10 +105,10 @@ impl Admin {
         group: &str,
         members: &[MemberName],
         reason: &str,
-    ) -> Result<Each<MemberName, ()>, ClientError> {
-        let doing = || format!("removing members of group {group}");
+    ) -> Result<ItemResults<MemberName, ()>, ClientError> {
+        let operation = || format!("removing members of group {group}");
         let attempt = || self.remove_members_once(group, members, reason);
-        self.client.retrying_group(group, self.limit(), &doing, attempt).await
+        self.client.retrying_group(group, self.limit(), &operation, attempt).await
     }
 
     async fn remove_members_once(
@@ -115,7 +116,7 @@ impl Admin {
         group: &str,
         members: &[MemberName],
         reason: &str,
-    ) -> Result<Each<MemberName, ()>, ClientError> {
+    ) -> Result<ItemResults<MemberName, ()>, ClientError> {
         let leaving = |member: &MemberName| {
             let reason = Some(Str::from(reason));
             match member {
@@ -193,11 +194,11 @@ impl Admin {
         &self,
         group: &str,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
-    ) -> Result<Each<TopicPartition, ()>, ClientError> {
-        let doing = || format!("altering offsets of group {group}");
+    ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
+        let operation = || format!("altering offsets of group {group}");
         let committer = Committer::standalone();
         let attempt = || offsets::commit_once(&self.client, group, &committer, offsets);
-        self.client.retrying_group(group, self.limit(), &doing, attempt).await
+        self.client.retrying_group(group, self.limit(), &operation, attempt).await
     }
 
     /// Deletes committed offsets of a group.
@@ -205,17 +206,17 @@ impl Admin {
         &self,
         group: &str,
         partitions: &[TopicPartition],
-    ) -> Result<Each<TopicPartition, ()>, ClientError> {
-        let doing = || format!("deleting offsets of group {group}");
+    ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
+        let operation = || format!("deleting offsets of group {group}");
         let attempt = || self.delete_offsets_once(group, partitions);
-        self.client.retrying_group(group, self.limit(), &doing, attempt).await
+        self.client.retrying_group(group, self.limit(), &operation, attempt).await
     }
 
     async fn delete_offsets_once(
         &self,
         group: &str,
         partitions: &[TopicPartition],
-    ) -> Result<Each<TopicPartition, ()>, ClientError> {
+    ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
         let mut by_topic: BTreeMap<&str, Vec<OffsetDeleteRequestPartition>> = BTreeMap::new();
         for partition in partitions {
             let entry = OffsetDeleteRequestPartition { partition_index: partition.partition };
@@ -227,7 +228,7 @@ impl Admin {
         let request = OffsetDeleteRequest { group_id: group.into(), topics };
         let answer = self.client.send(&Destination::Group(group.to_owned()), request).await?;
         ClientError::check(answer.error_code, || format!("offsets of group {group}"))?;
-        let mut outcomes = Each::new();
+        let mut outcomes = ItemResults::new();
         for topic in &answer.topics {
             for partition in &topic.partitions {
                 let key = TopicPartition::new(&*topic.name, partition.partition_index);

@@ -25,7 +25,7 @@ use crate::net::Bootstrap;
 use crate::runtime::Runtime;
 
 /// One result per requested item.
-pub type Each<K, T> = BTreeMap<K, Result<T, ClientError>>;
+pub type ItemResults<K, T> = BTreeMap<K, Result<T, ClientError>>;
 
 /// Administers one cluster. Cheap to clone; all clones share one client.
 #[derive(Clone, Debug)]

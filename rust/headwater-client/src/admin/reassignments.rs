@@ -9,7 +9,7 @@ use headwater_protocol::messages::list_partition_reassignments::ListPartitionRea
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 
-use super::{Admin, Each};
+use super::{Admin, ItemResults};
 use crate::client::Destination;
 use crate::error::ClientError;
 
@@ -19,8 +19,8 @@ impl Admin {
     pub async fn alter_partition_reassignments(
         &self,
         wanted: &BTreeMap<TopicPartition, Vec<i32>>,
-    ) -> Result<Each<TopicPartition, ()>, ClientError> {
-        let doing = || "reassigning partitions".to_owned();
+    ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
+        let operation = || "reassigning partitions".to_owned();
         let attempt = || async {
             let request = AlterPartitionReassignmentsRequest {
                 timeout_ms: self.request_timeout_ms(),
@@ -30,7 +30,7 @@ impl Admin {
             let answer = self.client.send(&Destination::Controller, request).await?;
             let message = answer.error_message.as_deref();
             ClientError::check_with(answer.error_code, message, || "the reassignment".to_owned())?;
-            let mut outcomes = Each::new();
+            let mut outcomes = ItemResults::new();
             for topic in &answer.responses {
                 for partition in &topic.partitions {
                     let name = TopicPartition::new(&*topic.name, partition.partition_index);
@@ -48,14 +48,14 @@ impl Admin {
             }
             Ok(outcomes)
         };
-        self.client.retrying(self.limit(), &doing, attempt).await
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 
     /// Returns the partitions whose replicas are being changed, with those that will be removed.
     pub async fn list_partition_reassignments(
         &self,
     ) -> Result<BTreeMap<TopicPartition, Vec<i32>>, ClientError> {
-        let doing = || "listing reassignments".to_owned();
+        let operation = || "listing reassignments".to_owned();
         let attempt = || async {
             let request =
                 ListPartitionReassignmentsRequest { timeout_ms: self.request_timeout_ms(), topics: None };
@@ -71,7 +71,7 @@ impl Admin {
             }
             Ok(removing)
         };
-        self.client.retrying(self.limit(), &doing, attempt).await
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 }
 

@@ -9,7 +9,7 @@ use headwater_protocol::messages::delete_records::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 
-use super::{Admin, Each, OffsetSpec};
+use super::{Admin, ItemResults, OffsetSpec};
 use crate::client::Destination;
 use crate::config::IsolationLevel;
 use crate::error::ClientError;
@@ -22,7 +22,7 @@ impl Admin {
         &self,
         specs: &BTreeMap<TopicPartition, OffsetSpec>,
         isolation: IsolationLevel,
-    ) -> Result<Each<TopicPartition, Option<OffsetAndTimestamp>>, ClientError> {
+    ) -> Result<ItemResults<TopicPartition, Option<OffsetAndTimestamp>>, ClientError> {
         let wire = |spec: &OffsetSpec| match spec {
             OffsetSpec::Earliest => offsets::EARLIEST,
             OffsetSpec::Latest => offsets::LATEST,
@@ -39,12 +39,12 @@ impl Admin {
     pub async fn delete_records(
         &self,
         before: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<Each<TopicPartition, i64>, ClientError> {
+    ) -> Result<ItemResults<TopicPartition, i64>, ClientError> {
         let topics: BTreeSet<Arc<str>> =
             before.keys().map(|partition| Arc::clone(&partition.topic)).collect();
-        let mut outcomes = Each::new();
+        let mut outcomes = ItemResults::new();
         for (partition, offset) in before {
-            let doing = || format!("deleting records of {partition}");
+            let operation = || format!("deleting records of {partition}");
             let attempt = || async {
                 let image = self.client.metadata();
                 let image = match image.leader(&partition.topic, partition.partition) {
@@ -64,7 +64,7 @@ impl Admin {
                 }
                 outcome
             };
-            let outcome = self.client.retrying(self.limit(), &doing, attempt).await;
+            let outcome = self.client.retrying(self.limit(), &operation, attempt).await;
             outcomes.insert(partition.clone(), outcome);
         }
         Ok(outcomes)

@@ -14,7 +14,7 @@ use headwater_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopics
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{
-    Admin, ConfigEntry, CreatedTopic, Each, NewPartitions, NewTopic, TopicDescription, TopicListing,
+    Admin, ConfigEntry, CreatedTopic, ItemResults, NewPartitions, NewTopic, TopicDescription, TopicListing,
 };
 use crate::client::Destination;
 use crate::error::ClientError;
@@ -27,8 +27,8 @@ impl Admin {
         &self,
         topics: &[NewTopic],
         validate_only: bool,
-    ) -> Result<Each<String, CreatedTopic>, ClientError> {
-        let doing = || "creating topics".to_owned();
+    ) -> Result<ItemResults<String, CreatedTopic>, ClientError> {
+        let operation = || "creating topics".to_owned();
         let attempt = || async {
             let request = CreateTopicsRequest {
                 topics: topics.iter().map(creatable).collect(),
@@ -40,16 +40,16 @@ impl Admin {
                 .client
                 .call(&Destination::Controller, Lane::General, i16::MAX, timeout, |_| request)
                 .await?;
-            let outcomes: Each<String, CreatedTopic> =
+            let outcomes: ItemResults<String, CreatedTopic> =
                 reply.body.topics.iter().map(|topic| (topic.name.to_string(), created(topic))).collect();
             controller_moved(outcomes)
         };
-        self.client.retrying(self.limit(), &doing, attempt).await
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 
     /// Deletes topics.
-    pub async fn delete_topics(&self, topics: &[&str]) -> Result<Each<String, ()>, ClientError> {
-        let doing = || "deleting topics".to_owned();
+    pub async fn delete_topics(&self, topics: &[&str]) -> Result<ItemResults<String, ()>, ClientError> {
+        let operation = || "deleting topics".to_owned();
         let attempt = || async {
             let build = |version: i16| {
                 let mut request =
@@ -74,7 +74,7 @@ impl Admin {
             });
             controller_moved(outcomes.collect())
         };
-        self.client.retrying(self.limit(), &doing, attempt).await
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 
     /// Increases the partition count of topics, or only validates the request.
@@ -82,8 +82,8 @@ impl Admin {
         &self,
         wanted: &BTreeMap<String, NewPartitions>,
         validate_only: bool,
-    ) -> Result<Each<String, ()>, ClientError> {
-        let doing = || "creating partitions".to_owned();
+    ) -> Result<ItemResults<String, ()>, ClientError> {
+        let operation = || "creating partitions".to_owned();
         let attempt = || async {
             let request = CreatePartitionsRequest {
                 topics: wanted.iter().map(growing).collect(),
@@ -99,15 +99,15 @@ impl Admin {
             });
             controller_moved(outcomes.collect())
         };
-        self.client.retrying(self.limit(), &doing, attempt).await
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 
     /// Returns all topics, sorted by name.
     pub async fn list_topics(&self, with_internal: bool) -> Result<Vec<TopicListing>, ClientError> {
-        let doing = || "listing topics".to_owned();
+        let operation = || "listing topics".to_owned();
         let answer = self
             .client
-            .retrying(self.limit(), &doing, || self.client.request_metadata(&Scope::All, false))
+            .retrying(self.limit(), &operation, || self.client.request_metadata(&Scope::All, false))
             .await?;
         let mut topics: Vec<TopicListing> = answer
             .topics
@@ -126,12 +126,12 @@ impl Admin {
     pub async fn describe_topics(
         &self,
         topics: &[&str],
-    ) -> Result<Each<String, TopicDescription>, ClientError> {
+    ) -> Result<ItemResults<String, TopicDescription>, ClientError> {
         let scope = Scope::Topics(topics.iter().map(|topic| Arc::from(*topic)).collect());
-        let doing = || "describing topics".to_owned();
+        let operation = || "describing topics".to_owned();
         let answer = self
             .client
-            .retrying(self.limit(), &doing, || self.client.request_metadata(&scope, false))
+            .retrying(self.limit(), &operation, || self.client.request_metadata(&scope, false))
             .await?;
         let describe = |topic: Arc<TopicMetadata>| TopicDescription {
             name: topic.name.to_string(),
@@ -147,7 +147,7 @@ impl Admin {
 }
 
 /// Fails the whole attempt if any topic reports NOT_CONTROLLER, so that the request is retried.
-fn controller_moved<T>(outcomes: Each<String, T>) -> Result<Each<String, T>, ClientError> {
+fn controller_moved<T>(outcomes: ItemResults<String, T>) -> Result<ItemResults<String, T>, ClientError> {
     let moved = outcomes
         .values()
         .filter_map(|outcome| outcome.as_ref().err())

@@ -38,8 +38,8 @@ fn a_controller_that_cannot_be_reached_is_replaced() {
         client.refresh_metadata(&[], LIMIT).await.unwrap();
         broker.script().moved_to = None;
         let controller = Destination::Controller;
-        let doing = || "connecting".to_owned();
-        client.retrying(LIMIT, &doing, || client.connection(&controller, Lane::General)).await.unwrap();
+        let operation = || "connecting".to_owned();
+        client.retrying(LIMIT, &operation, || client.connection(&controller, Lane::General)).await.unwrap();
     });
 }
 

@@ -62,16 +62,20 @@ impl PollBudget {
 }
 
 impl FetchBuffer {
-    pub(super) fn new(bytes: Bytes, marks: LogOffsets, aborted: Option<Vec<AbortedTransaction>>) -> Self {
+    pub(super) fn new(
+        bytes: Bytes,
+        log_offsets: LogOffsets,
+        aborted: Option<Vec<AbortedTransaction>>,
+    ) -> Self {
         Self {
             bytes,
             position: 0,
             checked_to: 0,
             read_committed: aborted.is_some(),
             filter: AbortedFilter::new(aborted.unwrap_or_default()),
-            high_watermark: marks.high_watermark,
-            last_stable_offset: marks.last_stable_offset,
-            log_start_offset: marks.log_start_offset,
+            high_watermark: log_offsets.high_watermark,
+            last_stable_offset: log_offsets.last_stable_offset,
+            log_start_offset: log_offsets.log_start_offset,
             decoded: Arc::default(),
         }
     }
@@ -82,15 +86,15 @@ impl FetchBuffer {
     }
 
     /// Takes the records that a poll may return, starting at `offset`. If none are visible, only the position advances.
-    pub(super) fn cut(
+    pub(super) fn take(
         &mut self,
         partition: &TopicPartition,
         offset: i64,
-        allowance: PollBudget,
+        budget: PollBudget,
         checksums: Checksums,
-    ) -> Result<Cut, ClientError> {
-        let mut cut =
-            Cut { fetched: None, next_offset: offset, leader_epoch: None, records: 0, finished: false };
+    ) -> Result<Taken, ClientError> {
+        let mut taken =
+            Taken { fetched: None, next_offset: offset, leader_epoch: None, records: 0, finished: false };
         let mut start = None;
         let mut end = self.position;
         let mut aborted = Vec::new();
@@ -98,56 +102,56 @@ impl FetchBuffer {
         while let Some(rest) = bytes.get(self.position..).filter(|rest| !rest.is_empty()) {
             let Ok(view) = BatchView::new(rest) else { break };
             let header = *view.header();
-            if header.next_offset() <= cut.next_offset {
+            if header.next_offset() <= taken.next_offset {
                 self.filter.hides(&view).map_err(|error| corrupt(partition, &header, &error))?;
                 self.position += header.size();
                 continue;
             }
             let before = self.filter.clone();
-            let visible = match self.examine(&view, cut.next_offset, checksums, start.is_none()) {
+            let visible = match self.examine(&view, taken.next_offset, checksums, start.is_none()) {
                 Ok(visible) => visible,
                 Err(error) => {
                     self.filter = before;
                     // Return the records before the damaged batch first; the next poll reports the error.
-                    if cut.records > 0 {
+                    if taken.records > 0 {
                         break;
                     }
                     return Err(corrupt(partition, &header, &error));
                 }
             };
-            cut.leader_epoch = header.leader_epoch();
+            taken.leader_epoch = header.leader_epoch();
             if visible > 0 && start.is_none() {
                 start = Some(self.position);
                 aborted = before.seen_from(header.base_offset);
             }
-            let left = allowance.records.saturating_sub(cut.records);
+            let left = budget.records.saturating_sub(taken.records);
             if visible > left {
                 // Return a part of the batch; the rest stays for the next poll.
                 self.filter = before;
-                cut.next_offset = header.base_offset.max(cut.next_offset) + left as i64;
-                cut.records += left;
+                taken.next_offset = header.base_offset.max(taken.next_offset) + left as i64;
+                taken.records += left;
                 end = self.position + header.size();
                 break;
             }
             self.position += header.size();
             end = self.position;
-            cut.next_offset = header.next_offset();
-            cut.records += visible;
-            let handed = start.map_or(0, |start| end - start);
-            if cut.records >= allowance.records || handed >= allowance.bytes {
+            taken.next_offset = header.next_offset();
+            taken.records += visible;
+            let taken_bytes = start.map_or(0, |start| end - start);
+            if taken.records >= budget.records || taken_bytes >= budget.bytes {
                 break;
             }
         }
-        cut.finished = BatchView::new(&bytes[self.position..]).is_err();
-        if let Some(start) = start.filter(|_| cut.records > 0) {
-            aborted.retain(|transaction| transaction.first_offset < cut.next_offset);
-            cut.fetched = Some(FetchedPartition {
+        taken.finished = BatchView::new(&bytes[self.position..]).is_err();
+        if let Some(start) = start.filter(|_| taken.records > 0) {
+            aborted.retain(|transaction| transaction.first_offset < taken.next_offset);
+            taken.fetched = Some(FetchedPartition {
                 topic: Arc::clone(&partition.topic),
                 partition: partition.partition,
                 bytes: bytes.slice(start..end),
                 checksums_due: checksums == Checksums::LeftToReader,
                 start_offset: offset,
-                end_offset: cut.next_offset,
+                end_offset: taken.next_offset,
                 aborted: if self.read_committed { aborted } else { Vec::new() },
                 high_watermark: self.high_watermark,
                 last_stable_offset: self.last_stable_offset,
@@ -155,7 +159,7 @@ impl FetchBuffer {
                 decoded: Arc::clone(&self.decoded),
             });
         }
-        Ok(cut)
+        Ok(taken)
     }
 
     /// Checks the batch at the position, unless an earlier poll did, and returns the number of visible records at or
@@ -193,8 +197,8 @@ fn corrupt(partition: &TopicPartition, header: &BatchHeader, error: &BatchError)
     }
 }
 
-/// The result of one cut.
-pub(super) struct Cut {
+/// The records that one poll takes, and the new position.
+pub(super) struct Taken {
     pub(super) fetched: Option<FetchedPartition>,
     /// The new position.
     pub(super) next_offset: i64,

@@ -82,14 +82,14 @@ struct InFlight {
     /// Cancels it, even if it is still connecting.
     abort: AbortHandle,
     /// Only for a fetch that waits for new records: the position versions of all partitions that were being read.
-    waits_since: Option<Versions>,
+    versions_at_send: Option<Versions>,
 }
 
 impl InFlight {
     /// Returns whether it still waits although a partition was added, resumed or moved by a seek since.
     fn is_outdated(&self, wanted: &BTreeMap<TopicPartition, (FetchParameters, u64)>) -> bool {
-        let Some(then) = &self.waits_since else { return false };
-        wanted.iter().any(|(name, (_, version))| then.get(name) != Some(version))
+        let Some(sent) = &self.versions_at_send else { return false };
+        wanted.iter().any(|(name, (_, version))| sent.get(name) != Some(version))
     }
 }
 
@@ -184,9 +184,9 @@ impl Fetcher {
         let shared = Arc::clone(&self.shared);
         let mut state = shared.state();
         let mut next = None;
-        let mut later = |at: Instant| next = Some(next.map_or(at, |next: Instant| next.min(at)));
-        self.find_positions(&mut state, now, &mut later);
-        self.fetch(&mut state, now, &mut later);
+        let mut wake_at = |at: Instant| next = Some(next.map_or(at, |next: Instant| next.min(at)));
+        self.find_positions(&mut state, now, &mut wake_at);
+        self.fetch(&mut state, now, &mut wake_at);
         next
     }
 
@@ -194,11 +194,11 @@ impl Fetcher {
     ///
     /// A position comes from a seek, from the group's committed offset, or from `auto.offset.reset`. Committed offsets
     /// are requested from the coordinator. Resets, and seeks to the beginning or end, are resolved by the leader.
-    fn find_positions(&mut self, state: &mut State, now: Instant, later: &mut impl FnMut(Instant)) {
+    fn find_positions(&mut self, state: &mut State, now: Instant, wake_at: &mut impl FnMut(Instant)) {
         let mut committed = Versions::new();
         let mut specs = BTreeMap::new();
         let mut listed = Versions::new();
-        let mut without_start = Vec::new();
+        let mut without_offset = Vec::new();
         let policy = self.shared.config.offset_reset();
         let now_ms = self.shared.client.runtime().wall_ms();
         for (name, partition) in &mut state.partitions {
@@ -206,14 +206,14 @@ impl Fetcher {
                 continue;
             }
             if let Some(at) = partition.not_before.filter(|at| *at > now) {
-                later(at);
+                wake_at(at);
                 continue;
             }
             if partition.position == Position::Unknown && self.shared.config.group_id.is_none() {
                 match State::reset_position(policy, now_ms) {
                     Some(position) => partition.position = position,
                     None => {
-                        without_start.push(name.clone());
+                        without_offset.push(name.clone());
                         partition.resolving = true;
                         continue;
                     }
@@ -230,7 +230,7 @@ impl Fetcher {
                 _ => drop(committed.insert(name.clone(), partition.version)),
             }
         }
-        for name in without_start {
+        for name in without_offset {
             state.fail(ClientError::NoOffset { topic: name.topic, partition: name.partition });
             self.shared.changed.notify_waiters();
         }
@@ -258,7 +258,7 @@ impl Fetcher {
         }
     }
 
-    fn fetch(&mut self, state: &mut State, now: Instant, later: &mut impl FnMut(Instant)) {
+    fn fetch(&mut self, state: &mut State, now: Instant, wake_at: &mut impl FnMut(Instant)) {
         let shared = Arc::clone(&self.shared);
         let image = shared.client.metadata();
         let config = &shared.config;
@@ -274,7 +274,7 @@ impl Fetcher {
                 continue;
             }
             if let Some(at) = partition.not_before.filter(|at| *at > now) {
-                later(at);
+                wake_at(at);
                 continue;
             }
             let Some((node, leader_epoch)) = read_from(&image, name, partition, now) else {
@@ -284,7 +284,7 @@ impl Fetcher {
             let limit = shared.client.config().request_timeout();
             if let Some(until) = partition.wait_for_newer_leader(leader_epoch, now, limit) {
                 stale = true;
-                later(until);
+                wake_at(until);
                 continue;
             }
             let full = partition.queued_bytes > 0
@@ -322,16 +322,16 @@ impl Fetcher {
                 continue;
             }
             if let Some(at) = node_state.not_before.filter(|at| *at > now) {
-                later(at);
+                wake_at(at);
                 continue;
             }
             let waits = wait > SHORT_WAIT && (config.fetch_min_bytes > 1 || !have_records.contains(&node));
-            let waits_since = waits.then(|| {
+            let versions_at_send = waits.then(|| {
                 let read = state.partitions.iter().filter(|(_, partition)| partition.is_wanted());
                 read.map(|(name, partition)| (name.clone(), partition.version)).collect()
             });
             let abort = self.send_fetch(node, wanted, wait, room);
-            self.nodes.entry(node).or_default().in_flight = Some(InFlight { abort, waits_since });
+            self.nodes.entry(node).or_default().in_flight = Some(InFlight { abort, versions_at_send });
         }
     }
 

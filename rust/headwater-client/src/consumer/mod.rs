@@ -362,7 +362,7 @@ impl Consumer {
         });
         let after = self.limit();
         let timed_out =
-            |_| ClientError::TimedOut { doing: "finding the partitions of the topics".into(), after };
+            |_| ClientError::TimedOut { operation: "finding the partitions of the topics".into(), after };
         tokio::time::timeout(after, found).await.map_err(timed_out)?
     }
 
@@ -380,7 +380,7 @@ impl Consumer {
         });
         let after = self.limit();
         let timed_out =
-            |_| ClientError::TimedOut { doing: format!("finding the position of {partition}"), after };
+            |_| ClientError::TimedOut { operation: format!("finding the position of {partition}"), after };
         tokio::time::timeout(after, known).await.map_err(timed_out)?
     }
 
@@ -539,7 +539,7 @@ impl Consumer {
         shared.closing.cancel();
         shared.client.close();
         shared.state().clear();
-        left.map_err(|_| ClientError::TimedOut { doing: "closing the consumer".into(), after: timeout })
+        left.map_err(|_| ClientError::TimedOut { operation: "closing the consumer".into(), after: timeout })
     }
 }
 

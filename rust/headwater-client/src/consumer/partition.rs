@@ -208,24 +208,24 @@ impl PartitionState {
     ) -> Result<Vec<FetchedPartition>, ClientError> {
         let mut taken: Vec<FetchedPartition> = Vec::new();
         while let (Some(answer), Position::At(offset)) = (self.answers.front_mut(), self.position) {
-            let cut = match answer.cut(name, offset, *left, checksums) {
-                Ok(cut) => cut,
+            let part = match answer.take(name, offset, *left, checksums) {
+                Ok(part) => part,
                 Err(error) if taken.is_empty() => return Err(error),
                 Err(_) => break,
             };
-            self.position = Position::At(cut.next_offset);
-            if cut.next_offset > offset {
-                self.leader_epoch = cut.leader_epoch;
+            self.position = Position::At(part.next_offset);
+            if part.next_offset > offset {
+                self.leader_epoch = part.leader_epoch;
             }
-            if cut.finished {
+            if part.finished {
                 self.queued_bytes -= answer.size();
                 self.answers.pop_front();
             }
-            left.records = left.records.saturating_sub(cut.records);
-            let bytes = cut.fetched.as_ref().map_or(0, |fetched| fetched.bytes.len());
+            left.records = left.records.saturating_sub(part.records);
+            let bytes = part.fetched.as_ref().map_or(0, |fetched| fetched.bytes.len());
             left.bytes = left.bytes.saturating_sub(bytes);
-            taken.extend(cut.fetched);
-            if !cut.finished || left.records == 0 || left.bytes == 0 {
+            taken.extend(part.fetched);
+            if !part.finished || left.records == 0 || left.bytes == 0 {
                 break;
             }
         }

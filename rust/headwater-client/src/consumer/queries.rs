@@ -84,7 +84,7 @@ impl Consumer {
         self.open()?;
         let after = self.limit();
         let answer = tokio::time::timeout(after, self.client().request_metadata(&Scope::All, false));
-        let timed_out = |_| ClientError::TimedOut { doing: "listing the topics".into(), after };
+        let timed_out = |_| ClientError::TimedOut { operation: "listing the topics".into(), after };
         let topics = answer.await.map_err(timed_out)??.topics;
         let names = topics.into_iter().filter(|topic| !topic.is_internal).filter_map(|topic| topic.name);
         Ok(names.map(|name| name.to_string()).collect())

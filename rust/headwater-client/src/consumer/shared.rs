@@ -68,9 +68,9 @@ impl Shared {
     }
 
     pub(super) fn revoke(&self, partitions: &BTreeSet<TopicPartition>) -> oneshot::Receiver<()> {
-        let dealt_with = self.state().revoke(partitions);
+        let acknowledged = self.state().revoke(partitions);
         self.changed.notify_waiters();
-        dealt_with
+        acknowledged
     }
 
     pub(super) fn api_timeout(&self) -> Duration {
@@ -176,7 +176,7 @@ impl Shared {
         }
         let started = self.client.runtime().now();
         let timed_out =
-            |_| ClientError::TimedOut { doing: "waiting for an earlier commit".into(), after: limit };
+            |_| ClientError::TimedOut { operation: "waiting for an earlier commit".into(), after: limit };
         let guard = tokio::time::timeout(limit, self.committing.lock()).await.map_err(timed_out)?;
         Ok((guard, limit.saturating_sub(self.client.runtime().now() - started)))
     }

@@ -147,7 +147,7 @@ impl State {
     /// Moves partitions of recreated topics to the beginning, because all records of the new topic are unread. With the
     /// policy `none`, they need a seek.
     pub(super) fn restart_recreated(&mut self, image: &ClusterMetadata, policy: AutoOffsetReset) {
-        let mut without_start = Vec::new();
+        let mut without_offset = Vec::new();
         for (name, partition) in &mut self.partitions {
             let id = image.topic(&name.topic).map(|topic| topic.id).filter(|id| !id.is_zero());
             let Some(id) = id else { continue };
@@ -159,12 +159,12 @@ impl State {
                 // No lookup until a seek.
                 partition.go_to(Position::Unknown);
                 partition.resolving = true;
-                without_start.push(name.clone());
+                without_offset.push(name.clone());
             } else {
                 partition.go_to(Position::Reset(offsets::EARLIEST));
             }
         }
-        for name in without_start {
+        for name in without_offset {
             self.fail(ClientError::NoOffset { topic: name.topic, partition: name.partition });
         }
     }
@@ -253,10 +253,10 @@ impl State {
         kind: RebalanceKind,
         partitions: &BTreeSet<TopicPartition>,
     ) -> oneshot::Receiver<()> {
-        let (done, dealt_with) = oneshot::channel();
+        let (done, acknowledged) = oneshot::channel();
         self.events.push_back(RebalanceEvent { kind, partitions: partitions.iter().cloned().collect() });
         self.acknowledge.push(done);
-        dealt_with
+        acknowledged
     }
 
     /// Stops returning records of these partitions, and queues the event that they are being revoked.

@@ -42,8 +42,8 @@ fn marker(kind: ControlType, base: i64, producer: i64) -> Vec<u8> {
 }
 
 fn answer(bytes: Vec<u8>, aborted: Option<Vec<AbortedTransaction>>) -> FetchBuffer {
-    let marks = LogOffsets { high_watermark: 100, last_stable_offset: 100, log_start_offset: 0 };
-    FetchBuffer::new(Bytes::from(bytes), marks, aborted)
+    let log_offsets = LogOffsets { high_watermark: 100, last_stable_offset: 100, log_start_offset: 0 };
+    FetchBuffer::new(Bytes::from(bytes), log_offsets, aborted)
 }
 
 fn at(offset: i64, leader_epoch: Option<i32>) -> OffsetAndEpoch {
@@ -66,16 +66,16 @@ fn drain(answer: &mut FetchBuffer, start: i64, records: usize) -> (Vec<i64>, i64
     let mut seen = Vec::new();
     let mut position = start;
     loop {
-        let cut = answer
-            .cut(&name, position, PollBudget { records, bytes: usize::MAX }, Checksums::Verified)
+        let taken = answer
+            .take(&name, position, PollBudget { records, bytes: usize::MAX }, Checksums::Verified)
             .unwrap();
-        assert!(cut.records <= records);
-        if let Some(fetched) = &cut.fetched {
-            assert_eq!((fetched.start_offset, fetched.end_offset), (position, cut.next_offset));
+        assert!(taken.records <= records);
+        if let Some(fetched) = &taken.fetched {
+            assert_eq!((fetched.start_offset, fetched.end_offset), (position, taken.next_offset));
             seen.extend(offsets(fetched));
         }
-        position = cut.next_offset;
-        if cut.finished {
+        position = taken.next_offset;
+        if taken.finished {
             return (seen, position);
         }
     }
@@ -133,10 +133,10 @@ fn damaged_batches_are_errors_and_never_returned() {
     bytes[last] ^= 1;
     let name = TopicPartition::new("t", 0);
     let mut answer = answer(bytes, None);
-    let allowance = PollBudget { records: 3, bytes: usize::MAX };
-    let cut = answer.cut(&name, 0, allowance, Checksums::Verified).unwrap();
-    assert_eq!(offsets(&cut.fetched.unwrap()), [0, 1, 2]);
-    let error = answer.cut(&name, 3, allowance, Checksums::Verified).err().unwrap();
+    let budget = PollBudget { records: 3, bytes: usize::MAX };
+    let taken = answer.take(&name, 0, budget, Checksums::Verified).unwrap();
+    assert_eq!(offsets(&taken.fetched.unwrap()), [0, 1, 2]);
+    let error = answer.take(&name, 3, budget, Checksums::Verified).err().unwrap();
     assert!(matches!(error, ClientError::CorruptBatch { offset: 3, .. }), "{error}");
 }
 
@@ -149,15 +149,15 @@ fn records_before_a_damaged_batch_are_returned_first() {
     unreadable.set_control(true);
     unreadable.append(0, Some(b"?"), None, &[]).unwrap();
     let name = TopicPartition::new("t", 0);
-    let allowance = PollBudget { records: 500, bytes: usize::MAX };
+    let budget = PollBudget { records: 500, bytes: usize::MAX };
     for bad in [damaged, unreadable.finish().unwrap().to_vec()] {
         let bytes = [batch(Compression::None, 0, 3, None), bad].concat();
         let open = AbortedTransaction { producer_id: 1, first_offset: 0 };
         let mut answer = answer(bytes, Some(vec![open]));
-        let cut = answer.cut(&name, 0, allowance, Checksums::Verified).unwrap();
-        assert_eq!((offsets(&cut.fetched.unwrap()), cut.next_offset), (vec![0, 1, 2], 3));
+        let taken = answer.take(&name, 0, budget, Checksums::Verified).unwrap();
+        assert_eq!((offsets(&taken.fetched.unwrap()), taken.next_offset), (vec![0, 1, 2], 3));
         for _ in 0..2 {
-            let error = answer.cut(&name, 3, allowance, Checksums::Verified).err().unwrap();
+            let error = answer.take(&name, 3, budget, Checksums::Verified).err().unwrap();
             assert!(matches!(error, ClientError::CorruptBatch { offset: 3, .. }), "{error}");
         }
     }
@@ -167,22 +167,22 @@ fn records_before_a_damaged_batch_are_returned_first() {
 #[test]
 fn skipped_batches_are_verified_even_if_readers_verify() {
     let name = TopicPartition::new("t", 0);
-    let allowance = PollBudget { records: 100, bytes: usize::MAX };
+    let budget = PollBudget { records: 100, bytes: usize::MAX };
     let (attributes_low, count_high) = (22, 57);
     for (index, bit) in [(attributes_low, 0x20), (count_high, 0x80)] {
         let mut bytes = [batch(Compression::None, 0, 3, None), batch(Compression::None, 3, 3, None)].concat();
         bytes[index] ^= bit;
         let mut damaged = answer(bytes, None);
         for _ in 0..2 {
-            let error = damaged.cut(&name, 0, allowance, Checksums::LeftToReader).err().unwrap();
+            let error = damaged.take(&name, 0, budget, Checksums::LeftToReader).err().unwrap();
             assert!(matches!(error, ClientError::CorruptBatch { offset: 0, .. }), "{index}: {error}");
         }
-        let cut = damaged.cut(&name, 0, allowance, Checksums::Ignored).unwrap();
-        assert!(!cut.fetched.unwrap().checksums_due);
+        let taken = damaged.take(&name, 0, budget, Checksums::Ignored).unwrap();
+        assert!(!taken.fetched.unwrap().checksums_due);
     }
     let good = batch(Compression::None, 0, 3, None);
-    let cut = answer(good, None).cut(&name, 0, allowance, Checksums::LeftToReader).unwrap();
-    assert!(cut.fetched.unwrap().checksums_due);
+    let taken = answer(good, None).take(&name, 0, budget, Checksums::LeftToReader).unwrap();
+    assert!(taken.fetched.unwrap().checksums_due);
 }
 
 /// The group task commits and removes a partition some time after a poll has returned the event. Records returned in
@@ -201,14 +201,14 @@ fn a_partition_being_revoked_returns_no_more_records() {
     assert_eq!(first.partitions.iter().map(|piece| offsets(piece).len()).sum::<usize>(), 6);
 
     let moving = BTreeSet::from([names[1].clone()]);
-    let mut dealt_with = state.revoke(&moving);
+    let mut acknowledged = state.revoke(&moving);
     let revoked = state.take(few, None, Checksums::Verified).unwrap().unwrap();
     assert_eq!(
         (revoked.events[0].kind, revoked.events[0].partitions.as_slice()),
         (RebalanceKind::Revoked, &names[1..])
     );
     state.acknowledge();
-    dealt_with.try_recv().unwrap();
+    acknowledged.try_recv().unwrap();
     let position = state.partitions[&names[1]].offset();
     while let Some(polled) = state.take(few, None, Checksums::Verified).unwrap() {
         assert!(polled.partitions.iter().all(|piece| *piece.topic == *names[0].topic));

@@ -20,7 +20,7 @@ pub(crate) struct Coordinator {
     pub(crate) faults: VecDeque<Fault>,
     /// Whether the second version of transactions is in use (KIP-890): producing to a partition adds it to the
     /// transaction, and each transaction has its own epoch.
-    pub(crate) is_second_version: bool,
+    pub(crate) uses_transactions_v2: bool,
     /// Values of committed transactions.
     pub(crate) committed: Vec<Vec<u8>>,
     pub(crate) epoch: i16,
@@ -33,7 +33,7 @@ pub(crate) struct Coordinator {
 impl Coordinator {
     /// Checks a batch that is about to be appended after `values` others.
     pub(super) fn admit(&mut self, epoch: i16, values: usize) -> ErrorCode {
-        if self.is_second_version && epoch == self.epoch {
+        if self.uses_transactions_v2 && epoch == self.epoch {
             self.open_since.get_or_insert(values);
         }
         if self.open_since.is_some() { ErrorCode::None } else { ErrorCode::InvalidTxnState }
@@ -65,18 +65,18 @@ impl Coordinator {
     fn end(&mut self, epoch: i16, committed: bool, values: &[Vec<u8>]) -> ErrorCode {
         // A repeated request means that the first response was lost.
         let asked_before = self.open_since.is_none() && self.last == Some(committed);
-        if self.is_second_version && asked_before && epoch == self.epoch - 1 {
+        if self.uses_transactions_v2 && asked_before && epoch == self.epoch - 1 {
             return ErrorCode::None;
         }
         if epoch != self.epoch {
             return ErrorCode::ProducerFenced;
         }
-        self.epoch += i16::from(self.is_second_version);
+        self.epoch += i16::from(self.uses_transactions_v2);
         let since = match self.open_since.take() {
             Some(since) => since,
             // In the second version, an abort may arrive although none of the batches did.
-            None if self.is_second_version && !committed => values.len(),
-            None if !self.is_second_version && asked_before => values.len(),
+            None if self.uses_transactions_v2 && !committed => values.len(),
+            None if !self.uses_transactions_v2 && asked_before => values.len(),
             None => return ErrorCode::InvalidTxnState,
         };
         if committed {

@@ -94,7 +94,7 @@ impl Shared {
             Ok(outcome) => outcome.map_err(|_| self.disconnected(api)),
             Err(_) => {
                 self.close(|| format!("{api} took longer than {timeout:?}"));
-                Err(ClientError::TimedOut { doing: format!("{api} to {}", self.node), after: timeout })
+                Err(ClientError::TimedOut { operation: format!("{api} to {}", self.node), after: timeout })
             }
         }
     }

@@ -515,7 +515,7 @@ pub(crate) enum Readiness {
 
 impl PartitionQueue {
     /// Returns when the first batch may be sent. An empty queue is announced again with its next record.
-    pub(crate) fn readiness(&self, now: Instant, config: &ProducerConfig, hurry: bool) -> Readiness {
+    pub(crate) fn readiness(&self, now: Instant, config: &ProducerConfig, skip_linger: bool) -> Readiness {
         let mut state = lock(&self.state);
         if !state.closed.is_empty() {
             return Readiness::Now;
@@ -526,7 +526,7 @@ impl PartitionQueue {
         };
         let due = open.created + std::time::Duration::from_millis(config.linger_ms);
         let full = open.builder.uncompressed_size() >= config.batch_size;
-        if hurry || full || due <= now { Readiness::Now } else { Readiness::At(due) }
+        if skip_linger || full || due <= now { Readiness::Now } else { Readiness::At(due) }
     }
 
     /// Takes the oldest batch, if it is at most `limit` bytes or `any_size`.

@@ -208,18 +208,18 @@ impl Producer {
         let after = Duration::from_millis(self.config().max_block_ms);
         if topic.partition_count().is_some() {
             let used = self.inner.accumulator.memory_used();
-            let doing =
+            let operation =
                 format!("waiting for memory ({used} of buffer.memory={} used)", self.config().buffer_memory);
-            return ClientError::TimedOut { doing, after };
+            return ClientError::TimedOut { operation, after };
         }
         match topic.0.last_error.load_full() {
             Some(error) => ClientError::clone(&error),
             None => {
-                let mut doing = format!("fetching metadata of topic {}", topic.name());
+                let mut operation = format!("fetching metadata of topic {}", topic.name());
                 if let Some(error) = self.inner.client.connect_error() {
-                    doing = format!("{doing} ({error})");
+                    operation = format!("{operation} ({error})");
                 }
-                ClientError::TimedOut { doing, after }
+                ClientError::TimedOut { operation, after }
             }
         }
     }
@@ -259,7 +259,7 @@ impl Producer {
             None => flushed.await,
             Some(limit) => tokio::time::timeout(limit, flushed)
                 .await
-                .map_err(|_| ClientError::TimedOut { doing: "flushing".into(), after: limit })?,
+                .map_err(|_| ClientError::TimedOut { operation: "flushing".into(), after: limit })?,
         }
         Ok(())
     }

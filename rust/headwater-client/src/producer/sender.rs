@@ -252,14 +252,14 @@ impl Sender {
     /// Sends at most one request per node. Returns whether another round may send more.
     fn dispatch_round(&mut self, now: Instant, next: &mut Earliest) -> bool {
         let mut by_node: BTreeMap<i32, Vec<usize>> = BTreeMap::new();
-        let hurry = self.hurry();
+        let skip_linger = self.should_skip_linger();
         let mut indexes = std::mem::take(&mut self.active);
         // Rotate the order, so that full requests do not always leave out the same partitions.
         if !indexes.is_empty() {
             indexes.rotate_left(1);
         }
         indexes.retain(|&index| {
-            let readiness = self.readiness(index, now, hurry);
+            let readiness = self.readiness(index, now, skip_linger);
             match readiness {
                 Readiness::NoIdentity => {}
                 Readiness::Nothing => {
@@ -287,12 +287,12 @@ impl Sender {
         again
     }
 
-    fn hurry(&self) -> bool {
+    fn should_skip_linger(&self) -> bool {
         self.accumulator.flushes.load(Ordering::Acquire) > 0
             || self.accumulator.waiting_for_memory.load(Ordering::Acquire) > 0
     }
 
-    fn readiness(&mut self, index: usize, now: Instant, hurry: bool) -> Readiness {
+    fn readiness(&mut self, index: usize, now: Instant, skip_linger: bool) -> Readiness {
         // `expire` only runs periodically. A late retry would time out at once, although the broker may store it.
         self.expire_retries(index, now);
         let partition = &mut self.partitions[index];
@@ -318,7 +318,7 @@ impl Sender {
             None => self.identity,
             Some(_) => partition.joined_as(),
         };
-        match (partition.queue.readiness(now, &self.accumulator.config, hurry), identity) {
+        match (partition.queue.readiness(now, &self.accumulator.config, skip_linger), identity) {
             (Readiness::Nothing, _) => Readiness::Nothing,
             (_, None) => Readiness::NoIdentity,
             (_, Some(identity)) if !partition.may_send_new(identity, one_at_a_time) => Readiness::Nothing,
@@ -453,7 +453,9 @@ impl Sender {
     ) -> Result<Pin<Box<dyn Future<Output = Result<Option<ProduceResponse>, ClientError>> + Send>>, ClientError>
     {
         let newest = match &self.transactions {
-            Some(transactions) if !transactions.is_second_version() => FIRST_TRANSACTIONS_PRODUCE_VERSION_MAX,
+            Some(transactions) if !transactions.uses_transactions_v2() => {
+                FIRST_TRANSACTIONS_PRODUCE_VERSION_MAX
+            }
             _ => PRODUCE_VERSION_MAX,
         };
         let version = connection.version_of::<ProduceRequest>(newest)?;

@@ -25,7 +25,7 @@ pub(crate) fn update(
     let current = image.features.level(name).unwrap_or(0);
     if level < current {
         return Err(FeatureError::Invalid(format!(
-            "`{name}` is at level {current} and cannot go back to {level}"
+            "`{name}` is at level {current} and cannot be downgraded to {level}"
         )));
     }
     if let Some(broker) = image.brokers.iter().find(|broker| broker.metadata_level_max < level) {

@@ -44,7 +44,7 @@ pub enum ReplicaTarget {
         may_change_count: bool,
     },
     /// Cancels the reassignment of one partition and restores its previous replicas.
-    Former {
+    Cancel {
         /// Its index.
         index: i32,
     },
@@ -71,7 +71,7 @@ pub(crate) fn reassign(
             check_assignment(&image.brokers, *index, replicas, replicas.len())?;
             vec![(*index, replicas.clone())]
         }
-        ReplicaTarget::Former { index } => {
+        ReplicaTarget::Cancel { index } => {
             let partition = find(topic, *index)?;
             if !partition.is_reassigned() {
                 return Err(TopicError::NoReassignment(topic.name.to_string(), *index));

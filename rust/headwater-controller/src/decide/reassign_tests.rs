@@ -100,7 +100,7 @@ fn replicas_can_be_added_and_removed() {
 #[test]
 fn a_reassignment_can_be_cancelled_or_replaced() {
     let mut image = fixture();
-    let cancel = || ReplicaTarget::Former { index: 0 };
+    let cancel = || ReplicaTarget::Cancel { index: 0 };
     change(&mut image, &[4, 5]).unwrap();
     join(&mut image, &[1, 2, 3, 4]);
     request(&mut image, cancel()).unwrap();
@@ -122,7 +122,7 @@ fn a_new_replica_that_never_was_in_sync_can_always_be_given_up() {
     change(&mut image, &[1, 2, 4]).unwrap();
     change(&mut image, &[1, 2, 5]).unwrap();
     assert_eq!(state(&image), (vec![1, 2, 5, 3], vec![5], vec![3]));
-    request(&mut image, ReplicaTarget::Former { index: 0 }).unwrap();
+    request(&mut image, ReplicaTarget::Cancel { index: 0 }).unwrap();
     assert_eq!((state(&image).1, state(&image).2), (vec![], vec![]));
     assert_eq!(partition(&image).elr, [2, 3], "they still have all committed records");
 }

@@ -1,4 +1,4 @@
-//! The finalised features: what every member of the cluster supports.
+//! The finalized features: what every member of the cluster supports.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ pub struct FeaturesImage {
 }
 
 impl FeaturesImage {
-    /// Returns the finalised level of a feature; `None` when it is off.
+    /// Returns the finalized level of a feature; `None` when it is off.
     pub fn level(&self, name: &str) -> Option<i16> {
         self.levels.get(name).copied()
     }
 
-    /// Returns all finalised features with their levels.
+    /// Returns all finalized features with their levels.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i16)> {
         self.levels.iter().map(|(name, level)| (name.as_str(), *level))
     }

@@ -40,7 +40,7 @@ pub struct MetadataImage {
     pub topics: Arc<TopicsImage>,
     /// The configurations that were set explicitly, without defaults.
     pub configs: Arc<ConfigsImage>,
-    /// The finalised features.
+    /// The finalized features.
     pub features: Arc<FeaturesImage>,
     /// The first producer id that is not assigned to a broker.
     pub next_producer_id: i64,

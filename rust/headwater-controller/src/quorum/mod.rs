@@ -80,7 +80,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a snapshot may take, and how long to wait after a failed one.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(30);
-/// The maximum number of entries kept in the log behind a snapshot, for members that were briefly unavailable.
+/// The maximum number of entries that stay in the log although a snapshot covers them, for members that were briefly
+/// unavailable.
 const TAIL_ENTRIES_MAX: u64 = 1_000;
 const LOCK_FILE: &str = ".lock";
 /// How often a leader with a full disk tries to hand over.

@@ -230,7 +230,7 @@ impl<E: Env> SnapshotStore<E> {
 
     /// Writes a snapshot from the leader to disk. [`SnapshotStore::write`] then only renames the file.
     pub(super) async fn receive(&self, meta: &Meta, bytes: SnapshotBytes) -> io::Result<()> {
-        let _alone = self.writing.lock().await;
+        let _write_guard = self.writing.lock().await;
         let (disk, path) = (self.env.disk().clone(), self.path(meta, RECEIVED_SUFFIX));
         self.env.blocking(move || crashsafe::write_file(&disk, &path, &bytes)).await
     }
@@ -238,7 +238,7 @@ impl<E: Env> SnapshotStore<E> {
     /// Stores a snapshot and removes the previous one.
     pub(super) async fn write(&self, meta: &Meta, bytes: SnapshotBytes) -> io::Result<()> {
         // Only one at a time: a snapshot created here must not replace a newer one that the leader has sent.
-        let _alone = self.writing.lock().await;
+        let _write_guard = self.writing.lock().await;
         if self.meta().is_some_and(|current| current.last_log_id >= meta.last_log_id) {
             return Ok(());
         }

@@ -376,7 +376,7 @@ fn a_member_with_a_full_disk_catches_up_when_there_is_space() {
         let cluster = Cluster::found(&env).await;
         let leader = cluster.leader().unwrap();
         let follower = &cluster.nodes[(leader + 1) % 3];
-        follower.env.disk().fill(0);
+        follower.env.disk().set_capacity(0);
         // More than the preallocated space of the log, and then more than the leader keeps in its log.
         for number in 0..60 {
             let topics = (0..50).map(|index| topic(format!("t{number}-{index}"))).collect();
@@ -391,7 +391,7 @@ fn a_member_with_a_full_disk_catches_up_when_there_is_space() {
         assert!(!image.brokers.is_unfenced(follower.id));
         let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
         assert!(partitions.map(|partition| partition.leader).all(|id| id > 0 && id != follower.id));
-        follower.env.disk().unfill();
+        follower.env.disk().remove_capacity_limit();
         cluster.all_active().await;
         assert_eq!(follower.image().topics.len(), 3000);
     });
@@ -403,7 +403,7 @@ fn a_leader_with_a_full_disk_hands_over() {
         let cluster = Cluster::found(&env).await;
         cluster.all_active().await;
         let leader = cluster.leader().unwrap();
-        cluster.nodes[leader].env.disk().fill(0);
+        cluster.nodes[leader].env.disk().set_capacity(0);
         for number in 0..60 {
             let topics = (0..50).map(|index| topic(format!("t{number}-{index}"))).collect();
             let created = cluster.nodes[(leader + 1) % 3].controller().create_topics(topics, false).await;

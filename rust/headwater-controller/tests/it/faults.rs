@@ -14,7 +14,7 @@ fn a_full_disk_rejects_changes_without_stopping_the_controller() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         register(&controller, 1).await;
-        env.disk().fill(0);
+        env.disk().set_capacity(0);
         let mut refused = None;
         for number in 0..2000 {
             let answer = controller.create_topics(vec![topic(format!("t{number}"))], false).await.remove(0);
@@ -26,7 +26,7 @@ fn a_full_disk_rejects_changes_without_stopping_the_controller() {
         let (number, error) = refused.expect("the disk fills up");
         assert!(matches!(error, TopicError::Propose(ProposeError::NoSpace(_))), "{error}");
         assert_eq!(controller.image().topics.len(), number);
-        env.disk().unfill();
+        env.disk().remove_capacity_limit();
         controller.create_topics(vec![topic("again")], false).await.remove(0).unwrap();
         controller.shutdown().await;
         assert_eq!(open(&env).await.image().topics.len(), number + 1);
@@ -40,13 +40,13 @@ fn snapshots_are_postponed_while_the_disk_is_full() {
         let controller = Controller::open(env.clone(), directory(), options).await.unwrap();
         register(&controller, 1).await;
         controller.create_topics(vec![topic("first")], false).await.remove(0).unwrap();
-        env.disk().fill(0);
+        env.disk().set_capacity(0);
         for number in 0..100 {
             controller.create_topics(vec![topic(format!("t{number}"))], false).await.remove(0).unwrap();
         }
         tokio::time::sleep(Duration::from_secs(300)).await;
         assert_eq!(controller.status().purged_index, 0);
-        env.disk().unfill();
+        env.disk().remove_capacity_limit();
         controller.create_topics(vec![topic("last")], false).await.remove(0).unwrap();
         tokio::time::sleep(Duration::from_secs(300)).await;
         assert!(controller.status().purged_index > 100, "{:?}", controller.status());

@@ -45,8 +45,8 @@ impl LivenessMark {
     pub fn of_dead(directory: &Path, name: &str) -> io::Result<Option<LivenessMark>> {
         let identity = identity(directory)?;
         let path = directory.join(name);
-        let careful = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits();
-        let file = OpenOptions::new().read(true).custom_flags(careful.cast_signed()).open(&path)?;
+        let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits();
+        let file = OpenOptions::new().read(true).custom_flags(flags.cast_signed()).open(&path)?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(Errno::WOULDBLOCK) => return Ok(None),

@@ -171,7 +171,7 @@ fn tear(durable: &mut Vec<u8>, position: usize, bytes: &[u8], random: &mut Small
     }
 }
 
-/// Splits a range at sector borders.
+/// Splits a range at sector boundaries.
 fn sectors(position: usize, length: usize) -> impl Iterator<Item = (usize, usize)> {
     let end = position + length;
     let first = position / SECTOR_BYTES;

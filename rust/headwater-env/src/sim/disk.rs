@@ -41,7 +41,7 @@ impl SimDisk {
     }
 
     /// Simulates a power failure and a restart. Any part of the unsynced data is lost, and locks are released. Faults
-    /// and [`SimDisk::crash_at_op`] are reset; [`SimDisk::fill`] and the counters are kept. This disk and its open
+    /// and [`SimDisk::crash_at_op`] are reset; [`SimDisk::set_capacity`] and the counters are kept. This disk and its open
     /// files only return errors from now on.
     #[must_use = "only the returned disk works from now on"]
     pub fn crash(&self) -> Self {
@@ -99,12 +99,12 @@ impl SimDisk {
     }
 
     /// Limits the total size of all files. Larger writes are truncated and fail with ENOSPC.
-    pub fn fill(&self, limit_bytes: u64) {
+    pub fn set_capacity(&self, limit_bytes: u64) {
         self.any_world().capacity = Some(limit_bytes);
     }
 
-    /// Removes the limit of [`SimDisk::fill`].
-    pub fn unfill(&self) {
+    /// Removes the limit of [`SimDisk::set_capacity`].
+    pub fn remove_capacity_limit(&self) {
         self.any_world().capacity = None;
     }
 

@@ -94,14 +94,14 @@ pub struct Fault {
     code: Option<i32>,
     path_part: Option<String>,
     /// Number of matching calls that still succeed.
-    spared: u64,
+    calls_before_failure: u64,
     lasting: bool,
 }
 
 impl Fault {
     /// Makes the next call of `operation` fail with an error of `kind` (`Other` stands for EIO).
     pub fn new(operation: Operation, kind: io::ErrorKind) -> Self {
-        Self { operation, kind, code: None, path_part: None, spared: 0, lasting: false }
+        Self { operation, kind, code: None, path_part: None, calls_before_failure: 0, lasting: false }
     }
 
     /// Makes the next call of `operation` fail because there are too many open files.
@@ -112,7 +112,7 @@ impl Fault {
     /// Fails the `n`th matching call instead, counted from 1.
     #[must_use]
     pub fn nth(mut self, n: u64) -> Self {
-        self.spared = n.saturating_sub(1);
+        self.calls_before_failure = n.saturating_sub(1);
         self
     }
 
@@ -131,7 +131,7 @@ impl Fault {
     }
 
     /// Returns whether this call fails, and counts it if it matches.
-    fn strikes(&mut self, operation: Operation, paths: &[&Path]) -> bool {
+    fn triggers(&mut self, operation: Operation, paths: &[&Path]) -> bool {
         let on_path = self
             .path_part
             .as_ref()
@@ -139,8 +139,8 @@ impl Fault {
         if operation != self.operation || !on_path {
             return false;
         }
-        if self.spared > 0 {
-            self.spared -= 1;
+        if self.calls_before_failure > 0 {
+            self.calls_before_failure -= 1;
             return false;
         }
         true
@@ -148,10 +148,14 @@ impl Fault {
 }
 
 /// Returns the error of the first fault that applies to this call, and removes the fault unless it is lasting.
-pub(super) fn strike(faults: &mut Vec<Fault>, operation: Operation, paths: &[&Path]) -> Option<io::Error> {
+pub(super) fn injected_error(
+    faults: &mut Vec<Fault>,
+    operation: Operation,
+    paths: &[&Path],
+) -> Option<io::Error> {
     // Every fault must count the call, not only those up to the first that applies.
     let struck: Vec<usize> =
-        (0..faults.len()).filter(|&index| faults[index].strikes(operation, paths)).collect();
+        (0..faults.len()).filter(|&index| faults[index].triggers(operation, paths)).collect();
     let first = *struck.first()?;
     let error = faults[first].code.map_or_else(|| error_of(faults[first].kind), io::Error::from_raw_os_error);
     if !faults[first].lasting {

@@ -16,7 +16,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 
 use super::crash::settle_content;
-use super::faults::{Counters, Fault, Operation, error_of, strike};
+use super::faults::{Counters, Fault, Operation, error_of, injected_error};
 
 /// Largest simulated file. Larger writes fail with EFBIG instead of allocating memory.
 const FILE_BYTES_MAX: u64 = 1 << 32;
@@ -150,7 +150,7 @@ impl World {
                 }
             }
         }
-        Ok(strike(&mut self.faults, operation, paths))
+        Ok(injected_error(&mut self.faults, operation, paths))
     }
 
     fn finish<T>(&self, value: T) -> io::Result<T> {

@@ -84,7 +84,7 @@ fn a_failed_write_leaves_a_prefix() {
 #[test]
 fn a_full_disk_writes_what_fits_and_recovers() {
     let disk = SimDisk::new(1);
-    disk.fill(1000);
+    disk.set_capacity(1000);
     let file = disk.open(Path::new("file"), OpenMode::Create).unwrap();
     let other = disk.open(Path::new("other"), OpenMode::Create).unwrap();
     other.write_all_at(&[1; 400], 0).unwrap();
@@ -95,7 +95,7 @@ fn a_full_disk_writes_what_fits_and_recovers() {
     disk.remove_file(Path::new("other")).unwrap();
     file.write_all_at(&[2; 400], 600).expect("there is space again");
     assert!(file.write_all_at(&[2; 1], 1000).is_err());
-    disk.unfill();
+    disk.remove_capacity_limit();
     file.write_all_at(&[2; 1], 1000).unwrap();
 }
 

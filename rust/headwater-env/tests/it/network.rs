@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 const PORT: u16 = 9092;
 
 /// Longer than any latency, shorter than any other time limit.
-pub(crate) const A_WHILE: Duration = Duration::from_secs(2);
+pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) fn frame(number: usize) -> Frame {
     vec![Bytes::from(number.to_be_bytes().to_vec())]
@@ -70,7 +70,7 @@ fn frames_arrive_delayed_and_in_order() {
             sending.await.unwrap();
             assert_eq!(theirs.recv().await.unwrap(), None, "the end comes after all frames");
             assert!(theirs.send(frame(0)).await.is_ok(), "sent before the other end can say that it is gone");
-            sleep(A_WHILE).await;
+            sleep(SETTLE_TIME).await;
             assert!(theirs.send(frame(0)).await.is_err());
         });
     }
@@ -134,7 +134,7 @@ fn without_acknowledgements_a_connection_stalls() {
             ours.send(frame(number)).await.unwrap();
         }
         let mut arrived = 0;
-        while let Ok(received) = timeout(A_WHILE, theirs.recv()).await {
+        while let Ok(received) = timeout(SETTLE_TIME, theirs.recv()).await {
             assert_eq!(received.unwrap(), Some(frame(arrived)));
             arrived += 1;
         }
@@ -161,7 +161,7 @@ fn connecting_over_a_cut_link_waits_or_times_out() {
         env.network().cut_both(env.ip(), other.ip());
         let (from, to) = (env.clone(), other.clone());
         let connecting = env.spawn("connects", async move { connect(&from, &to).await });
-        sleep(A_WHILE).await;
+        sleep(SETTLE_TIME).await;
         assert!(!connecting.is_finished());
         env.network().heal_all();
         assert!(connecting.await.unwrap().is_ok());
@@ -174,7 +174,7 @@ fn both_ends_of_a_broken_connection_see_a_reset() {
         let (other, mut ours, mut theirs) = connected(&env).await;
         let (third, mut unconcerned, mut its_peer) = connected(&env).await;
         let waiting = env.spawn("waits", async move { (ours.recv().await, ours) });
-        sleep(A_WHILE).await;
+        sleep(SETTLE_TIME).await;
         theirs.send(frame(1)).await.unwrap();
         env.network().break_connections(other.ip(), env.ip());
         let (received, mut ours) = waiting.await.unwrap();
@@ -239,7 +239,7 @@ async fn ask(env: SimEnv, servers: Vec<IpAddr>, note: impl Fn(&SimEnv, String)) 
             }
             connection.recv().await
         };
-        let outcome = timeout(A_WHILE, asking).await;
+        let outcome = timeout(SETTLE_TIME, asking).await;
         note(&env, format!("{server}: {outcome:?}"));
         sleep(Duration::from_millis(env.random_below(20))).await;
     }

@@ -262,14 +262,14 @@ impl<E: Env> Log<E> {
         let context = &self.0.context;
         // The directory entry of an earlier segment must be durable first. Otherwise a crash could lose a segment in
         // the middle.
-        if state.names != state.names_synced {
+        if state.dir_changes != state.dir_changes_synced {
             context.try_sync_dir(&self.0.folder)?;
-            state.names_synced = state.names;
+            state.dir_changes_synced = state.dir_changes;
         }
         self.trim(state)?;
         state.active.write_indexes(context, true)?;
         let segment = Arc::new(Segment::create(context, &self.0.folder, base_offset)?);
-        state.names += 1;
+        state.dir_changes += 1;
         state.unsynced.push(Arc::clone(&state.active));
         // The flush writes the snapshot after the sealed segment's indexes: recovery trusts index entries below a
         // snapshot.
@@ -291,7 +291,8 @@ impl<E: Env> Log<E> {
     }
 
     /// Starts a new segment at `offset` if the fetched offsets jump by more than 2^30, which compaction on the leader
-    /// can cause. This is flushed at once: above the recovery point, recovery would take the gap for a lost tail.
+    /// can cause. The new segment is flushed immediately: above the recovery point, recovery would mistake the gap for
+    /// a lost tail.
     fn jump_to(&self, offset: i64) -> Result<(), StorageError> {
         self.flush()?;
         {

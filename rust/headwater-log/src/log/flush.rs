@@ -74,8 +74,8 @@ struct Work<E: Env> {
     sealed: Vec<Arc<Segment<E>>>,
     snapshots: Vec<(i64, Arc<[u8]>)>,
     epochs: Option<String>,
-    names: u64,
-    names_dirty: bool,
+    dir_changes: u64,
+    dir_needs_sync: bool,
 }
 
 impl<E: Env> Log<E> {
@@ -84,7 +84,7 @@ impl<E: Env> Log<E> {
     /// # Errors
     /// [`StorageError::Offline`] after a failed fsync. The directory then stays offline until a restart.
     pub fn flush(&self) -> Result<i64, StorageError> {
-        let _alone = self.0.lock_flushing();
+        let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         self.flush_work(true)
     }
@@ -105,7 +105,7 @@ impl<E: Env> Log<E> {
         let segment = Arc::clone(&state.active);
         let range = segment.durable()..segment.size();
         let others_changed = state.epochs_dirty
-            || state.names != state.names_synced
+            || state.dir_changes != state.dir_changes_synced
             || !state.unsynced.is_empty()
             || !state.unsynced_snapshots.is_empty()
             || self.is_waiting_for_space()
@@ -124,13 +124,13 @@ impl<E: Env> Log<E> {
         Ok(FlushPlan::Tail(Tail { log: self.clone(), segment, file, range, end }))
     }
 
-    /// Flushes as much as the configuration requires. Without `headwater.flush` these are the sealed segments, which
-    /// moves the recovery point to the start of the active one.
+    /// Flushes as much as the configuration requires. With `headwater.flush=none`, only sealed segments are flushed,
+    /// which moves the recovery point to the start of the active one.
     ///
-    /// If the disk is full, the log waits for space until a retry of the flusher succeeds. Other flushes must not cause
-    /// that state: they are not retried, and a waiting follower appends nothing that would start another flush.
+    /// If the disk is full, the log waits for space until the flusher's retry succeeds. Only this flush starts such a
+    /// wait, because no other one is retried. A follower would wait forever: it appends nothing that starts a new flush.
     pub(crate) fn flush_as_configured(&self) -> Result<i64, StorageError> {
-        let _alone = self.0.lock_flushing();
+        let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         let outcome = self.flush_work(self.config().flush);
         let is_full = matches!(outcome, Err(StorageError::StorageFull { .. }));
@@ -175,10 +175,10 @@ impl<E: Env> Log<E> {
             || (self.config().flush && published.flushed < published.log_end)
     }
 
-    pub(super) fn flush_work(&self, whole: bool) -> Result<i64, StorageError> {
+    pub(super) fn flush_work(&self, include_active: bool) -> Result<i64, StorageError> {
         let context = &self.0.context;
         self.persist_start()?;
-        let work = self.take_work(whole);
+        let work = self.take_work(include_active);
         for segment in &work.sealed {
             segment.sync_log(context)?;
             // Only writes something if the segment was sealed before an unclean shutdown.
@@ -188,12 +188,12 @@ impl<E: Env> Log<E> {
         for (offset, producers) in &work.snapshots {
             self.write_snapshot(*offset, producers)?;
         }
-        let mut names_dirty = work.names_dirty;
+        let mut dir_needs_sync = work.dir_needs_sync;
         if let Some((active, _)) = &work.active {
             active.sync_log(context)?;
-            names_dirty |= active.flush_aborted(context)?;
+            dir_needs_sync |= active.flush_aborted(context)?;
         }
-        if names_dirty {
+        if dir_needs_sync {
             context.try_sync_dir(&self.0.folder)?;
         }
         if let Some(epochs) = &work.epochs {
@@ -204,22 +204,23 @@ impl<E: Env> Log<E> {
         Ok(self.finish_work(&work))
     }
 
-    fn take_work(&self, whole: bool) -> Work<E> {
+    fn take_work(&self, include_active: bool) -> Work<E> {
         let state = self.0.state();
         let published = self.0.published();
-        let target = if whole { published.log_end } else { published.active_base };
-        let behind = published.synced < target;
-        if whole {
+        let target = if include_active { published.log_end } else { published.active_base };
+        let needs_sync = published.synced < target;
+        if include_active {
             self.count_flushed_batches();
         }
         Work {
             target,
-            active: (whole && behind).then(|| (Arc::clone(&state.active), state.active.size())),
+            active: (include_active && needs_sync).then(|| (Arc::clone(&state.active), state.active.size())),
             sealed: state.unsynced.clone(),
             snapshots: state.unsynced_snapshots.clone(),
             epochs: state.epochs_dirty.then(|| state.epochs.encode()),
-            names: state.names,
-            names_dirty: state.names != state.names_synced || !state.unsynced_snapshots.is_empty(),
+            dir_changes: state.dir_changes,
+            dir_needs_sync: state.dir_changes != state.dir_changes_synced
+                || !state.unsynced_snapshots.is_empty(),
         }
     }
 
@@ -232,7 +233,7 @@ impl<E: Env> Log<E> {
 
     fn finish_work(&self, work: &Work<E>) -> i64 {
         let mut state = self.0.state();
-        state.names_synced = state.names_synced.max(work.names);
+        state.dir_changes_synced = state.dir_changes_synced.max(work.dir_changes);
         if work.epochs.as_ref().is_some_and(|written| *written == state.epochs.encode()) {
             state.epochs_dirty = false;
         }
@@ -284,7 +285,7 @@ impl<E: Env> Log<E> {
     }
 
     fn checkpoint_indexes(&self) -> Result<(), StorageError> {
-        let _alone = self.0.lock_flushing();
+        let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         let (active, unsnapshotted) = {
             let state = self.0.state();
@@ -297,7 +298,7 @@ impl<E: Env> Log<E> {
     /// Writes a durable producer snapshot at the log end, which replaces the previous one of this kind. Blocking.
     #[cfg(feature = "sim")]
     pub(crate) fn checkpoint_with_snapshot(&self) -> Result<(), StorageError> {
-        let _alone = self.0.lock_flushing();
+        let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         self.snapshot_locked()
     }
@@ -307,7 +308,7 @@ impl<E: Env> Log<E> {
             active.write_indexes(&self.0.context, false)?;
             active.sync_indexes(&self.0.context)?;
             // This may have created the transaction index, so the next flush must sync the folder.
-            self.0.state().names += 1;
+            self.0.state().dir_changes += 1;
         }
         Ok(())
     }
@@ -348,8 +349,8 @@ impl<E: Env> Log<E> {
 
     /// Removes an outdated snapshot that was taken in the middle of a segment.
     fn remove_snapshot_between_segments(&self, offset: i64) {
-        let at_border = self.0.segments.load().iter().any(|segment| segment.base_offset() == offset);
-        if !at_border {
+        let at_boundary = self.0.segments.load().iter().any(|segment| segment.base_offset() == offset);
+        if !at_boundary {
             let path = snapshot_path(&self.0.folder, offset);
             if let Err(error) = self.0.context.env.disk().remove_file(&path) {
                 tracing::debug!(path = %path.display(), %error, "failed to remove old producer snapshot");
@@ -363,7 +364,7 @@ impl<E: Env> Log<E> {
     /// # Errors
     /// Any error that left files incomplete. The directory must not be marked as cleanly closed then.
     pub fn close(&self) -> Result<(), StorageError> {
-        let _alone = self.0.lock_flushing();
+        let _flush_guard = self.0.lock_flushing();
         if self.0.closed.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -377,7 +378,7 @@ impl<E: Env> Log<E> {
         let active = Arc::clone(&self.0.state().active);
         active.write_indexes(&self.0.context, true)?;
         active.sync_indexes(&self.0.context)?;
-        self.0.state().names += 1;
+        self.0.state().dir_changes += 1;
         self.snapshot_locked()?;
         self.flush_work(true)?;
         // After a clean shutdown, zeros would count as damage. Sync even if nothing was trimmed here: an earlier
@@ -389,7 +390,7 @@ impl<E: Env> Log<E> {
 
     /// Closes the log without flushing it, because it is being deleted or set aside.
     pub(crate) fn abandon(&self) {
-        let _alone = self.0.lock_flushing();
+        let _flush_guard = self.0.lock_flushing();
         let mut state = self.0.state();
         self.0.closed.store(true, Ordering::Release);
         if let Err(error) = self.trim(&mut state) {

@@ -3,8 +3,8 @@
 //! ```text
 //!   segments:  0 ───────── 100 ───────── 200 ─────── 300 ──── end
 //!              └─ below the recovery point ─┘      └ above it: every CRC is checked, and the log
-//!                only the last batches behind        is truncated at the first invalid byte
-//!                the index are checked
+//!                only the batches after the last     is truncated at the first invalid byte
+//!                index entry are checked
 //! ```
 //!
 //! Nothing is written here, so this also serves read-only opens; [`super::repair`] writes the repairs. Damage below the
@@ -84,8 +84,8 @@ pub(crate) struct Unflushed<E: Env> {
     pub(crate) snapshots: Vec<(i64, Arc<[u8]>)>,
     /// Whether `leader-epoch-checkpoint` must be written.
     pub(crate) epochs: bool,
-    /// Whether names in the folder may have changed since it was last synced.
-    pub(crate) names: bool,
+    /// Whether files may have been created or removed in the folder since it was last synced.
+    pub(crate) dir_needs_sync: bool,
 }
 
 /// The files in a partition's folder.
@@ -188,7 +188,7 @@ pub(crate) fn load<E: Env>(
         segments: unsynced.map(|opened| Arc::clone(&opened.segment)).collect(),
         snapshots: Vec::new(),
         epochs: false,
-        names: !hints.clean_shutdown,
+        dir_needs_sync: !hints.clean_shutdown,
     };
     let mut loaded = LoadedLog {
         epochs: EpochCache::default(),
@@ -370,7 +370,7 @@ fn load_state<E: Env>(
     Ok(())
 }
 
-/// Replays every batch from `from` on, and rebuilds the snapshots at segment borders that could not be trusted. They
+/// Replays every batch from `from` on, and rebuilds the snapshots at segment boundaries that could not be trusted. They
 /// are needed later: truncation starts from one of them, and retention keeps only that of the first segment.
 fn replay_tail<E: Env>(
     context: &Context<E>,
@@ -470,7 +470,7 @@ pub(super) fn restore_recent_batches<E: Env>(
         let headers = headers_before(context, segments, before)?;
         let Some(oldest) = headers.first() else { break };
         (before, batches) = (oldest.base_offset, batches + headers.len());
-        headers.iter().rev().for_each(|header| producers.recall(header));
+        headers.iter().rev().for_each(|header| producers.restore_older_batch(header));
     }
     Ok(())
 }
@@ -507,8 +507,8 @@ fn collect_leftovers<E: Env>(listing: &Listing, loaded: &mut LoadedLog<E>) {
     let orphans = listing.indexes.iter().filter(|(base, _)| !listing.logs.contains(base));
     leftovers.extend(orphans.map(|(_, name)| folder.join(name)));
     for offset in &listing.snapshots {
-        let at_border = loaded.segments.iter().any(|segment| segment.base_offset() == *offset);
-        let useful = *offset == loaded.snapshot_offset || (at_border && !loaded.repairs.create);
+        let at_boundary = loaded.segments.iter().any(|segment| segment.base_offset() == *offset);
+        let useful = *offset == loaded.snapshot_offset || (at_boundary && !loaded.repairs.create);
         if *offset > loaded.repairs.distrusted_above || !useful {
             leftovers.push(snapshot_path(folder, *offset));
         }

@@ -103,11 +103,11 @@ struct State<E: Env> {
     unsynced: Vec<Arc<Segment<E>>>,
     /// Segments that retention has removed from the log, but possibly not from the disk yet.
     pending_deletion: Vec<Arc<Segment<E>>>,
-    /// Producer snapshots to write for the borders of unsynced segments: offset and content.
+    /// Producer snapshots to write for the boundaries of unsynced segments: offset and content.
     unsynced_snapshots: Vec<(i64, Arc<[u8]>)>,
-    /// Number of files created or removed; `names_synced` is its value at the last sync of the folder.
-    names: u64,
-    names_synced: u64,
+    /// Number of files created or removed; `dir_changes_synced` is its value at the last sync of the folder.
+    dir_changes: u64,
+    dir_changes_synced: u64,
     /// Offset of the newest snapshot, and its position in the active segment.
     snapshot_offset: i64,
     snapshot_position: u64,
@@ -227,8 +227,8 @@ impl<E: Env> Log<E> {
             unsynced: loaded.unflushed.segments,
             pending_deletion: Vec::new(),
             unsynced_snapshots: loaded.unflushed.snapshots,
-            names: u64::from(loaded.unflushed.names),
-            names_synced: 0,
+            dir_changes: u64::from(loaded.unflushed.dir_needs_sync),
+            dir_changes_synced: 0,
             snapshot_offset: loaded.snapshot_offset,
             snapshot_position,
         };

@@ -1,7 +1,7 @@
 //! Reading: finds the range of bytes for an offset.
 //!
 //! A read does not take the locks of the append path. It copies the published offsets and the list of segments, looks
-//! up the offset in the index, and returns a file, a position and a length. One read never crosses a segment border.
+//! up the offset in the index, and returns a file, a position and a length. One read never crosses a segment boundary.
 
 use std::sync::{Arc, PoisonError};
 

@@ -101,7 +101,7 @@ pub(super) fn apply<E: Env>(context: &Context<E>, loaded: &mut LoadedLog<E>) -> 
         loaded.active = Arc::new(Segment::create(context, &folder, loaded.log_start)?);
         loaded.segments = vec![Arc::clone(&loaded.active)];
     }
-    loaded.unflushed.names |=
+    loaded.unflushed.dir_needs_sync |=
         repairs.create || !repairs.leftovers.is_empty() || !repairs.reindexed.is_empty();
     for segment in &loaded.unflushed.segments {
         segment.indexes_mut().add_time_entry(segment.base_offset());

@@ -49,7 +49,7 @@ impl<E: Env> Log<E> {
     /// # Errors
     /// [`StorageError`].
     pub fn apply_retention(&self, now_ms: i64) -> Result<Retired, StorageError> {
-        let alone = self.0.lock_flushing();
+        let flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         let config = self.0.config.load();
         self.0.state().producers.remove_expired(now_ms, config.producer_id_expiration_ms);
@@ -79,7 +79,7 @@ impl<E: Env> Log<E> {
                 break Ok(());
             }
         };
-        drop(alone);
+        drop(flush_guard);
         if retired.segments > 0 {
             self.0.send_progress();
         }

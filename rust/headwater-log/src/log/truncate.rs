@@ -51,7 +51,7 @@ impl<E: Env> Log<E> {
             self.restart_at(offset)?;
             return Ok(offset);
         }
-        let alone = self.0.lock_flushing();
+        let flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         if offset < self.log_end() {
             // Recovery would restore the truncated records from the journal. Sync the segments, so that all journal
@@ -76,7 +76,7 @@ impl<E: Env> Log<E> {
         if end < log_start {
             // The batch that spans the log start is removed, so no readable record remains.
             drop(guard);
-            drop(alone);
+            drop(flush_guard);
             self.restart_at(offset)?;
             return Ok(offset);
         }
@@ -97,9 +97,9 @@ impl<E: Env> Log<E> {
             .and_then(|()| sync_folder())
             .map_err(|error| self.fail_halfway(error))?;
         remove_if_there(&self.0.context, &self.0.folder.join(TRUNCATION_FILE))?;
-        state.names_synced = state.names;
+        state.dir_changes_synced = state.dir_changes;
         drop(guard);
-        drop(alone);
+        drop(flush_guard);
         self.0.notify(Moved::LogEnd);
         Ok(end)
     }
@@ -111,7 +111,7 @@ impl<E: Env> Log<E> {
     /// [`StorageError`]. If the disk is full, the log is either unchanged or restarted; a failure in the middle takes
     /// the directory offline.
     pub fn restart_at(&self, offset: i64) -> Result<(), StorageError> {
-        let alone = self.0.lock_flushing();
+        let flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         // The new segment may have the same name as one that is waiting for deletion.
         self.delete_pending_segments()?;
@@ -160,13 +160,13 @@ impl<E: Env> Log<E> {
         }
         state.unsynced.clear();
         state.unsynced_snapshots.clear();
-        state.names_synced = state.names;
+        state.dir_changes_synced = state.dir_changes;
         (state.epochs, state.epochs_dirty) = (EpochCache::default(), true);
         let restored = Restored { producers: Producers::default(), snapshot_offset: -1 };
         self.reset_state(state, &segment, restored, offset);
         self.0.is_start_outdated.store(true, Ordering::Release);
         drop(guard);
-        drop(alone);
+        drop(flush_guard);
         self.0.notify(Moved::LogEnd);
         self.persist_start()
     }

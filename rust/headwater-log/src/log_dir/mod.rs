@@ -181,7 +181,7 @@ struct Checkpoints {
     /// Whether a partition could not be opened. The directory is not marked as cleanly closed then.
     failed: bool,
     /// Whether the last write failed, so that the files may still contain deleted partitions.
-    is_behind: bool,
+    last_write_failed: bool,
 }
 
 impl<E: Env> LogDir<E> {
@@ -226,7 +226,7 @@ impl<E: Env> LogDir<E> {
                 written: Written::default(),
                 carried,
                 failed: false,
-                is_behind: false,
+                last_write_failed: false,
             }),
             lock: Mutex::new(Some(lock)),
             tasks: Mutex::new(Vec::new()),
@@ -449,16 +449,16 @@ impl<E: Env> Shared<E> {
         }
         let context = self.own_context();
         let updated = checkpoints.written.update(&context, &self.directory, &offsets, with_high_watermarks);
-        checkpoints.is_behind = updated.is_err();
+        checkpoints.last_write_failed = updated.is_err();
         updated
     }
 
     fn forget_offsets(&self, partition: &TopicPartition) -> Result<(), StorageError> {
-        let (was_carried, is_behind) = {
+        let (was_carried, last_write_failed) = {
             let mut checkpoints = self.checkpoints();
-            (checkpoints.carried.remove(partition).is_some(), checkpoints.is_behind)
+            (checkpoints.carried.remove(partition).is_some(), checkpoints.last_write_failed)
         };
-        if was_carried || is_behind { self.write_checkpoints() } else { Ok(()) }
+        if was_carried || last_write_failed { self.write_checkpoints() } else { Ok(()) }
     }
 
     /// Removes a log from the map, closes it, and durably renames its folder.

@@ -126,7 +126,7 @@ impl ProducerEntry {
     }
 
     /// Adds a batch from the log that precedes the oldest stored one.
-    pub(super) fn recall(&mut self, header: &BatchHeader) {
+    pub(super) fn restore_older_batch(&mut self, header: &BatchHeader) {
         let Some(oldest) = self.traces().first() else { return };
         let precedes = header.producer_epoch == self.epoch && header.last_offset() < oldest.first_offset();
         if precedes && self.trace_count < TRACES_MAX {

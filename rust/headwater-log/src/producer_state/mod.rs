@@ -294,18 +294,18 @@ impl Producers {
         producers
     }
 
-    /// Returns whether the log may have batches for [`Producers::recall`].
+    /// Returns whether the log may have batches for [`Producers::restore_older_batch`].
     pub(crate) fn lacks_older_batches(&self) -> bool {
         self.entries.values().any(ProducerEntry::lacks_older_batches)
     }
 
     /// Restores an older batch of a producer from the log. Snapshots only have the last one.
-    pub(crate) fn recall(&mut self, header: &BatchHeader) {
+    pub(crate) fn restore_older_batch(&mut self, header: &BatchHeader) {
         if header.has_producer_id()
             && !header.is_control()
             && let Some(entry) = self.entries.get_mut(&header.producer_id)
         {
-            entry.recall(header);
+            entry.restore_older_batch(header);
         }
     }
 

@@ -83,7 +83,7 @@ impl VerifyReport {
     }
 
     /// Returns whether there are no findings of severity [`Severity::Error`].
-    pub fn is_sound(&self) -> bool {
+    pub fn has_no_errors(&self) -> bool {
         self.findings.iter().all(|finding| finding.severity != Severity::Error)
     }
 

@@ -1,4 +1,4 @@
-//! Checks one partition: segment borders, snapshots, leader epochs and metadata.
+//! Checks one partition: segment boundaries, snapshots, leader epochs and metadata.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -64,7 +64,7 @@ pub(super) fn verify<D: Disk>(
     let mut end: Option<SegmentEnd> = None;
     for (index, base) in bases.iter().enumerate() {
         if let Some(before) = &end {
-            border(folder, before, *base, hints, report);
+            check_boundary(folder, before, *base, hints, report);
         }
         report.segments += 1;
         expectations.is_last = index + 1 == bases.len();
@@ -78,7 +78,13 @@ pub(super) fn verify<D: Disk>(
     Ok(())
 }
 
-fn border(folder: &Path, before: &SegmentEnd, base: i64, hints: OpenHints, report: &mut VerifyReport) {
+fn check_boundary(
+    folder: &Path,
+    before: &SegmentEnd,
+    base: i64,
+    hints: OpenHints,
+    report: &mut VerifyReport,
+) {
     let path = file_path(folder, base, FileKind::Log);
     if before.end_offset > base {
         report.error(

@@ -35,7 +35,7 @@ fn a_full_disk_rejects_appends_and_recovers() {
         // Leaves space for parts of the following batches, so that rolls and index writes fail, too.
         for room in [1, 100, 700] {
             let used = used(&env);
-            env.disk().fill(used + room);
+            env.disk().set_capacity(used + room);
             let mut rejected = 0;
             for _ in 0..3 {
                 match append(&log) {
@@ -45,7 +45,7 @@ fn a_full_disk_rejects_appends_and_recovers() {
             }
             assert!(rejected > 0);
             assert_eq!(read_all(&log, 0)[..before.len()], before);
-            env.disk().unfill();
+            env.disk().remove_capacity_limit();
             append(&log).unwrap();
         }
         log.flush().unwrap();
@@ -267,11 +267,11 @@ fn retention_frees_a_disk_that_is_too_full_for_a_checkpoint() {
         }
         log.flush().unwrap();
         log.set_high_watermark(log.log_end());
-        env.disk().fill(0);
+        env.disk().set_capacity(0);
         let retired = log.apply_retention(env.wall_ms()).unwrap();
         assert!(retired.segments > 3 && log.size() < 4 * 4096, "{retired:?}, {} bytes left", log.size());
         let (log_start, rest) = (log.log_start(), read_all(&log, log.log_start()));
-        env.disk().unfill();
+        env.disk().remove_capacity_limit();
         drop((log, directory));
         let env = env.power_cut().await;
         let (_directory, loaded) = start(&env).await;
@@ -442,12 +442,12 @@ fn a_partition_can_be_deleted_on_a_full_disk() {
         }
         log.flush().unwrap();
         directory.checkpoint().unwrap();
-        env.disk().fill(0);
+        env.disk().set_capacity(0);
         directory.delete_log(&TopicPartition::new("flights", 0)).unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         let left = env.disk().read_dir(Path::new("/data")).unwrap();
         assert!(!left.iter().any(|entry| entry.is_dir), "{left:?}");
-        env.disk().unfill();
+        env.disk().remove_capacity_limit();
         // The new partition must not inherit the checkpointed offsets of the old one.
         directory.create_log(identity(), small()).unwrap();
         drop(directory);

@@ -153,10 +153,10 @@ fn a_log_without_new_records_does_not_keep_waiting_for_space() {
     sim::run(1, |env| async move {
         let (directory, _) = start(&env).await;
         let log = create_journaled(&directory).await;
-        env.disk().fill(0);
+        env.disk().set_capacity(0);
         log.assign_leader_epoch(9, log.log_end());
         assert!(matches!(log.flush(), Err(StorageError::StorageFull { .. })));
-        env.disk().unfill();
+        env.disk().remove_capacity_limit();
         tokio::time::sleep(Duration::from_secs(2)).await;
         assert!(!log.is_waiting_for_space());
     });

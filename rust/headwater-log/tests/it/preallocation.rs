@@ -81,7 +81,7 @@ fn a_batch_is_appended_if_only_the_zeros_do_not_fit_on_the_disk() {
     sim::run(1, |env| async move {
         let (directory, log) = busy_log(&env).await;
         let space = env.disk().space(directory.path()).unwrap();
-        env.disk().fill(space.total - space.usable + BLOCK_BYTES / 2);
+        env.disk().set_capacity(space.total - space.usable + BLOCK_BYTES / 2);
         while log.size() <= 2 * BLOCK_BYTES {
             append(&log).unwrap();
         }

@@ -117,7 +117,7 @@ fn a_truncated_sealed_segment_is_damage() {
     fs::write(&first, &whole[..whole.len() - 10]).unwrap();
     assert_eq!(damage(try_open(folder.path(), unclean(300))).file, first);
     let report = verify_partition(&headwater_env::real::RealDisk, folder.path(), unclean(300)).unwrap();
-    assert!(!report.is_sound());
+    assert!(!report.has_no_errors());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Heartbeat: keeps the session of a group member alive.
 
 use headwater_coordinator::Refusal;
-use headwater_coordinator::groups::{GroupReply, GroupRequest, HeartbeatRequest as Question};
+use headwater_coordinator::groups::{GroupReply, GroupRequest, HeartbeatRequest as CoordinatorHeartbeat};
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
@@ -19,13 +19,13 @@ pub(crate) async fn handle<E: Env>(
     groups: &GroupCoordinator<E>,
 ) -> HandlerResult<E> {
     let code = if is_authorized(&call.context, Operation::Read, &request.group_id) {
-        let question = Question {
+        let heartbeat = CoordinatorHeartbeat {
             group_id: name(&request.group_id),
             member_id: name(&request.member_id),
             group_instance_id: request.group_instance_id.as_ref().map(name),
             generation_id: request.generation_id,
         };
-        match groups.ask(&request.group_id, GroupRequest::Heartbeat(question), &call.order).await {
+        match groups.ask(&request.group_id, GroupRequest::Heartbeat(heartbeat), &call.order).await {
             Ok(GroupReply::Heartbeat(result)) => {
                 result.map_or_else(|error| error.code(), |()| ErrorCode::None)
             }

@@ -38,11 +38,11 @@ pub(crate) async fn handle<E: Env>(
         };
         return call.reply(&response);
     }
-    let question = question(&call, env, &request);
+    let join = to_join_request(&call, env, &request);
     drop(request);
     call.release_memory();
-    let group_id = question.group_id.clone();
-    let reply = match groups.ask(&group_id, GroupRequest::Join(question), &call.order).await {
+    let group_id = join.group_id.clone();
+    let reply = match groups.ask(&group_id, GroupRequest::Join(join), &call.order).await {
         Ok(GroupReply::Join(reply)) => reply,
         other => JoinReply::error(Name::default(), failure(other)),
     };
@@ -67,7 +67,7 @@ pub(crate) async fn handle<E: Env>(
     })
 }
 
-fn question<E: Env>(call: &Call, env: &E, request: &JoinGroupRequest) -> JoinRequest {
+fn to_join_request<E: Env>(call: &Call, env: &E, request: &JoinGroupRequest) -> JoinRequest {
     let mut fresh_id = [0; 16];
     env.fill_random(&mut fresh_id);
     let version = call.version();

@@ -27,11 +27,11 @@ pub(crate) async fn handle<E: Env>(
         return call.reply(&response);
     }
     let is_batched = call.version() >= BATCHED_FROM;
-    let question = GroupRequest::Leave(LeaveRequest {
+    let to_coordinator = GroupRequest::Leave(LeaveRequest {
         group_id: name(&request.group_id),
         members: if is_batched { members(&request) } else { vec![only_member(&request)] },
     });
-    match groups.ask(&request.group_id, question, &call.order).await {
+    match groups.ask(&request.group_id, to_coordinator, &call.order).await {
         Ok(GroupReply::Leave(Ok(left))) if is_batched => {
             response.members = left.iter().map(member_response).collect();
         }

@@ -28,16 +28,16 @@ pub(crate) async fn handle<E: Env>(
         response.error_code = ErrorCode::CoordinatorLoadInProgress.code();
         return call.reply(&response);
     }
-    let question = Arc::new(ListRequest {
+    let to_coordinator = Arc::new(ListRequest {
         states: request.states_filter.iter().map(name).collect(),
         types: request.types_filter.iter().map(name).collect(),
     });
-    let questions = groups.active().into_iter().map(|partition| {
-        let question = GroupRequest::List(Arc::clone(&question));
-        groups.ask_partition(partition, question, &call.order)
+    let replies = groups.active().into_iter().map(|partition| {
+        let to_coordinator = GroupRequest::List(Arc::clone(&to_coordinator));
+        groups.ask_partition(partition, to_coordinator, &call.order)
     });
     let sees_all = authorize(&call.context, Operation::Describe, Resource::Cluster);
-    for outcome in futures_util::future::join_all(questions).await {
+    for outcome in futures_util::future::join_all(replies).await {
         match outcome {
             Ok(GroupReply::List(groups)) => {
                 let visible = groups.iter().filter(|group| {

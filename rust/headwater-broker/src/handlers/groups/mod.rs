@@ -41,18 +41,18 @@ async fn ask_by_partition<E: Env>(
     for group_id in group_ids {
         by_partition.entry(groups.partition_of(&image, &group_id)).or_default().push(group_id);
     }
-    let questions = by_partition.into_iter().map(|(partition, group_ids)| {
-        let question = request(group_ids.clone());
+    let replies = by_partition.into_iter().map(|(partition, group_ids)| {
+        let to_coordinator = request(group_ids.clone());
         async move {
             let outcome = match partition {
-                Some(partition) => groups.ask_partition(partition, question, &call.order).await,
+                Some(partition) => groups.ask_partition(partition, to_coordinator, &call.order).await,
                 None => Err(Refusal::NotCoordinator),
             };
             (group_ids, outcome)
         }
     });
     // Send all requests before waiting for the first reply.
-    futures_util::future::join_all(questions).await
+    futures_util::future::join_all(replies).await
 }
 
 /// Returns the error for a failed request or an unexpected reply.

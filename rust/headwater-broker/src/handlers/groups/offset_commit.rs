@@ -108,7 +108,7 @@ async fn commit<E: Env>(
     transaction: Option<OpenTransaction>,
     topics: Vec<CommitTopic>,
 ) -> Result<Vec<TopicResults>, ErrorCode> {
-    let question = GroupRequest::CommitOffsets(CommitRequest {
+    let to_coordinator = GroupRequest::CommitOffsets(CommitRequest {
         group_id: name(&request.group_id),
         member_id: name(&request.member_id),
         group_instance_id: request.group_instance_id.as_ref().map(name),
@@ -118,7 +118,7 @@ async fn commit<E: Env>(
         transaction,
         topics,
     });
-    match groups.ask(&request.group_id, question, &call.order).await {
+    match groups.ask(&request.group_id, to_coordinator, &call.order).await {
         Ok(GroupReply::CommitOffsets(result)) => result.map_err(|error| error.code()),
         other => Err(failure(other).code()),
     }

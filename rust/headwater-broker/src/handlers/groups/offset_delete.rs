@@ -44,8 +44,8 @@ pub(crate) async fn handle<E: Env>(
     let requested = partitions_by_topic(requested).into_iter();
     let requested =
         requested.map(|(topic, partitions)| (name(&topic), partitions.into_iter().collect())).collect();
-    let question = DeleteOffsetsRequest { group_id: name(&request.group_id), topics: requested };
-    match groups.ask(&request.group_id, GroupRequest::DeleteOffsets(question), &call.order).await {
+    let to_coordinator = DeleteOffsetsRequest { group_id: name(&request.group_id), topics: requested };
+    match groups.ask(&request.group_id, GroupRequest::DeleteOffsets(to_coordinator), &call.order).await {
         Ok(GroupReply::DeleteOffsets(Ok(results))) => response.topics.extend(results.iter().map(to_wire)),
         Ok(GroupReply::DeleteOffsets(Err(error))) => reject_all(&mut response, error.code()),
         other => reject_all(&mut response, failure(other).code()),

@@ -142,12 +142,12 @@ async fn fetch_group<E: Env>(
             Err(code) => response.topics.push(rejected(topic, code)),
         }
     }
-    let question = GroupRequest::FetchOffsets(FetchRequest {
+    let to_coordinator = GroupRequest::FetchOffsets(FetchRequest {
         group_id: name(&group.group_id),
         topics: group.topics.is_some().then_some(requested),
         require_stable,
     });
-    match groups.ask(&group.group_id, question, &call.order).await {
+    match groups.ask(&group.group_id, to_coordinator, &call.order).await {
         Ok(GroupReply::FetchOffsets(fetched)) => {
             let topics =
                 fetched.into_iter().filter_map(|topic| topic_to_wire(&call.context, &image, group, topic));

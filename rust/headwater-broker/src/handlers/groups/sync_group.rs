@@ -30,10 +30,10 @@ pub(crate) async fn handle<E: Env>(
     let reply = if call.version() >= PROTOCOL_FROM && lacks_protocol {
         SyncReply::error(GroupError::InconsistentGroupProtocol)
     } else {
-        let question = question(&request);
+        let sync = to_sync_request(&request);
         drop(request);
         call.release_memory();
-        match groups.ask(&question.group_id.clone(), GroupRequest::Sync(question), &call.order).await {
+        match groups.ask(&sync.group_id.clone(), GroupRequest::Sync(sync), &call.order).await {
             Ok(GroupReply::Sync(reply)) => reply,
             // The rebalance was lost with the earlier coordinator, so the member has to join again. The Java client
             // does not expect COORDINATOR_LOAD_IN_PROGRESS here.
@@ -50,7 +50,7 @@ pub(crate) async fn handle<E: Env>(
     })
 }
 
-fn question(request: &SyncGroupRequest) -> SyncRequest {
+fn to_sync_request(request: &SyncGroupRequest) -> SyncRequest {
     SyncRequest {
         group_id: name(&request.group_id),
         member_id: name(&request.member_id),

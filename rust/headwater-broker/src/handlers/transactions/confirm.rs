@@ -14,7 +14,7 @@ use headwater_record::TopicPartition;
 use crate::coordinator::{GroupCoordinator, OFFSETS, TransactionCoordinator};
 use crate::errors;
 use crate::partition::LocalPartitions;
-use crate::peers::TransactionQuestion;
+use crate::peers::TransactionCheck;
 
 /// The transaction to confirm, and what the client supports.
 #[derive(Debug, Clone, Copy)]
@@ -41,14 +41,14 @@ pub(in crate::handlers) async fn confirm<E: Env>(
     let producer = to_confirm.producer;
     // Get this value before asking: a marker written in between must invalidate the answer.
     let confirmation = log.log().confirmation(producer.id).0;
-    let question = TransactionQuestion {
+    let check = TransactionCheck {
         transactional_id: to_confirm.transactional_id.to_owned(),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         partitions: vec![(partition.topic.to_string(), partition.partition)],
         joins: to_confirm.joins,
     };
-    let outcome = coordinator.route_question(question).await.map_err(as_write_error);
+    let outcome = coordinator.route_check(check).await.map_err(as_write_error);
     match outcome {
         Ok(()) => Ok(OpenTransaction { producer, confirmation }),
         Err(ErrorCode::TransactionAbortable) if !to_confirm.knows_abortable => {
@@ -65,14 +65,14 @@ pub(in crate::handlers) async fn join<E: Env>(
     producer: Producer,
     partitions: BTreeSet<TopicPartition>,
 ) -> Result<(), ErrorCode> {
-    let question = TransactionQuestion {
+    let check = TransactionCheck {
         transactional_id: id.to_string(),
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         partitions: partitions.into_iter().map(|one| (one.topic.to_string(), one.partition)).collect(),
         joins: true,
     };
-    coordinator.route_question(question).await.map_err(as_write_error)
+    coordinator.route_check(check).await.map_err(as_write_error)
 }
 
 /// Converts errors for requests that write data: these report a fenced producer as INVALID_PRODUCER_EPOCH, where the

@@ -46,8 +46,8 @@ async fn describe<E: Env>(
     if !authorize(&call.context, Operation::Describe, Resource::TransactionalId(transactional_id)) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    let question = TransactionRequest::Describe(name(transactional_id));
-    match transactions.ask(transactional_id, question, &call.order).await {
+    let to_coordinator = TransactionRequest::Describe(name(transactional_id));
+    match transactions.ask(transactional_id, to_coordinator, &call.order).await {
         Ok(TransactionReply::Described(described)) => described.ok_or(ErrorCode::TransactionalIdNotFound),
         other => Err(transaction_failure(other)),
     }

@@ -41,12 +41,12 @@ pub(crate) async fn handle<E: Env>(
     if states.is_empty() && is_filtered {
         return call.reply(&nothing);
     }
-    let question = ListRequest {
+    let to_coordinator = ListRequest {
         states,
         producer_ids: request.producer_id_filters.into_iter().collect(),
         open_for_ms: Some(request.duration_filter).filter(|duration| *duration >= 0),
     };
-    let listed = list(&call, transactions, question, request.transactional_id_pattern.as_deref()).await;
+    let listed = list(&call, transactions, to_coordinator, request.transactional_id_pattern.as_deref()).await;
     call.reply(&match listed {
         Ok(transaction_states) => ListTransactionsResponse { transaction_states, ..nothing },
         Err(code) => ListTransactionsResponse { error_code: code.code(), ..nothing },
@@ -56,7 +56,7 @@ pub(crate) async fn handle<E: Env>(
 async fn list<E: Env>(
     call: &Call,
     transactions: &TransactionCoordinator<E>,
-    question: ListRequest,
+    to_coordinator: ListRequest,
     pattern: Option<&str>,
 ) -> Result<Vec<TransactionState>, ErrorCode> {
     if transactions.is_loading() {
@@ -66,16 +66,20 @@ async fn list<E: Env>(
     let pattern =
         pattern.filter(|pattern| !pattern.is_empty()).map(|pattern| Regex::new(&format!("^(?:{pattern})$")));
     let pattern = pattern.transpose().map_err(|_| ErrorCode::InvalidRegularExpression)?;
-    let question = Arc::new(question);
-    let questions = transactions.active().into_iter().map(|partition| {
-        transactions.ask_partition(partition, TransactionRequest::List(Arc::clone(&question)), &call.order)
+    let to_coordinator = Arc::new(to_coordinator);
+    let replies = transactions.active().into_iter().map(|partition| {
+        transactions.ask_partition(
+            partition,
+            TransactionRequest::List(Arc::clone(&to_coordinator)),
+            &call.order,
+        )
     });
     let is_visible = |listed: &ListedTransaction| {
         pattern.as_ref().is_none_or(|pattern| pattern.is_match(&listed.id))
             && authorize(&call.context, Operation::Describe, Resource::TransactionalId(&listed.id))
     };
     let mut states = Vec::new();
-    for outcome in futures_util::future::join_all(questions).await {
+    for outcome in futures_util::future::join_all(replies).await {
         match outcome {
             Ok(TransactionReply::Listed(listed)) => {
                 states.extend(listed.iter().filter(|id| is_visible(id)).map(to_wire))

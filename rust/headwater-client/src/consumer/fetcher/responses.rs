@@ -195,7 +195,7 @@ impl Fetcher {
             state.fail(ClientError::CorruptBatch { topic, partition: number, offset: wanted.offset, reason });
             return false;
         };
-        let marks = LogOffsets {
+        let log_offsets = LogOffsets {
             high_watermark: data.high_watermark,
             last_stable_offset: data.last_stable_offset,
             log_start_offset: data.log_start_offset,
@@ -209,7 +209,7 @@ impl Fetcher {
             aborted.collect()
         });
         let end = OffsetAndEpoch { offset: end.offset.max(wanted.offset), ..end };
-        partition.push(FetchBuffer::new(bytes, marks, aborted), end);
+        partition.push(FetchBuffer::new(bytes, log_offsets, aborted), end);
         false
     }
 

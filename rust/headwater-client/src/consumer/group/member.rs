@@ -153,8 +153,8 @@ impl Member {
         }
     }
 
-    /// Waits for `doing`; returns `None` if the subscription ends first.
-    async fn interruptible<T>(&self, doing: impl Future<Output = T>) -> Option<T> {
+    /// Waits for `operation`; returns `None` if the subscription ends first.
+    async fn interruptible<T>(&self, operation: impl Future<Output = T>) -> Option<T> {
         let unwanted = async {
             while self.wants_membership() {
                 self.shared.wake_member.notified().await;
@@ -164,7 +164,7 @@ impl Member {
             biased;
             () = self.shared.leaving.cancelled() => None,
             () = unwanted => None,
-            done = doing => Some(done),
+            done = operation => Some(done),
         }
     }
 

@@ -183,7 +183,7 @@ impl Sender {
         let (topic, partition) = (&batch.completion.topic, batch.completion.partition);
         let cause = cause.map(|error| format!(" (last: {error})")).unwrap_or_default();
         ClientError::TimedOut {
-            doing: format!("delivering to {topic}-{partition}{cause}"),
+            operation: format!("delivering to {topic}-{partition}{cause}"),
             after: self.delivery_timeout(),
         }
     }
@@ -225,7 +225,7 @@ impl Sender {
     pub(super) fn never_sent(&mut self, batch: Batch, error: Option<&ClientError>) {
         let (topic, partition) = (&batch.completion.topic, batch.completion.partition);
         let error = error.cloned().unwrap_or_else(|| ClientError::TimedOut {
-            doing: format!("delivering to {topic}-{partition}, which had no reachable leader"),
+            operation: format!("delivering to {topic}-{partition}, which had no reachable leader"),
             after: self.delivery_timeout(),
         });
         self.transaction_failed(&error, false);

@@ -57,7 +57,7 @@ impl Sender {
         if indexes.is_empty() {
             return;
         }
-        if transactions.is_second_version() {
+        if transactions.uses_transactions_v2() {
             if transactions.enlist(transaction).is_ok() {
                 self.joined(transaction, &indexes);
             }

@@ -37,7 +37,7 @@ pub(crate) struct Transactions {
 /// How long a call may take.
 #[derive(Clone, Copy)]
 pub(super) struct Limit {
-    doing: &'static str,
+    operation: &'static str,
     after: Duration,
     deadline: Instant,
 }
@@ -49,7 +49,7 @@ impl Limit {
 
     fn passed(&self, cause: Option<&ClientError>) -> ClientError {
         let cause = cause.map(|error| format!(" (last: {error})")).unwrap_or_default();
-        ClientError::TimedOut { doing: format!("{}{cause}", self.doing), after: self.after }
+        ClientError::TimedOut { operation: format!("{}{cause}", self.operation), after: self.after }
     }
 }
 
@@ -123,9 +123,9 @@ impl Transactions {
         if error.retriable() { error } else { self.failed(operation, error, false) }
     }
 
-    pub(super) fn limit(&self, doing: &'static str, after: Duration) -> Limit {
+    pub(super) fn limit(&self, operation: &'static str, after: Duration) -> Limit {
         let after = after.min(LONGEST);
-        Limit { doing, after, deadline: self.coordinators.client.runtime().now() + after }
+        Limit { operation, after, deadline: self.coordinators.client.runtime().now() + after }
     }
 
     /// Sends a request until it succeeds, fails with an error that is not retriable, or the limit has passed.
@@ -145,7 +145,7 @@ impl Transactions {
             let sent = send(self.coordinators.turn().await).await;
             sent.inspect_err(|error| client.coordinator_failed(kind, key, error))
         };
-        let outcome = client.retrying_after(backoff, left, &|| limit.doing.to_owned(), attempt).await;
+        let outcome = client.retrying_after(backoff, left, &|| limit.operation.to_owned(), attempt).await;
         outcome.map_err(|error| match error.retriable() && !error.is(ErrorCode::UnknownTopicOrPartition) {
             true => limit.passed(Some(&error)),
             false => error,
@@ -176,8 +176,8 @@ impl Transactions {
     }
 
     /// Returns whether producing to a partition adds it to the transaction.
-    pub(crate) fn is_second_version(&self) -> bool {
-        self.coordinators.is_second_version()
+    pub(crate) fn uses_transactions_v2(&self) -> bool {
+        self.coordinators.uses_transactions_v2()
     }
 
     /// Notes that something is about to be sent, which adds it to the transaction.
@@ -232,7 +232,7 @@ impl Transactions {
         if offsets.is_empty() {
             return Ok(());
         }
-        if !self.is_second_version() {
+        if !self.uses_transactions_v2() {
             let add = async |turn| {
                 let identity = self.change(|state| state.register(transaction))?;
                 self.coordinators.add_offsets(turn, identity, &group.group_id).await

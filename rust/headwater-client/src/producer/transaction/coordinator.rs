@@ -56,12 +56,12 @@ impl Coordinators {
     }
 
     /// Returns whether brokers add partitions to the transaction themselves.
-    pub(super) fn is_second_version(&self) -> bool {
+    pub(super) fn uses_transactions_v2(&self) -> bool {
         self.is_second.load(Ordering::Acquire)
     }
 
     fn newest(&self, second: i16) -> i16 {
-        if self.is_second_version() { second } else { second - 1 }
+        if self.uses_transactions_v2() { second } else { second - 1 }
     }
 
     /// Waits for the response to the previous request.

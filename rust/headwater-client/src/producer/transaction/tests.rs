@@ -221,7 +221,7 @@ fn transactions_are_atomic_despite_random_faults() {
             (0..100).map(|_| one(draw())).collect()
         };
         let mut script = Script { api_versions_max: 4, ..Script::default() };
-        script.coordinator.is_second_version = seed % 2 == 0;
+        script.coordinator.uses_transactions_v2 = seed % 2 == 0;
         script.produce = faults(&[ErrorCode::NotLeaderOrFollower, ErrorCode::InvalidRecord]);
         script.coordinator.faults = faults(&[
             ErrorCode::ConcurrentTransactions,

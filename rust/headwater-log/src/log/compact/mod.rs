@@ -98,7 +98,7 @@ impl<E: Env> Log<E> {
     /// `generation`, because a concurrent truncation causes the same errors.
     pub(super) fn is_damage(&self, error: &StorageError, generation: u64) -> bool {
         // Wait for a running truncation: it starts changing the log before it publishes the new generation.
-        let _alone = self.0.lock_flushing();
+        let _flush_guard = self.0.lock_flushing();
         matches!(error, StorageError::Damaged(_)) && self.0.published().generation == generation
     }
 
@@ -129,7 +129,7 @@ impl<E: Env> Log<E> {
             compacted.segments += 1;
             compacted.bytes += segment.size().saturating_sub(size);
         }
-        let _alone = self.0.lock_flushing();
+        let _flush_guard = self.0.lock_flushing();
         if self.0.published().generation == scope.generation {
             self.0.cleaned.fetch_max(newest.mapped_to(), Ordering::Relaxed);
             self.0.context.persist_offsets()?;

@@ -36,7 +36,7 @@ impl<E: Env> Log<E> {
         files.write_index(FileKind::OffsetIndex, &mut indexes.offsets)?;
         files.write_index(FileKind::TimeIndex, &mut indexes.times)?;
 
-        let _alone = self.0.lock_flushing();
+        let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
         let is_there = self.0.segments.load().iter().any(|segment| Arc::ptr_eq(segment, old));
         if !is_there || self.0.published().generation != generation {

@@ -78,8 +78,8 @@ impl Member {
         if partitions.is_empty() {
             return;
         }
-        let dealt_with = self.shared.revoke(partitions);
-        self.wait_with_heartbeats(dealt_with).await;
+        let acknowledged = self.shared.revoke(partitions);
+        self.wait_with_heartbeats(acknowledged).await;
         if self.shared.config.auto_commit() {
             // A consumer that is being closed has processed the records of the last poll as well.
             self.commit(self.shared.leaving.is_cancelled()).await;
@@ -89,8 +89,8 @@ impl Member {
 
     /// Waits until the polling thread has handled an event, and keeps the session alive. Stops waiting if the consumer
     /// unsubscribes, because it may never poll again.
-    pub(super) async fn wait_with_heartbeats(&mut self, dealt_with: tokio::sync::oneshot::Receiver<()>) {
-        tokio::pin!(dealt_with);
+    pub(super) async fn wait_with_heartbeats(&mut self, acknowledged: tokio::sync::oneshot::Receiver<()>) {
+        tokio::pin!(acknowledged);
         let interval = self.heartbeat_interval();
         loop {
             let next = self.now() + interval;
@@ -98,7 +98,7 @@ impl Member {
             tokio::select! {
                 biased;
                 () = self.shared.leaving.cancelled() => return,
-                _ = &mut dealt_with => return,
+                _ = &mut acknowledged => return,
                 () = self.shared.wake_member.notified() => match self.wants_membership() {
                     true => continue,
                     false => return,
