@@ -72,3 +72,21 @@ fn periodic_commits_do_not_queue_up() {
         assert_eq!(broker.script().committed_offsets, [5]);
     });
 }
+
+#[test]
+fn a_periodic_commit_does_not_undo_an_explicit_one() {
+    sim::run(5, |env| async move {
+        let (consumer, broker) = start(env, 0);
+        let partition = TopicPartition::new("t", 0);
+        consumer.assign(std::slice::from_ref(&partition)).unwrap();
+        consumer.seek(&partition, 5).unwrap();
+        consumer.seek(&partition, 20).unwrap();
+        consumer.commit().await.unwrap();
+        consumer.shared().commit_unless_busy().await.unwrap();
+        // A seek back is committed, even if an older commit ends after it.
+        consumer.seek(&partition, 10).unwrap();
+        commit(&consumer, 30).await.unwrap();
+        consumer.shared().commit_unless_busy().await.unwrap();
+        assert_eq!(broker.script().committed_offsets, [20, 20, 30, 10]);
+    });
+}

@@ -282,7 +282,7 @@ impl Fetcher {
                 continue;
             };
             let limit = shared.client.config().request_timeout();
-            if let Some(until) = partition.wait_for_newer_leader(leader_epoch, now, limit) {
+            if let Some(until) = partition.wait_for_newer_leader(name, leader_epoch, now, limit) {
                 stale = true;
                 wake_at(until);
                 continue;

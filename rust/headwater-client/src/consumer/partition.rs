@@ -133,10 +133,19 @@ impl PartitionState {
         if let Position::At(offset) = position {
             return self.found(OffsetAndEpoch { offset, leader_epoch: None });
         }
-        // The lookup will show whether this is a forward seek.
+        // Keep `committable`: `found` needs it if the lookup returns a later offset.
         let committable = self.committable;
         self.go_to(position);
         self.committable = committable;
+    }
+
+    /// Records that the application has committed `committed`, so that auto-commit does not go back before it.
+    pub(super) fn mark_committed(&mut self, committed: OffsetAndEpoch) {
+        let is_later = self.committable.is_some_and(|committable| committable.offset < committed.offset);
+        // A commit beyond the position was made before a seek back.
+        if is_later && self.offset().is_none_or(|position| committed.offset <= position) {
+            self.committable = Some(committed);
+        }
     }
 
     /// Drops the fetched data, because the log diverges after `end`. Caps the offset and epoch of each position at
@@ -172,14 +181,21 @@ impl PartitionState {
     /// can also come from a deleted topic or another cluster.
     pub(super) fn wait_for_newer_leader(
         &mut self,
+        name: &TopicPartition,
         leader_epoch: i32,
         now: Instant,
         limit: Duration,
     ) -> Option<Instant> {
         if leader_epoch < 0 || self.fetch_epoch <= Some(leader_epoch) {
+            self.outdated_leader_since = None;
             return None;
         }
-        let until = *self.outdated_leader_since.get_or_insert(now) + limit;
+        let since = self.outdated_leader_since.get_or_insert_with(|| {
+            let position_epoch = self.fetch_epoch;
+            tracing::warn!(%name, leader_epoch, position_epoch, ?limit, "waiting for metadata with a newer leader");
+            now
+        });
+        let until = *since + limit;
         (now < until).then_some(until)
     }
 

@@ -155,7 +155,9 @@ impl Shared {
         self.client.runtime().spawn("client-commit", async move {
             let commit = async {
                 let (_in_order, left) = shared.wait_for_earlier_commits(limit).await?;
-                offsets::commit(&shared.client, &group, &committer, &offsets, left).await
+                offsets::commit(&shared.client, &group, &committer, &offsets, left).await?;
+                shared.state().mark_committed(&offsets);
+                Ok(())
             };
             tokio::select! {
                 biased;

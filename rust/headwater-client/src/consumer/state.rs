@@ -334,6 +334,15 @@ impl State {
         }
     }
 
+    /// Records that these offsets were committed.
+    pub(super) fn mark_committed(&mut self, offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>) {
+        for (name, &OffsetAndMetadata { offset, leader_epoch, .. }) in offsets {
+            if let Some(partition) = self.partitions.get_mut(name) {
+                partition.mark_committed(OffsetAndEpoch { offset, leader_epoch });
+            }
+        }
+    }
+
     /// Remembers the membership, because the polling thread may still process records of partitions that go to other
     /// members.
     pub(super) fn remember_membership(&mut self, member: Option<Committer>) {

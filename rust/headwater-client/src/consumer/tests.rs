@@ -402,14 +402,14 @@ fn a_seek_to_the_end_or_beginning_does_not_commit_the_records_before_it() {
 fn the_wait_for_a_leader_with_the_epoch_of_the_position_is_limited() {
     sim::run(1, |env| async move {
         let (now, limit) = (env.now(), Duration::from_secs(30));
-        let mut partition = PartitionState::new(Position::Unknown, 0);
+        let (name, mut partition) = (TopicPartition::new("t", 0), PartitionState::new(Position::Unknown, 0));
         partition.found(at(4, Some(5)));
         for current_or_unknown in [5, 6, -1] {
-            assert_eq!(partition.wait_for_newer_leader(current_or_unknown, now, limit), None);
+            assert_eq!(partition.wait_for_newer_leader(&name, current_or_unknown, now, limit), None);
         }
-        assert_eq!(partition.wait_for_newer_leader(4, now, limit), Some(now + limit));
-        assert_eq!(partition.wait_for_newer_leader(4, now + limit / 2, limit), Some(now + limit));
-        assert_eq!(partition.wait_for_newer_leader(4, now + limit, limit), None);
+        assert_eq!(partition.wait_for_newer_leader(&name, 4, now, limit), Some(now + limit));
+        assert_eq!(partition.wait_for_newer_leader(&name, 4, now + limit / 2, limit), Some(now + limit));
+        assert_eq!(partition.wait_for_newer_leader(&name, 4, now + limit, limit), None);
     });
 }
 
