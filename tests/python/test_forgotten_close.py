@@ -90,3 +90,16 @@ def test_a_consumer_in_a_reference_cycle_is_collected(broker: headwater.Broker, 
     del application
     gc.collect()
     assert reference() is None
+
+
+def test_a_consumer_whose_callback_is_its_own_method_is_collected(broker: headwater.Broker, topic: str) -> None:
+    def count() -> int:
+        gc.collect()
+        return sum(isinstance(one, headwater.Consumer) for one in gc.get_objects())
+
+    before = count()
+    consumer = headwater.Consumer(broker)
+    consumer.subscribe(topic, on_assign=consumer.seek_to_beginning)
+    assert count() == before + 1
+    del consumer
+    assert count() == before

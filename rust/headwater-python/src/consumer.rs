@@ -433,6 +433,13 @@ impl Consumer {
         self.ahead.visit_deferred_error(|error| visit.call(error)).unwrap_or(Ok(()))
     }
 
+    /// Breaks a cycle through a method of this consumer, as in `on_assign=consumer.seek_to_beginning`.
+    fn __clear__(&self) {
+        // Dropped outside the lock, because that can run Python code.
+        let listener = self.state.try_lock().map(|mut state| std::mem::take(&mut state.listener)).ok();
+        drop(listener);
+    }
+
     fn __repr__(&self) -> String {
         let state = if self.closed.load(Ordering::Relaxed) { "closed" } else { "open" };
         format!("Consumer({state}, topics={:?})", self.inner.subscription())
