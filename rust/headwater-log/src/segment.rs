@@ -18,7 +18,7 @@ use crate::descriptors::FileKind;
 use crate::error::{Damage, StorageError};
 use crate::offset_index::OffsetEntry;
 use crate::scan::{Found, Walk, WalkError, verify_crc};
-use crate::sparse_index::{IndexEntry, SparseIndex};
+use crate::sparse_index::{INDEX_FILE_SIZE_MAX, IndexEntry, SparseIndex};
 use crate::time_index::TimeEntry;
 use crate::transaction_index::AbortedEntry;
 use crate::types::DiskFileOf;
@@ -127,7 +127,8 @@ impl Indexes {
 
     /// Returns whether an index file has reached its maximum size.
     fn is_full(&self, config: &LogConfig) -> bool {
-        let entries_max = |size: usize| config.segment_index_bytes as usize / size;
+        let bytes_max = u64::from(config.segment_index_bytes).min(INDEX_FILE_SIZE_MAX) as usize;
+        let entries_max = |size: usize| bytes_max / size;
         self.offsets.len() >= entries_max(OffsetEntry::SIZE)
             || self.times.len() + 1 >= entries_max(TimeEntry::SIZE)
     }

@@ -15,7 +15,7 @@ use headwater_env::DiskFile;
 
 /// A lookup narrows the file down to this many entries and then reads them at once: 4 KiB of the smallest kind.
 const BLOCK_ENTRIES: usize = 512;
-/// Upper bound for the size of an index file. A segment below 2 GiB cannot have more entries.
+/// Upper bound for the size of an index file, even with a larger `segment.index.bytes`. Longer files are damaged.
 pub(crate) const INDEX_FILE_SIZE_MAX: u64 = 1 << 28;
 
 /// One entry of an index file, big-endian.
