@@ -7,8 +7,8 @@ use headwater_env::Env;
 
 use crate::server::Server;
 
-/// The delay between the expiry of this broker's session and the first disconnection. Each further delay is twice as
-/// long: other brokers take over immediately, or after another session timeout if this one led the metadata quorum.
+/// The delay between the expiry of this broker's session and the first disconnection; each further delay is twice as
+/// long. One disconnection is not enough: if this broker led the metadata quorum, the others take over later.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// The longest delay between two disconnections. The broker serves clients in this time, because it cannot tell whether
 /// it is cut off or the other nodes have failed.
