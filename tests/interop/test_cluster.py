@@ -320,13 +320,13 @@ def test_a_directory_of_another_cluster_does_not_join(cluster: Cluster, tmp_path
 
 
 def test_all_nodes_stop_at_once(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path)
-    cluster.start()
-    cluster.create_topic("numbers", PARTITIONS)
-    cluster.stop()
-    cluster.start()
-    cluster.until_in_sync()
-    cluster.kill()
+    with Cluster(tmp_path) as cluster:
+        cluster.create_topic("numbers", PARTITIONS)
+        cluster.stop()
+        cluster.start()
+        cluster.until_in_sync()
+        # A node that misses the result of the election logs this after its first command has timed out.
+        assert "waiting for more than half of the nodes" not in cluster.log_text()
 
 
 def test_a_wrong_clock_is_reported(tmp_path: Path) -> None:

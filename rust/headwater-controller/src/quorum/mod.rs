@@ -61,7 +61,7 @@ use state_machine::StateMachine;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use types::{Applied, Proposal, TypeConfig, Voter};
+use types::{Applied, LeaderId, Proposal, TypeConfig, Voter};
 use wal::Wal;
 
 use crate::controller::Status;
@@ -206,17 +206,19 @@ impl<E: Env> Quorum<E> {
 
     /// Returns the leader, as far as this node knows.
     pub(crate) fn leader(&self) -> QuorumLeader {
-        match self.raft.as_leader() {
-            Ok(leader) if self.raft.server_metrics().borrow_watched().state.is_leader() => {
-                QuorumLeader::Here { term: leader.term() }
-            }
-            // A leader that has stepped down keeps its vote. If it was removed, no successor contacts it.
-            Ok(_) => QuorumLeader::Unknown,
-            Err(forward) => match forward.leader_node {
-                Some(voter) => QuorumLeader::At(self.published.peer(&voter)),
-                None => QuorumLeader::Unknown,
-            },
+        // Read only the metrics that `leader_changed` watches. `Raft::as_leader` reads others, which openraft publishes
+        // later: a task that was just woken could see the old leader there, and would not be woken again.
+        let metrics = self.raft.server_metrics().borrow_watched().clone();
+        if !metrics.vote.committed {
+            return QuorumLeader::Unknown;
         }
+        let LeaderId { term, voted_for } = metrics.vote.leader_id;
+        if voted_for != self.identity.raft_id {
+            let voter = metrics.membership_config.membership().get_node(&voted_for);
+            return voter.map_or(QuorumLeader::Unknown, |voter| QuorumLeader::At(self.published.peer(voter)));
+        }
+        // A leader that has stepped down keeps its vote. If it was removed, no successor contacts it.
+        if metrics.state.is_leader() { QuorumLeader::Here { term } } else { QuorumLeader::Unknown }
     }
 
     /// Returns whether this node leads and a majority of the voters has just confirmed it. A leader that is cut off
