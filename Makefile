@@ -26,9 +26,12 @@ help: ## print this list
 demo: .venv/quick.stamp ## send 336,776 flights through an embedded broker and compare the results with the source
 	@$(PY) -m headwater.demo --data .cache/demo
 
-.PHONY: test
-test: .venv/dev.stamp .venv/spark.stamp kafka-jars spark-versions go-clients kcat ## run all tests: Rust, Python, third-party clients, Spark, notebooks
+.PHONY: test test-setup test-rust test-python
+test: test-rust test-python ## run all tests: Rust, Python, third-party clients, Spark, notebooks
+test-setup: .venv/dev.stamp .venv/spark.stamp kafka-jars spark-versions go-clients kcat
+test-rust: test-setup ## only the Rust tests
 	@$(STEP) "rust tests" scripts/rust-tests
+test-python: test-setup ## all tests but the Rust tests
 	@$(STEP) "python tests" $(PY) -m pytest tests/python
 	@$(STEP) "interop tests" $(PY) -m pytest tests/interop
 	@$(STEP) "network tests" scripts/network-tests
@@ -57,12 +60,19 @@ verify: tools ## check everything without changing files: format, lints, all tes
 	@$(STEP) "xtask codegen" cargo xtask codegen --check
 	@$(STEP) "cargo deny" cargo deny --locked check bans licenses sources
 	@$(STEP) "license texts" scripts/quietly $(PY) -X utf8 scripts/third_party_licenses.py
-	@$(STEP) "clippy" cargo clippy --workspace --all-targets --locked -- -D warnings
-	@$(STEP) "rustdoc" env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --features headwater-log/sim
-	@$(MAKE) --no-print-directory test
-	@$(MAKE) --no-print-directory docs
+	@$(MAKE) --no-print-directory test-setup
+	@$(MAKE) --no-print-directory --jobs=2 compile-rust test-python
+	@$(MAKE) --no-print-directory test-rust docs
 	@$(STEP) "mypy" mypy
 	@$(STEP) "stubtest" $(PY) -m mypy.stubtest headwater --mypy-config-file pyproject.toml --allowlist python/stubtest-allow.txt
+
+# `make verify` runs this next to the Python tests, which leave about half of the CPU idle. It has the lowest priority, so
+# that it does not delay them. The Rust tests run later, because some of them have timeouts.
+.PHONY: compile-rust
+compile-rust:
+	@$(STEP) "clippy" nice -n 19 cargo clippy --quiet --workspace --all-targets --locked -- -D warnings
+	@$(STEP) "rustdoc" nice -n 19 env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --workspace --no-deps --locked --features headwater-log/sim
+	@$(STEP) "build of the rust tests" nice -n 19 cargo test --quiet --workspace --locked --no-run
 
 .PHONY: fix
 fix: tools ## format, apply lint fixes, regenerate committed files
