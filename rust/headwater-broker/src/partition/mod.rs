@@ -168,10 +168,15 @@ impl<E: Env> Partition<E> {
     /// Applies new settings of the topic.
     pub(crate) fn set_settings(&self, settings: Arc<TopicSettings>) {
         self.log.set_config(settings.log.clone());
-        let durability = durability(&settings);
         self.settings.store(settings);
-        self.apply(|_| Event::DurabilityChanged(durability));
+        self.apply_durability();
         self.notify_fetcher();
+    }
+
+    /// Passes the current `headwater.flush` to the leader's state. It is read under the lock of that state, so the
+    /// newest value wins if the settings and the role change on two threads.
+    fn apply_durability(&self) {
+        self.apply(|_| Event::DurabilityChanged(durability(&self.settings.load())));
     }
 
     /// Appends one validated batch in the current epoch. Before the append, read the epoch; afterwards, wait for

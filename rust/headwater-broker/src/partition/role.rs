@@ -158,15 +158,15 @@ impl<E: Env> Partition<E> {
     ) -> bool {
         let role = self.role.load();
         if role.epoch < assignment.leader_epoch {
-            let alone = match self.role_lock.try_write() {
-                Ok(alone) => alone,
+            let role_guard = match self.role_lock.try_write() {
+                Ok(role_guard) => role_guard,
                 Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
                 Err(TryLockError::WouldBlock) => {
                     role.end_term();
                     return false;
                 }
             };
-            self.change_role(alone, assignment, flushed);
+            self.change_role(role_guard, assignment, flushed);
         }
         self.apply(|_| Event::MembersChanged(assignment.members.clone()));
         true
@@ -179,9 +179,9 @@ impl<E: Env> Partition<E> {
         assigned: impl FnOnce() -> Option<Assignment>,
         flushed: impl FnOnce(i32) -> Arc<Notify>,
     ) {
-        let alone = self.role_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let role_guard = self.role_lock.write().unwrap_or_else(PoisonError::into_inner);
         let Some(assignment) = assigned() else { return };
-        self.change_role(alone, &assignment, flushed);
+        self.change_role(role_guard, &assignment, flushed);
         self.apply(|_| Event::MembersChanged(assignment.members.clone()));
     }
 
@@ -190,7 +190,7 @@ impl<E: Env> Partition<E> {
     /// be kept.
     pub(crate) fn leave_in(&self, epoch: i32) -> bool {
         {
-            let _alone = self.role_lock.write().unwrap_or_else(PoisonError::into_inner);
+            let _role_guard = self.role_lock.write().unwrap_or_else(PoisonError::into_inner);
             if self.leader_epoch() > epoch {
                 return false;
             }
@@ -202,7 +202,7 @@ impl<E: Env> Partition<E> {
 
     fn change_role(
         &self,
-        alone: RwLockWriteGuard<'_, ()>,
+        role_guard: RwLockWriteGuard<'_, ()>,
         assignment: &Assignment,
         flushed: impl FnOnce(i32) -> Arc<Notify>,
     ) {
@@ -231,11 +231,13 @@ impl<E: Env> Partition<E> {
             leader => RoleKind::Follower { leader, flushed: flushed(leader) },
         };
         self.role.store(Arc::new(Role { epoch, kind }));
+        // The settings may have changed since they were read above, when there was no leader's state to update.
+        self.apply_durability();
         if let RoleKind::Follower { flushed, .. } = &before.kind {
             // The fetcher of the previous leader no longer waits for this partition.
             flushed.notify_one();
         }
-        drop(alone);
+        drop(role_guard);
         // Waiting requests check again and notice that the epoch is over.
         self.end_waits();
         self.advance();
@@ -403,8 +405,8 @@ mod tests {
     #[tokio::test]
     async fn a_leader_commits_nothing_more_once_its_epoch_is_over() {
         let partition = partition();
-        let alone = Members { isr: vec![NODE], active: vec![NODE], ..assignment(NODE, 5).members };
-        assert!(partition.take_role(&Assignment { members: alone, ..assignment(NODE, 5) }, no_flushes));
+        let role_guard = Members { isr: vec![NODE], active: vec![NODE], ..assignment(NODE, 5).members };
+        assert!(partition.take_role(&Assignment { members: role_guard, ..assignment(NODE, 5) }, no_flushes));
         let appending = hold_role(&partition.role_lock);
         assert!(!partition.take_role(&assignment(2, 6), no_flushes));
         drop(appending);
