@@ -405,8 +405,8 @@ mod tests {
     #[tokio::test]
     async fn a_leader_commits_nothing_more_once_its_epoch_is_over() {
         let partition = partition();
-        let role_guard = Members { isr: vec![NODE], active: vec![NODE], ..assignment(NODE, 5).members };
-        assert!(partition.take_role(&Assignment { members: role_guard, ..assignment(NODE, 5) }, no_flushes));
+        let members = Members { isr: vec![NODE], active: vec![NODE], ..assignment(NODE, 5).members };
+        assert!(partition.take_role(&Assignment { members, ..assignment(NODE, 5) }, no_flushes));
         let appending = hold_role(&partition.role_lock);
         assert!(!partition.take_role(&assignment(2, 6), no_flushes));
         drop(appending);

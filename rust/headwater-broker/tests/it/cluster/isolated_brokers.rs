@@ -2,11 +2,10 @@
 
 use std::net::SocketAddr;
 
-use headwater_client::{Consumer, ConsumerConfig};
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::messages::peer::PeerRequest;
 
-use super::silent_brokers::{poll, send};
+use super::silent_brokers::{new_consumer, poll, send};
 use super::*;
 
 /// Longer than the longest pause between two disconnections.
@@ -80,11 +79,7 @@ fn a_consumer_with_outdated_metadata_keeps_its_committed_offset() {
             cluster.create_topic().await;
             let machine = env.new_machine();
             let consumer = |address: &str| {
-                let settings = [("group.id", "g"), ("auto.offset.reset", "earliest")];
-                let (bootstrap, config) = (Bootstrap::parse(address), ConsumerConfig::from_pairs(settings));
-                let consumer =
-                    Consumer::new(Runtime::new(machine.clone()), bootstrap.unwrap(), config.unwrap())
-                        .unwrap();
+                let consumer = new_consumer(address, &machine);
                 consumer.assign(&[TopicPartition::new(TOPIC, 0)]).unwrap();
                 consumer
             };

@@ -11,11 +11,16 @@ use super::*;
 const TAKEOVER_MAX: Duration = Duration::from_secs(25);
 const GROUP: &str = "g";
 
-fn consumer(cluster: &Cluster, env: &SimEnv) -> Consumer {
+/// Returns a consumer with a group id, but without a subscription or an assignment.
+pub(super) fn new_consumer(addresses: &str, env: &SimEnv) -> Consumer {
     let settings = [("group.id", GROUP), ("auto.offset.reset", "earliest")];
     let config = ConsumerConfig::from_pairs(settings).unwrap();
-    let bootstrap = Bootstrap::parse(&cluster.addresses).unwrap();
-    let consumer = Consumer::new(Runtime::new(env.clone()), bootstrap, config).unwrap();
+    let bootstrap = Bootstrap::parse(addresses).unwrap();
+    Consumer::new(Runtime::new(env.clone()), bootstrap, config).unwrap()
+}
+
+fn consumer(cluster: &Cluster, env: &SimEnv) -> Consumer {
+    let consumer = new_consumer(&cluster.addresses, env);
     consumer.subscribe(&[TOPIC]).unwrap();
     consumer
 }
