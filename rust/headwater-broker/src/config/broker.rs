@@ -44,7 +44,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::list("group.coordinator.rebalance.protocols", "classic", "The supported group protocols. Headwater supports only `classic`.")
         .valid(Valid::ListOf(&["classic", "consumer", "share", "streams"]))
         .ignored(),
-    Key::int("group.initial.rebalance.delay.ms", "3000", "How long the first rebalance of an empty group waits for more members, in milliseconds. A broker started without a configuration file uses 0, like Kafka's sample configuration."),
+    Key::int("group.initial.rebalance.delay.ms", "3000", "How long the first rebalance of an empty group waits for more members, in milliseconds. A broker started without a configuration file uses 200. With less, consumers of kafka-python 3.0 can get stuck."),
     Key::int("group.max.session.timeout.ms", "1800000", "The longest session timeout that a group member can request, in milliseconds."),
     Key::int("group.max.size", MAX_INT, "The largest number of members in a group.").at_least(1),
     Key::int("group.min.session.timeout.ms", "6000", "The shortest session timeout that a group member can request, in milliseconds."),

@@ -49,9 +49,12 @@ fn configures_security(name: &str) -> bool {
 }
 
 /// Returns the settings of a broker started without a configuration file, where they differ from the defaults.
-/// Kafka's sample `server.properties` sets the same: a first consumer should not wait for other members.
+///
+/// A first consumer should not wait 3 s for other members. But the delay must exceed 100 ms, the time after which
+/// kafka-python 3.0 loads the metadata of its topics. If it joins earlier, it assigns no partitions and joins again,
+/// and it never receives records if `poll` times out during that second join.
 pub fn settings_without_file() -> Vec<(String, String)> {
-    vec![("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())]
+    vec![("group.initial.rebalance.delay.ms".to_owned(), "200".to_owned())]
 }
 
 impl BrokerConfig {

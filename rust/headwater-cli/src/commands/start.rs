@@ -254,7 +254,7 @@ mod tests {
         let delay = |config: &BrokerConfig| {
             config.values().get("group.initial.rebalance.delay.ms").map(|value| value.to_string())
         };
-        assert_eq!(delay(&config).as_deref(), Some("0"));
+        assert_eq!(delay(&config).as_deref(), Some("200"));
         let given = prepare(&["-c", "group.initial.rebalance.delay.ms=7"]).unwrap();
         assert_eq!(delay(&given).as_deref(), Some("7"));
         let settings = ["-c", "listeners=PLAINTEXT://localhost:1", "-c", "log.dirs=/a"];
