@@ -15,6 +15,7 @@ import warnings
 from typing import Any
 
 import kafka
+from kafka.coordinator.consumer import ConsumerCoordinator
 
 import mirror
 
@@ -35,10 +36,19 @@ def with_metadata_first(original: Any) -> Any:
     return init
 
 
+def until_joined(original: Any) -> Any:
+    """Wraps `need_rejoin` of kafka-python's coordinator, so that it completes each rebalance that it starts.
+
+    If new metadata causes a rebalance and `poll` times out during it, the original never applies the assignment.
+    """
+    return lambda self: self.rejoining or original(self)
+
+
 def main(bootstrap: str) -> None:
     """Runs all examples in order."""
     warnings.simplefilter("ignore")
     kafka.KafkaConsumer.__init__ = with_metadata_first(kafka.KafkaConsumer.__init__)
+    ConsumerCoordinator.need_rejoin = until_joined(ConsumerCoordinator.need_rejoin)
     for name, run in mirror.load().items():
         try:
             outcome: tuple[str, Any] = ("value", mirror.plain(run(kafka, bootstrap)))

@@ -43,6 +43,8 @@ def consume(
             auto_offset_reset="earliest",
             client_id=f"member-{index}",
         )
+        # Loads the metadata. A member that joins without it can get stuck, see docs/guides/kafka-python.md.
+        consumer.topics()
         while len(seen) < count and time.monotonic() < deadline:
             for records in consumer.poll(timeout_ms=200).values():
                 with lock:
