@@ -44,8 +44,10 @@ pub(crate) struct Members {
     pub(crate) active: Vec<i32>,
     /// The number of replicas that must be in sync to commit records.
     pub(crate) needed: usize,
-    /// Incremented by every change.
+    /// Incremented by every change of the replicas or the ISR.
     pub(crate) partition_epoch: i32,
+    /// The index of the metadata image. `active` and `needed` can change within a partition epoch.
+    pub(crate) image_index: u64,
 }
 
 /// The sender and time of a follower's report.
@@ -160,6 +162,7 @@ impl ReplicaState {
                 active: vec![node_id],
                 needed: 1,
                 partition_epoch: 0,
+                image_index: 0,
             },
             asked: None,
             followers: BTreeMap::new(),
@@ -333,7 +336,9 @@ impl ReplicaState {
     }
 
     fn set_members(&mut self, members: Members, now: Instant) {
-        if members.partition_epoch < self.members.partition_epoch {
+        // Several tasks apply metadata, so an older image can arrive after a newer one.
+        let version = |members: &Members| (members.partition_epoch, members.image_index);
+        if version(&members) < version(&self.members) {
             return;
         }
         if members.partition_epoch > self.members.partition_epoch {

@@ -16,7 +16,14 @@ fn alone(durability: Durability, offsets: (i64, i64, i64)) -> ReplicaState {
 }
 
 fn members(isr: &[i32], needed: usize, partition_epoch: i32) -> Members {
-    Members { replicas: vec![1, 2, 3], isr: isr.to_vec(), active: vec![1, 2, 3], needed, partition_epoch }
+    Members {
+        replicas: vec![1, 2, 3],
+        isr: isr.to_vec(),
+        active: vec![1, 2, 3],
+        needed,
+        partition_epoch,
+        image_index: 0,
+    }
 }
 
 #[tokio::test]
@@ -84,6 +91,14 @@ async fn with_too_few_replicas_in_sync_the_high_watermark_stands_still() {
     assert_eq!(proposal, IsrProposal { isr: vec![(1, -1), (2, 7)], partition_epoch: 2 });
     assert_eq!(one.state.propose(one.now), None, "one proposal at a time");
     assert_eq!(one.state.apply(Event::MembersChanged(members(&[1, 2], 2, 3)), one.now), Some(10));
+}
+
+#[tokio::test]
+async fn older_metadata_of_the_same_partition_epoch_is_ignored() {
+    let mut one = Fixture::new(Durability::PageCache, 1);
+    one.state.apply(Event::MembersChanged(Members { image_index: 8, ..members(&[1], 2, 2) }), one.now);
+    one.state.apply(Event::MembersChanged(Members { image_index: 7, ..members(&[1], 1, 2) }), one.now);
+    assert_eq!(one.state.apply(Event::Local { log_end: 10, flushed: 0 }, one.now), None);
 }
 
 #[tokio::test]

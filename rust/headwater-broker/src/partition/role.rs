@@ -31,6 +31,7 @@ impl Assignment {
             active: partition.replicas.iter().copied().filter(is_active).collect(),
             needed: partition.needed_in_sync(topic.min_insync_replicas),
             partition_epoch: partition.partition_epoch,
+            image_index: image.index,
         };
         Assignment { leader: partition.leader, leader_epoch: partition.leader_epoch, members }
     }
@@ -363,6 +364,7 @@ mod tests {
             replicas,
             needed: 1,
             partition_epoch: leader_epoch,
+            image_index: 0,
         };
         Assignment { leader, leader_epoch, members }
     }

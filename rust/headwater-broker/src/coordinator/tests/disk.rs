@@ -38,7 +38,7 @@ async fn partition(env: &SimEnv) -> (LogDir<SimEnv>, LedLog<SimEnv>) {
     let (topic_id, lag_max) = (Uuid::from_bytes([3; 16]), Duration::from_secs(30));
     let partition = Partition::new(env.clone(), 1, topic_id, log, settings, Arc::default(), lag_max);
     let (replicas, isr, active) = (vec![1], vec![1], vec![1]);
-    let members = Members { replicas, isr, active, needed: 1, partition_epoch: 0 };
+    let members = Members { replicas, isr, active, needed: 1, partition_epoch: 0, image_index: 0 };
     partition.take_role(&Assignment { leader: 1, leader_epoch: 0, members }, |_| Arc::default());
     (log_dir, LedLog { partition, epoch: 0 })
 }
