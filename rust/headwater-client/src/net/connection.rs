@@ -86,12 +86,20 @@ impl Shared {
     /// Waits until a request is written or answered. Closes the connection on a timeout.
     async fn wait_for<T>(
         &self,
-        outcome: oneshot::Receiver<T>,
+        mut outcome: oneshot::Receiver<T>,
         api: &'static str,
         timeout: Duration,
     ) -> Result<T, ClientError> {
+        // A request that is queued just as the connection closes can remain in the queue, with its sender.
+        let outcome = async {
+            tokio::select! {
+                biased;
+                outcome = &mut outcome => outcome.ok(),
+                () = self.closed.cancelled() => outcome.try_recv().ok(),
+            }
+        };
         match tokio::time::timeout(timeout, outcome).await {
-            Ok(outcome) => outcome.map_err(|_| self.disconnected(api)),
+            Ok(outcome) => outcome.ok_or_else(|| self.disconnected(api)),
             Err(_) => {
                 self.close(|| format!("{api} took longer than {timeout:?}"));
                 Err(ClientError::TimedOut { operation: format!("{api} to {}", self.node), after: timeout })
@@ -416,27 +424,43 @@ async fn read_all(shared: &Shared, wire: &mut FrameReader) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use headwater_env::net::{self, MemoryConnection};
-    use headwater_env::sim;
+    use headwater_env::sim::{self, SimEnv};
     use headwater_protocol::messages::produce::ProduceRequest;
     use headwater_record::Recycler;
 
     use super::*;
     use crate::net::streams_of;
 
+    const LIMIT: Duration = Duration::from_secs(1);
+
+    /// Returns a connection with room for one frame, and the broker's end of it.
+    fn connect(env: SimEnv) -> (Connection, MemoryConnection) {
+        let (near, far) = MemoryConnection::pair(1);
+        let streams = streams_of(net::Connection::Memory(near), 1 << 20, Recycler::new(0));
+        let (runtime, config) = (Runtime::new(env), ClientConfig::default());
+        (Connection::start(&runtime, &config, "a broker".into(), streams, &CancellationToken::new()), far)
+    }
+
     #[test]
     fn writing_to_a_broker_that_does_not_read_times_out() {
         sim::run(1, |env| async move {
-            // Has room for one frame.
-            let (near, _far) = MemoryConnection::pair(1);
-            let streams = streams_of(net::Connection::Memory(near), 1 << 20, Recycler::new(0));
-            let (runtime, config, closed) =
-                (Runtime::new(env), ClientConfig::default(), CancellationToken::new());
-            let connection = Connection::start(&runtime, &config, "a broker".into(), streams, &closed);
-            let (request, limit) = (ProduceRequest::default(), Duration::from_secs(1));
-            connection.submit_without_response(&request, 9, limit).unwrap().await.unwrap();
-            let error = connection.submit_without_response(&request, 9, limit).unwrap().await.unwrap_err();
+            let (connection, _far) = connect(env);
+            let request = ProduceRequest::default();
+            connection.submit_without_response(&request, 9, LIMIT).unwrap().await.unwrap();
+            let error = connection.submit_without_response(&request, 9, LIMIT).unwrap().await.unwrap_err();
             assert!(matches!(error, ClientError::TimedOut { .. }), "{error}");
             assert!(!connection.is_open());
+        });
+    }
+
+    #[test]
+    fn closing_fails_a_request_that_remains_in_the_queue() {
+        sim::run(1, |env| async move {
+            let (connection, _far) = connect(env);
+            let (_queued, outcome) = oneshot::channel::<()>();
+            connection.close("a test");
+            let error = connection.shared.wait_for(outcome, "Produce", LIMIT).await.unwrap_err();
+            assert!(matches!(error, ClientError::Disconnected { .. }), "{error}");
         });
     }
 }
