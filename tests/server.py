@@ -67,7 +67,8 @@ class Server:
         self.process = subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
         )
-        threading.Thread(target=self._keep_log, daemon=True).start()
+        self._log_reader = threading.Thread(target=self._keep_log, daemon=True)
+        self._log_reader.start()
         timer = threading.Timer(START_SECONDS_MAX, self.process.kill)
         timer.start()
         assert self.process.stdout is not None
@@ -127,6 +128,7 @@ class Server:
             raise AssertionError(
                 f"the server did not exit after {stop_signal.name}; its log: {self.log_text()}"
             ) from None
+        self._log_reader.join(STOP_SECONDS_MAX)
         self.process = None
         return code
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -12,6 +11,7 @@ import headwater
 import pyarrow as pa
 import pytest
 from clients import aio, confluent, kafka_python, kcat
+from cluster import until
 from server import Server
 from server import headwater as command
 from test_dump_log import ERROR_PATTERN, dump, files
@@ -19,11 +19,13 @@ from test_dump_log import ERROR_PATTERN, dump, files
 TOPIC = "state"
 KEYS = 500
 ROUNDS = 60
+SEGMENT_BYTES = 1 << 20
 
 
-def size(data: Path) -> int:
+def closed_bytes(data: Path) -> int:
+    """Returns the size of all segments but the active one, which is never compacted."""
     total = 0
-    for path in data.glob(f"{TOPIC}-0/*.log"):
+    for path in sorted(data.glob(f"{TOPIC}-0/*.log"))[:-1]:
         # The cleaner may have deleted the segment in the meantime.
         with suppress(FileNotFoundError):
             total += path.stat().st_size
@@ -34,7 +36,7 @@ def size(data: Path) -> int:
 def compacted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Server, list[headwater.Record]]]:
     """A server with a compacted topic, and the remaining records."""
     data = tmp_path_factory.mktemp("compaction") / "data"
-    config = {"cleanup.policy": "compact", "segment.bytes": 1 << 20, "min.cleanable.dirty.ratio": 0.01}
+    config = {"cleanup.policy": "compact", "segment.bytes": SEGMENT_BYTES, "min.cleanable.dirty.ratio": 0.01}
     with Server(data, "log.cleaner.backoff.ms=100") as server:
         headwater.Admin(server.bootstrap).create_topic(TOPIC, partitions=1, config=config)
         for number in range(ROUNDS):
@@ -43,12 +45,9 @@ def compacted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Server
                 for key in range(KEYS):
                     producer.produce(TOPIC, f"{number:04} " + "x" * 200, key=f"key {key}")
                 producer.produce(TOPIC, None, key="gone")
-        smallest, since = size(data), time.monotonic()
-        # Compaction is finished when the log stops shrinking.
-        while time.monotonic() - since < 2:
-            time.sleep(0.05)
-            if size(data) < smallest:
-                smallest, since = size(data), time.monotonic()
+        until(lambda: closed_bytes(data) < SEGMENT_BYTES / 2, "the topic is not compacted")
+    # Without the cleaner, all tests see the same records.
+    with Server(data, "log.cleaner.enable=false") as server:
         with headwater.Consumer(server.bootstrap, [TOPIC]) as consumer:
             end = consumer.end_offsets([(TOPIC, 0)])[(TOPIC, 0)]
             records: list[headwater.Record] = []

@@ -18,9 +18,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
+import headwater
 import pytest
 from cluster import Cluster, until
-from confluent_kafka import ConsumerGroupTopicPartitions
 from load import (
     PARTITIONS,
     Position,
@@ -66,8 +66,9 @@ class Member:
 
 
 def committed_count(cluster: Cluster, group: str) -> int:
-    offsets = cluster.admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result()
-    return sum(partition.offset for partition in offsets.topic_partitions)
+    # Not with librdkafka's admin client, which fails if the coordinator is still loading.
+    with headwater.Admin(cluster.bootstrap) as admin:
+        return sum(committed.offset for committed in admin.list_group_offsets(group).values() if committed)
 
 
 @pytest.fixture
