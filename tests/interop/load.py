@@ -166,6 +166,11 @@ class Loads:
         for load in self.all:
             load.until_progress()
 
+    def last_offset(self, partition: int) -> int:
+        """Returns the highest offset that was acknowledged in a partition."""
+        acknowledged = (pair for load in self.all for pair in load.acknowledged.items())
+        return max(offset for number, offset in acknowledged if number % PARTITIONS == partition)
+
 
 @contextmanager
 def producing(bootstrap: str, topic: str, producers: Sequence[Callable[[Load], None]]) -> Iterator[Loads]:
@@ -186,25 +191,31 @@ def under_load(bootstrap: str, topic: str, producers: Sequence[Callable[[Load], 
     """Runs these producers during the block, then checks that all their records are in the topic."""
     with producing(bootstrap, topic, producers) as loads:
         yield loads
-    check(read_all(bootstrap, topic), loads.all)
+    check(read_all(bootstrap, topic, loads), loads.all)
 
 
-def read_all(bootstrap: str, topic: str) -> dict[Position, bytes]:
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False})
-    ends = [
-        consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=SECONDS_MAX)[1]
-        for partition in range(PARTITIONS)
-    ]
+def read_all(bootstrap: str, topic: str, loads: Loads) -> dict[Position, bytes]:
+    """Reads each partition to its end, and at least to the last record that was acknowledged to `loads`.
+
+    A replaced leader may still report an earlier end.
+    """
+    unfinished = {partition: loads.last_offset(partition) for partition in range(PARTITIONS)}
+    config = {"group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True}
+    consumer = Consumer({"bootstrap.servers": bootstrap, **config})
     consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
     read: dict[Position, bytes] = {}
     deadline = time.monotonic() + SECONDS_MAX
-    while len(read) < sum(ends):
-        assert time.monotonic() < deadline, f"read {len(read)} of {ends}"
+    while unfinished:
+        assert time.monotonic() < deadline, f"read {len(read)} records, but not these acknowledged ones: {unfinished}"
         for message in consumer.consume(10_000, timeout=0.2):
-            assert message.error() is None, message.error()
-            position = (message.partition(), message.offset())
-            assert position not in read, f"offset {position} is read twice"
-            read[position] = message.value()
+            partition, offset = position = (message.partition(), message.offset())
+            if error := message.error():
+                assert error.code() == KafkaError._PARTITION_EOF, error
+                if partition in unfinished and offset > unfinished[partition]:
+                    del unfinished[partition]
+            else:
+                assert position not in read, f"offset {position} is read twice"
+                read[position] = message.value()
     consumer.close()
     return read
 

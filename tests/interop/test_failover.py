@@ -97,7 +97,7 @@ def test_the_leader_of_a_partition_of_all_groups_and_of_the_quorum_is_killed(clu
                 acks_one.until_progress()
             # This also commits the last records with `acks=1`.
             acks_all.until_progress()
-        records = read_all(cluster.bootstrap, TOPIC)
+        records = read_all(cluster.bootstrap, TOPIC, acks_all)
         for load, number in recovered_at.items():
             check_acknowledged(records, load, first=number)
         for member in members:
