@@ -7,6 +7,7 @@ standard output as soon as it is available: a pickled pair of the example's name
 
 from __future__ import annotations
 
+import functools
 import os
 import pickle
 import sys
@@ -20,20 +21,19 @@ from kafka.coordinator.consumer import ConsumerCoordinator
 import mirror
 
 
-def with_metadata_first(original: Any) -> Any:
-    """Wraps the constructor of kafka-python's consumer, which subscribes only after it has the topics' metadata.
+def then_load_metadata(original: Any) -> Any:
+    """Wraps a method of kafka-python's consumer that subscribes, so that it loads the metadata before it joins a group.
 
-    If the consumer joins a group before it knows the partitions, it sometimes assigns none and does not rebalance.
+    If the metadata arrives after the join, the consumer commits and rebalances a second time.
     """
 
-    def init(self: Any, *topics: str, **configs: Any) -> None:
-        original(self, **{"metadata_max_age_ms": 500, **configs})
-        for topic in topics:
-            self.partitions_for_topic(topic)
-        if topics:
-            self.subscribe(topics)
+    @functools.wraps(original)
+    def method(self: Any, *args: Any, **kwargs: Any) -> None:
+        original(self, *args, **kwargs)
+        if self.config["group_id"] is not None and self.subscription() is not None:
+            self.topics()
 
-    return init
+    return method
 
 
 def until_joined(original: Any) -> Any:
@@ -47,7 +47,9 @@ def until_joined(original: Any) -> Any:
 def main(bootstrap: str) -> None:
     """Runs all examples in order."""
     warnings.simplefilter("ignore")
-    kafka.KafkaConsumer.__init__ = with_metadata_first(kafka.KafkaConsumer.__init__)
+    init = then_load_metadata(kafka.KafkaConsumer.__init__)
+    kafka.KafkaConsumer.__init__ = functools.partialmethod(init, metadata_max_age_ms=500)
+    kafka.KafkaConsumer.subscribe = then_load_metadata(kafka.KafkaConsumer.subscribe)
     ConsumerCoordinator.need_rejoin = until_joined(ConsumerCoordinator.need_rejoin)
     for name, run in mirror.load().items():
         try:

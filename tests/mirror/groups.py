@@ -35,10 +35,7 @@ def settled(events: list[Any]) -> Any:
 def member(kafka: Any, at: Any, topic: str, **settings: Any) -> Any:
     """Returns a consumer whose group has the name of the topic."""
     settings = {"auto_offset_reset": "earliest", "heartbeat_interval_ms": 100, **settings}
-    consumer = kafka.KafkaConsumer(bootstrap_servers=at, group_id=topic, **settings)
-    # If kafka-python joins before it knows the partitions, it sometimes assigns none and does not rebalance.
-    consumer.partitions_for_topic(topic)
-    return consumer
+    return kafka.KafkaConsumer(bootstrap_servers=at, group_id=topic, **settings)
 
 
 @example
