@@ -3,7 +3,9 @@ site_name: Headwater
 site_description: An event log that speaks the Apache Kafka protocol, in one Python wheel
 docs_dir: docs
 site_dir: site
-exclude_docs: ruff.toml
+exclude_docs: |
+  ruff.toml
+  /scripts/
 # Relative links work everywhere, also when the built pages are opened from disk.
 use_directory_urls: false
 
@@ -21,7 +23,7 @@ validation:
     unrecognized_links: warn
 
 hooks:
-  - scripts/docs_hooks.py
+  - docs/scripts/hooks.py
 
 theme:
   name: material
@@ -87,7 +89,7 @@ plugins:
           options:
             # Sources and stubs are read, never imported: the site builds without a compiled wheel.
             allow_inspection: false
-            extensions: [scripts/griffe_signatures.py]
+            extensions: [docs/scripts/griffe_signatures.py]
             merge_init_into_class: true
             docstring_style: google
             docstring_options:

@@ -1,6 +1,6 @@
 # A cluster of three nodes, to try on one machine. Build a wheel first; the Dockerfile says how.
 #
-#   docker compose up --build --wait
+#   docker compose --file docker/compose.yaml up --build --wait
 #   headwater cluster status --bootstrap localhost:19092,localhost:29092,localhost:39092
 #
 # There is no authentication, so the ports are only published on the loopback interface.
@@ -23,7 +23,9 @@ services:
   node1:
     <<: *node
     # Only here: parallel builds of the same image fail.
-    build: .
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
     command: -c advertised.listeners=CONTAINERS://node1:9092,HOST://localhost:19092
     ports: ["127.0.0.1:19092:19092"]
     volumes: ["node1:/data"]

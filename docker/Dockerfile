@@ -1,7 +1,7 @@
-# A server in a container that holds only Python and the wheel from dist/:
+# A server in a container that holds only Python and the wheel from dist/. In the root of the repository:
 #
 #   make release-check
-#   docker build --tag headwater .
+#   docker build --file docker/Dockerfile --tag headwater .
 #   docker run --publish 127.0.0.1:9092:9092 --volume headwater:/data headwater
 #
 # `make wheel` is faster than `make release-check`, but its wheel needs a glibc at least as new as on your machine.
