@@ -32,7 +32,9 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager
+from itertools import repeat
 from pathlib import Path
 from typing import Any
 
@@ -48,6 +50,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 CELL_SECONDS_MAX = 240
 EXERCISES_MIN = 2
+NOTEBOOKS_AT_A_TIME = 2
+PORTS = range(10_000, 19_000)
 PARTS = ("exercise", "check", "solution")
 CELL_METADATA = {"tags"}
 NOTEBOOK_METADATA: dict[str, Any] = {
@@ -281,20 +285,25 @@ def plain(error: Exception) -> str:
     return COLOUR.sub("", str(error))
 
 
-def free_port_pair() -> int:
-    """Returns the first of two consecutive free ports, for Kafka's broker and its controller.
+@contextmanager
+def free_port_pair() -> Iterator[int]:
+    """Reserves two consecutive free ports, for Kafka's broker and its controller, and yields the first.
 
-    Both are below the ephemeral range, so outgoing connections cannot take them before Kafka starts.
+    Both are below the ephemeral range, so outgoing connections cannot take them before Kafka starts. As in
+    tests/server.py, UDP sockets with the same numbers keep other tests away.
     """
-    for port in range(20_000, 32_000, 2):
-        with ExitStack() as sockets:
+    for port in PORTS[::2]:
+        with ExitStack() as reservation:
             try:
                 for number in (port, port + 1):
-                    sockets.enter_context(socket.socket()).bind(("127.0.0.1", number))
+                    reservation.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", number))
+                    with socket.socket() as probe:
+                        probe.bind(("127.0.0.1", number))
             except OSError:
                 continue
-            return port
-    raise Broken("no two free ports between 20000 and 32000 for Apache Kafka")
+            yield port
+            return
+    raise Broken(f"no two free ports in {PORTS} for Apache Kafka")
 
 
 @contextmanager
@@ -305,17 +314,18 @@ def apache_kafka(directory: Path) -> Iterator[str | None]:
     if not shutil.which("java") or not ((jars / ".complete").exists() or shutil.which("mvn")):
         yield None
         return
-    environment = os.environ | {"KAFKA_DATA": str(directory), "KAFKA_PORT": str(free_port_pair()), "KAFKA_QUICK": "1"}
-    try:
-        # Its output goes to a file: the broker would inherit a pipe and keep it open.
-        with (directory.parent / "kafka.out").open("w+") as out:
-            if subprocess.run([str(script), "start"], env=environment, stdout=out, check=False).returncode:
-                raise Broken("Apache Kafka did not start; `make kafka-jars` downloads its JARs")
-            out.seek(0)
-            address = out.read().strip()
-        yield address
-    finally:
-        subprocess.run([str(script), "stop"], env=environment, check=True)
+    with free_port_pair() as port:
+        environment = os.environ | {"KAFKA_DATA": str(directory), "KAFKA_PORT": str(port), "KAFKA_QUICK": "1"}
+        try:
+            # Its output goes to a file: the broker would inherit a pipe and keep it open.
+            with (directory.parent / "kafka.out").open("w+") as out:
+                if subprocess.run([str(script), "start"], env=environment, stdout=out, check=False).returncode:
+                    raise Broken("Apache Kafka did not start; `make kafka-jars` downloads its JARs")
+                out.seek(0)
+                address = out.read().strip()
+            yield address
+        finally:
+            subprocess.run([str(script), "stop"], env=environment, check=True)
 
 
 def run(path: Path, keep: Path | None) -> str:
@@ -346,6 +356,16 @@ def run(path: Path, keep: Path | None) -> str:
             if keep is not None:
                 nbformat.write(notebook, keep / path.name)
     return summary
+
+
+def timed_run(path: Path, keep: Path | None) -> tuple[float, str | Broken]:
+    """Runs one notebook; returns the seconds that it took, and its summary or its error."""
+    began = time.monotonic()
+    try:
+        outcome: str | Broken = run(path, keep)
+    except Broken as error:
+        outcome = error
+    return time.monotonic() - began, outcome
 
 
 def strip(paths: list[Path]) -> int:
@@ -383,15 +403,13 @@ def main() -> int:
     if arguments.keep:
         arguments.keep.mkdir(parents=True, exist_ok=True)
     failed = 0
-    for path in paths:
-        began = time.monotonic()
-        try:
-            summary = run(path, arguments.keep)
-        except Broken as error:
-            failed += 1
-            print(f"error: {path.name}: {error}", file=sys.stderr)
-            summary = "FAILED"
-        print(f"{path.name:<32} {time.monotonic() - began:6.1f} s  {summary}", flush=True)
+    with ProcessPoolExecutor(NOTEBOOKS_AT_A_TIME) as pool:
+        for path, (seconds, outcome) in zip(paths, pool.map(timed_run, paths, repeat(arguments.keep)), strict=True):
+            if isinstance(outcome, Broken):
+                failed += 1
+                print(f"error: {path.name}: {outcome}", file=sys.stderr)
+            summary = "FAILED" if isinstance(outcome, Broken) else outcome
+            print(f"{path.name:<32} {seconds:6.1f} s  {summary}", flush=True)
     return bool(failed)
 
 

@@ -48,7 +48,7 @@ class Cluster:
     """Nodes that are all started with the same list of addresses."""
 
     def __init__(self, directory: Path, *config: str, machines: Sequence[Machine] = (Machine(),) * 3) -> None:
-        addresses = [f"{machine.address}:{free_port(machine.address)}" for machine in machines]
+        addresses = [f"{machine.address}:{free_port()}" for machine in machines]
         self.bootstrap = ",".join(addresses)
         self.nodes = [
             Server(

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import atexit
 import json
 import os
-import random
 import re
 import signal
 import socket
@@ -12,11 +12,12 @@ import subprocess
 import sys
 import threading
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 
-START_SECONDS_MAX = 30
-STOP_SECONDS_MAX = 30
+START_SECONDS_MAX = 60
+STOP_SECONDS_MAX = 60
 # The command under test: the installed package, or the executable in `HEADWATER_TEST_EXECUTABLE`.
 HEADWATER = (
     [os.environ["HEADWATER_TEST_EXECUTABLE"]]
@@ -29,29 +30,49 @@ HEADWATER = (
 )
 
 
-# Shuffled and used once each, because a returned port may not be bound yet.
-_ports = iter(random.sample(range(20_000, 32_000), 12_000))
+# Below the ephemeral range, and below the ports that `headwater.Cluster` chooses.
+PORTS = range(10_000, 19_000)
+# Tests of clusters and of other clients' groups keep the default of 50 partitions, whose files take a while to create.
+QUICK_GROUPS = {
+    "group.initial.rebalance.delay.ms": 0,
+    "offsets.topic.num.partitions": 3,
+    "transaction.state.log.num.partitions": 3,
+}
+
+_reservations = ExitStack()
+atexit.register(_reservations.close)
 
 
-def free_port(host: str = "127.0.0.1") -> int:
-    """Returns a free port below the ephemeral range."""
-    while True:
-        port = next(_ports)
-        with socket.socket() as probe:
-            if probe.connect_ex((host, port)) != 0:
-                return port
+def free_port(count: int = 1) -> int:
+    """Returns the first of `count` consecutive free TCP ports, which no other test gets while this process runs.
+
+    A server cannot bind a port that we hold, so the reservation is a UDP socket with the same number.
+    """
+    for first in PORTS[::count]:
+        with ExitStack() as reservation:
+            try:
+                for port in range(first, first + count):
+                    reservation.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", port))
+                    with socket.socket() as probe:
+                        probe.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+            _reservations.push(reservation.pop_all())
+            return first
+    raise AssertionError(f"no {count} free ports in {PORTS}")
 
 
 class Server:
     """A `headwater start` process with its own data directory. `run_with` is a command that starts it, like `nice`."""
 
     def __init__(
-        self, data: Path, *config: str, listen: str = "127.0.0.1:0", join: str = "", run_with: Sequence[str] = ()
+        self, data: Path, *config: str, listen: str = "", join: str = "", run_with: Sequence[str] = ()
     ) -> None:
         self.run_with = run_with
         self.data = data
         self.config = config
-        self.listen = listen
+        # Not port 0: another process could get that port during a restart.
+        self.listen = listen or f"127.0.0.1:{free_port()}"
         self.join = join
         self.bootstrap = ""
         self.process: subprocess.Popen[str] | None = None
@@ -77,8 +98,6 @@ class Server:
         found = re.search(r"([\w.\[\]:-]+:\d+)\s*$", line)
         assert found, f"no address in {line!r}; its log: {self.log_text()}"
         self.bootstrap = found.group(1)
-        # A restarted server must keep its address.
-        self.listen = self.bootstrap
         return self
 
     def _keep_log(self) -> None:
@@ -153,10 +172,10 @@ class ExternalServer:
         pass
 
 
-def shared_server(data: Path) -> Server | ExternalServer:
-    bootstrap = os.environ.get("HEADWATER_TEST_BOOTSTRAP")
-    # The initial rebalance delay lets both members of a group join before either reads.
-    return ExternalServer(bootstrap) if bootstrap else Server(data, "group.initial.rebalance.delay.ms=3000")
+def shared_server(data: Path, config: Mapping[str, object] = QUICK_GROUPS) -> Server | ExternalServer:
+    if bootstrap := os.environ.get("HEADWATER_TEST_BOOTSTRAP"):
+        return ExternalServer(bootstrap)
+    return Server(data, *(f"{name}={value}" for name, value in config.items()))
 
 
 def headwater(

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from types import ModuleType
 
 import pytest
 from clients import aio, confluent, kafka_python, kcat
 from event import CODECS, Event, comparable, events, text_events
 from kafka.admin import KafkaAdminClient, NewTopic
+from server import shared_server
 
 CLIENTS = [kafka_python, confluent, aio, kcat]
 PARTITIONS = 4
+ATTEMPTS_MAX = 5
 
 
 def name(client: ModuleType) -> str:
@@ -27,6 +29,13 @@ def create_topics(bootstrap: str, names: list[str]) -> None:
         [NewTopic(n, num_partitions=PARTITIONS, replication_factor=1, topic_configs=config) for n in names]
     )
     admin.close()
+
+
+@pytest.fixture(scope="module")
+def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """A server with Kafka's defaults. Their delay lets both members of a group join before either reads."""
+    with shared_server(tmp_path_factory.mktemp("server"), {"group.initial.rebalance.delay.ms": 3000}) as server:
+        yield server.bootstrap
 
 
 @pytest.fixture(scope="module")
@@ -73,6 +82,10 @@ def check(
     client: ModuleType, bootstrap: str, topics: dict[str, list[Event]], group: str, *, with_timestamp: bool
 ) -> None:
     expected = Counter(comparable(e, with_timestamp=with_timestamp) for sent in topics.values() for e in sent)
-    seen = client.consume(bootstrap, list(topics), group, expected.total())
-    assert Counter(comparable(e, with_timestamp=with_timestamp) for _, e in seen) == expected
-    assert {member for member, _ in seen} == {0, 1}, "one member of the group read everything"
+    # A member that starts too late reads nothing. The next attempt uses a new group.
+    for attempt in range(ATTEMPTS_MAX):
+        seen = client.consume(bootstrap, list(topics), f"{group}-{attempt}", expected.total())
+        assert Counter(comparable(e, with_timestamp=with_timestamp) for _, e in seen) == expected
+        if {member for member, _ in seen} == {0, 1}:
+            return
+    pytest.fail("one member of the group read everything")

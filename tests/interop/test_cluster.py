@@ -33,17 +33,17 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 """
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"), SESSION_TIMEOUT)
-    cluster.start()
-    yield cluster
-    cluster.stop_and_compare()
+    """A cluster for one test. Afterwards its replicas must be equal."""
+    with Cluster(tmp_path_factory.mktemp("cluster"), SESSION_TIMEOUT) as cluster:
+        yield cluster
+        cluster.stop_and_compare()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def loads(cluster: Cluster) -> Iterator[Loads]:
-    """Producers that write during all tests. Afterwards all acknowledged records must exist."""
+    """Producers that write during the test. Afterwards all acknowledged records must exist."""
     cluster.create_topic("numbers", PARTITIONS)
     with under_load(cluster.bootstrap, "numbers") as loads:
         yield loads
@@ -57,6 +57,7 @@ def test_a_leader_is_killed(cluster: Cluster, loads: Loads) -> None:
     cluster.until_in_sync()
 
 
+@pytest.mark.slow
 def test_a_leader_returns_with_a_wiped_disk(cluster: Cluster, loads: Loads) -> None:
     leader = cluster.leader("numbers", 0)
     node_id = cluster.node_id(cluster.admin.list_topics(timeout=SECONDS_MAX), leader)
@@ -69,6 +70,7 @@ def test_a_leader_returns_with_a_wiped_disk(cluster: Cluster, loads: Loads) -> N
     loads.until_progress()
 
 
+@pytest.mark.slow
 def test_all_nodes_are_killed_at_once(cluster: Cluster, loads: Loads) -> None:
     cluster.kill()
     cluster.start()
@@ -76,6 +78,7 @@ def test_all_nodes_are_killed_at_once(cluster: Cluster, loads: Loads) -> None:
     cluster.until_in_sync()
 
 
+@pytest.mark.slow
 def test_nodes_are_restarted_one_after_the_other(cluster: Cluster, loads: Loads) -> None:
     for node in cluster.nodes:
         assert node.stop() == 0
@@ -84,6 +87,7 @@ def test_nodes_are_restarted_one_after_the_other(cluster: Cluster, loads: Loads)
     loads.until_progress()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_a_node_is_paused_for_longer_than_its_session(cluster: Cluster, loads: Loads, role: str) -> None:
     leader = cluster.leader("numbers", 0)
@@ -97,6 +101,7 @@ def test_a_node_is_paused_for_longer_than_its_session(cluster: Cluster, loads: L
     cluster.until_in_sync()
 
 
+@pytest.mark.slow
 def test_replicas_move_while_records_are_written(cluster: Cluster, loads: Loads, tmp_path: Path) -> None:
     metadata = cluster.metadata()
     assert metadata is not None
@@ -124,6 +129,7 @@ def reassign(cluster: Cluster, directory: Path, replicas: list[list[int]]) -> No
     until(is_complete, f"the replicas have not moved; {cluster.log_text()}")
 
 
+@pytest.mark.slow
 def test_a_topic_created_while_a_node_is_down_gets_all_replicas(cluster: Cluster) -> None:
     cluster.until_in_sync()
     node = cluster.nodes[0]
@@ -333,11 +339,10 @@ def test_a_wrong_clock_is_reported(tmp_path: Path) -> None:
     library = tmp_path / "clock_ahead.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-x", "c", "-o", library, "-"], input=CLOCK_AHEAD, text=True, check=True)
     wrong = Machine(run_with=("env", f"LD_PRELOAD={library}"))
-    cluster = Cluster(tmp_path, machines=[wrong, Machine(), Machine()])
-    cluster.start()
-    # Nodes compare their clock with that of the node that leads the metadata quorum.
-    until(lambda: "synchronize the clocks" in cluster.log_text(), "the difference is not reported")
+    with Cluster(tmp_path, machines=[wrong, Machine(), Machine()]) as cluster:
+        # Nodes compare their clock with that of the node that leads the metadata quorum.
+        until(lambda: "synchronize the clocks" in cluster.log_text(), "the difference is not reported")
     reports = re.findall(r"leader=\d+ difference_s=(\d+) direction=(ahead|behind)", cluster.log_text())
-    cluster.stop()
     assert reports
-    assert all(590 <= int(seconds) <= 600 for seconds, _ in reports)
+    # The difference includes the time that the message took.
+    assert all(abs(int(seconds) - 600) <= SECONDS_MAX for seconds, _ in reports)

@@ -52,7 +52,7 @@ def compacted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Server
             end = consumer.end_offsets([(TOPIC, 0)])[(TOPIC, 0)]
             records: list[headwater.Record] = []
             while consumer.position((TOPIC, 0)) < end:
-                records += consumer.poll(max_records=10_000, timeout=10)
+                records += consumer.poll(max_records=10_000, timeout=60)
         yield server, records
 
 

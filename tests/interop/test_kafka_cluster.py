@@ -23,7 +23,7 @@ class Kafka:
 
     def __init__(self, data: Path) -> None:
         self.data = data
-        first_port = str(min(free_port(), 31_900))
+        first_port = str(free_port(10 * NODES))
         self.env = os.environ | {"KAFKA_DATA": str(data), "KAFKA_PORT": first_port, "KAFKA_QUICK": "1"}
 
     def run(self, *arguments: str) -> str:
@@ -46,6 +46,7 @@ def kafka(tmp_path: Path) -> Iterator[Kafka]:
     kafka.run("stop")
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_a_leader_is_killed(kafka: Kafka, fresh: Callable[[str], str]) -> None:
     bootstrap, topic = kafka.start(), fresh("numbers")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -31,7 +32,7 @@ def decisions(last: int) -> Iterator[str]:
 
 def copy_with_confluent(bootstrap: str, source: str, target: str, group: str, last: int) -> None:
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "enable.auto.commit": False})
-    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": group, "transaction.timeout.ms": 10_000})
+    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": group, "transaction.timeout.ms": 60_000})
     producer.init_transactions(30)
     partition = ConfluentPartition(source, 0)
     for decision in decisions(last):
@@ -55,7 +56,7 @@ def copy_with_confluent(bootstrap: str, source: str, target: str, group: str, la
 
 def copy_with_kafka_python(bootstrap: str, source: str, target: str, group: str, last: int) -> None:
     consumer = KafkaConsumer(bootstrap_servers=bootstrap, group_id=group, enable_auto_commit=False)
-    producer = KafkaProducer(bootstrap_servers=bootstrap, transactional_id=group, transaction_timeout_ms=10_000)
+    producer = KafkaProducer(bootstrap_servers=bootstrap, transactional_id=group, transaction_timeout_ms=60_000)
     producer.init_transactions()
     partition = TopicPartition(source, 0)
     consumer.assign([partition])
@@ -83,7 +84,7 @@ def copy_with_kafka_python(bootstrap: str, source: str, target: str, group: str,
 def copy_with_aiokafka(bootstrap: str, source: str, target: str, group: str, last: int) -> None:
     async def run() -> None:
         consumer = AIOKafkaConsumer(bootstrap_servers=bootstrap, group_id=group, enable_auto_commit=False)
-        producer = AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=group, transaction_timeout_ms=10_000)
+        producer = AIOKafkaProducer(bootstrap_servers=bootstrap, transactional_id=group, transaction_timeout_ms=60_000)
         await consumer.start()
         await producer.start()
         partition = AioPartition(source, 0)
@@ -139,9 +140,13 @@ def test_a_topic_is_copied_exactly_once(copy: Copy, bootstrap: str, fresh: Calla
         bootstrap_servers=bootstrap,
         isolation_level="read_committed",
         auto_offset_reset="earliest",
-        consumer_timeout_ms=2000,
+        consumer_timeout_ms=60_000,
     )
-    # The timeout detects the end of the records, and must not include the start of the consumer.
-    first = [record for records in consumer.poll(timeout_ms=60_000).values() for record in records]
-    assert [record.value for record in (*first, *consumer)] == expected
+    # A last record shows that no duplicates follow. The open transaction would hide it, so a new producer aborts that.
+    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": group})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(target, b"end")
+    producer.commit_transaction(60)
+    assert [record.value for record in islice(consumer, RECORDS + 1)] == [*expected, b"end"]
     consumer.close()

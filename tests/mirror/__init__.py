@@ -2,6 +2,9 @@
 
 An example is a function whose arguments are the module (`kafka` or `headwater.kafka`) and an address. `plain` converts
 the results to comparable values. The names of an example's topics and groups begin with the name of the example.
+
+`make test` compares `headwater.kafka` with a recording of kafka-python's results. After you add or change an example,
+run `make record EXAMPLES=NAME`. `make test-slow` checks that kafka-python still returns what is recorded.
 """
 
 from __future__ import annotations
@@ -12,10 +15,14 @@ from collections.abc import Callable
 from types import ModuleType
 from typing import Any
 
+from server import QUICK_GROUPS
+
 Example = Callable[[Any, Any], Any]
 EXAMPLES: dict[str, Example] = {}
 
 DEADLINE_SECONDS = 60
+# Examples send records with timestamps in 1970.
+BROKER_CONFIG = {**QUICK_GROUPS, "log.retention.ms": "-1"}
 
 
 def example(function: Example) -> Example:

@@ -1,24 +1,26 @@
-"""Runs the examples with kafka-python, in a separate process: `python -m mirror HOST:PORT`.
+"""Runs the examples with kafka-python and saves their results: `python -m mirror [--to FILE] [EXAMPLE...]`.
 
-kafka-python leaves sockets and threads behind, which other tests would report as leaks. Each result is written to
-standard output as soon as it is available: a pickled pair of the example's name and its outcome, which is
-`("value", …)` or `("error", traceback)`.
+Tests run this as a separate process: kafka-python leaves sockets and threads behind, which they would report as leaks.
 """
 
 from __future__ import annotations
 
+import argparse
+import ast
 import functools
 import os
-import pickle
 import sys
 import traceback
 import warnings
+from pathlib import Path
 from typing import Any
 
+import headwater
 import kafka
 from kafka.coordinator.consumer import ConsumerCoordinator
 
 import mirror
+from mirror import recording
 
 
 def then_load_metadata(original: Any) -> Any:
@@ -44,23 +46,32 @@ def until_joined(original: Any) -> Any:
     return lambda self: self.rejoining or original(self)
 
 
-def main(bootstrap: str) -> None:
-    """Runs all examples in order."""
+def main() -> int:
+    """Runs the examples in order, and returns the exit code."""
+    examples = mirror.load()
+    parser = argparse.ArgumentParser(prog="python -m mirror")
+    parser.add_argument("names", nargs="*", metavar="EXAMPLE", help="default: all")
+    parser.add_argument("--to", type=Path, default=recording.PATH, help="the file to update")
+    arguments = parser.parse_args()
     warnings.simplefilter("ignore")
     init = then_load_metadata(kafka.KafkaConsumer.__init__)
     kafka.KafkaConsumer.__init__ = functools.partialmethod(init, metadata_max_age_ms=500)
     kafka.KafkaConsumer.subscribe = then_load_metadata(kafka.KafkaConsumer.subscribe)
     ConsumerCoordinator.need_rejoin = until_joined(ConsumerCoordinator.need_rejoin)
-    for name, run in mirror.load().items():
-        try:
-            outcome: tuple[str, Any] = ("value", mirror.plain(run(kafka, bootstrap)))
-            message = pickle.dumps((name, outcome))
-        except BaseException:
-            message = pickle.dumps((name, ("error", traceback.format_exc())))
-        sys.stdout.buffer.write(message)
-        sys.stdout.buffer.flush()
+    results = {name: result for name, result in recording.read(arguments.to).items() if name in examples}
+    has_failed = False
+    with headwater.Broker(config=mirror.BROKER_CONFIG) as broker:
+        for name in arguments.names or examples:
+            try:
+                result = mirror.plain(examples[name](kafka, broker.bootstrap_servers))
+                assert ast.literal_eval(recording.literal(result)) == result
+                results[name] = result
+            except Exception:
+                has_failed = True
+                print(f"error: cannot record `{name}`: {traceback.format_exc()}", file=sys.stderr, flush=True)
+    recording.write(results, arguments.to)
+    return int(has_failed)
 
 
-main(sys.argv[1])
 # A normal exit would wait for the threads of clients that failed in their constructor.
-os._exit(0)
+os._exit(main())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from typing import Any
 
 from mirror import create, example, fill, outcome, poll, sub, take, until
@@ -351,8 +350,9 @@ def calls_within_their_timeout(kafka: Any, at: Any) -> Any:
 @example
 def calls_that_time_out(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "calls_that_time_out")
-    consumer, partition = assigned(kafka, at, topic, 5, group_id="calls_that_time_out", fetch_max_wait_ms=100)
-    began = time.monotonic()
+    # A call that ignored its timeout would take longer than the test may.
+    settings = {"request_timeout_ms": 300_000, "fetch_max_wait_ms": 100}
+    consumer, partition = assigned(kafka, at, topic, 5, group_id="calls_that_time_out", **settings)
     answers = [
         consumer.position(partition, timeout_ms=200),
         outcome(consumer.beginning_offsets, [partition], timeout_ms=200),
@@ -360,10 +360,8 @@ def calls_that_time_out(kafka: Any, at: Any) -> Any:
         outcome(consumer.offsets_for_times, {partition: 0}, timeout_ms=200),
         consumer.highwater(partition),
     ]
-    # Much less than the request timeout of 30 seconds.
-    in_time = time.monotonic() - began < 10
     consumer.close()
-    return answers, in_time
+    return answers
 
 
 @example

@@ -264,8 +264,8 @@ def a_topic_created_later(kafka: Any, at: Any) -> Any:
 @example
 def members_are_removed(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "members_are_removed", 2)
-    # With a shorter interval, our consumer would notice the removal and join again.
-    consumer = member(kafka, at, topic, enable_auto_commit=False, heartbeat_interval_ms=3000)
+    # After a heartbeat, our consumer would notice the removal and join again.
+    consumer = member(kafka, at, topic, enable_auto_commit=False, heartbeat_interval_ms=14_000)
     consumer.subscribe([topic])
     until(lambda: len(consumer.assignment()) == 2, lambda: consumer.poll(timeout_ms=50))
     metadata = consumer.group_metadata()

@@ -135,7 +135,7 @@ def callbacks_run_in_the_background(kafka: Any, at: Any) -> Any:
 
 @example
 def a_pending_future(kafka: Any, at: Any) -> Any:
-    producer = kafka.KafkaProducer(bootstrap_servers=at, linger_ms=20_000)
+    producer = kafka.KafkaProducer(bootstrap_servers=at, linger_ms=80_000)
     producer.partitions_for("a_pending_future")
     future = producer.send("a_pending_future", b"v")
     early = outcome(future.get, timeout=0.01)

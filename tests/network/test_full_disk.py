@@ -16,6 +16,7 @@ from machines import run
 DISK_BYTES = 64 << 20
 
 
+@pytest.mark.slow
 def test_the_disk_of_one_node_is_full(tmp_path: Path) -> None:
     run("ip link set lo up")
     cluster = Cluster(tmp_path, "broker.session.timeout.ms=3000")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from cluster import Cluster, Machine
@@ -22,23 +23,29 @@ class Lab:
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    clients, machines = create_machines(3)
+def network() -> tuple[Machine, list[Machine]]:
+    return create_machines(3)
+
+
+@pytest.fixture
+def lab(network: tuple[Machine, list[Machine]], tmp_path: Path) -> Iterator[Lab]:
+    """A cluster for one test. Afterwards its replicas must be equal."""
+    clients, machines = network
     config = ["broker.session.timeout.ms=3000", "replica.lag.time.max.ms=3000"]
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"), *config, machines=machines)
-    cluster.start()
-    yield Lab(cluster, clients, machines)
-    cluster.stop_and_compare()
+    with Cluster(tmp_path, *config, machines=machines) as cluster:
+        yield Lab(cluster, clients, machines)
+        cluster.stop_and_compare()
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def loads(lab: Lab) -> Iterator[Loads]:
-    """Producers that write during all tests. Afterwards all acknowledged records must exist."""
+    """Producers that write during the test. Afterwards all acknowledged records must exist."""
     lab.cluster.create_topic("numbers", PARTITIONS)
     with under_load(lab.cluster.bootstrap, "numbers") as loads:
         yield loads
 
 
+@pytest.mark.slow
 def test_a_leader_loses_all_connections(lab: Lab, loads: Loads) -> None:
     leader = lab.cluster.leader("numbers", 0)
     with cut(lab.machine_of[leader], [lab.clients, *lab.others(leader)]):
@@ -55,6 +62,7 @@ def test_clients_leave_a_leader_that_has_lost_the_other_nodes(lab: Lab, loads: L
     lab.cluster.until_in_sync()
 
 
+@pytest.mark.slow
 def test_a_leader_loses_one_follower(lab: Lab, loads: Loads) -> None:
     leader = lab.cluster.leader("numbers", 0)
     with cut(lab.machine_of[leader], lab.others(leader)[:1]):

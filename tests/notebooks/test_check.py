@@ -442,6 +442,7 @@ def test_notebooks_that_run_and_one_that_fails(course: Path, tmp_path: Path) -> 
     assert not Path((tmp_path / "where").read_text()).exists()
 
 
+@pytest.mark.slow
 def test_the_configured_kafka_is_used(course: Path) -> None:
     notebook = lesson()
     notebook.metadata["headwater"] = {"kafka": True}
@@ -452,6 +453,7 @@ def test_the_configured_kafka_is_used(course: Path) -> None:
     assert done.returncode == 0
 
 
+@pytest.mark.slow
 def test_an_invalid_notebook_prevents_the_run(course: Path) -> None:
     write(course, lesson())
     wrong = lesson()
@@ -466,6 +468,7 @@ def test_an_invalid_notebook_prevents_the_run(course: Path) -> None:
         assert (done.returncode, done.stdout) == (1, "")
 
 
+@pytest.mark.slow
 def test_only_the_format_of_selected_notebooks_is_checked(course: Path) -> None:
     write(course, lesson())
     (course / "02-numbers.ipynb").write_text("{")
@@ -473,6 +476,7 @@ def test_only_the_format_of_selected_notebooks_is_checked(course: Path) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
 
 
+@pytest.mark.slow
 def test_unknown_notebooks(course: Path) -> None:
     write(course, lesson())
     done = checker(course, "07", "08")
@@ -481,9 +485,9 @@ def test_unknown_notebooks(course: Path) -> None:
 
 
 def test_ports_for_kafka_are_free_and_not_ephemeral() -> None:
-    port = check.free_port_pair()
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", port + 1))
-        other = check.free_port_pair()
-    assert other != port
-    assert max(port, other) + 1 < 32768
+    with check.free_port_pair() as port, check.free_port_pair() as other:
+        assert abs(other - port) >= 2
+        assert max(port, other) + 1 < 32768
+        taken = socket.create_server(("127.0.0.1", port + 1))
+    with taken, check.free_port_pair() as next_port:
+        assert next_port != port

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import headwater
 import pytest
+from server import QUICK_GROUPS
 
 _numbers = itertools.count()
 
@@ -25,8 +26,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[headwater.Broker]:
     data: Path = tmp_path_factory.mktemp("broker") / "data"
-    # No initial delay, so that groups rebalance while their members read.
-    with headwater.Broker(data, config={"group.initial.rebalance.delay.ms": 0}) as broker:
+    with headwater.Broker(data, config=QUICK_GROUPS) as broker:
         yield broker
 
 
@@ -52,8 +52,8 @@ def read_all() -> Callable[..., list[headwater.Record]]:
         records: list[headwater.Record] = []
         with headwater.Consumer(target, [topic]) as consumer:  # type: ignore[arg-type]
             while len(records) < count:
-                more = consumer.poll(max_records=10_000, timeout=10)
-                assert more, f"{len(records)} of {count} records after 10 s"
+                more = consumer.poll(max_records=10_000, timeout=60)
+                assert more, f"{len(records)} of {count} records after 60 s"
                 records += more
         return records
 

@@ -126,7 +126,7 @@ def test_poll_arrow_in_a_group(target: Target, filled: str) -> None:
     rows = 0
     with headwater.Consumer(target, filled, group=group, auto_offset_reset="earliest") as consumer:
         while rows < 3_000:
-            batch = consumer.poll_arrow(timeout=10)
+            batch = consumer.poll_arrow(timeout=60)
             assert len(batch) > 0
             rows += pa.table(batch).num_rows
     with headwater.Consumer(target, filled, group=group, auto_offset_reset="earliest") as consumer:
@@ -177,7 +177,7 @@ with headwater.Broker(listen=None) as broker:
     with headwater.Producer(broker) as producer:
         producer.produce("t", b"v")
     with headwater.Consumer(broker, "t") as consumer:
-        batch = consumer.poll_arrow(timeout=10)
+        batch = consumer.poll_arrow(timeout=60)
     assert len(batch) == 1
     assert headwater.scan("t", broker).__arrow_c_stream__() is not None
 """
@@ -205,7 +205,7 @@ def test_every_reader_detects_a_damaged_batch(tmp_path: Path) -> None:
             consumer.assign([("damaged", 0)])
             consumer.seek(("damaged", 0), 1)
             with pytest.raises(headwater.CorruptRecordError, match=r"damaged-0.*offset 1"):
-                consumer.poll_arrow(timeout=10)
+                consumer.poll_arrow(timeout=60)
 
 
 def test_bounds_of_many_partitions(broker: headwater.Broker, topic: str) -> None:

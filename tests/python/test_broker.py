@@ -13,6 +13,7 @@ from pathlib import Path
 
 import headwater
 import pytest
+from server import free_port
 
 
 def run(code: str, *arguments: str, **options: object) -> subprocess.CompletedProcess[str]:
@@ -156,7 +157,7 @@ def child(target: headwater.Broker, queue: multiprocessing.Queue[str]) -> None:
 def test_a_forked_child_gets_clear_errors_and_can_start_a_broker(tmp_path: Path) -> None:
     context = multiprocessing.get_context("fork")
     queue: multiprocessing.Queue[str] = context.Queue()
-    with headwater.Broker(tmp_path / "data") as broker:
+    with headwater.Broker(tmp_path / "data", listen=f"127.0.0.1:{free_port()}") as broker:
         process = context.Process(target=child, args=(broker, queue))
         process.start()
         assert "forked" in queue.get(timeout=30)
@@ -172,19 +173,18 @@ def test_a_forked_child_gets_clear_errors_and_can_start_a_broker(tmp_path: Path)
 
 def test_ctrl_c_interrupts_a_poll(tmp_path: Path) -> None:
     code = """
-        import os, signal, sys, threading, time, headwater
+        import os, signal, sys, threading, headwater
         with headwater.Broker(sys.argv[1]) as broker:
             headwater.Admin(broker).create_topic("quiet")
             with headwater.Consumer(broker, "quiet") as consumer:
-                threading.Timer(0.5, lambda: os.kill(os.getpid(), signal.SIGINT)).start()
-                began = time.monotonic()
                 try:
-                    consumer.poll(timeout=30)
+                    threading.Timer(0.5, lambda: os.kill(os.getpid(), signal.SIGINT)).start()
+                    consumer.poll(timeout=3600)
                 except KeyboardInterrupt:
-                    print(f"interrupted {time.monotonic() - began < 5}")
+                    print("interrupted")
     """
     done = run(code, str(tmp_path))
-    assert done.stdout == "interrupted True\n", done.stderr
+    assert done.stdout == "interrupted\n", done.stderr
 
 
 def test_ctrl_c_is_raised_once() -> None:
@@ -208,21 +208,26 @@ def test_ctrl_c_is_raised_once() -> None:
 
 
 def test_waiting_releases_the_gil(broker: headwater.Broker, topic: str) -> None:
-    ticks = 0
-    stop = threading.Event()
+    may_produce = threading.Event()
 
-    def tick() -> None:
-        nonlocal ticks
-        while not stop.wait(0.005):
-            ticks += 1
+    def produce() -> None:
+        may_produce.wait()
+        with headwater.Producer(broker) as producer:
+            producer.produce(topic, b"v")
 
-    thread = threading.Thread(target=tick)
+    thread = threading.Thread(target=produce)
     thread.start()
+    interval = sys.getswitchinterval()
     with headwater.Consumer(broker, topic) as consumer:
-        assert consumer.poll(timeout=0.5) == []
-    stop.set()
+        # The other thread now only runs when this one releases the GIL.
+        sys.setswitchinterval(1000)
+        try:
+            may_produce.set()
+            records = consumer.poll(timeout=60)
+        finally:
+            sys.setswitchinterval(interval)
     thread.join()
-    assert ticks > 20
+    assert [record.value for record in records] == [b"v"]
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from pathlib import Path
 import headwater
 import pyarrow as pa
 import pytest
+from server import free_port
 
 HOLD_LOCK = """
     import sys, headwater
@@ -37,18 +38,6 @@ HOLD_LOCK_AND_FORK = """
     sys.stdin.read()
     os._exit(0)
 """
-
-
-def free_port() -> int:
-    """Returns a free port below the ephemeral range, so that the next broker can reuse it."""
-    for port in range(20_000 + os.getpid() % 5_000, 32_000):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-            return port
-    raise AssertionError("no free port between 20000 and 32000")
 
 
 @contextmanager

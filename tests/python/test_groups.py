@@ -159,17 +159,14 @@ def test_commits_store_metadata(target: Target, topic: str) -> None:
     assert offsets[partition].offset == 17
 
 
-def test_unsubscribe_does_not_wait_for_a_pending_revocation(target: Target, topic: str) -> None:
-    settings = {"group": f"leaves-{topic}", "heartbeat_interval_ms": 100}
+def test_unsubscribe_does_not_wait_for_a_rebalance(target: Target, topic: str) -> None:
+    # The timeout of the call is longer than that of the test.
+    settings = {"group": f"leaves-{topic}", "heartbeat_interval_ms": 100, "default_api_timeout_ms": 600_000}
     deadline = time.monotonic() + 60
     with headwater.Consumer(target, topic, **settings) as first:
         with headwater.Consumer(target, topic, **settings) as second:
             share(first, second, deadline)
-        # Enough time to receive the rebalance after the other member has left.
-        time.sleep(1)
-        began = time.monotonic()
         first.unsubscribe()
-        assert time.monotonic() - began < 10
         assert first.member_id is None
         assert first.assignment() == []
 
@@ -182,7 +179,6 @@ def test_the_subscription_can_change_during_a_rebalance(target: Target, topic: s
     with headwater.Consumer(target, topic, **settings) as first:
         with headwater.Consumer(target, topic, **settings) as second:
             share(first, second, deadline)
-        time.sleep(1)
         first.subscribe(other)
         while {partition.topic for partition in first.assignment()} != {other}:
             assert time.monotonic() < deadline, "the new subscription was ignored"

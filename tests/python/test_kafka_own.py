@@ -161,11 +161,20 @@ def test_a_slow_deserializer_does_not_end_the_iteration(target: Target, topic: s
     with KafkaProducer(bootstrap_servers=target) as producer:
         producer.send(topic, b"v")
 
+    deserialized: list[bytes] = []
+
     def slow(value: bytes) -> bytes:
-        time.sleep(2.1)
+        deserialized.append(value)
+        time.sleep(0.3)
         return value
 
-    assert values(target, topic, 1, value_deserializer=slow, consumer_timeout_ms=2000) == [b"v"]
+    settings = {"auto_offset_reset": "earliest", "value_deserializer": slow, "consumer_timeout_ms": 200}
+    with KafkaConsumer(topic, bootstrap_servers=target, **settings) as consumer:
+        # An iteration may also end before the record arrives.
+        while not deserialized:
+            record = next(iter(consumer), None)
+    assert record is not None
+    assert record.value == b"v"
 
 
 def test_a_commit_during_deserialization_skips_no_records(target: Target, topic: str) -> None:
@@ -353,10 +362,23 @@ def test_admin_methods_have_the_documentation_of_their_handlers() -> None:
 
 def test_flush_waits_for_a_callback_on_the_delivery_thread(target: Target, topic: str) -> None:
     started, may_return = threading.Event(), threading.Event()
-    # The batch lingers, so that the callback is added before the delivery.
-    with KafkaProducer(bootstrap_servers=target, linger_ms=500) as producer:
-        producer.send(topic, b"v").add_callback(lambda _: (started.set(), may_return.wait(30)))
-        assert started.wait(30)
+    sender, too_late = threading.current_thread(), threading.Event()
+
+    def block(_: object) -> None:
+        # A callback that is added after the delivery runs immediately, on the thread that adds it.
+        if threading.current_thread() is sender:
+            too_late.set()
+        else:
+            started.set()
+            may_return.wait(60)
+
+    with KafkaProducer(bootstrap_servers=target, linger_ms=100) as producer:
+        while True:
+            too_late.clear()
+            producer.send(topic, b"v").add_callback(block)
+            if not too_late.is_set():
+                break
+        assert started.wait(60)
         with pytest.raises(errors.KafkaTimeoutError):
             producer.flush(0.1)
         may_return.set()

@@ -35,8 +35,8 @@ def scan(*arguments: object, **options: object) -> object:
     return pa.table(headwater.scan(*arguments, **options))  # type: ignore[arg-type]
 
 
-def quick(broker: headwater.Broker | str) -> headwater.Admin:
-    return headwater.Admin(broker, default_api_timeout_ms=1_500, request_timeout_ms=500)
+def quick(address: str) -> headwater.Admin:
+    return headwater.Admin(address, default_api_timeout_ms=1_500, request_timeout_ms=500)
 
 
 def over_tcp(broker: headwater.Broker) -> str:
@@ -66,13 +66,13 @@ UNKNOWN_TOPIC = ["ordres", "Admin.list_topics()", "Admin.create_topic()"]
         (lambda b: scan("ordres", over_tcp(b)), UNKNOWN_TOPIC),
         (lambda b: headwater.Topic("ordres", b).head(), [*UNKNOWN_TOPIC, 'did you mean "orders"?']),
         (lambda b: headwater.Topic("ordres", over_tcp(b)).count(), UNKNOWN_TOPIC),
-        (lambda b: quick(b).describe_topic("ordres"), UNKNOWN_TOPIC),
-        (lambda b: quick(b).describe_config("ordres"), UNKNOWN_TOPIC),
-        (lambda b: quick(b).alter_config("ordres", {"retention.ms": 1}), UNKNOWN_TOPIC),
-        (lambda b: quick(b).delete_topics("ordres"), UNKNOWN_TOPIC),
-        (lambda b: quick(b).list_offsets([("ordres", 0)]), UNKNOWN_TOPIC),
-        (lambda b: quick(b).export("ordres", "never"), UNKNOWN_TOPIC),
-        (lambda b: headwater.Producer(b, max_block_ms=500).produce("ordres", "v"), UNKNOWN_TOPIC),
+        (lambda b: headwater.Admin(b).describe_topic("ordres"), UNKNOWN_TOPIC),
+        (lambda b: headwater.Admin(b).describe_config("ordres"), UNKNOWN_TOPIC),
+        (lambda b: headwater.Admin(b).alter_config("ordres", {"retention.ms": 1}), UNKNOWN_TOPIC),
+        (lambda b: headwater.Admin(b).delete_topics("ordres"), UNKNOWN_TOPIC),
+        (lambda b: headwater.Admin(b).list_offsets([("ordres", 0)]), UNKNOWN_TOPIC),
+        (lambda b: headwater.Admin(b).export("ordres", "never"), UNKNOWN_TOPIC),
+        (lambda b: headwater.Producer(b, max_block_ms=3_000).produce("ordres", "v"), UNKNOWN_TOPIC),
     ],
 )
 def test_an_unknown_topic(broker: headwater.Broker, case: Case, expected: list[str]) -> None:
@@ -108,16 +108,16 @@ def test_no_broker_at_the_address(broker: headwater.Broker, case: Case, expected
 
 def test_polling_an_unreachable_broker_warns_once() -> None:
     with headwater.Consumer(NOWHERE, "t") as consumer:
-        with pytest.warns(RuntimeWarning, match=f"cannot reach {NOWHERE}.*is a broker running there"):
-            assert consumer.poll(timeout=2) == []
-        # Warnings are errors in these tests, so a second one would be raised.
+        # Warnings are errors in these tests.
+        with pytest.raises(RuntimeWarning, match=f"cannot reach {NOWHERE}.*is a broker running there"):
+            consumer.poll(timeout=60)
         assert consumer.poll(timeout=1) == []
 
 
 def test_polling_a_missing_topic_warns_and_keeps_waiting(broker: headwater.Broker) -> None:
     with headwater.Consumer(broker, "later", metadata_max_age_ms=200) as consumer:
-        with pytest.warns(RuntimeWarning, match='topic "later" does not exist.*create_topic'):
-            assert consumer.poll(timeout=4) == []
+        with pytest.raises(RuntimeWarning, match=r'topic "later" does not exist.*create_topic'):
+            consumer.poll(timeout=60)
         headwater.Admin(broker).create_topic("later")
         with headwater.Producer(broker) as producer:
             producer.produce("later", "v")

@@ -17,8 +17,8 @@ Target = headwater.Broker | str
 def read(consumer: headwater.Consumer, count: int) -> list[headwater.Record]:
     records: list[headwater.Record] = []
     while len(records) < count:
-        more = consumer.poll(max_records=count - len(records), timeout=10)
-        assert more, f"{len(records)} of {count} records after 10 s"
+        more = consumer.poll(max_records=count - len(records), timeout=60)
+        assert more, f"{len(records)} of {count} records after 60 s"
         records += more
     return records
 
@@ -141,13 +141,15 @@ def test_calls_time_out_if_the_broker_does_not_respond(name: str) -> None:
     partition = headwater.TopicPartition("t", 0)
     # Accepts connections but never responds.
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        consumer = headwater.Consumer(f"127.0.0.1:{silent.getsockname()[1]}", group="g", enable_auto_commit=False)
+        # Longer than the timeout of the test.
+        limits = {"default_api_timeout_ms": 600_000, "request_timeout_ms": 600_000}
+        address = f"127.0.0.1:{silent.getsockname()[1]}"
+        consumer = headwater.Consumer(address, group="g", enable_auto_commit=False, **limits)
         consumer.assign([partition])
         began = time.monotonic()
         with pytest.raises(headwater.TimedOutError, match="300ms"):
             CALLS[name](consumer, partition)
-        # Much less than default_api_timeout_ms and request_timeout_ms.
-        assert 0.3 <= time.monotonic() - began < 10
+        assert time.monotonic() - began >= 0.3
 
 
 def test_find_offsets_times_out() -> None:

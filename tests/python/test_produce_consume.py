@@ -125,15 +125,23 @@ def test_a_callback_on_another_thread_is_awaited(broker: headwater.Broker, topic
     started, may_return = threading.Event(), threading.Event()
 
     def block(_error: object, _metadata: object) -> None:
-        started.set()
-        may_return.wait(30)
+        # `produce` runs the callback itself if the delivery is fast enough.
+        if threading.current_thread() is polling:
+            started.set()
+            may_return.wait(60)
+        else:
+            too_fast.set()
 
     producer = headwater.Producer(broker, linger_ms=100)
-    polling = threading.Thread(target=producer.poll, args=(30,))
-    polling.start()
+    polling = threading.Thread(target=producer.poll, args=(60,))
+    too_fast = threading.Event()
     producer.produce(topic, b"v", on_delivery=block)
+    while too_fast.is_set():
+        too_fast.clear()
+        producer.produce(topic, b"v", on_delivery=block)
+    polling.start()
     try:
-        assert started.wait(30)
+        assert started.wait(60)
         with pytest.raises(headwater.TimedOutError, match="callbacks"):
             getattr(producer, call)(0.1)
     finally:
@@ -214,14 +222,14 @@ def test_a_deserializer_that_raises_loses_nothing(target: Target, topic: str) ->
 
     settings = {"group": f"raises-{topic}", "auto_offset_reset": "earliest"}
     with headwater.Consumer(target, topic, value_deserializer=read, **settings) as consumer:
-        assert [record.value for record in consumer.poll(timeout=10)] == list(range(7))
+        assert [record.value for record in consumer.poll(timeout=60)] == list(range(7))
         for _ in range(2):
             with pytest.raises(KeyError):
-                consumer.poll(timeout=10)
+                consumer.poll(timeout=60)
             assert consumer.position(partition) == 7
         consumer.commit()
         is_broken = False
-        assert [record.value for record in consumer.poll(timeout=10)] == list(range(7, 20))
+        assert [record.value for record in consumer.poll(timeout=60)] == list(range(7, 20))
 
 
 def test_a_bad_record_does_not_hold_up_other_partitions(target: Target, topic: str) -> None:
@@ -250,12 +258,12 @@ def test_seek_position_and_offsets_by_time(target: Target, topic: str) -> None:
         assert consumer.assignment() == [partition]
         consumer.seek(partition, 40)
         assert consumer.position(partition) == 40
-        assert [r.offset for r in consumer.poll(max_records=3, timeout=10)] == [40, 41, 42]
+        assert [r.offset for r in consumer.poll(max_records=3, timeout=60)] == [40, 41, 42]
         assert consumer.position(partition) == 43
         consumer.seek_to_end()
         assert consumer.poll(timeout=0.2) == []
         consumer.seek_to_beginning()
-        assert consumer.poll(max_records=1, timeout=10)[0].offset == 0
+        assert consumer.poll(max_records=1, timeout=60)[0].offset == 0
         assert consumer.offsets_for_times({partition: 1_050})[partition] == (50, 1_050, 0)
         assert consumer.offsets_for_times({partition: 9_999})[partition] is None
         assert consumer.beginning_offsets([partition]) == {partition: 0}
@@ -280,13 +288,13 @@ def test_pause_and_resume(target: Target, topic: str) -> None:
         producer.produce(topic, b"0", partition=0)
         producer.produce(topic, b"1", partition=1)
     with headwater.Consumer(target, topic) as consumer:
-        assert len(consumer.poll(timeout=10)) >= 1
+        assert len(consumer.poll(timeout=60)) >= 1
         consumer.seek_to_beginning()
         consumer.pause([(topic, 0)])
-        seen = consumer.poll(timeout=10)
+        seen = consumer.poll(timeout=60)
         assert {r.partition for r in seen} == {1}
         consumer.resume([(topic, 0)])
-        assert {r.partition for r in consumer.poll(timeout=10)} == {0}
+        assert {r.partition for r in consumer.poll(timeout=60)} == {0}
 
 
 def test_timestamps_are_milliseconds_or_datetimes(target: Target, topic: str) -> None:

@@ -78,7 +78,7 @@ def test_a_block_is_committed_as_a_whole(target: Target, topic: str, committed: 
     with headwater.Consumer(target, topic) as everything:
         values: set[bytes] = set()
         while b"sent" not in values:
-            values |= {record.value for record in everything.poll(timeout=10)}
+            values |= {record.value for record in everything.poll(timeout=60)}
 
 
 def test_all_produce_calls_are_transactional(target: Target, topic: str, committed: Callable[[], list[str]]) -> None:
@@ -110,6 +110,7 @@ def test_exactly_once_processing(target: Target, topic: str, committed: Callable
     headwater.Admin(target).create_topic(source, partitions=2)
     with headwater.Producer(target) as producer:
         producer.produce_many(source, [f"{number:02}" for number in range(40)], [f"{number}" for number in range(40)])
+    admin = headwater.Admin(target)
     settings = {"group": topic, "auto_offset_reset": "earliest", "enable_auto_commit": False}
 
     def work(crashes: bool) -> None:
@@ -118,7 +119,9 @@ def test_exactly_once_processing(target: Target, topic: str, committed: Callable
             headwater.Consumer(target, source, **settings) as consumer,
             headwater.Producer(target, transactional_id=topic) as producer,
         ):
-            while records := consumer.poll(max_records=10, timeout=5):
+            while sum(offset.offset for offset in admin.list_group_offsets(topic).values() if offset) < 40:
+                if not (records := consumer.poll(max_records=10, timeout=0.2)):
+                    continue
                 with producer.transaction():
                     producer.produce_many(topic, [record.value for record in records])
                     producer.send_offsets_to_transaction(consumer.positions(), consumer)
@@ -129,8 +132,7 @@ def test_exactly_once_processing(target: Target, topic: str, committed: Callable
         work(crashes=True)
     work(crashes=False)
     eventually(lambda: committed() == [f"{number:02}" for number in range(40)])
-    offsets = headwater.Admin(target).list_group_offsets(topic)
-    assert sum(offset.offset for offset in offsets.values() if offset) == 40
+    assert sum(offset.offset for offset in admin.list_group_offsets(topic).values() if offset) == 40
 
 
 def test_offsets_of_a_consumer_in_another_process(target: Target, topic: str) -> None:

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs Spark for the tests: its Kafka source from Maven, and the other Spark versions that the connector supports.
 #
-#   spark.sh fetch                  fetch the jars of spark-sql-kafka and the other Spark versions, if missing
+#   spark.sh jars                   fetch the jars of spark-sql-kafka, if missing
+#   spark.sh versions               install the other Spark versions, if missing
 #   spark.sh pytest VERSION ARG...  run pytest on another Spark version (4.0.5, the oldest supported, or 4.3.0, the newest)
 #
 # SPARK_CACHE (default .cache) keeps spark-jars/ and pyspark-VERSION/; PYTHON (default python) is the interpreter
@@ -28,16 +29,24 @@ fetch_spark() { # VERSION: outside the environment, which can only have one pysp
   mv "$new" "$SPARK_CACHE/pyspark-$1"
 }
 
+fetch_sparks() { # at the same time, because pip compresses each into a wheel on one core
+  local version process processes=() status=0
+  for version in "${OTHER_SPARKS[@]}"; do fetch_spark "$version" & processes+=($!); done
+  for process in "${processes[@]}"; do wait "$process" || status=$?; done
+  return "$status"
+}
+
 run_pytest() { # VERSION ARG...
   local other=$SPARK_CACHE/pyspark-$1; shift
-  [ -d "$other/pyspark" ] || { echo "error: $other is missing, run \`tests/spark/spark.sh fetch\` first" >&2; return 1; }
+  [ -d "$other/pyspark" ] || { echo "error: $other is missing, run \`tests/spark/spark.sh versions\` first" >&2; return 1; }
   other=$(cd "$other" && pwd)
   unset SPARK_HOME
   PYTHONPATH=$other${PYTHONPATH:+:$PYTHONPATH} exec "$PYTHON" -m pytest "$@"
 }
 
 case ${1:-} in
-  fetch) fetch_jars; for version in "${OTHER_SPARKS[@]}"; do fetch_spark "$version"; done ;;
+  jars) fetch_jars ;;
+  versions) fetch_sparks ;;
   pytest) shift; run_pytest "$@" ;;
   *) awk 'NR > 1 && !/^#/ {exit} NR > 1 {sub(/^# ?/, ""); print}' "$0"; exit 2 ;;
 esac

@@ -59,7 +59,7 @@ def local_session(work: Path, *, memory: str = "1g", quick: bool = False) -> Spa
             os.environ["PYSPARK_PYTHON"] = str(worker_python(work))
     if WITH_SPARK_SQL_KAFKA:
         jars = sorted(JARS.glob("*.jar"))
-        assert jars, f"no jars in {JARS}: run `tests/spark/spark.sh fetch` first"
+        assert jars, f"no jars in {JARS}: run `make spark-jars` first"
         builder = builder.config("spark.jars", ",".join(map(str, jars)))
     session = builder.getOrCreate()
     session.sparkContext.setLogLevel("ERROR")

@@ -128,6 +128,7 @@ def compare(case: Case | Write, kafka: Read | Failed, ours: Read | Failed) -> No
     assert ours.rows == kafka.rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", BATCH, ids=str)
 def test_batch(spark: SparkSession, bootstrap: str, names: Names, case: Case) -> None:
     options = subscribed(names.put(case.options), names, bootstrap)
@@ -135,6 +136,7 @@ def test_batch(spark: SparkSession, bootstrap: str, names: Names, case: Case) ->
     compare(case, kafka, ours)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", STREAM, ids=str)
 def test_stream(spark: SparkSession, bootstrap: str, names: Names, tmp_path: Path, case: Case) -> None:
     options = subscribed(names.put(case.options), names, bootstrap)
@@ -156,6 +158,7 @@ def test_tasks_of_a_batch(
     assert frame.rdd.getNumPartitions() == least
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", WRITE, ids=str)
 def test_write(spark: SparkSession, names: Names, bootstrap: str, topic: str, case: Write) -> None:
     names = names._replace(topic=topic)

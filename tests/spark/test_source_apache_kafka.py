@@ -16,6 +16,8 @@ from spark_rows import FIRST_MS, PARTITIONS, STEP_MS, TopicRow, sort_key, spark_
 from spark_session import SHORT_WAITS
 from streams import Stream, finish
 
+pytestmark = pytest.mark.slow
+
 SOURCES = ("headwater", "kafka")
 
 

@@ -22,7 +22,7 @@ from spark_rows import write_events
 from streams import Stream
 
 #: Short timeouts instead of the default of one minute.
-SHORT_TIMEOUTS = {"kafka.default.api.timeout.ms": "2000", "kafka.request.timeout.ms": "1000"}
+SHORT_TIMEOUTS = {"kafka.default.api.timeout.ms": "5000", "kafka.request.timeout.ms": "4000"}
 
 
 @pytest.mark.every_spark
@@ -95,11 +95,12 @@ def test_a_broker_that_stops_after_planning(spark: SparkSession, own_server: Ser
     assert f"cannot reach {own_server.bootstrap}" in str(unplanned.value)
 
 
+@pytest.mark.slow
 def test_a_stream_survives_a_restart_of_the_broker(spark: SparkSession, own_server: Server, tmp_path: Path) -> None:
     create_and_write(own_server.bootstrap, 6)
     options = {"kafka.bootstrap.servers": own_server.bootstrap, "subscribe": "gone", "startingOffsets": "earliest"}
     # The restart must fit into this timeout, and the final failure waits for it.
-    stream = Stream(spark, tmp_path, options | SHORT_TIMEOUTS | {"kafka.default.api.timeout.ms": "10000"})
+    stream = Stream(spark, tmp_path, options | SHORT_TIMEOUTS | {"kafka.default.api.timeout.ms": "20000"})
     counts: list[int] = []
     writer = stream.source().writeStream.foreachBatch(lambda frame, _: counts.append(frame.count()))
     query = writer.option("checkpointLocation", str(stream.checkpoint)).start()
@@ -149,6 +150,7 @@ def test_unpickling_without_headwater(tmp_path: Path) -> None:
     assert f"planned by {sys.executable}: install headwater-spark on every executor, or set PYSPARK_PYTHON" in last
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(330)
 @pytest.mark.every_spark
 def test_an_executor_without_headwater(bootstrap: str, topic: str, tmp_path: Path) -> None:

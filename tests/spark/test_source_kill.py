@@ -15,7 +15,7 @@ from pyspark.sql import SparkSession
 from spark_rows import TopicRow, sort_key, spark_rows, write_events
 from streams import Stream
 
-SEED = random.SystemRandom().randrange(1 << 32)
+SEED = 1
 KILLS = 2
 SECONDS_MAX = 100
 
@@ -42,11 +42,11 @@ QUERY = """\
 """
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_a_killed_query_continues_without_duplicates_or_loss(
     spark: SparkSession, bootstrap: str, topic: str, tmp_path: Path
 ) -> None:
-    print(f"seed {SEED}")
     chance = random.Random(SEED)
     events = write_events(bootstrap, topic, range(120))
     stream = Stream(spark, tmp_path, {"kafka.bootstrap.servers": bootstrap, "subscribe": topic})

@@ -6,7 +6,6 @@ import json
 import os
 import re
 import socket
-import time
 from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
 
@@ -285,10 +284,9 @@ def test_json_in_messages_is_readable() -> None:
 
 def test_an_unreachable_address_fails_quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster, "FIRST_REQUEST_TIMEOUT_MS", 500)
-    began = time.monotonic()
+    # The timeout in the settings is longer than that of the test.
     with pytest.raises(headwater.ConnectionFailedError, match=r"cannot reach 127\.0\.0\.1:1: "):
-        cluster.Cluster("127.0.0.1:1", {"request_timeout_ms": "40000"})
-    assert time.monotonic() - began < 30
+        cluster.Cluster("127.0.0.1:1", {"request_timeout_ms": "600000"})
 
 
 @pytest.mark.skipif(not hasattr(socket, "TCP_QUICKACK"), reason="TCP_QUICKACK only exists on Linux")

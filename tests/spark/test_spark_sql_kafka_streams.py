@@ -69,6 +69,7 @@ def test_available_now_and_a_restart(streams: Streams, topic: str, tmp_path: Pat
     assert rows(available_now(frame, tmp_path)) == []
 
 
+@pytest.mark.slow
 def test_batches_respect_the_limit(streams: Streams, topic: str, tmp_path: Path) -> None:
     written = write_events(streams.bootstrap, topic, range(100))
     batches = available_now(streams.frame(topic, maxOffsetsPerTrigger=20), tmp_path)
@@ -77,6 +78,7 @@ def test_batches_respect_the_limit(streams: Streams, topic: str, tmp_path: Path)
     assert all(len(batch) <= 20 for batch in batches)
 
 
+@pytest.mark.slow
 def test_a_long_running_query(streams: Streams, admin: headwater.Admin, topic: str, tmp_path: Path) -> None:
     written = write_events(streams.bootstrap, topic, range(50))
     frame = streams.frame(topic, **{"kafka.metadata.max.age.ms": 100})
@@ -107,6 +109,7 @@ def test_read_committed(streams: Streams, topic: str, tmp_path: Path) -> None:
     assert sorted(row.value or b"" for row in rows(available_now(frame, tmp_path))) == committed
 
 
+@pytest.mark.slow
 def test_from_topic_to_topic(
     streams: Streams, admin: headwater.Admin, topic: str, fresh: Callable[[str], str], tmp_path: Path
 ) -> None:
@@ -127,6 +130,7 @@ def test_from_topic_to_topic(
 
 
 @pytest.mark.parametrize("fail", [True, False])
+@pytest.mark.slow
 def test_records_deleted_between_two_runs(
     streams: Streams, admin: headwater.Admin, topic: str, tmp_path: Path, fail: bool
 ) -> None:
@@ -143,6 +147,7 @@ def test_records_deleted_between_two_runs(
         assert rows(available_now(frame, tmp_path)) == rest
 
 
+@pytest.mark.slow
 def test_a_server_restarts_under_a_query(spark: SparkSession, own_server: Server, tmp_path: Path) -> None:
     topic = "restarted"
     with headwater.Admin(own_server.bootstrap) as admin:
