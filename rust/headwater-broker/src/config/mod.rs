@@ -14,6 +14,7 @@ mod effective;
 mod key;
 mod layers;
 mod listener;
+pub(crate) mod policy;
 mod properties;
 mod reference;
 mod topic;

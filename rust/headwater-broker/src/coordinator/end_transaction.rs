@@ -17,7 +17,7 @@ use headwater_record::TopicPartition;
 use tokio_util::sync::CancellationToken;
 
 use super::{GroupCoordinator, Marker, OFFSETS, TRANSACTIONS, Term, TransactionCoordinator};
-use crate::context::Order;
+use crate::request::context::Order;
 use crate::partition::{Acks, Unavailable, WriteError};
 use crate::peers::Purpose;
 

@@ -2,7 +2,7 @@
 //! partitions of the internal topics, and notifies group coordinators of deleted topics.
 //!
 //! A broker that is cut off from the metadata quorum cannot learn that it has lost its partitions. It unloads all
-//! coordinators when others may have taken over; see [`isolation`](crate::isolation).
+//! coordinators when others may have taken over; see [`isolation`](crate::cluster::isolation).
 
 use std::sync::Arc;
 

@@ -43,11 +43,11 @@ pub(crate) use transactions::{TransactionCoordinator, failure as transaction_fai
 
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
-use crate::context::Order;
-use crate::isolation::SessionExpiry;
+use crate::request::context::Order;
+use crate::cluster::isolation::SessionExpiry;
 use crate::metrics::CoordinatorMetrics;
 use crate::partition::{LocalPartitions, Unavailable};
-use crate::producer_ids::ProducerIds;
+use crate::cluster::producer_ids::ProducerIds;
 use crate::tasks::Tasks;
 
 /// How long a request waits for a partition to load. After that the client gets a retriable error.

@@ -30,7 +30,7 @@ use super::actor::{Actor, Links, Message};
 use super::load;
 use super::log::CoordinatorLog;
 use super::marker::Marker;
-use crate::context::Order;
+use crate::request::context::Order;
 use crate::metrics::CoordinatorMetrics;
 use crate::tasks::Tasks;
 

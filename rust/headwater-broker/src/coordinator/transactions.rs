@@ -13,7 +13,7 @@ use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
 use super::{Coordinator, CoordinatorContext, RuntimeSettings, TRANSACTIONS};
-use crate::context::Order;
+use crate::request::context::Order;
 use crate::metrics::CoordinatorMetrics;
 use crate::peers::{Kind, Purpose, TransactionCheck, decode, encode};
 

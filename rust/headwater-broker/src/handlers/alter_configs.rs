@@ -14,8 +14,8 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::incremental_alter_configs::{Refusal, apply, config_resource};
-use crate::call::Call;
-use crate::context::RequestContext;
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 use crate::partition::LocalPartitions;
 
 /// Handles an AlterConfigs request.

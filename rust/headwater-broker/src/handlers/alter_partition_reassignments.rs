@@ -10,8 +10,8 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Starts or cancels reassignments. Responds before new replicas have copied the log.
 pub(crate) async fn handle<E: Env>(

@@ -15,9 +15,9 @@ use headwater_protocol::messages::api_versions::{
 use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Str};
 
 use super::{HandlerResult, advertised};
-use crate::call::Call;
-use crate::context::{ConnectionContext, RequestContext};
-use crate::reply::{HandlerError, Reply};
+use crate::request::call::Call;
+use crate::request::context::{ConnectionContext, RequestContext};
+use crate::request::reply::{HandlerError, Reply};
 
 /// From this version on clients send the name and version of their software.
 const SOFTWARE_NAME_SINCE: i16 = 3;

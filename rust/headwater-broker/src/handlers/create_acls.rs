@@ -5,7 +5,7 @@ use headwater_protocol::messages::create_acls::{AclCreationResult, CreateAclsReq
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use crate::call::Call;
+use crate::request::call::Call;
 
 /// Kafka's message for changes of ACLs without an authorizer.
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";

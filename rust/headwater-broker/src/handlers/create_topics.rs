@@ -14,8 +14,8 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::config::{BrokerConfig, topic_keys};
 use crate::partition::LocalPartitions;
 

@@ -8,7 +8,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::create_acls::NO_AUTHORIZER;
-use crate::call::Call;
+use crate::request::call::Call;
 
 /// Handles a DeleteAcls request.
 pub(crate) async fn handle<E: Env>(call: Call, request: DeleteAclsRequest) -> HandlerResult<E> {

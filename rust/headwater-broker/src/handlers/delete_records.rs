@@ -15,9 +15,9 @@ use headwater_protocol::messages::delete_records::{
 use tokio::time::Instant;
 
 use super::{HandlerResult, is_internal};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
-use crate::errors;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::handlers::error_codes;
 use crate::partition::{LocalPartitions, Partition};
 
 /// Deletes everything that is committed.

@@ -10,8 +10,8 @@ use headwater_record::Uuid;
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::config::BrokerConfig;
 use crate::partition::LocalPartitions;
 

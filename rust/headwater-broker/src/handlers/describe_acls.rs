@@ -5,7 +5,7 @@ use headwater_protocol::messages::describe_acls::{DescribeAclsRequest, DescribeA
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use crate::call::Call;
+use crate::request::call::Call;
 
 /// Handles a DescribeAcls request. The message is Kafka's.
 pub(crate) async fn handle<E: Env>(call: Call, _: DescribeAclsRequest) -> HandlerResult<E> {

@@ -7,8 +7,8 @@ use headwater_protocol::messages::describe_cluster::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{HandlerResult, controller_id};
-use crate::authorize::{Resource, authorized_operations};
-use crate::call::Call;
+use crate::request::authorize::{Resource, authorized_operations};
+use crate::request::call::Call;
 use crate::cluster::Cluster;
 
 /// The endpoint type for brokers.

@@ -12,8 +12,8 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::cluster::Cluster;
 use crate::config::{BrokerConfig, Key, Layers, Resolved, Update, broker_keys, topic_keys};
 

@@ -11,8 +11,8 @@ use headwater_protocol::messages::describe_log_dirs::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::partition::{LocalPartitions, Partition};
 
 /// Handles a DescribeLogDirs request.

@@ -10,10 +10,10 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
-use crate::context::RequestContext;
-use crate::errors;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
+use crate::handlers::error_codes;
 use crate::partition::LocalPartitions;
 
 /// Handles a DescribeProducers request.

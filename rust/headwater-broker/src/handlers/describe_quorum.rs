@@ -13,8 +13,8 @@ use headwater_record::Uuid;
 
 use super::HandlerResult;
 use super::duplicates::partitions_by_topic;
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Kafka's name for the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";

@@ -12,13 +12,13 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::metadata::offline_replicas;
 use super::{HandlerResult, is_internal};
-use crate::authorize::{Operation, Resource, authorize, authorized_operations};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize, authorized_operations};
+use crate::request::call::Call;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
-use crate::context::RequestContext;
+use crate::request::context::RequestContext;
 use crate::partition::LocalPartitions;
-use crate::reply::HandlerError;
+use crate::request::reply::HandlerError;
 
 /// Handles a DescribeTopicPartitions request.
 pub(crate) async fn handle<E: Env>(

@@ -11,8 +11,8 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::partitions_by_topic;
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// The partitions of an election, by topic.
 type Partitions = BTreeMap<Str, BTreeSet<i32>>;

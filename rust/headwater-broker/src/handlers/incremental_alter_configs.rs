@@ -13,10 +13,10 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::config::{broker_keys, topic_keys, without_effect};
-use crate::context::RequestContext;
+use crate::request::context::RequestContext;
 use crate::partition::LocalPartitions;
 
 pub(super) type Refusal = (ErrorCode, String);

@@ -5,7 +5,7 @@ use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
 
-use crate::call::Call;
+use crate::request::call::Call;
 use crate::cluster::Cluster;
 
 /// Collects the leaders that a response names.

@@ -11,8 +11,8 @@ use headwater_protocol::messages::list_config_resources::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Handles a ListConfigResources request.
 pub(crate) async fn handle<E: Env>(

@@ -15,11 +15,11 @@ use headwater_record::{BATCH_OVERHEAD, BatchHeader};
 
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, check_leader_epoch};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
-use crate::compute_pool::ComputePool;
-use crate::context::RequestContext;
-use crate::errors;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::server::compute_pool::ComputePool;
+use crate::request::context::RequestContext;
+use crate::handlers::error_codes;
 use crate::partition::{LocalPartitions, Partition};
 
 const LATEST: i64 = -1;

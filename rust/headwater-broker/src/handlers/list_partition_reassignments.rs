@@ -12,8 +12,8 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::partitions_by_topic;
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Handles a ListPartitionReassignments request. Like Kafka, it skips unknown topics and partitions.
 pub(crate) async fn handle<E: Env>(

@@ -15,12 +15,12 @@ use headwater_record::Uuid;
 
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, controller_id, is_internal};
-use crate::authorize::{Operation, Resource, authorize, authorized_operations};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize, authorized_operations};
+use crate::request::call::Call;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
-use crate::context::RequestContext;
-use crate::failed_brokers::FailedBrokers;
+use crate::request::context::RequestContext;
+use crate::cluster::failed_brokers::FailedBrokers;
 use crate::partition::{LocalPartitions, Unavailable};
 
 /// From this version on topics can be requested by id.

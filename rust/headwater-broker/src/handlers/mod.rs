@@ -1,6 +1,6 @@
 //! One file per API, and the table of supported APIs and versions.
 //!
-//! A handler takes the [`Call`](crate::call::Call), the request, and the parts of the broker that it uses:
+//! A handler takes the [`Call`](crate::request::call::Call), the request, and the parts of the broker that it uses:
 //!
 //! ```text
 //! async fn handle<E: Env>(call: Call, request: HeartbeatRequest, groups: &GroupCoordinator<E>) -> HandlerResult<E>
@@ -11,9 +11,9 @@
 //! A handler
 //! - runs until its first `await` before the connection's next request starts. Anything that depends on the order of
 //!   requests (appends, group joins) must happen before that point, or under
-//!   [`Order::hold`](crate::context::Order::hold);
-//! - calls [`authorize`](crate::authorize) before it reads any state;
-//! - reports errors inside the response, with the codes of [`errors`](crate::errors); an `Err` closes the connection;
+//!   [`Order::hold`](crate::request::context::Order::hold);
+//! - calls [`authorize`](crate::request::authorize) before it reads any state;
+//! - reports errors inside the response, with the codes of [`errors`](crate::handlers::error_codes); an `Err` closes the connection;
 //! - is dropped when the client disconnects, so work that must finish is spawned and not awaited.
 
 mod alter_configs;
@@ -34,6 +34,7 @@ mod describe_quorum;
 mod describe_topic_partitions;
 mod duplicates;
 mod elect_leaders;
+mod error_codes;
 mod fetch;
 mod find_coordinator;
 mod groups;
@@ -58,7 +59,7 @@ pub(crate) use produce::reject as reject_produce;
 pub(crate) use table::{advertised, is_rejected_produce, row};
 
 use crate::cluster::Cluster;
-pub(crate) use crate::reply::HandlerResult;
+pub(crate) use crate::request::reply::HandlerResult;
 
 /// Whether the topic is an internal topic that only coordinators write to.
 pub(crate) fn is_internal(topic: &str) -> bool {

@@ -10,10 +10,10 @@ use headwater_protocol::messages::offset_for_leader_epoch::{
 };
 
 use super::{HandlerResult, check_leader_epoch};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
-use crate::context::RequestContext;
-use crate::errors;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
+use crate::handlers::error_codes;
 use crate::partition::LocalPartitions;
 
 /// Handles an OffsetForLeaderEpoch request.

@@ -14,13 +14,13 @@ use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_record::Uuid;
 
 use super::HandlerResult;
-use crate::addresses;
-use crate::call::Call;
+use crate::cluster::addresses;
+use crate::request::call::Call;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::coordinator::TransactionCoordinator;
 use crate::peers::{Hello, Kind, decode, encode};
-use crate::reply::HandlerError;
+use crate::request::reply::HandlerError;
 
 /// How long a new node may take to answer at its advertised address.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);

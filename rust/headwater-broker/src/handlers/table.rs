@@ -21,7 +21,7 @@ use super::transactions::{
     list_transactions, txn_offset_commit, write_txn_markers,
 };
 use super::*;
-use crate::call::Call;
+use crate::request::call::Call;
 use crate::server::Server;
 
 /// A running handler.

@@ -6,8 +6,8 @@ use headwater_protocol::messages::unregister_broker::{UnregisterBrokerRequest, U
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Handles an UnregisterBroker request. A broker that is still running stops.
 pub(crate) async fn handle<E: Env>(

@@ -15,9 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::dispatch::{self, Outcome};
 use super::{ConnectionError, Frame, Transport};
-use crate::context::{ConnectionContext, Order};
-use crate::limits::Limits;
-use crate::reply::{Chunk, Reply};
+use crate::request::context::{ConnectionContext, Order};
+use crate::server::limits::Limits;
+use crate::request::reply::{Chunk, Reply};
 use crate::server::Server;
 
 /// The maximum number of replies in one write.

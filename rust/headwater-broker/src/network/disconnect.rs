@@ -1,4 +1,4 @@
-//! Disconnects the clients of a broker that is [cut off](crate::isolation) from the cluster.
+//! Disconnects the clients of a broker that is [cut off](crate::cluster::isolation) from the cluster.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,11 +11,11 @@ use headwater_env::{Env, panic_message};
 use headwater_protocol::{ApiKey, Reader, RequestHeader, Str};
 
 use super::{ConnectionError, Frame};
-use crate::call::Call;
-use crate::context::{ConnectionContext, Order, PeerAddress, RequestContext};
+use crate::request::call::Call;
+use crate::request::context::{ConnectionContext, Order, PeerAddress, RequestContext};
 use crate::handlers;
 use crate::metrics::Metrics;
-use crate::reply::{HandlerError, Reply};
+use crate::request::reply::{HandlerError, Reply};
 use crate::server::Server;
 
 /// The reply to a request, or the error that closes the connection.

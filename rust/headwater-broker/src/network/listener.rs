@@ -13,9 +13,9 @@ use super::local::LocalTransport;
 use super::memory::MemoryTransport;
 use super::tcp::TcpTransport;
 use super::{ConnectionError, Transport};
-use crate::context::{ConnectionContext, PeerAddress, Principal};
+use crate::request::context::{ConnectionContext, PeerAddress, Principal};
 use crate::metrics::Metrics;
-use crate::reply::HandlerError;
+use crate::request::reply::HandlerError;
 use crate::server::Server;
 
 /// The pause after a failed accept, for example when the process has no file descriptors left.

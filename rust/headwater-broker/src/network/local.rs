@@ -17,9 +17,9 @@ use tokio::io::AsyncWriteExt;
 
 use super::stream::{Inbound, write_bytes};
 use super::{ConnectionError, Frame, Transport};
-use crate::limits::Limits;
+use crate::server::limits::Limits;
 use crate::metrics::Metrics;
-use crate::reply::{Chunk, FileRange, length_prefix};
+use crate::request::reply::{Chunk, FileRange, length_prefix};
 
 /// Smaller ranges are written, because passing a descriptor is not faster.
 const DIRECT_READ_BYTES_MIN: usize = 32 * 1024;

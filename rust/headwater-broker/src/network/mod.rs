@@ -30,8 +30,8 @@ pub(crate) use disconnect::disconnect_clients;
 use headwater_env::Env;
 pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
 
-use crate::reply::Chunk;
-use crate::request_memory::Reservation;
+use crate::request::reply::Chunk;
+use crate::request::memory::Reservation;
 
 /// A received request, with the memory that is reserved for it.
 pub(crate) struct Frame {
@@ -52,7 +52,7 @@ pub(crate) enum ConnectionError {
     Frame(#[from] headwater_protocol::FrameError),
     /// The handler rejected the request by closing the connection.
     #[error("{0}")]
-    Handler(#[from] crate::reply::HandlerError),
+    Handler(#[from] crate::request::reply::HandlerError),
     /// A handler panicked. Only its connection is closed.
     #[error("a handler panicked: {0}")]
     Panic(String),

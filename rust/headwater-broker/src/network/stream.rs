@@ -11,9 +11,9 @@ use tokio::time::Sleep;
 
 use super::frame::FrameBuffer;
 use super::{ConnectionError, Frame};
-use crate::limits::Limits;
+use crate::server::limits::Limits;
 use crate::metrics::Metrics;
-use crate::request_memory::Reservation;
+use crate::request::memory::Reservation;
 
 /// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;

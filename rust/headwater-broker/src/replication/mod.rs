@@ -30,7 +30,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
-use crate::failed_brokers::FailedBrokers;
+use crate::cluster::failed_brokers::FailedBrokers;
 use crate::partition::{LocalPartitions, Partition, PendingPartitions};
 use crate::tasks::Tasks;
 

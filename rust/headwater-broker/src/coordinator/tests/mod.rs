@@ -18,7 +18,7 @@ use headwater_record::Uuid;
 
 use super::log::CoordinatorLog;
 use super::{CoordinatorRuntime, RuntimeSettings, Term};
-use crate::context::Order;
+use crate::request::context::Order;
 use crate::metrics::CoordinatorMetrics;
 use crate::tasks::Tasks;
 

@@ -10,7 +10,7 @@ use headwater_log::Origin;
 
 use super::memory_log::MemoryLog;
 use super::*;
-use crate::context::Order;
+use crate::request::context::Order;
 
 #[test]
 fn concurrent_commits_share_an_append() {

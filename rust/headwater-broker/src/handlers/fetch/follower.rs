@@ -12,7 +12,7 @@ use headwater_protocol::messages::fetch::{FetchRequest, ReplicaState};
 use tokio::time::Instant;
 
 use super::{FetchParams, PartitionRead, Parts, is_enough, read_all};
-use crate::call::Call;
+use crate::request::call::Call;
 use crate::fetch_sessions::{Kind, TopicKey, Wanted};
 use crate::partition::{FollowerPosition, FollowerReport, LocalPartitions, PendingPartitions};
 

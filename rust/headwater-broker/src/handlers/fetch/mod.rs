@@ -27,17 +27,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::HandlerResult;
 use super::leader_hints::{LeaderEndpoint, LeaderHints};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
-use crate::context::RequestContext;
-use crate::errors;
+use crate::request::context::RequestContext;
+use crate::handlers::error_codes;
 use crate::fetch_sessions::{Answer, FetchSessions, Kind, TopicKey, Wanted};
 use crate::handlers::check_leader_epoch;
 use crate::metrics::Metrics;
 use crate::partition::{LocalPartitions, Partition, Waiting};
-use crate::reply::{Chunk, FileRange, HandlerError, Reply};
+use crate::request::reply::{Chunk, FileRange, HandlerError, Reply};
 
 /// From this version on topics are given by id.
 const TOPIC_IDS_SINCE: i16 = 13;

@@ -11,8 +11,8 @@ use headwater_protocol::messages::delete_groups::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{ask_by_partition, failure, is_authorized, name};
-use crate::authorize::Operation;
-use crate::call::Call;
+use crate::request::authorize::Operation;
+use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 

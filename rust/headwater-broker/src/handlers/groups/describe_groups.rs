@@ -13,9 +13,9 @@ use headwater_protocol::messages::describe_groups::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{ask_by_partition, failure, is_authorized, name, text};
-use crate::authorize::{Operation, Resource, authorized_operations};
-use crate::call::Call;
-use crate::context::RequestContext;
+use crate::request::authorize::{Operation, Resource, authorized_operations};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};

@@ -7,8 +7,8 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
 use super::{failure, is_authorized, name};
-use crate::authorize::Operation;
-use crate::call::Call;
+use crate::request::authorize::Operation;
+use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 

@@ -9,8 +9,8 @@ use headwater_protocol::messages::join_group::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{code, failure, is_authorized, name, text};
-use crate::authorize::Operation;
-use crate::call::Call;
+use crate::request::authorize::Operation;
+use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 

@@ -6,8 +6,8 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
 
 use super::{code, failure, is_authorized, name, text};
-use crate::authorize::Operation;
-use crate::call::Call;
+use crate::request::authorize::Operation;
+use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 

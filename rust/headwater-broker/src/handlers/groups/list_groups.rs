@@ -11,8 +11,8 @@ use headwater_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsRes
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{failure, is_authorized, name, text};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 

@@ -22,9 +22,9 @@ use headwater_coordinator::groups::{GroupError, GroupReply, GroupRequest, Name};
 use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
-use crate::context::RequestContext;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 use crate::coordinator::GroupCoordinator;
 
 /// Sends one request to each coordinator of the groups, with the groups that it coordinates. Returns each reply

@@ -15,9 +15,9 @@ use headwater_protocol::messages::offset_commit::{
 };
 
 use super::{code, failure, is_authorized, name};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
-use crate::context::RequestContext;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 

@@ -10,8 +10,8 @@ use headwater_protocol::messages::offset_delete::{
 };
 
 use super::{code, failure, is_authorized, name, text};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::partitions_by_topic;

@@ -17,9 +17,9 @@ use headwater_protocol::messages::offset_fetch::{
 use headwater_protocol::{ErrorCode, Str, Uuid};
 
 use super::{code, failure, is_authorized, name, text};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
-use crate::context::RequestContext;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};

@@ -26,7 +26,9 @@ use headwater_protocol::messages::offset_fetch::{
 use headwater_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use headwater_protocol::{ErrorCode, Request, Str, Uuid, frame};
 
-use crate::{Broker, BrokerConfig, BrokerHandle};
+use crate::Broker;
+use crate::BrokerConfig;
+use crate::BrokerHandle;
 
 async fn start(env: &SimEnv) -> BrokerHandle<SimEnv> {
     let mut config = BrokerConfig::new("/data");

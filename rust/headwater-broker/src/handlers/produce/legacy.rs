@@ -13,8 +13,8 @@ use headwater_env::Env;
 use headwater_protocol::{DecodeError, ErrorCode, Reader, Str};
 
 use super::super::HandlerResult;
-use crate::call::Call;
-use crate::reply::{HandlerError, Reply};
+use crate::request::call::Call;
+use crate::request::reply::{HandlerError, Reply};
 
 /// The smallest size of a list element, in bytes.
 const ELEMENT_BYTES_MIN: usize = 6;

@@ -32,16 +32,16 @@ use tokio::time::Instant;
 
 use super::transactions::may_write;
 use super::{HandlerResult, is_internal};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::cluster::Cluster;
-use crate::compute_pool::ComputePool;
-use crate::context::RequestContext;
+use crate::server::compute_pool::ComputePool;
+use crate::request::context::RequestContext;
 use crate::coordinator::TransactionCoordinator;
-use crate::errors;
+use crate::handlers::error_codes;
 use crate::metrics::Metrics;
 use crate::partition::{Acks, LocalPartitions, Partition, PartitionTable, WriteError};
-use crate::reply::{HandlerError, Reply};
+use crate::request::reply::{HandlerError, Reply};
 
 /// Wait for all in-sync replicas.
 const ACKS_ALL: i16 = -1;

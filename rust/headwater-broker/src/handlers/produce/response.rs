@@ -11,9 +11,9 @@ use headwater_protocol::messages::produce::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{ProduceError, Uuid};
 
-use crate::call::Call;
+use crate::request::call::Call;
 use crate::cluster::Cluster;
-use crate::errors;
+use crate::handlers::error_codes;
 use crate::handlers::leader_hints::{LeaderEndpoint, LeaderHints};
 use crate::partition::WriteError;
 

@@ -8,7 +8,7 @@ use headwater_record::{BatchHeader, TopicPartition};
 
 use super::Parts;
 use super::response::Rejection;
-use crate::call::Call;
+use crate::request::call::Call;
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::transactions::{self, ConfirmRequest};
 use crate::partition::Partition;

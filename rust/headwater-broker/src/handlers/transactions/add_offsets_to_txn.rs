@@ -9,8 +9,8 @@ use headwater_protocol::messages::add_offsets_to_txn::{AddOffsetsToTxnRequest, A
 
 use super::confirm::offsets_partition;
 use super::{change, code};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::handlers::HandlerResult;
 

@@ -17,9 +17,9 @@ use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 
 use super::{change, name};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
-use crate::context::RequestContext;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::HandlerResult;
 

@@ -12,7 +12,7 @@ use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
 use crate::coordinator::{GroupCoordinator, OFFSETS, TransactionCoordinator};
-use crate::errors;
+use crate::handlers::error_codes;
 use crate::partition::LocalPartitions;
 use crate::peers::TransactionCheck;
 

@@ -8,8 +8,8 @@ use headwater_protocol::messages::describe_transactions::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{name, text};
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::coordinator::{TransactionCoordinator, transaction_failure};
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};

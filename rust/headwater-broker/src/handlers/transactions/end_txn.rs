@@ -7,7 +7,7 @@ use headwater_env::Env;
 use headwater_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 
 use super::{change, code};
-use crate::call::Call;
+use crate::request::call::Call;
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::HandlerResult;
 

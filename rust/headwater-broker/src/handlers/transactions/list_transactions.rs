@@ -15,8 +15,8 @@ use headwater_protocol::{ErrorCode, Str};
 use regex::Regex;
 
 use super::text;
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::coordinator::{TransactionCoordinator, transaction_failure};
 use crate::handlers::HandlerResult;
 

@@ -15,7 +15,7 @@ use headwater_protocol::messages::txn_offset_commit::{
 
 use super::confirm::{ConfirmRequest, confirm, offsets_partition};
 use super::may_write;
-use crate::call::Call;
+use crate::request::call::Call;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::handlers::HandlerResult;
 use crate::handlers::groups::offset_commit::commit_in;

@@ -13,10 +13,10 @@ use headwater_protocol::messages::write_txn_markers::{
 use headwater_record::TopicPartition;
 
 use super::name;
-use crate::authorize::{Operation, Resource, authorize};
-use crate::call::Call;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 use crate::coordinator::{GroupCoordinator, Marker, MarkerError};
-use crate::errors;
+use crate::handlers::error_codes;
 use crate::handlers::HandlerResult;
 
 /// Markers of a topic that are written at the same time. A request can contain millions of partitions.

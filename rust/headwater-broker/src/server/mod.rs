@@ -1,23 +1,27 @@
 //! The state that all connections share. Handlers do not see it: `handlers/table.rs` passes them single parts.
 
+pub(crate) mod compute_pool;
+pub(crate) mod limits;
+pub(crate) mod tcp_clients;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use headwater_env::Env;
 
 use crate::cluster::Cluster;
-use crate::compute_pool::ComputePool;
+use crate::server::compute_pool::ComputePool;
 use crate::config::BrokerConfig;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
-use crate::failed_brokers::FailedBrokers;
+use crate::cluster::failed_brokers::FailedBrokers;
 use crate::fetch_sessions::FetchSessions;
-use crate::isolation::SessionExpiry;
-use crate::limits::Limits;
+use crate::cluster::isolation::SessionExpiry;
+use crate::server::limits::Limits;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
-use crate::producer_ids::ProducerIds;
+use crate::cluster::producer_ids::ProducerIds;
 use crate::tasks::Tasks;
-use crate::tcp_clients::TcpClients;
+use crate::server::tcp_clients::TcpClients;
 
 /// Serves the requests of clients and of other nodes.
 pub(crate) struct Server<E: Env> {

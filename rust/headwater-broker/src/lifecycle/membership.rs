@@ -14,11 +14,11 @@ use headwater_log::LogDir;
 use headwater_record::{TopicPartition, Uuid};
 use tokio_util::sync::CancellationToken;
 
-use crate::addresses::{self, Bound};
+use crate::cluster::addresses::{self, Bound};
 use crate::cluster::Cluster;
 use crate::config::{BrokerConfig, Listener, PLAINTEXT};
-use crate::joining::{Search, SearchOutcome, check_cluster};
-use crate::limits::Limits;
+use crate::lifecycle::joining::{Search, SearchOutcome, check_cluster};
+use crate::server::limits::Limits;
 use crate::partition::LocalPartitions;
 use crate::peers::{Kind, Peers, Sender, decode, encode};
 use crate::start_error::StartError;

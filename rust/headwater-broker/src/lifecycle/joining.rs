@@ -21,8 +21,8 @@ use headwater_controller::{Endpoint, JoinError, JoiningNode, METADATA_LEVEL_MAX,
 use headwater_env::{Disk, Env, crashsafe, net};
 use headwater_record::Uuid;
 
-use crate::addresses::{Address, own_address};
-use crate::limits::Limits;
+use crate::cluster::addresses::{Address, own_address};
+use crate::server::limits::Limits;
 use crate::network::answer_hellos;
 use crate::peers::{Hello, Kind, Peers, decode, encode};
 use crate::start_error::{JoinFailure, StartError};

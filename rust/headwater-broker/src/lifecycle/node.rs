@@ -1,6 +1,6 @@
 //! Creates the parts of a broker, and gives each task the parts that it uses.
 //!
-//! Only [`broker`](crate::broker) imports this file: no part, task or handler knows the whole node.
+//! Only [`broker`](crate::lifecycle::broker) imports this file: no part, task or handler knows the whole node.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -11,25 +11,25 @@ use headwater_log::LogDir;
 use headwater_record::Uuid;
 
 use crate::cluster::Cluster;
-use crate::compute_pool::ComputePool;
+use crate::server::compute_pool::ComputePool;
 use crate::config::BrokerConfig;
-use crate::config_policy::TablePolicy;
+use crate::config::policy::TablePolicy;
 use crate::coordinator::{CoordinatorContext, GroupCoordinator, TransactionCoordinator};
-use crate::failed_brokers::FailedBrokers;
+use crate::cluster::failed_brokers::FailedBrokers;
 use crate::fetch_sessions::FetchSessions;
-use crate::heartbeats::Heartbeats;
-use crate::isolation::SessionExpiry;
-use crate::limits::Limits;
-use crate::membership;
+use crate::cluster::heartbeats::Heartbeats;
+use crate::cluster::isolation::SessionExpiry;
+use crate::server::limits::Limits;
+use crate::lifecycle::membership;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::peers::{Peers, Sender};
-use crate::producer_ids::ProducerIds;
+use crate::cluster::producer_ids::ProducerIds;
 use crate::reconcile::{ReconcileContext, RoleChanges};
 use crate::replication::{Replication, ReplicationContext};
 use crate::server::Server;
 use crate::tasks::Tasks;
-use crate::tcp_clients::TcpClients;
+use crate::server::tcp_clients::TcpClients;
 
 /// The parts of a running broker.
 pub(crate) struct Node<E: Env> {

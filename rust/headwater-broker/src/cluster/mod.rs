@@ -1,5 +1,12 @@
 //! The cluster as this broker sees it: its own registration, the metadata, and the other nodes.
 
+pub(crate) mod addresses;
+pub(crate) mod clock_check;
+pub(crate) mod failed_brokers;
+pub(crate) mod heartbeats;
+pub(crate) mod isolation;
+pub(crate) mod producer_ids;
+
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use headwater_controller::{Controller, Peer};

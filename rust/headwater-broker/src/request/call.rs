@@ -6,9 +6,9 @@ use headwater_controller::BrokerImage;
 use headwater_env::Env;
 use headwater_protocol::Message;
 
-use crate::context::{Order, RequestContext};
-use crate::reply::{HandlerError, Reply};
-use crate::request_memory::Reservation;
+use crate::request::context::{Order, RequestContext};
+use crate::request::reply::{HandlerError, Reply};
+use crate::request::memory::Reservation;
 
 /// The state of one request. It contains no socket: handlers behave the same over TCP and in memory.
 pub(crate) struct Call {

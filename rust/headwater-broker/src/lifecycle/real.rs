@@ -10,7 +10,7 @@ use headwater_env::net::MemoryNetwork;
 use headwater_env::real::RealEnv;
 use headwater_log::StorageError;
 
-use crate::broker::{Broker, BrokerHandle};
+use crate::lifecycle::broker::{Broker, BrokerHandle};
 use crate::config::BrokerConfig;
 use crate::start_error::StartError;
 

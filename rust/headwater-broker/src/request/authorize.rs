@@ -3,7 +3,7 @@
 //! Handlers call `authorize` before they read any state: an authorization error must not reveal whether a topic
 //! exists. The bit fields follow KIP-430.
 
-use crate::context::RequestContext;
+use crate::request::context::RequestContext;
 
 /// An operation on a resource, with Kafka's code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

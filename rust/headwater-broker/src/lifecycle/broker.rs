@@ -39,13 +39,13 @@ use headwater_log::{COMPACTION_KEY_BYTES, Log, LogDir, LogDirOptions, StorageErr
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Uuid;
 
-use crate::addresses::{self, Bound};
+use crate::cluster::addresses::{self, Bound};
 use crate::config::{BrokerConfig, Listener, PLAINTEXT, broker_keys, without_effect};
 use crate::coordinator::Leadership;
-use crate::membership::{self, NodeIdentity};
+use crate::lifecycle::membership::{self, NodeIdentity};
 use crate::metrics::Metrics;
 use crate::network::{accept_local, accept_memory, accept_tcp, disconnect_clients};
-use crate::node::Node;
+use crate::lifecycle::node::Node;
 use crate::partition::LocalReplica;
 use crate::reconcile::{CreatedPartitions, open_partitions};
 use crate::replication;

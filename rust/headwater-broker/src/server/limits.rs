@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use crate::config::BrokerConfig;
-use crate::request_memory::RequestMemory;
+use crate::request::memory::RequestMemory;
 
 /// The network limits from the broker's configuration.
 #[derive(Debug, Clone)]

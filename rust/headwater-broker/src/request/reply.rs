@@ -11,7 +11,7 @@ use bytes::Bytes;
 use headwater_env::{Disk, DiskFile, Env};
 use headwater_protocol::{EncodeError, Message, ResponseHeader, Writer, frame};
 
-use crate::context::RequestContext;
+use crate::request::context::RequestContext;
 
 /// Larger file ranges are read on the blocking pool, because they may not be in the page cache.
 const INLINE_READ_BYTES_MAX: usize = 1024 * 1024;

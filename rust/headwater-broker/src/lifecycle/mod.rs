@@ -1,0 +1,11 @@
+//! The life of a node: it joins a cluster, creates its parts, serves, hands over its partitions and stops.
+//!
+//! Only this module sees the whole node. No other module imports it.
+
+mod broker;
+mod joining;
+mod membership;
+mod node;
+mod real;
+
+pub use broker::{Broker, BrokerHandle};
