@@ -60,7 +60,7 @@ NOTEBOOK_METADATA: dict[str, Any] = {
 }
 SOLUTION = re.compile(r"<details>\s*<summary>[^<]+</summary>\n\n```python\n(?P<code>.+?)\n```\n\n</details>", re.DOTALL)
 PICTURE = re.compile(r"!\[(?P<alt>[^\]]*)\]\((?P<path>[^)]+)\)")
-COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+COLOR = re.compile(r"\x1b\[[0-9;]*m")
 KAFKA_VARIABLE = "HEADWATER_COURSE_KAFKA"
 
 
@@ -281,8 +281,8 @@ class Run:
 
 
 def plain(error: Exception) -> str:
-    """Returns the text of a kernel error without colour codes."""
-    return COLOUR.sub("", str(error))
+    """Returns the text of a kernel error without color codes."""
+    return COLOR.sub("", str(error))
 
 
 @contextmanager

@@ -1,12 +1,14 @@
 //! Type-erased access to a message, for targets that cover all messages.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use headwater_protocol::{Message, Reader};
 
 /// One message.
 pub(crate) struct Entry {
     pub(crate) name: &'static str,
-    pub(crate) versions: (i16, i16),
+    pub(crate) versions: RangeInclusive<i16>,
     /// Decodes a message. If it is valid, encodes and decodes it again, and expects the same value.
     pub(crate) round_trip: fn(&mut Reader, i16),
     /// Encodes a message whose fields have their defaults.
@@ -16,7 +18,7 @@ pub(crate) struct Entry {
 pub(crate) const fn entry_of<M: Message>() -> Entry {
     Entry {
         name: M::NAME,
-        versions: (M::MIN_VERSION, M::MAX_VERSION),
+        versions: M::MIN_VERSION..=M::MAX_VERSION,
         round_trip: round_trip::<M>,
         default: |version| M::default().to_bytes(version).ok(),
     }

@@ -34,7 +34,7 @@ pub fn protocol_response(input: &[u8]) {
     let Some(entry) = message(&format!("{}Response", api_key.name())) else {
         panic!("no response type for {}", api_key.name());
     };
-    if !(entry.versions.0..=entry.versions.1).contains(&version) {
+    if !entry.versions.contains(&version) {
         return;
     }
     let mut reader = Reader::new(Bytes::copy_from_slice(feed.rest()));

@@ -115,7 +115,7 @@ fn of_apis(suffix: &str, make: impl Fn(ApiKey, i16, Bytes) -> Option<Vec<u8>>) -
         let Some(api_key) = (0..200).filter_map(ApiKey::from_i16).find(|key| key.name() == name) else {
             continue;
         };
-        for version in entry.versions.0..=entry.versions.1 {
+        for version in entry.versions.clone() {
             let body = (entry.default)(version);
             all.extend(body.and_then(|body| make(api_key, version, body)));
         }
@@ -148,7 +148,7 @@ fn responses() -> Vec<Vec<u8>> {
 fn records() -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     for (number, entry) in MESSAGES.iter().enumerate() {
-        for version in entry.versions.0..=entry.versions.1 {
+        for version in entry.versions.clone() {
             let body = (entry.default)(version);
             all.extend(body.map(|body| [&[number as u8, version as u8][..], &body].concat()));
         }

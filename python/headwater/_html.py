@@ -1,6 +1,6 @@
 """Renders topics, records, groups and other objects as small HTML tables for notebooks.
 
-All external text passes through `_escape`: a value `<script>` is displayed, never executed. Colours are inherited from
+All external text passes through `_escape`: a value `<script>` is displayed, never executed. Colors are inherited from
 the page, so light and dark themes both work. No style sheets, scripts or images, so saved notebooks keep the tables.
 """
 

@@ -20,7 +20,7 @@ def recording_listener(kafka: Any, events: list[Any]) -> Any:
     return Recording()
 
 
-def settled(events: list[Any]) -> Any:
+def summarize(events: list[Any]) -> Any:
     """Returns the first two events, the last, and whether revocations and assignments alternate.
 
     Skips everything before the last empty revocation: kafka-python may join before it knows the partitions, join again,
@@ -49,8 +49,8 @@ def a_listener(kafka: Any, at: Any) -> Any:
     metadata = consumer.group_metadata()
     consumer.close()
     return (
-        settled(before),
-        settled(events),
+        summarize(before),
+        summarize(events),
         metadata.group_id,
         metadata.group_instance_id,
         metadata.state,
@@ -153,7 +153,7 @@ def a_listener_of_coroutines(kafka: Any, at: Any) -> Any:
     consumer.subscribe([topic], listener=Recording())
     until(consumer.assignment, lambda: consumer.poll(timeout_ms=100))
     consumer.close()
-    return settled(events)
+    return summarize(events)
 
 
 def share(kafka: Any, at: Any, name: str, **settings: Any) -> Any:

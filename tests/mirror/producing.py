@@ -300,9 +300,9 @@ def conflicting_settings_disable_idempotence(kafka: Any, at: Any) -> Any:
 
 @example
 def clients_without_a_broker(kafka: Any, at: Any) -> Any:
-    wanted = {"bootstrap_servers": "127.0.0.1:1", "bootstrap_timeout_ms": 300}
+    settings = {"bootstrap_servers": "127.0.0.1:1", "bootstrap_timeout_ms": 300}
     return [
-        outcome(client_class, **wanted)
+        outcome(client_class, **settings)
         for client_class in (kafka.KafkaProducer, kafka.KafkaConsumer, kafka.KafkaAdminClient)
     ]
 

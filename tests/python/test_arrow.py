@@ -113,9 +113,9 @@ def test_other_libraries_read_the_stream(broker: headwater.Broker, filled: str) 
 
 
 def test_requested_view_types(broker: headwater.Broker, filled: str) -> None:
-    wanted = pa.schema([("key", pa.binary_view()), ("value", pa.binary_view())])
+    requested_schema = pa.schema([("key", pa.binary_view()), ("value", pa.binary_view())])
     scan = headwater.scan(filled, broker, columns=["key", "value"])
-    table = pa.RecordBatchReader.from_stream(scan, schema=wanted).read_all()
+    table = pa.RecordBatchReader.from_stream(scan, schema=requested_schema).read_all()
     assert table.schema.types == [pa.binary_view(), pa.binary_view()]
     plain = pa.table(headwater.scan(filled, broker, columns=["key", "value"]))
     assert table.column("value").to_pylist() == plain.column("value").to_pylist()
@@ -155,8 +155,8 @@ def test_a_stopped_brokers_directory(tmp_path: Path) -> None:
 def test_wrong_arguments(broker: headwater.Broker, topic: str) -> None:
     with pytest.raises(headwater.MisuseError, match="batch_size"):
         headwater.scan(topic, broker, batch_size=0)
-    with pytest.raises(headwater.MisuseError, match="colour"):
-        headwater.scan(topic, broker, columns=["colour"])
+    with pytest.raises(headwater.MisuseError, match="color"):
+        headwater.scan(topic, broker, columns=["color"])
     with pytest.raises(headwater.MisuseError, match="time zone"):
         headwater.scan(topic, broker, start=dt.datetime(2013, 1, 1))
     with pytest.raises(headwater.HeadwaterError, match="7"):

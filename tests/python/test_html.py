@@ -197,8 +197,8 @@ def test_export_report(broker: headwater.Broker, records: headwater.Records, tmp
     assert "&lt;out&gt;" in html
 
 
-def test_colours_are_inherited_from_the_page(records: headwater.Records) -> None:
+def test_colors_are_inherited_from_the_page(records: headwater.Records) -> None:
     html = shown(records)
-    for colour in re.findall(r"(?:color|background):([^;\"]+)", html):
-        assert colour in {"inherit", "transparent"}
+    for color in re.findall(r"(?:color|background):([^;\"]+)", html):
+        assert color in {"inherit", "transparent"}
     assert not re.search(r"<(style|link|img|iframe)|\bon\w+=", html)

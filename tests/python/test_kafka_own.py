@@ -113,15 +113,15 @@ def test_a_broker_that_creates_no_topics(topic: str) -> None:
 
 
 def test_custom_partitioner(target: Target, topic: str) -> None:
-    asked = []
+    calls = []
 
     def choose(key: bytes | None, known: list[int], available: list[int]) -> int:
-        asked.append((key, known, available))
+        calls.append((key, known, available))
         return known[-1]
 
     with KafkaProducer(bootstrap_servers=target, partitioner=choose) as producer:
         assert producer.send(topic, b"v", key=b"k").get(30).partition == 2
-    assert asked == [(b"k", [0, 1, 2], [0, 1, 2])]
+    assert calls == [(b"k", [0, 1, 2], [0, 1, 2])]
 
 
 def test_a_deserializer_that_raises_loses_nothing(target: Target, topic: str) -> None:

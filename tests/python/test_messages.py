@@ -277,8 +277,8 @@ CASES: dict[str, tuple[Case, list[str]]] = {
         ["unknown setting bootstrap_server", "the first argument"],
     ),
     "setting like no other": (
-        lambda b: headwater.Consumer(b, colour_of_the_sky="blue"),
-        ["unknown setting colour_of_the_sky", "Kafka's names"],
+        lambda b: headwater.Consumer(b, color_of_the_sky="blue"),
+        ["unknown setting color_of_the_sky", "Kafka's names"],
     ),
     "value of a wrong form": (
         lambda b: headwater.Consumer(b, auto_offset_reset="begining"),
@@ -289,8 +289,8 @@ CASES: dict[str, tuple[Case, list[str]]] = {
         ["unknown setting num_partition", "did you mean num.partitions?"],
     ),
     "broker setting like no other": (
-        lambda _: headwater.Broker(config={"colour": 3}),
-        ["unknown setting colour", "docs/configuration.md"],
+        lambda _: headwater.Broker(config={"color": 3}),
+        ["unknown setting color", "docs/configuration.md"],
     ),
     "misspelled topic setting": (
         lambda b: headwater.Admin(b).create_topic("never", config={"retention_ms": 1}),

@@ -393,7 +393,7 @@ def test_other_readers(flights: str, broker: headwater.Broker) -> None:
 def test_microseconds_on_request(target: Target, flights: str) -> None:
     """The types that Spark requires: timestamps in microseconds, plain strings and binary."""
     columns = ["key", "topic", "timestamp", "departure", "carrier"]
-    wanted = pa.schema(
+    requested_schema = pa.schema(
         [
             ("key", pa.binary()),
             ("topic", pa.string()),
@@ -403,8 +403,8 @@ def test_microseconds_on_request(target: Target, flights: str) -> None:
         ]
     )
     scan = headwater.scan(flights, target, value_format="json", value_schema=DDL, columns=columns)
-    reader = pa.RecordBatchReader.from_stream(scan, schema=wanted)
-    assert reader.schema.types == wanted.types
+    reader = pa.RecordBatchReader.from_stream(scan, schema=requested_schema)
+    assert reader.schema.types == requested_schema.types
     table = reader.read_all()
     assert sorted(table.column("timestamp").cast(pa.int64()).to_pylist()) == [
         1000 * (1_000_000 + n) for n in range(COUNT)
@@ -412,12 +412,12 @@ def test_microseconds_on_request(target: Target, flights: str) -> None:
 
 
 def test_requested_types_of_a_poll(target: Target, flights: str) -> None:
-    wanted = pa.schema([("timestamp", pa.timestamp("us", "UTC")), ("topic", pa.large_string())])
+    requested_schema = pa.schema([("timestamp", pa.timestamp("us", "UTC")), ("topic", pa.large_string())])
     with headwater.Consumer(target, flights) as consumer:
         batch = consumer.poll_arrow(max_records=10, timeout=30, columns=["timestamp", "topic"])
         plain = pa.table(batch)
-        reader = pa.RecordBatchReader.from_stream(batch, schema=wanted)
-        assert reader.schema.types == wanted.types
+        reader = pa.RecordBatchReader.from_stream(batch, schema=requested_schema)
+        assert reader.schema.types == requested_schema.types
         assert reader.read_all().column("timestamp").to_pylist() == plain.column("timestamp").to_pylist()
 
 

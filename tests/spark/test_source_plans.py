@@ -139,10 +139,10 @@ def test_subscriptions() -> None:
     ],
 )
 def test_java_patterns(java: str, matches: list[str], differs: list[str]) -> None:
-    wanted = subscription({"subscribePattern": java})
-    assert isinstance(wanted, Pattern)
-    assert all(wanted.regex.fullmatch(name) for name in matches)
-    assert not any(wanted.regex.fullmatch(name) for name in differs)
+    subscribed = subscription({"subscribePattern": java})
+    assert isinstance(subscribed, Pattern)
+    assert all(subscribed.regex.fullmatch(name) for name in matches)
+    assert not any(subscribed.regex.fullmatch(name) for name in differs)
 
 
 @pytest.mark.parametrize("java", ["", "a(", "[a-z&&[^b]]", r"\p{IsLatin}", r"[\P{Lower}]"])

@@ -155,12 +155,12 @@ def test_new_topics_of_a_pattern_are_read_from_their_beginning(
 def test_starting_options_of_a_stream(stream: Stream, bootstrap: str, topic: str, tmp_path: Path) -> None:
     write_events(bootstrap, topic, range(30))
     begin = {topic: {"0": 4, "1": -1, "2": -2}}
-    wanted = {
+    cases = {
         "offsets": ({"startingOffsets": json.dumps(begin)}, [6, 0, 10]),
         "time": ({"startingTimestamp": str(FIRST_MS + 15 * STEP_MS)}, [5, 5, 5]),
         "latest": ({"startingOffsets": "latest"}, [0, 0, 0]),
     }
-    for name, (options, counts) in wanted.items():
+    for name, (options, counts) in cases.items():
         query = Stream(stream.spark, tmp_path / name, stream.options | options)
         query.run()
         read = {partition: 0 for partition in range(3)}

@@ -151,11 +151,11 @@ def test_an_unknown_topic(reader: DataFrameReader, fresh: Callable[[str], str]) 
 
 def test_deleted_offsets(reader: DataFrameReader, admin: headwater.Admin, topic: str, written: list[TopicRow]) -> None:
     admin.delete_records({(topic, 0): 10})
-    wanted = reader.option("assign", json.dumps({topic: [0]})).option("startingOffsets", offsets(topic, {0: 0}))
+    from_zero = reader.option("assign", json.dumps({topic: [0]})).option("startingOffsets", offsets(topic, {0: 0}))
     with pytest.raises(SPARK_ERRORS, match=r"(?i)data may have been lost|out of range|not enough data"):
-        wanted.load().collect()
+        from_zero.load().collect()
     rest = [row for row in written if row.partition == 0 and row.offset >= 10]
-    assert spark_rows(wanted.option("failOnDataLoss", "false").load()) == rest
+    assert spark_rows(from_zero.option("failOnDataLoss", "false").load()) == rest
     assert spark_rows(reader.option("startingOffsets", "earliest").load()) == rest
 
 

@@ -149,7 +149,7 @@ fn api_key(modules: &[Module]) -> Result<String, String> {
         let _ = writeln!(variants, "/// {}\n{name} = {key},", emit::sentence(&emit::spelled(range)));
         let _ = writeln!(numbers, "{key} => ApiKey::{name},");
         let _ = writeln!(names, "ApiKey::{name} => \"{name}\",");
-        let _ = writeln!(versions, "ApiKey::{name} => ({}, {}),", range.first, range.last);
+        let _ = writeln!(versions, "ApiKey::{name} => {}..={},", range.first, range.last);
         let first = declaration.flexible.map_or("None".to_owned(), |first| format!("Some({first})"));
         let _ = writeln!(flexible, "ApiKey::{name} => {first},");
         let _ = writeln!(all, "ApiKey::{name},");
@@ -177,7 +177,7 @@ fn api_key(modules: &[Module]) -> Result<String, String> {
             pub const fn name(self) -> &'static str {{ match self {{ {names} }} }}
 
             /// Returns the oldest and the newest version that this crate can encode and decode.
-            pub const fn versions(self) -> (i16, i16) {{ match self {{ {versions} }} }}
+            pub const fn versions(self) -> std::ops::RangeInclusive<i16> {{ match self {{ {versions} }} }}
 
             /// Returns the first version with compact lengths and tagged fields.
             pub const fn flexible_from(self) -> Option<i16> {{ match self {{ {flexible} }} }}

@@ -13,7 +13,7 @@ const LINES_MAX: usize = 800;
 const THIS_FILE: &str = "xtask/src/tidy.rs";
 
 /// Phrases to avoid in prose, in lower case, and what to write instead.
-const PROSE: [(&[&str], &str); 12] = [
+const PROSE: [(&[&str], &str); 15] = [
     (&["whoever", "whomever"], "name the actor: the client, the caller"),
     (&["nobody"], "name the actor, or write `no client`, `unused`"),
     (&["anew"], "write `again`"),
@@ -26,6 +26,12 @@ const PROSE: [(&[&str], &str); 12] = [
     (&["gives back", "gave back"], "write `returns`"),
     (&["hands out", "handed out"], "write `returns` or `assigns`"),
     (&["thereby"], "start a new sentence"),
+    (
+        &["settle", "settles", "settled", "unsettled"],
+        "name the action: `complete`, `resume`, `become stable`",
+    ),
+    (&["refusal", "refusals"], "write `rejection`; only TCP connections are refused"),
+    (&["excused"], "name the condition"),
 ];
 
 /// Code that must not be committed, and what to write instead.
@@ -67,10 +73,10 @@ pub(crate) fn files(root: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(String::from_utf8_lossy(&output.stdout).lines().map(PathBuf::from).collect())
 }
 
-fn has_extension(path: &Path, wanted: &[&str]) -> bool {
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
     path.extension()
         .and_then(|extension| extension.to_str())
-        .is_some_and(|extension| wanted.contains(&extension))
+        .is_some_and(|extension| extensions.contains(&extension))
 }
 
 /// Adds a finding `path:line: message` for each problem in `text`.

@@ -101,10 +101,10 @@ def from_committed(found: _types.OffsetAndMetadata) -> OffsetAndMetadata:
     return OffsetAndMetadata(found.offset, found.metadata, epoch_or_unknown(found.leader_epoch))
 
 
-def to_committed(wanted: OffsetAndMetadata) -> _types.OffsetAndMetadata:
+def to_committed(position: OffsetAndMetadata) -> _types.OffsetAndMetadata:
     """Converts an offset for Headwater's client to commit."""
-    epoch = None if wanted.leader_epoch is None or wanted.leader_epoch < 0 else wanted.leader_epoch
-    return _types.OffsetAndMetadata(wanted.offset or 0, as_text(wanted.metadata) or "", epoch)
+    epoch = None if position.leader_epoch is None or position.leader_epoch < 0 else position.leader_epoch
+    return _types.OffsetAndMetadata(position.offset or 0, as_text(position.metadata) or "", epoch)
 
 
 def to_lookup(partition: TopicPartition, spec: Any) -> Any:

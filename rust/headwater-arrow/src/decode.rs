@@ -178,7 +178,7 @@ impl Decoder {
             }
             // Batches before the requested ones may contain the marker that ends an aborted transaction.
             let passed = header.last_offset() < self.position;
-            if passed && input.aborted.is_settled() {
+            if passed && input.aborted.is_exhausted() {
                 input.at += header.size();
                 continue;
             }

@@ -41,8 +41,8 @@ mod server;
 mod start_error;
 mod tasks;
 
-pub use lifecycle::{Broker, BrokerHandle};
 pub use config::{BrokerConfig, ConfigError, Listener};
+pub use lifecycle::{Broker, BrokerHandle};
 pub use metrics::Metrics;
 pub use partition::LocalReplica;
 pub use start_error::{JoinFailure, StartError};

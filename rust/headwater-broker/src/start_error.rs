@@ -59,7 +59,7 @@ pub enum StartError {
 pub enum JoinFailure {
     /// The cluster rejected the node.
     #[error(transparent)]
-    Refused(#[from] JoinError),
+    Rejected(#[from] JoinError),
     /// Two nodes of a new cluster have different lists of addresses.
     #[error(
         "the nodes of a new cluster need the same list of addresses, but this one has {own} and {address} has {other}"

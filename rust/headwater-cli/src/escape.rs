@@ -16,16 +16,16 @@ pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut rest = text;
     while let Some(index) = rest.find('\\') {
         bytes.extend_from_slice(&rest.as_bytes()[..index]);
-        let (byte, length) = escape(&rest[index + 1..])?;
+        let (byte, after) = escape(&rest[index + 1..])?;
         bytes.push(byte);
-        rest = &rest[index + 1 + length..];
+        rest = after;
     }
     bytes.extend_from_slice(rest.as_bytes());
     Ok(bytes)
 }
 
-/// Returns the byte that an escape stands for, and the length of the escape after the backslash.
-fn escape(after: &str) -> Result<(u8, usize), String> {
+/// Returns the byte that an escape stands for, and the text that follows it. `after` starts after the backslash.
+fn escape(after: &str) -> Result<(u8, &str), String> {
     let byte = match after.bytes().next() {
         Some(b'n') => b'\n',
         Some(b't') => b'\t',
@@ -36,11 +36,13 @@ fn escape(after: &str) -> Result<(u8, usize), String> {
             let digits =
                 after.get(1..3).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
             let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-            return byte.map(|byte| (byte, 3)).ok_or_else(|| "`\\x` needs two hexadecimal digits".to_owned());
+            return byte
+                .map(|byte| (byte, &after[3..]))
+                .ok_or_else(|| "`\\x` needs two hexadecimal digits".to_owned());
         }
         _ => return Err("unknown escape; expected `\\n`, `\\t`, `\\r`, `\\0`, `\\\\` or `\\xHH`".to_owned()),
     };
-    Ok((byte, 1))
+    Ok((byte, &after[1..]))
 }
 
 /// Replaces control characters, except those in `kept`, with escapes. Names and records may come from anyone, and

@@ -117,7 +117,7 @@ fn hint(error: &ClientError) -> Option<&'static str> {
         ClientError::Unreachable { .. } | ClientError::Disconnected { .. } => {
             "`headwater start` runs a server; `--bootstrap HOST:PORT` selects another one"
         }
-        ClientError::Refused { code, .. } => match code {
+        ClientError::Rejected { code, .. } => match code {
             ErrorCode::UnknownTopicOrPartition => {
                 "`headwater topic list` shows the topics, `headwater topic create` creates one"
             }

@@ -126,7 +126,9 @@ fn output_failure(error: &io::Error) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
+
+    use headwater_env::sync::Mutex;
 
     use super::*;
 
@@ -143,7 +145,7 @@ mod tests {
             }
             let count = bytes.len().min(self.room);
             self.room -= count;
-            self.taken.lock().unwrap().extend_from_slice(&bytes[..count]);
+            self.taken.lock().extend_from_slice(&bytes[..count]);
             Ok(count)
         }
 
@@ -164,7 +166,7 @@ mod tests {
             output.write_if_full().await.unwrap();
         }
         output.flush().await.unwrap();
-        assert_eq!(*taken.lock().unwrap(), expected);
+        assert_eq!(*taken.lock(), expected);
         output.close().await.unwrap();
     }
 

@@ -276,7 +276,7 @@ impl Client {
     /// Removes a coordinator from the cache if `error` suggests that it has moved.
     pub(crate) fn coordinator_failed(&self, kind: Kind, key: &str, error: &ClientError) {
         let moved = match error {
-            ClientError::Refused { code, .. } => {
+            ClientError::Rejected { code, .. } => {
                 matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable)
             }
             ClientError::Unreachable { .. }
@@ -550,7 +550,7 @@ async fn refresh(client: Weak<Inner>, cache: Arc<MetadataCache>, closed: Cancell
             () = closed.cancelled() => return,
             outcome = request => outcome,
         };
-        let settled = match outcome {
+        let is_complete = match outcome {
             Ok(answer) => {
                 // Without tracked topics, the image keeps those that an `Admin` has fetched.
                 let image = cache.publish(&answer, tracks_topics);
@@ -564,7 +564,7 @@ async fn refresh(client: Weak<Inner>, cache: Arc<MetadataCache>, closed: Cancell
                 false
             }
         };
-        let pause = if settled {
+        let pause = if is_complete {
             failures = None;
             Duration::from_millis(client.config().retry_backoff_ms)
         } else {

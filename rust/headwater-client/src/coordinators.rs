@@ -2,8 +2,8 @@
 //! responds as the coordinator.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::Str;
 use headwater_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 
@@ -28,7 +28,7 @@ pub(crate) struct Coordinators {
 
 impl Coordinators {
     fn known(&self) -> MutexGuard<'_, HashMap<(Kind, String), i32>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     pub(crate) fn forget(&self, kind: Kind, key: &str) {

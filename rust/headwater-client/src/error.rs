@@ -44,7 +44,7 @@ pub enum ClientError {
     },
     /// Check the code: the broker rejected the request.
     #[error("{subject}: {}{}", code.name(), detail(code, message))]
-    Refused {
+    Rejected {
         /// The broker's error code.
         code: ErrorCode,
         /// What it was about: topic and partition, group, or the request.
@@ -130,11 +130,11 @@ fn detail(code: &ErrorCode, message: &Option<String>) -> String {
 
 impl ClientError {
     /// Creates the error for a request about `subject` that the broker rejected.
-    pub(crate) fn refused(code: ErrorCode, subject: impl Into<String>) -> Self {
-        Self::Refused { code, subject: subject.into(), message: None }
+    pub(crate) fn rejected(code: ErrorCode, subject: impl Into<String>) -> Self {
+        Self::Rejected { code, subject: subject.into(), message: None }
     }
 
-    /// Returns `Ok` for code 0 and [`Refused`](Self::Refused) for all others.
+    /// Returns `Ok` for code 0 and [`Rejected`](Self::Rejected) for all others.
     pub(crate) fn check(code: i16, subject: impl FnOnce() -> String) -> Result<(), Self> {
         Self::check_with(code, None, subject)
     }
@@ -147,14 +147,14 @@ impl ClientError {
     ) -> Result<(), Self> {
         match ErrorCode::from_wire(code) {
             ErrorCode::None => Ok(()),
-            code => Err(Self::Refused { code, subject: subject(), message: message.map(str::to_owned) }),
+            code => Err(Self::Rejected { code, subject: subject(), message: message.map(str::to_owned) }),
         }
     }
 
     /// Returns Kafka's error code, if the broker sent one or Kafka's clients define one for this error.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            Self::Refused { code, .. } => Some(*code),
+            Self::Rejected { code, .. } => Some(*code),
             Self::Unreachable { .. } | Self::Disconnected { .. } => Some(ErrorCode::NetworkException),
             Self::TimedOut { .. } => Some(ErrorCode::RequestTimedOut),
             Self::Unsupported { .. } => Some(ErrorCode::UnsupportedVersion),
@@ -168,7 +168,7 @@ impl ClientError {
     /// Returns whether the same call may succeed later.
     pub fn retriable(&self) -> bool {
         match self {
-            Self::Refused { code, .. } => code.is_retriable(),
+            Self::Rejected { code, .. } => code.is_retriable(),
             Self::Unreachable { .. } | Self::Disconnected { .. } | Self::TimedOut { .. } => true,
             _ => false,
         }
@@ -178,7 +178,7 @@ impl ClientError {
     pub fn fatal(&self) -> bool {
         match self {
             Self::Closed | Self::ProducerFailed(_) => true,
-            Self::Refused { code, .. } => matches!(
+            Self::Rejected { code, .. } => matches!(
                 code,
                 ErrorCode::FencedInstanceId
                     | ErrorCode::ProducerFenced
@@ -197,7 +197,7 @@ impl ClientError {
     }
 
     pub(crate) fn is(&self, code: ErrorCode) -> bool {
-        matches!(self, Self::Refused { code: own, .. } if *own == code)
+        matches!(self, Self::Rejected { code: own, .. } if *own == code)
     }
 }
 
@@ -285,7 +285,7 @@ impl From<ProduceError> for ClientError {
     fn from(error: ProduceError) -> Self {
         match error {
             ProduceError::Failed(error) => error,
-            ProduceError::RecordTooLarge { .. } => Self::Refused {
+            ProduceError::RecordTooLarge { .. } => Self::Rejected {
                 code: ErrorCode::MessageTooLarge,
                 message: Some(error.to_string()),
                 subject: "produce".into(),
@@ -301,8 +301,8 @@ mod tests {
 
     #[test]
     fn unknown_topics_are_retried_briefly_and_leader_changes_without_a_limit() {
-        let unknown = ClientError::refused(ErrorCode::UnknownTopicOrPartition, "topic t");
-        let moving = ClientError::refused(ErrorCode::NotLeaderOrFollower, "t-0");
+        let unknown = ClientError::rejected(ErrorCode::UnknownTopicOrPartition, "topic t");
+        let moving = ClientError::rejected(ErrorCode::NotLeaderOrFollower, "t-0");
         let (soon, late) = (Duration::from_millis(100), Duration::from_secs(50));
         assert!(unknown.is_worth_retrying(soon) && !unknown.is_worth_retrying(late));
         assert!(moving.is_worth_retrying(soon) && moving.is_worth_retrying(late));

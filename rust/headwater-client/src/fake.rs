@@ -6,10 +6,11 @@
 mod transactions;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_env::net::{Frame, MemoryConnection, MemoryNetwork};
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
 use headwater_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use headwater_protocol::messages::metadata::{
@@ -34,7 +35,7 @@ pub(crate) enum Fault {
     /// It is handled.
     None,
     /// It is rejected and not appended.
-    Refuse(ErrorCode),
+    Reject(ErrorCode),
     /// It is appended, but the connection closes before the response.
     LoseAnswer,
     /// The connection closes before the request is read.
@@ -96,7 +97,7 @@ impl FakeBroker {
     }
 
     pub(crate) fn script(&self) -> MutexGuard<'_, Script> {
-        self.script.lock().unwrap()
+        self.script.lock()
     }
 }
 
@@ -171,7 +172,7 @@ impl FakeBroker {
                 let (_, request) = frame::decode_request::<ProduceRequest>(whole).unwrap();
                 let response = match fault {
                     Fault::None | Fault::LoseAnswer | Fault::HandleSilently => script.append(&request),
-                    Fault::Refuse(code) => outcome(code, -1),
+                    Fault::Reject(code) => outcome(code, -1),
                     Fault::LoseRequest => return None,
                     Fault::Silence => return Some(None),
                 };
@@ -209,7 +210,7 @@ impl Script {
         view.verify_crc().unwrap();
         let header = view.header();
         if header.is_transactional() {
-            let code = self.coordinator.admit(header.producer_epoch, self.values.len());
+            let code = self.coordinator.check_batch(header.producer_epoch, self.values.len());
             if code != ErrorCode::None {
                 return outcome(code, -1);
             }
@@ -292,7 +293,12 @@ fn metadata(whole: Bytes, script: &Script) -> MetadataResponse {
             ..Default::default()
         }],
         controller_id: leader_id,
-        topics: request.topics.unwrap_or_default().into_iter().map(|wanted| topic(wanted.name)).collect(),
+        topics: request
+            .topics
+            .unwrap_or_default()
+            .into_iter()
+            .map(|requested| topic(requested.name))
+            .collect(),
         ..Default::default()
     }
 }

@@ -49,6 +49,6 @@ pub use net::Bootstrap;
 pub use offsets::{GroupMetadata, OffsetAndMetadata, OffsetAndTimestamp};
 pub use producer::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, ProduceRecord, Producer, RecordHeader,
-    RecordMetadata, TopicHandle,
+    RecordMetadata, ReportedRecord, TopicHandle,
 };
 pub use runtime::Runtime;

@@ -4,10 +4,11 @@
 //! topic), and when it is older than `metadata.max.age.ms`. The task starts with the first tracked topic or request.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
@@ -164,7 +165,7 @@ impl MetadataCache {
     }
 
     fn interest(&self) -> MutexGuard<'_, TrackedTopics> {
-        self.interest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.interest.lock()
     }
 
     pub(crate) fn image(&self) -> Arc<ClusterMetadata> {
@@ -292,7 +293,7 @@ pub(crate) fn read_topic(
     let code = ErrorCode::from_wire(topic.error_code);
     // LEADER_NOT_AVAILABLE with partitions means that the topic exists, but some partitions have no leader yet.
     if code != ErrorCode::None && (code != ErrorCode::LeaderNotAvailable || topic.partitions.is_empty()) {
-        return Err(ClientError::refused(code, format!("topic {name}")));
+        return Err(ClientError::rejected(code, format!("topic {name}")));
     }
     let known = known.filter(|known| known.id == topic.topic_id);
     let mut partitions: Vec<PartitionMetadata> = topic

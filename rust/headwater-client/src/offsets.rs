@@ -99,9 +99,9 @@ pub(crate) async fn list(
     let mut backoff = client.backoff();
     while !open.is_empty() {
         let left = deadline.saturating_duration_since(client.runtime().now());
-        let asked = tokio::time::timeout_at(deadline, list_once(client, &open, isolation, left)).await;
+        let attempt = tokio::time::timeout_at(deadline, list_once(client, &open, isolation, left)).await;
         // Keep the error of an earlier round: it is more informative than this timeout.
-        let Ok(answered) = asked else {
+        let Ok(answered) = attempt else {
             for partition in open.into_keys() {
                 let operation = format!("finding an offset of {partition}");
                 let timed_out = || Err(ClientError::TimedOut { operation, after: timeout });
@@ -179,20 +179,21 @@ async fn list_once(
                         ErrorCode::UnknownTopicOrPartition
                     };
                     outcomes
-                        .insert(partition.clone(), Err(ClientError::refused(code, partition.to_string())));
+                        .insert(partition.clone(), Err(ClientError::rejected(code, partition.to_string())));
                 }
             },
         }
     }
-    let asked = by_leader.into_iter().map(|(leader, wanted)| ask_leader(client, leader, wanted, isolation));
-    outcomes.extend(join_all(asked).await.into_iter().flatten());
+    let calls =
+        by_leader.into_iter().map(|(leader, requested)| list_at_leader(client, leader, requested, isolation));
+    outcomes.extend(join_all(calls).await.into_iter().flatten());
     outcomes
 }
 
-async fn ask_leader(
+async fn list_at_leader(
     client: &Client,
     leader: i32,
-    wanted: Vec<(&TopicPartition, i64)>,
+    requested: Vec<(&TopicPartition, i64)>,
     isolation: IsolationLevel,
 ) -> Outcomes<Option<OffsetAndTimestamp>> {
     let timeout = client.config().request_timeout();
@@ -202,7 +203,7 @@ async fn ask_leader(
         timeout_ms: client.config().request_timeout_ms as i32,
         ..Default::default()
     };
-    let entries = wanted.iter().map(|(partition, timestamp)| {
+    let entries = requested.iter().map(|(partition, timestamp)| {
         let partition_index = partition.partition;
         (*partition, ListOffsetsPartition { partition_index, timestamp: *timestamp, ..Default::default() })
     });
@@ -211,7 +212,10 @@ async fn ask_leader(
     let answer = match reply {
         Ok(reply) => reply.body,
         Err(error) => {
-            return wanted.iter().map(|(partition, _)| ((*partition).clone(), Err(error.clone()))).collect();
+            return requested
+                .iter()
+                .map(|(partition, _)| ((*partition).clone(), Err(error.clone())))
+                .collect();
         }
     };
     let mut found = BTreeMap::new();
@@ -222,7 +226,7 @@ async fn ask_leader(
     }
     let outcome = |partition: &TopicPartition| {
         let Some(found) = found.get(&(&*partition.topic, partition.partition)) else {
-            return Err(ClientError::refused(ErrorCode::UnknownTopicOrPartition, partition.to_string()));
+            return Err(ClientError::rejected(ErrorCode::UnknownTopicOrPartition, partition.to_string()));
         };
         ClientError::check(found.error_code, || partition.to_string())?;
         Ok((found.offset >= 0).then_some(OffsetAndTimestamp {
@@ -231,7 +235,7 @@ async fn ask_leader(
             leader_epoch: Some(found.leader_epoch).filter(|epoch| *epoch >= 0),
         }))
     };
-    wanted.iter().map(|(partition, _)| ((*partition).clone(), outcome(partition))).collect()
+    requested.iter().map(|(partition, _)| ((*partition).clone(), outcome(partition))).collect()
 }
 
 /// Groups values per partition by topic, as requests need them. Partitions of one topic must be adjacent.

@@ -89,25 +89,23 @@ impl std::fmt::Debug for Runtime {
 
 /// Exponential backoff with 20 % jitter, as in Kafka's clients.
 #[derive(Debug, Clone)]
-pub(crate) struct Backoff {
-    first_ms: u64,
-    longest_ms: u64,
-    failures: u32,
-}
+pub(crate) struct Backoff(headwater_env::time::Backoff);
 
 impl Backoff {
-    pub(crate) fn new(first_ms: u64, longest_ms: u64) -> Self {
-        Self { first_ms, longest_ms: longest_ms.max(first_ms), failures: 0 }
+    pub(crate) fn new(first_ms: u64, max_ms: u64) -> Self {
+        Self(headwater_env::time::Backoff::new(
+            Duration::from_millis(first_ms),
+            Duration::from_millis(max_ms),
+        ))
     }
 
     pub(crate) fn next(&mut self, runtime: &Runtime) -> Duration {
-        let base = self.first_ms.saturating_mul(1 << self.failures.min(20)).min(self.longest_ms);
-        self.failures = self.failures.saturating_add(1);
-        let spread = base * 2 / 5;
-        Duration::from_millis(base - spread / 2 + runtime.random_below(spread + 1))
+        let base_ms = self.0.next_pause().as_millis() as u64;
+        let spread = base_ms * 2 / 5;
+        Duration::from_millis(base_ms - spread / 2 + runtime.random_below(spread + 1))
     }
 
     pub(crate) fn reset(&mut self) {
-        self.failures = 0;
+        self.0.reset();
     }
 }

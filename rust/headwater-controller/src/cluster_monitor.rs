@@ -11,12 +11,14 @@
 //! In a cluster of one there is nothing to monitor, so the task sleeps.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_env::Env;
+use headwater_env::sync::{Mutex, MutexGuard};
+use headwater_env::time::sleep_until_some;
 use headwater_record::Uuid;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
@@ -106,7 +108,7 @@ impl BrokerLiveness {
     }
 
     fn state(&self) -> MutexGuard<'_, Observations> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn add(&self, node_id: i32, incarnation: Uuid) {
@@ -151,7 +153,7 @@ impl BrokerLiveness {
             let was_heard = |session: &Session| env.now() - session.extended_at < self.session_timeout / 2;
             let is_silent = match answer {
                 Ok(is_registered) => !is_registered,
-                Err(TransportError::Refused { .. }) => true,
+                Err(TransportError::ConnectionRefused { .. }) => true,
                 // The broker may just be slow, so a recent heartbeat counts as proof that it is alive.
                 Err(_) => !state.sessions.get(&node_id).is_some_and(was_heard),
             };
@@ -237,7 +239,7 @@ impl<E: Env> ClusterMonitor<E> {
             let image = images.borrow_and_update().clone();
             self.fence_dead_processes(&image).await;
             let next_session = self.fence_silent_brokers(&image, &watch).await;
-            let is_growing = self.settle_members(&image, &mut watch).await;
+            let is_growing = self.adjust_quorum(&image, &mut watch).await;
             let has_others = image.brokers.len() > 1;
             if has_others && self.env.now() >= watch.balance_at {
                 self.balance(&image).await;
@@ -253,13 +255,13 @@ impl<E: Env> ClusterMonitor<E> {
                 biased;
                 () = self.liveness.changed.notified() => {}
                 changed = images.changed() => if changed.is_err() { return },
-                () = sleep_until(wake_at) => {}
+                () = sleep_until_some(wake_at) => {}
             }
         }
     }
 
     /// Submits a command to the decider and waits for the reply.
-    async fn carry_out(&self, command: Command) -> Result<Reply, ProposeError> {
+    async fn submit(&self, command: Command) -> Result<Reply, ProposeError> {
         let (answer, answered) = oneshot::channel();
         let request_id = crate::quorum::random_uuid(&self.env);
         let submission = Submission { request_id, command: Arc::new(command), answer };
@@ -272,7 +274,7 @@ impl<E: Env> ClusterMonitor<E> {
         let image = self.quorum.published().load();
         self.liveness.probe_others((&self.env, &*self.transport), &image, node_id).await;
         let command = Command::SetBrokerState { node_id, epoch, state: BrokerState::Fenced };
-        match self.carry_out(command).await {
+        match self.submit(command).await {
             Ok(_) => {
                 tracing::warn!(node_id, reason, "broker fenced");
                 // The broker must apply this change before its heartbeats count again.
@@ -280,11 +282,11 @@ impl<E: Env> ClusterMonitor<E> {
                     session.metadata_index = self.quorum.published().load().index;
                 }
             }
-            Err(error) => report(Err(error)),
+            Err(error) => log_failure(Err(error)),
         }
     }
 
-    /// Fences brokers whose connections have closed and whose addresses reject new ones.
+    /// Fences brokers whose connections have closed and whose addresses refuse new ones.
     async fn fence_dead_processes(&self, image: &MetadataImage) {
         let mut probes = Vec::new();
         for (node_id, incarnation) in self.liveness.take_lost() {
@@ -295,7 +297,7 @@ impl<E: Env> ClusterMonitor<E> {
             probes.push(async move { (node_id, broker.epoch, probe(&*self.transport, broker).await) });
         }
         for (node_id, epoch, answer) in futures_util::future::join_all(probes).await {
-            if let Err(TransportError::Refused { .. }) = answer {
+            if let Err(TransportError::ConnectionRefused { .. }) = answer {
                 self.fence(node_id, epoch, "its process has ended").await;
             }
         }
@@ -325,10 +327,10 @@ impl<E: Env> ClusterMonitor<E> {
     }
 
     /// Adjusts the quorum to the registered nodes, one change at a time. Returns true while more changes are needed.
-    async fn settle_members(&self, image: &MetadataImage, watch: &mut MonitorState) -> bool {
+    async fn adjust_quorum(&self, image: &MetadataImage, watch: &mut MonitorState) -> bool {
         if let Some(voters) = self.quorum.unfinished_change() {
             tracing::info!(?voters, "completing a change of the voters of the metadata quorum");
-            report(self.quorum.set_voters(voters).await);
+            log_failure(self.quorum.set_voters(voters).await);
             return true;
         }
         let members = self.quorum.members();
@@ -336,7 +338,7 @@ impl<E: Env> ClusterMonitor<E> {
         for raft_id in current.union(&newest) {
             if let Some(owner) = image.raft_ids.get(raft_id).filter(|_| !members.contains_key(raft_id)) {
                 tracing::info!(node_id = owner.node_id, raft_id, "adding node to the metadata quorum");
-                report(self.quorum.add_learner(*raft_id, owner).await);
+                log_failure(self.quorum.add_learner(*raft_id, owner).await);
                 return true;
             }
         }
@@ -351,17 +353,17 @@ impl<E: Env> ClusterMonitor<E> {
         let voters: BTreeSet<u64> =
             members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect();
         let own_id = self.quorum.identity().raft_id;
-        let wanted = wanted_voters(image, &members, &current, own_id, is_lost);
-        if wanted != voters {
-            tracing::info!(?wanted, "changing the voters of the metadata quorum");
-            report(self.quorum.set_voters(wanted).await);
+        let target = choose_voters(image, &members, &current, own_id, is_lost);
+        if target != voters {
+            tracing::info!(?target, "changing the voters of the metadata quorum");
+            log_failure(self.quorum.set_voters(target).await);
             return true;
         }
         let obsolete = members
             .iter()
             .find(|(id, member)| !member.is_voter && !current.contains(id) && !newest.contains(id));
         if let Some((raft_id, _)) = obsolete {
-            report(self.quorum.remove_learner(*raft_id).await);
+            log_failure(self.quorum.remove_learner(*raft_id).await);
             return true;
         }
         voters.len() < VOTERS && current.len() >= VOTERS
@@ -379,13 +381,13 @@ impl<E: Env> ClusterMonitor<E> {
         let request = |name: &str| Reassignment { topic: name.to_owned(), target: target.clone() };
         let more: Vec<Reassignment> = COORDINATOR_TOPICS.into_iter().filter(has_fewer).map(request).collect();
         if !more.is_empty() {
-            report(self.carry_out(Command::Reassign(more)).await.map(drop));
+            log_failure(self.submit(Command::Reassign(more)).await.map(drop));
         }
-        match self.carry_out(Command::PreferLeaders).await {
+        match self.submit(Command::PreferLeaders).await {
             Ok(Reply::Preferred(count)) if count > 0 => {
                 tracing::info!(partitions = count, "elected preferred leaders");
             }
-            outcome => report(outcome.map(drop)),
+            outcome => log_failure(outcome.map(drop)),
         }
     }
 }
@@ -404,10 +406,10 @@ fn current_members(image: &MetadataImage) -> (BTreeSet<u64>, BTreeSet<u64>) {
     (newest.iter().map(registered).collect(), newest.into_values().collect())
 }
 
-/// Returns the wanted voters: three nodes if there are as many, otherwise one. Existing voters stay as long as they are
+/// Returns the next voters: three nodes if there are as many, otherwise one. Existing voters stay as long as they are
 /// registered and running. A node becomes a voter only when it is running and has the log. `own_id` is the quorum's
 /// leader, so it can always vote.
-fn wanted_voters(
+fn choose_voters(
     image: &MetadataImage,
     members: &BTreeMap<u64, MemberStatus>,
     current: &BTreeSet<u64>,
@@ -434,27 +436,20 @@ fn wanted_voters(
     };
     let leader = voters.get(&own_id);
     let others = voters.iter().filter(|id| **id != own_id);
-    let mut wanted: BTreeSet<u64> =
+    let mut chosen: BTreeSet<u64> =
         leader.into_iter().chain(others).filter(is_kept).take(target).copied().collect();
-    while wanted.len() < target {
+    while chosen.len() < target {
         let Some((raft_id, _)) = spare.next() else { break };
-        wanted.insert(*raft_id);
+        chosen.insert(*raft_id);
     }
     // Prefer an odd number of voters: an even number tolerates no more failures than the odd number below it. Going
     // below that odd number would tolerate fewer.
     let remaining = voters.intersection(current).count();
-    if wanted.len() == target && target + 1 >= remaining { wanted } else { voters }
-}
-
-async fn sleep_until(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment).await,
-        None => std::future::pending().await,
-    }
+    if chosen.len() == target && target + 1 >= remaining { chosen } else { voters }
 }
 
 /// Logs a failed change. It is only a debug message, because every change is retried.
-fn report(outcome: Result<(), ProposeError>) {
+fn log_failure(outcome: Result<(), ProposeError>) {
     if let Err(error) = outcome {
         tracing::debug!(%error, "the cluster could not be changed yet");
     }
@@ -483,24 +478,24 @@ mod tests {
         (image, members)
     }
 
-    fn wanted(nodes: &[(u64, i32, bool, u64)], lost: &[i32]) -> Vec<u64> {
+    fn chosen(nodes: &[(u64, i32, bool, u64)], lost: &[i32]) -> Vec<u64> {
         let (image, members) = fixture(nodes);
         let (current, _) = current_members(&image);
-        wanted_voters(&image, &members, &current, 1, |id| lost.contains(&id)).into_iter().collect()
+        choose_voters(&image, &members, &current, 1, |id| lost.contains(&id)).into_iter().collect()
     }
 
     #[test]
     fn the_quorum_has_one_or_three_voters() {
-        assert_eq!(wanted(&[(1, 1, true, 0), (2, 2, false, 0)], &[]), [1]);
-        assert_eq!(wanted(&[(1, 1, true, 0), (2, 2, false, 0), (3, 3, false, 5000)], &[]), [1], "not yet");
-        assert_eq!(wanted(&[(1, 1, true, 0), (2, 2, false, 0), (3, 3, false, 7)], &[]), [1, 2, 3]);
+        assert_eq!(chosen(&[(1, 1, true, 0), (2, 2, false, 0)], &[]), [1]);
+        assert_eq!(chosen(&[(1, 1, true, 0), (2, 2, false, 0), (3, 3, false, 5000)], &[]), [1], "not yet");
+        assert_eq!(chosen(&[(1, 1, true, 0), (2, 2, false, 0), (3, 3, false, 7)], &[]), [1, 2, 3]);
         let five = [(1, 1, true, 0), (2, 2, true, 0), (3, 3, true, 0), (4, 4, false, 0), (5, 5, false, 0)];
-        assert_eq!(wanted(&five, &[]), [1, 2, 3]);
-        assert_eq!(wanted(&five, &[2]), [1, 3, 4]);
-        assert_eq!(wanted(&five[..3], &[2]), [1, 2, 3], "there is no other");
+        assert_eq!(chosen(&five, &[]), [1, 2, 3]);
+        assert_eq!(chosen(&five, &[2]), [1, 3, 4]);
+        assert_eq!(chosen(&five[..3], &[2]), [1, 2, 3], "there is no other");
         let four = [(1, 1, true, 0), (2, 2, true, 0), (3, 3, true, 0), (4, 4, true, 0)];
-        assert_eq!(wanted(&four, &[]), [1, 2, 3]);
-        assert_eq!(wanted(&four, &[1]), [2, 3, 4]);
+        assert_eq!(chosen(&four, &[]), [1, 2, 3]);
+        assert_eq!(chosen(&four, &[1]), [2, 3, 4]);
     }
 
     #[test]
@@ -509,24 +504,24 @@ mod tests {
         let epoch = image.brokers.get(1).unwrap().epoch;
         replay(&mut image, &[MetadataRecord::RemoveBroker { node_id: 1, epoch }]);
         let (current, _) = current_members(&image);
-        assert_eq!(wanted_voters(&image, &members, &current, 3, |_| false), BTreeSet::from([3]));
+        assert_eq!(choose_voters(&image, &members, &current, 3, |_| false), BTreeSet::from([3]));
         let stopped = BrokerRecord { state: BrokerState::Fenced, ..broker(2, 2) };
         replay(&mut image, &[MetadataRecord::Broker(stopped)]);
-        let voters = wanted_voters(&image, &members, &current, 1, |_| false);
+        let voters = choose_voters(&image, &members, &current, 1, |_| false);
         assert_eq!(voters, BTreeSet::from([3]), "node 1 is leaving, and node 2 has stopped");
     }
 
     #[test]
     fn a_new_directory_replaces_the_old_one_in_one_change() {
         let nodes = [(1, 1, true, 0), (2, 2, true, 0), (3, 3, true, 900), (4, 3, false, 0)];
-        assert_eq!(wanted(&nodes, &[]), [1, 2, 4]);
+        assert_eq!(chosen(&nodes, &[]), [1, 2, 4]);
         let all_vote = nodes.map(|(raft_id, node_id, _, lag)| (raft_id, node_id, true, lag));
-        assert_eq!(wanted(&all_vote, &[]), [1, 2, 4]);
+        assert_eq!(chosen(&all_vote, &[]), [1, 2, 4]);
         let (mut image, members) = fixture(&nodes);
         replay(&mut image, &[MetadataRecord::Broker(broker(3, 3))]);
         let (current, newest) = current_members(&image);
         assert_eq!((&current, &newest), (&BTreeSet::from([1, 2, 3]), &BTreeSet::from([1, 2, 4])));
-        let voters = wanted_voters(&image, &members, &current, 1, |_| false);
+        let voters = choose_voters(&image, &members, &current, 1, |_| false);
         assert_eq!(voters, current, "the new directory has not registered");
     }
 }

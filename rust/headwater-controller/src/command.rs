@@ -9,7 +9,7 @@ use std::ops::Range;
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::decide::brokers::{self, BrokerRegistration};
+use crate::decide::brokers::{self, BrokerEpoch, BrokerRegistration};
 use crate::decide::configs::{self, ConfigChange};
 use crate::decide::election::{self, Election};
 use crate::decide::features;
@@ -103,7 +103,7 @@ impl Command {
                 Reply::Broker(decided.map(|records| draft.take(records)))
             }
             Command::SetBrokerState { node_id, epoch, state } => {
-                let broker = (*node_id, *epoch);
+                let broker = BrokerEpoch { node_id: *node_id, epoch: *epoch };
                 let decided =
                     brokers::set_state(draft.image(), draft.policy(), broker, *state, draft.silent());
                 Reply::Broker(decided.map(|records| draft.take(records)))
@@ -142,7 +142,7 @@ impl Command {
                 }))
             }
             Command::ReportLost { node_id, broker_epoch, replicas } => {
-                let node = (*node_id, *broker_epoch);
+                let node = BrokerEpoch { node_id: *node_id, epoch: *broker_epoch };
                 Reply::Partitions(each(draft, replicas, false, |draft, lost| {
                     let change = isr::report_lost(draft.image(), draft.policy(), node, lost)?;
                     draft.take(change.into_iter().collect());

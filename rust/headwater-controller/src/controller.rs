@@ -312,7 +312,7 @@ impl<E: Env> Controller<E> {
     pub async fn handle(&self, message: Bytes) -> Result<Bytes, PeerError> {
         let answer = match peer::decode(&message)? {
             Message::Quorum(message) => return self.inner.quorum.receive(message).await,
-            Message::Command(forwarded) => command::encode(&self.carry_out(forwarded).await),
+            Message::Command(forwarded) => command::encode(&self.execute_forwarded(forwarded).await),
             Message::Session(session) => command::encode(&self.heard_from(session).await),
             Message::Describe => command::encode(&self.inner.quorum.view()),
             Message::Probe => return Ok(self.inner.liveness.answer_probe()),

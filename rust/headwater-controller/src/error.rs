@@ -48,22 +48,22 @@ pub enum OpenError {
         reason: String,
     },
     /// The directory belongs to another node.
-    #[error("metadata directory {} belongs to node {found}, not to node {wanted}", path.display())]
+    #[error("metadata directory {} belongs to node {found}, not to node {expected}", path.display())]
     WrongNode {
         /// The directory.
         path: PathBuf,
         /// The node id in the options.
-        wanted: i32,
+        expected: i32,
         /// The node id on disk.
         found: i32,
     },
     /// The directory belongs to another cluster.
-    #[error("metadata directory {} belongs to cluster {found}, not to cluster {wanted}", path.display())]
+    #[error("metadata directory {} belongs to cluster {found}, not to cluster {expected}", path.display())]
     WrongCluster {
         /// The directory.
         path: PathBuf,
         /// The cluster id in the options.
-        wanted: Uuid,
+        expected: Uuid,
         /// The cluster id on disk.
         found: Uuid,
     },

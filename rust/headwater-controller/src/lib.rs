@@ -12,7 +12,7 @@
 //! * `decide` has one manager per concern. A manager takes an image and a request and returns records, or an error with
 //!   a Kafka code. It changes nothing and reads no clock.
 //! * `records` is the format of metadata on disk and between nodes, versioned per record. The raft library's own
-//!   serialisation is not used, so that upgrading the library never changes the data format.
+//!   serialization is not used, so that upgrading the library never changes the data format.
 //! * `image` is the state: small images behind `Arc`, joined in one [`MetadataImage`]. Only replaying a record creates
 //!   a new one, during recovery as well as in normal operation.
 //! * `quorum` is the only module that depends on openraft: log store, state machine, snapshots, members.
@@ -21,7 +21,7 @@
 //!   node that was called, so the caller finds the result in [`Controller::image`].
 //!
 //! Deliberately absent: client requests and their versions, the list of configuration keys (see [`ConfigPolicy`]),
-//! partition logs, connections (see [`Transport`]), authorisation.
+//! partition logs, connections (see [`Transport`]), authorization.
 
 mod cluster_monitor;
 mod command;

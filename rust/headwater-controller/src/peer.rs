@@ -41,10 +41,10 @@ pub enum PeerError {
     #[error("a malformed message from another controller: {0}")]
     Malformed(String),
     /// The message is for a member that had this address before.
-    #[error("a message for quorum member {wanted} reached member {found}")]
+    #[error("a message for quorum member {expected} reached member {found}")]
     WrongMember {
         /// The raft id in the message.
-        wanted: u64,
+        expected: u64,
         /// The raft id of this node.
         found: u64,
     },

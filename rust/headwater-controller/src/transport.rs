@@ -35,7 +35,7 @@ pub struct Peer {
 pub enum TransportError {
     /// The machine responds, but no process listens at the address.
     #[error("node {node_id} rejects connections: {reason}")]
-    Refused {
+    ConnectionRefused {
         /// The node.
         node_id: i32,
         /// The error of the operating system.
@@ -67,8 +67,8 @@ pub trait Transport: Send + Sync + 'static {
 /// that is ending resets new connections until it has closed its listener.
 ///
 /// # Errors
-/// Returns [`TransportError::Refused`] if no process listens, and [`TransportError::Unreachable`] if the result is
-/// still uncertain after `timeout`.
+/// Returns [`TransportError::ConnectionRefused`] if no process listens, and [`TransportError::Unreachable`] if the
+/// result is still uncertain after `timeout`.
 pub async fn probe_until_certain<T, F: Future<Output = Result<T, TransportError>>>(
     node_id: i32,
     pause: Duration,

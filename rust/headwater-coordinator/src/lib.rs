@@ -7,7 +7,7 @@
 //!                               ▼           │
 //!                           Decision: records, replies to send at once,
 //!                                     replies and effects parked until the records are committed,
-//!                                     and a continuation for afterwards (Shard::settle)
+//!                                     and a continuation for afterwards (Shard::resume)
 //! ```
 //!
 //! The crate does no I/O and reads no clock: time is an argument in milliseconds since the Unix epoch, and random
@@ -24,7 +24,7 @@ pub mod transactions;
 
 pub use partitioning::{java_string_hash, partition_for};
 pub use shard::{
-    Decision, EndTransaction, Name, OpenTransaction, Producer, Record, RecordPosition, Refusal, ReplayError,
-    ReplyToken, Shard, SnapshotChunk,
+    Decision, EndTransaction, Name, OpenTransaction, Producer, Record, RecordPosition, Rejection,
+    ReplayError, ReplyToken, Shard, SnapshotChunk,
 };
 pub use timers::TimerQueue;

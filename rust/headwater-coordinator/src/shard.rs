@@ -10,15 +10,15 @@
 //!    them at once, so the next request already sees them.
 //! 2. The records of one or more decisions are appended as one batch.
 //!    * The append fails: nothing of the batch is in the log. The runtime calls [`Shard::revert`] with the first offset
-//!      of the batch, answers every parked reply of the batch with the [`Refusal`], and settles every continuation
+//!      of the batch, answers every parked reply of the batch with the [`Rejection`], and resumes every continuation
 //!      with it.
 //!    * The append succeeds: the runtime waits for the high watermark.
 //! 3. The high watermark passes the batch: the runtime calls [`Shard::committed`], sends the parked replies, and
-//!    settles continuations with `Ok`.
-//!    * It does not pass in time: parked replies and continuations get [`Refusal::TimedOut`]. Nothing is reverted,
+//!    resumes continuations with `Ok`.
+//!    * It does not pass in time: parked replies and continuations get [`Rejection::TimedOut`]. Nothing is reverted,
 //!      because the records are in the log and may still be committed.
 //! 4. Leadership is lost: the runtime calls [`Shard::unload`], drops the state, and answers everything parked with
-//!    [`Refusal::NotCoordinator`].
+//!    [`Rejection::NotCoordinator`].
 
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ pub enum EndTransaction {
 ///
 /// Each variant implies what the caller should do next: wait, look up the coordinator again, or give up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// The shard is still replaying its log: retry the same request in a moment.
     #[error("the coordinator is still loading")]
     Loading,
@@ -125,17 +125,17 @@ pub enum Refusal {
     ProducerFenced,
 }
 
-impl Refusal {
+impl Rejection {
     /// Returns the error code that Kafka's coordinators use, so clients only see errors that they can retry.
     pub fn code(self) -> ErrorCode {
         match self {
-            Refusal::Loading => ErrorCode::CoordinatorLoadInProgress,
-            Refusal::NotCoordinator | Refusal::Storage => ErrorCode::NotCoordinator,
-            Refusal::NotAvailable | Refusal::NotEnoughReplicas | Refusal::TimedOut => {
+            Rejection::Loading => ErrorCode::CoordinatorLoadInProgress,
+            Rejection::NotCoordinator | Rejection::Storage => ErrorCode::NotCoordinator,
+            Rejection::NotAvailable | Rejection::NotEnoughReplicas | Rejection::TimedOut => {
                 ErrorCode::CoordinatorNotAvailable
             }
-            Refusal::TooLarge => ErrorCode::UnknownServerError,
-            Refusal::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+            Rejection::TooLarge => ErrorCode::UnknownServerError,
+            Rejection::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         }
     }
 }
@@ -143,7 +143,7 @@ impl Refusal {
 /// What a shard decided. Empty by default.
 #[derive(Debug)]
 pub struct Decision<S: Shard> {
-    /// Records to append, in this order, in one batch.
+    /// Records to append, in this order. They are not atomic: large decisions are split over several batches.
     pub records: Vec<Record>,
     /// The transaction that `records` belong to, if any.
     pub transaction: Option<OpenTransaction>,
@@ -154,7 +154,7 @@ pub struct Decision<S: Shard> {
     /// Effects to carry out when `records`, and everything replayed before them, are committed, however long that
     /// takes.
     pub effects: Vec<S::Effect>,
-    /// Passed to [`Shard::settle`] when `records` are committed or have failed.
+    /// Passed to [`Shard::resume`] when `records` are committed or have failed.
     pub then: Option<S::Then>,
 }
 
@@ -245,7 +245,7 @@ pub trait Shard: Send + Sized + 'static {
     fn clock_moved(&mut self, by_ms: i64);
 
     /// The records of the decision that carried `then` are committed, or have failed.
-    fn settle(&mut self, now_ms: i64, then: Self::Then, outcome: Result<(), Refusal>) -> Decision<Self>;
+    fn resume(&mut self, now_ms: i64, then: Self::Then, outcome: Result<(), Rejection>) -> Decision<Self>;
 
     /// Applies a record to the durable state. Keys of an unknown type are kept unchanged.
     ///

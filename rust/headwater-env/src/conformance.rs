@@ -1,4 +1,4 @@
-//! A conformance suite for implementations of [`Disk`]: the behaviour that the rest of the system relies on.
+//! A conformance suite for implementations of [`Disk`]: the behavior that the rest of the system relies on.
 //!
 //! It only covers what a running program can observe. What survives a crash is specified by [`crate::sim`] and its
 //! tests. The real and the simulated disk both pass the suite.
@@ -226,7 +226,7 @@ pub fn removing<D: Disk>(disk: &D, root: &Path) {
     good(disk.remove_dir_all(&directory), "remove all");
     assert!(!good(disk.exists(&directory), "exists"), "gone with its content");
     fails(disk.remove_dir_all(&directory), ErrorKind::NotFound, "removing it again");
-    assert!(good(disk.exists(&path), "exists"), "the neighbour stays");
+    assert!(good(disk.exists(&path), "exists"), "the neighbor stays");
 }
 
 /// Entries are sorted by name and distinguish directories from files.

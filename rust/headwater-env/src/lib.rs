@@ -16,6 +16,7 @@
 //!
 //! Timers and `tokio::sync` are used directly, because they also work with the virtual clock. Libraries that cannot
 //! use an `Env` get tasks and randomness from [`ambient`]. This crate also hides platform differences (Linux, macOS).
+//! [`sync`] has the locks of all crates, and [`time`] their backoff.
 //! Deliberately absent: anything about logs, messages or brokers.
 
 pub mod ambient;
@@ -28,7 +29,9 @@ pub mod net;
 pub mod real;
 #[cfg(feature = "sim")]
 pub mod sim;
+pub mod sync;
 mod task;
+pub mod time;
 
 pub use disk::{
     DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder,

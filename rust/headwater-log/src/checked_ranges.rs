@@ -3,15 +3,17 @@
 //! Data that this process appended is trusted. Data from earlier processes is checked on the first read. Recovery does
 //! not check data below the recovery point, so this is where bit rot there is found.
 
+use std::ops::Range;
+
 /// Maximum number of ranges stored per segment. Beyond this the smallest range is dropped, which costs another check.
 const RANGES_MAX: usize = 64;
 
-/// The checked ranges `from..to`, sorted and disjoint. Each begins and ends at a batch boundary.
+/// The checked ranges, sorted and disjoint. Each begins and ends at a batch boundary.
 #[derive(Debug, Default)]
 pub(crate) struct CheckedRanges {
     /// Bytes from here on were appended by this process.
     own_from: u64,
-    checked: Vec<(u64, u64)>,
+    checked: Vec<Range<u64>>,
 }
 
 impl CheckedRanges {
@@ -25,9 +27,9 @@ impl CheckedRanges {
         if position >= self.own_from {
             return Some(u64::MAX);
         }
-        let above = self.checked.partition_point(|(from, _)| *from <= position);
-        let (_, to) = self.checked.get(above.checked_sub(1)?)?;
-        (*to > position).then_some(*to)
+        let above = self.checked.partition_point(|range| range.start <= position);
+        let to = self.checked.get(above.checked_sub(1)?)?.end;
+        (to > position).then_some(to)
     }
 
     /// Marks the bytes `from..to` as checked.
@@ -35,18 +37,18 @@ impl CheckedRanges {
         if from >= to {
             return;
         }
-        self.checked.retain(|&(start, end)| {
+        self.checked.retain(|&Range { start, end }| {
             let touches = start <= to && end >= from;
             if touches {
                 (from, to) = (from.min(start), to.max(end));
             }
             !touches
         });
-        let at = self.checked.partition_point(|(start, _)| *start < from);
-        self.checked.insert(at, (from, to));
+        let at = self.checked.partition_point(|range| range.start < from);
+        self.checked.insert(at, from..to);
         if self.checked.len() > RANGES_MAX
-            && let Some(smallest) =
-                (0..self.checked.len()).min_by_key(|&index| self.checked[index].1 - self.checked[index].0)
+            && let Some(smallest) = (0..self.checked.len())
+                .min_by_key(|&index| self.checked[index].end - self.checked[index].start)
         {
             self.checked.remove(smallest);
         }
@@ -55,9 +57,9 @@ impl CheckedRanges {
     /// Notes that the file was truncated to `size`. Bytes after it will be written by this process.
     pub(crate) fn truncate(&mut self, size: u64) {
         self.own_from = self.own_from.min(size);
-        self.checked.retain_mut(|(from, to)| {
-            *to = (*to).min(size);
-            *from < *to
+        self.checked.retain_mut(|range| {
+            range.end = range.end.min(size);
+            !range.is_empty()
         });
     }
 }

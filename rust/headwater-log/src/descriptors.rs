@@ -7,8 +7,9 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use headwater_env::sync::Mutex;
 use headwater_env::{Disk, Env, OpenMode, is_out_of_descriptors};
 
 use crate::types::DiskFileOf;
@@ -119,8 +120,8 @@ impl<E: Env> DescriptorCache<E> {
         open.files.insert(key, (file, now));
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Open<E>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> headwater_env::sync::MutexGuard<'_, Open<E>> {
+        self.open.lock()
     }
 }
 

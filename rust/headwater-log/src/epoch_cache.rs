@@ -4,7 +4,7 @@
 //! increase; a new entry removes older entries that contradict this.
 
 use crate::checkpoint::{self, CheckpointError};
-use crate::types::EpochEnd;
+use crate::types::{EpochEnd, EpochStart};
 
 /// Name of the file.
 pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
@@ -12,16 +12,16 @@ pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 /// Epochs with their start offsets, sorted by both.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EpochCache {
-    entries: Vec<(i32, i64)>,
+    entries: Vec<EpochStart>,
 }
 
 impl EpochCache {
     /// Returns the newest epoch.
     pub(crate) fn latest(&self) -> Option<i32> {
-        self.entries.last().map(|(epoch, _)| *epoch)
+        self.entries.last().map(|entry| entry.epoch)
     }
 
-    pub(crate) fn entries(&self) -> &[(i32, i64)] {
+    pub(crate) fn entries(&self) -> &[EpochStart] {
         &self.entries
     }
 
@@ -30,34 +30,33 @@ impl EpochCache {
         if epoch < 0 || start < 0 {
             return false;
         }
-        if let Some(&(latest, latest_start)) = self.entries.last()
-            && latest == epoch
-            && start >= latest_start
+        if let Some(latest) = self.entries.last()
+            && latest.epoch == epoch
+            && start >= latest.start_offset
         {
             return false;
         }
-        while self.entries.last().is_some_and(|(other, other_start)| *other >= epoch || *other_start >= start)
-        {
+        while self.entries.last().is_some_and(|last| last.epoch >= epoch || last.start_offset >= start) {
             self.entries.pop();
         }
-        self.entries.push((epoch, start));
+        self.entries.push(EpochStart { epoch, start_offset: start });
         true
     }
 
     /// Removes epochs that begin at or above `end`. Returns whether there were any.
     pub(crate) fn truncate_from_end(&mut self, end: i64) -> bool {
         let before = self.entries.len();
-        self.entries.retain(|(_, start)| *start < end);
+        self.entries.retain(|entry| entry.start_offset < end);
         self.entries.len() != before
     }
 
     /// Removes epochs that end at or below `start`; the epoch that spans `start` now begins there. Returns whether
     /// anything changed.
     pub(crate) fn truncate_from_start(&mut self, start: i64) -> bool {
-        let below = self.entries.partition_point(|(_, begin)| *begin <= start);
+        let below = self.entries.partition_point(|entry| entry.start_offset <= start);
         let Some(spanning) = below.checked_sub(1) else { return false };
-        let changed = spanning > 0 || self.entries[spanning].1 != start;
-        self.entries[spanning].1 = start;
+        let changed = spanning > 0 || self.entries[spanning].start_offset != start;
+        self.entries[spanning].start_offset = start;
         self.entries.drain(..spanning);
         changed
     }
@@ -71,14 +70,16 @@ impl EpochCache {
         if self.latest() == Some(epoch) {
             return EpochEnd { epoch, end_offset: log_end };
         }
-        let above = self.entries.partition_point(|(other, _)| *other <= epoch);
-        let Some(&(_, next_start)) = self.entries.get(above) else { return UNKNOWN };
-        let known = above.checked_sub(1).map_or(epoch, |floor| self.entries[floor].0);
-        EpochEnd { epoch: known, end_offset: next_start }
+        let above = self.entries.partition_point(|entry| entry.epoch <= epoch);
+        let Some(next) = self.entries.get(above) else { return UNKNOWN };
+        let known = above.checked_sub(1).map_or(epoch, |floor| self.entries[floor].epoch);
+        EpochEnd { epoch: known, end_offset: next.start_offset }
     }
 
     pub(crate) fn encode(&self) -> String {
-        checkpoint::encode(self.entries.iter().map(|(epoch, start)| format!("{epoch} {start}")))
+        checkpoint::encode(
+            self.entries.iter().map(|EpochStart { epoch, start_offset }| format!("{epoch} {start_offset}")),
+        )
     }
 
     pub(crate) fn decode(text: &str) -> Result<EpochCache, CheckpointError> {
@@ -103,7 +104,12 @@ mod tests {
     use super::*;
 
     fn cache(entries: &[(i32, i64)]) -> EpochCache {
-        EpochCache { entries: entries.to_vec() }
+        EpochCache {
+            entries: entries
+                .iter()
+                .map(|&(epoch, start_offset)| EpochStart { epoch, start_offset })
+                .collect(),
+        }
     }
 
     #[test]

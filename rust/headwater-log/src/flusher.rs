@@ -10,17 +10,18 @@
 //! Records appended during a round are covered by the next one, which all their waiters share.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_env::Env;
+use headwater_env::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::context::Counters;
 use crate::error::StorageError;
-use crate::journal::{Journal, Written};
+use crate::journal::{Journal, JournalWrite};
 use crate::log::{FlushPlan, Log, Moved, Tail};
 
 /// Maximum number of jobs on the blocking pool: files of a directory are synced in parallel. Syncing 16 files took
@@ -132,7 +133,7 @@ impl<E: Env> Flusher<E> {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue<E>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Runs the flush task.
@@ -263,12 +264,12 @@ impl<E: Env> Flusher<E> {
         let mut to_sync = Vec::new();
         let is_durable = tails.is_empty()
             || match self.journal.write(&tails) {
-                Ok(Written::Durable { to_sync: full }) => {
+                Ok(JournalWrite::Durable { to_sync: full }) => {
                     to_sync = full;
                     true
                 }
                 // Syncing the files reports the error if it persists.
-                Ok(Written::Busy) | Err(_) => false,
+                Ok(JournalWrite::Busy) | Err(_) => false,
             };
         if is_durable {
             tails.iter().for_each(Tail::finish);

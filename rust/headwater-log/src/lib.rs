@@ -53,6 +53,6 @@ pub use log_dir::{
     LogDirOptions, OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, lock_to_keep,
 };
 pub use types::{
-    Appended, Confirmation, Cut, DiskFileOf, EpochEnd, Isolation, LogListener, Origin, ProducerView,
-    Progress, RecoveryReport, Retired, Slice, TimestampOffset,
+    Appended, Confirmation, Cut, DiskFileOf, EpochEnd, EpochStart, Isolation, LogListener, Origin,
+    ProducerView, Progress, RecoveryReport, Retired, Slice, TimestampOffset,
 };

@@ -65,11 +65,11 @@ impl<'f, F: DiskFile> Walk<'f, F> {
         }
         let bad = |reason: String| WalkError::Bad { position, reason };
         let remaining = self.end - position;
-        let wanted = remaining.min(BATCH_OVERHEAD as u64) as usize;
-        self.fill(wanted).map_err(WalkError::Read)?;
+        let needed = remaining.min(BATCH_OVERHEAD as u64) as usize;
+        self.fill(needed).map_err(WalkError::Read)?;
         let at = (position - self.window_start) as usize;
         let bytes = self.window.get(at..self.window_length).unwrap_or_default();
-        if bytes.iter().take(wanted).all(|byte| *byte == 0) && !bytes.is_empty() {
+        if bytes.iter().take(needed).all(|byte| *byte == 0) && !bytes.is_empty() {
             return Err(bad("zeros instead of a batch".to_owned()));
         }
         let header = BatchHeader::parse(bytes).map_err(|error| bad(error.to_string()))?;
@@ -89,10 +89,10 @@ impl<'f, F: DiskFile> Walk<'f, F> {
         Ok(Some(Found { position, header }))
     }
 
-    /// Fills the window with at least `wanted` bytes from the current position, if the file has them.
-    fn fill(&mut self, wanted: usize) -> io::Result<()> {
+    /// Fills the window with at least `needed` bytes from the current position, if the file has them.
+    fn fill(&mut self, needed: usize) -> io::Result<()> {
         let window_end = self.window_start + self.window_length as u64;
-        if self.position >= self.window_start && self.position + wanted as u64 <= window_end {
+        if self.position >= self.window_start && self.position + needed as u64 <= window_end {
             return Ok(());
         }
         self.window_start = self.position;

@@ -4,10 +4,11 @@
 //! files are opened through the directory's descriptor cache.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use headwater_env::crashsafe::TEMPORARY_SUFFIX;
+use headwater_env::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use headwater_env::{Disk, DiskFile, Env, OpenMode};
 use headwater_record::{BatchHeader, NO_TIMESTAMP};
 
@@ -245,15 +246,15 @@ impl<E: Env> Segment<E> {
     }
 
     pub(crate) fn indexes(&self) -> RwLockReadGuard<'_, Indexes> {
-        self.indexes.read().unwrap_or_else(PoisonError::into_inner)
+        self.indexes.read()
     }
 
     pub(crate) fn indexes_mut(&self) -> RwLockWriteGuard<'_, Indexes> {
-        self.indexes.write().unwrap_or_else(PoisonError::into_inner)
+        self.indexes.write()
     }
 
     pub(crate) fn checked_ranges(&self) -> MutexGuard<'_, CheckedRanges> {
-        self.checked_ranges.lock().unwrap_or_else(PoisonError::into_inner)
+        self.checked_ranges.lock()
     }
 
     /// Returns the log file: the pinned one, or one from the cache.
@@ -270,7 +271,7 @@ impl<E: Env> Segment<E> {
     }
 
     fn pinned_file(&self) -> Option<Arc<DiskFileOf<E>>> {
-        self.pinned.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.pinned.lock().clone()
     }
 
     fn sealed_file(&self, context: &Context<E>, kind: FileKind) -> Result<Arc<DiskFileOf<E>>, StorageError> {
@@ -286,7 +287,7 @@ impl<E: Env> Segment<E> {
 
     /// Opens the log file for writing and keeps it open.
     pub(crate) fn pin(&self, context: &Context<E>) -> Result<Arc<DiskFileOf<E>>, StorageError> {
-        let mut pinned = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pinned = self.pinned.lock();
         if let Some(file) = &*pinned {
             return Ok(Arc::clone(file));
         }
@@ -301,7 +302,7 @@ impl<E: Env> Segment<E> {
 
     /// Closes the pinned file and drops the indexes from memory if their files are complete.
     pub(crate) fn unpin(&self) {
-        *self.pinned.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.pinned.lock() = None;
         let mut indexes = self.indexes_mut();
         indexes.offsets.seal();
         indexes.times.seal();
@@ -311,7 +312,7 @@ impl<E: Env> Segment<E> {
     /// Closes all files, because the segment is being deleted or closed.
     pub(crate) fn release(&self, context: &Context<E>) {
         self.is_released.store(true, Ordering::Release);
-        *self.pinned.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.pinned.lock() = None;
         context.descriptors.forget(self.id);
     }
 

@@ -157,6 +157,15 @@ pub struct TimestampOffset {
     pub leader_epoch: i32,
 }
 
+/// The start offset of a leader epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochStart {
+    /// The leader epoch.
+    pub epoch: i32,
+    /// The offset of its first record.
+    pub start_offset: i64,
+}
+
 /// The end offset of a leader epoch (KIP-101, KIP-279).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {

@@ -101,8 +101,8 @@ impl Admin {
         validate_only: bool,
     ) -> PyResult<()> {
         self.owner.check("Admin")?;
-        let wanted = BTreeMap::from([(topic, NewPartitions { count, assignment })]);
-        all_or_error(py, wait(py, self.inner.create_partitions(&wanted, validate_only))?).map(|_| ())
+        let additions = BTreeMap::from([(topic, NewPartitions { count, assignment })]);
+        all_or_error(py, wait(py, self.inner.create_partitions(&additions, validate_only))?).map(|_| ())
     }
 
     fn delete_records<'py>(

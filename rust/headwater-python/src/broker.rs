@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -12,6 +11,7 @@ use headwater_client::Bootstrap;
 use headwater_env::LockError;
 use headwater_env::net::MemoryNetwork;
 use headwater_env::real::RealEnv;
+use headwater_env::sync::Mutex;
 use headwater_log::{Log, OpenDirError, StorageError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -125,7 +125,7 @@ pub(crate) fn start_brokers(
         let start = broker.start(env.clone());
         async {
             let handle = start.await?;
-            running.lock().unwrap_or_else(PoisonError::into_inner).push(handle.clone());
+            running.lock().push(handle.clone());
             Ok::<_, StartError>(handle)
         }
     });
@@ -134,7 +134,7 @@ pub(crate) fn start_brokers(
             Ok(prepared.into_iter().zip(handles).map(|(broker, handle)| broker.started(handle)).collect())
         }
         Err(error) => {
-            let running = running.into_inner().unwrap_or_else(PoisonError::into_inner);
+            let running = running.into_inner();
             let stopped = wait(py, try_join_all(running.into_iter().map(Handle::stop_real)));
             if let Err(error) = stopped {
                 tracing::warn!(%error, "could not stop broker cleanly");
@@ -185,7 +185,7 @@ impl Broker {
         let producers = open_producers::pending(py, Some(&handle.cluster_id().to_string()));
         let delivered = wait(py, open_producers::deliver(producers));
         let stopped = wait(py, handle.stop_real());
-        drop(self.temporary.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.temporary.lock().take());
         delivered.and(stopped)
     }
 
@@ -212,7 +212,7 @@ impl Broker {
     }
 
     fn __repr__(&self) -> String {
-        let is_running = self.handle.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let is_running = self.handle.lock().is_some();
         let state = match (&self.bootstrap_servers, is_running) {
             (_, false) => "stopped".to_owned(),
             (Some(address), true) => format!("serving at {address}"),
@@ -246,7 +246,7 @@ impl Broker {
 
     fn running(&self, py: Python<'_>) -> PyResult<Handle> {
         self.owner.check("Broker")?;
-        let handle = self.handle.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let handle = self.handle.lock().clone();
         let failure = handle.as_ref().and_then(Handle::failure);
         handle.filter(|_| failure.is_none()).ok_or_else(|| {
             let reason = failure.map(|failure| format!(" ({failure})")).unwrap_or_default();
@@ -256,7 +256,7 @@ impl Broker {
     }
 
     fn take(&self) -> Option<Handle> {
-        self.handle.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.handle.lock().take()
     }
 }
 

@@ -4,8 +4,8 @@
 //! of them the program has received. `headwater.kafka` iterates with `_read_ahead` and `_take_ahead`.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use headwater_arrow::ValueSchema;
@@ -13,6 +13,7 @@ use headwater_client::{
     ClientError, ConsumerConfig, DecodeStop, FetchedPartition, GroupMetadata, PollLimits, Polled, ReadAhead,
     Runtime,
 };
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_record::TopicPartition;
 use pyo3::exceptions::{PyBaseException, PyException};
 use pyo3::prelude::*;
@@ -427,7 +428,7 @@ impl Consumer {
         visit.call(&self.deserializers.key)?;
         visit.call(&self.deserializers.value)?;
         // A consumer whose lock is held is in use, so it is not garbage.
-        if let Ok(state) = self.state.try_lock() {
+        if let Some(state) = self.state.try_lock() {
             state.listener.traverse(&visit)?;
         }
         self.ahead.visit_deferred_error(|error| visit.call(error)).unwrap_or(Ok(()))
@@ -436,7 +437,7 @@ impl Consumer {
     /// Breaks a cycle through a method of this consumer, as in `on_assign=consumer.seek_to_beginning`.
     fn __clear__(&self) {
         // Dropped outside the lock, because that can run Python code.
-        let listener = self.state.try_lock().map(|mut state| std::mem::take(&mut state.listener)).ok();
+        let listener = self.state.try_lock().map(|mut state| std::mem::take(&mut state.listener));
         drop(listener);
     }
 
@@ -480,7 +481,7 @@ impl Consumer {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the value schema that an earlier poll inferred.

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
 use std::os::fd::{FromRawFd, OwnedFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink};
+use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink, ReportedRecord};
+use headwater_env::sync::{Mutex, MutexGuard};
 use pyo3::exceptions::{PyException, PyRuntimeError};
 use pyo3::prelude::*;
 use tokio::sync::{Notify, watch};
@@ -79,8 +80,8 @@ impl Running {
 }
 
 impl DeliverySink for Reports {
-    fn report(&self, report: BatchReport) {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).push_back(report);
+    fn on_delivery(&self, report: BatchReport) {
+        self.queue.lock().push_back(report);
         self.waiting.store(true, Ordering::Release);
         self.arrived.notify_waiters();
     }
@@ -109,7 +110,7 @@ impl Reports {
 
     /// Returns the number of records with pending callbacks.
     pub(crate) fn len(&self) -> usize {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).iter().map(BatchReport::len).sum()
+        self.queue.lock().iter().map(BatchReport::len).sum()
     }
 
     /// Waits until there is a report.
@@ -125,7 +126,7 @@ impl Reports {
     }
 
     fn next(&self) -> Option<BatchReport> {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         let report = queue.pop_front();
         if report.is_none() {
             self.waiting.store(false, Ordering::Release);
@@ -134,7 +135,7 @@ impl Reports {
     }
 
     fn exception(&self) -> MutexGuard<'_, Option<PyErr>> {
-        self.exception.lock().unwrap_or_else(PoisonError::into_inner)
+        self.exception.lock()
     }
 
     /// Calls `callback(error or None, RecordMetadata)` for every reported record, in order. Returns the first exception
@@ -203,7 +204,7 @@ impl Reports {
             error.write_unraisable(py, None);
         }
         while let Some(report) = self.next() {
-            report.records().for_each(|(token, ..)| Self::forget(py, token));
+            report.records().for_each(|record| Self::forget(py, record.token));
         }
     }
 }
@@ -218,7 +219,7 @@ fn keep_first(py: Python<'_>, first: &mut Option<PyErr>, error: PyErr) {
 fn run_report(py: Python<'_>, report: &BatchReport) -> PyResult<()> {
     let error = report.error().map(|error| error.clone().into_py_err(py).into_value(py));
     let mut first_error = None;
-    for (token, offset, timestamp) in report.records() {
+    for ReportedRecord { token, offset, timestamp } in report.records() {
         let callback = Reports::callback(py, token);
         let topic = report.topic().to_string();
         let metadata = RecordMetadata { topic, partition: report.partition(), offset, timestamp };
@@ -323,11 +324,11 @@ impl DeliveryNotifier {
         let task = async move {
             // Python reads the result itself after it is woken.
             let _ = handle.wait().await;
-            let mut completed = shared.completed.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut completed = shared.completed.lock();
             completed.push(number);
             if completed.len() == 1 {
                 // The list was empty, so no byte is pending and the write cannot block on a full socket.
-                let mut socket = shared.socket.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut socket = shared.socket.lock();
                 // Fails if the loop has closed its end; then no task is waiting.
                 let _ = socket.write_all(&[1]);
             }
@@ -338,6 +339,6 @@ impl DeliveryNotifier {
 
     /// Returns the numbers of the deliveries that completed since the last call.
     fn drain(&self) -> Vec<u64> {
-        std::mem::take(&mut *self.shared.completed.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.shared.completed.lock())
     }
 }

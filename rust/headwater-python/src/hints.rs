@@ -39,7 +39,7 @@ pub(crate) fn of_client(error: &ClientError) -> Option<&'static str> {
         }
         ClientError::PolledTooLate(_) => Some("poll more often, or raise max_poll_interval_ms"),
         ClientError::Closed => Some("create a new one"),
-        ClientError::Refused { code, .. } => of_code(*code),
+        ClientError::Rejected { code, .. } => of_code(*code),
         ClientError::TransactionFailed(cause) | ClientError::ProducerFailed(cause) => of_client(cause),
         _ => None,
     }

@@ -77,8 +77,8 @@ fn read(
             ClientError::CorruptBatch { topic: Arc::clone(&topic), partition, offset, reason }.into_py_err(py)
         })?;
         // A range of this many offsets contains at most this many records.
-        let wanted = i64::try_from(limit - records.len()).unwrap_or(i64::MAX);
-        let until = after.min(end).min(next.saturating_add(wanted));
+        let room = i64::try_from(limit - records.len()).unwrap_or(i64::MAX);
+        let until = after.min(end).min(next.saturating_add(room));
         let bytes = raw.bytes.slice(..whole);
         let fetched = FetchedPartition::from_batches(Arc::clone(&topic), partition, bytes, next, until);
         decode(py, &fetched, &name, &Deserializers::default(), None, &mut records)?;

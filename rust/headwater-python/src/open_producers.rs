@@ -1,11 +1,12 @@
 //! Delivers the records of producers that the program forgot to close: before a broker of this process stops, and
 //! before Python exits.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_client::Producer;
+use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
 
 use crate::runtime::OwnerProcess;
@@ -19,14 +20,14 @@ static OPEN: Mutex<Vec<(OwnerProcess, Weak<Producer>)>> = Mutex::new(Vec::new())
 
 /// Remembers a new producer until it is dropped.
 pub(crate) fn add(_: Python<'_>, producer: &Arc<Producer>) {
-    let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut open = OPEN.lock();
     open.retain(|(_, known)| known.strong_count() > 0);
     open.push((OwnerProcess::current(), Arc::downgrade(producer)));
 }
 
 /// Returns the producers with undelivered records, by default those of all clusters.
 pub(crate) fn pending(_: Python<'_>, cluster_id: Option<&str>) -> Vec<Arc<Producer>> {
-    let open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let open = OPEN.lock();
     let own = open.iter().filter(|(owner, _)| owner.is_current()).filter_map(|(_, known)| known.upgrade());
     let is_pending = |producer: &Arc<Producer>| {
         let metadata = producer.client().metadata();

@@ -4,10 +4,11 @@
 //! topic may be created.
 
 use std::ffi::CString;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use headwater_client::{ClientError, Consumer};
+use headwater_env::sync::Mutex;
 use pyo3::exceptions::{PyException, PyRuntimeWarning};
 use pyo3::prelude::*;
 
@@ -45,18 +46,18 @@ enum Reason {
 impl PollWarning {
     /// A poll starts waiting.
     pub(crate) fn begin(&self, now: Instant) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).since.get_or_insert(now);
+        self.state.lock().since.get_or_insert(now);
     }
 
     /// A poll returned records.
     pub(crate) fn end(&self) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).since = None;
+        self.state.lock().since = None;
     }
 
     /// A poll has returned no records: warns if there is a known reason, once per reason.
     pub(crate) fn warn(&self, py: Python<'_>, consumer: &Consumer, now: Instant) -> PyResult<()> {
         let reason = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             let Some(since) = state.since else { return Ok(()) };
             let Some(reason) = reason(consumer, now.saturating_duration_since(since)) else { return Ok(()) };
             if state.last.as_ref() == Some(&reason) {

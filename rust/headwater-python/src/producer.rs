@@ -3,12 +3,13 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ffi::CString;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use headwater_arrow::send::SendColumns;
 use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, Runtime, TopicHandle};
+use headwater_env::sync::Mutex;
 use headwater_record::RecordHeader;
 use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
@@ -310,7 +311,7 @@ impl Producer {
 
     fn topic(&self, name: &Bound<'_, PyString>) -> PyResult<TopicHandle> {
         let py = name.py();
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = self.topics.lock();
         if let Some((last, handle)) = &topics.last
             && last.as_ptr() == name.as_ptr()
         {

@@ -31,16 +31,16 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// `wanted` is the caller's argument: `None` or `True` for a bar in notebooks and terminals, `False` for none, or a
-    /// callable of (done, total).
-    pub(crate) fn new(py: Python<'_>, wanted: Option<&Bound<'_, PyAny>>, label: &str) -> PyResult<Self> {
-        let is_flag = |flag: bool| wanted.is_some_and(|wanted| wanted.is(PyBool::new(py, flag)));
+    /// `requested` is the caller's argument: `None` or `True` for a bar in notebooks and terminals, `False` for none, or
+    /// a callable of (done, total).
+    pub(crate) fn new(py: Python<'_>, requested: Option<&Bound<'_, PyAny>>, label: &str) -> PyResult<Self> {
+        let is_flag = |flag: bool| requested.is_some_and(|requested| requested.is(PyBool::new(py, flag)));
         let (mut callback, mut is_display, mut on_terminal) = (None, false, false);
-        match wanted {
+        match requested {
             Some(_) if is_flag(false) => {}
-            Some(wanted) if wanted.is_callable() => callback = Some(wanted.clone().unbind()),
-            Some(wanted) if !is_flag(true) => {
-                let kind = wanted.get_type().name()?;
+            Some(requested) if requested.is_callable() => callback = Some(requested.clone().unbind()),
+            Some(requested) if !is_flag(true) => {
+                let kind = requested.get_type().name()?;
                 let expected = "progress expects True, False or a callable of (done, total)";
                 return Err(misuse(py, &format!("{expected}, got {kind}")));
             }
@@ -106,8 +106,8 @@ impl Progress {
 }
 
 /// Creates a bar on stderr, hidden if stderr is not a terminal.
-fn bar(wanted: bool, label: &str) -> ProgressBar {
-    let target = if wanted { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
+fn bar(is_shown: bool, label: &str) -> ProgressBar {
+    let target = if is_shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let style = ProgressStyle::with_template("{prefix} {wide_bar} {human_pos}/{human_len} {per_sec} {eta}");
     ProgressBar::with_draw_target(Some(0), target)
         .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))

@@ -3,6 +3,7 @@
 //! Bytes objects are created when an attribute is read. Each batch is copied out of the fetch response (or
 //! decompressed), so a record that is kept holds one batch in memory, not the whole response.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,8 +16,15 @@ use pyo3::types::{PyBytes, PyList, PyString};
 use crate::display;
 use crate::errors::IntoPyErr;
 
-/// The position of a null field.
-const NULL: (u32, u32) = (u32::MAX, 0);
+/// The bytes of a field in its batch.
+#[derive(Clone, Copy)]
+struct Span {
+    start: u32,
+    length: u32,
+}
+
+/// The span of a null field.
+const NULL: Span = Span { start: u32::MAX, length: 0 };
 
 /// One consumed record.
 #[pyclass(frozen, module = "headwater")]
@@ -43,13 +51,13 @@ struct Batch {
 
 /// A position in the batch, or the result of a deserializer.
 enum Field {
-    Raw(u32, u32),
+    Raw(Span),
     Deserialized(Py<PyAny>),
 }
 
 struct Header {
-    name: (u32, u32),
-    value: (u32, u32),
+    name: Span,
+    value: Span,
 }
 
 impl Batch {
@@ -74,19 +82,23 @@ impl Batch {
         }
     }
 
-    fn bytes<'py>(&self, py: Python<'py>, (start, length): (u32, u32)) -> Option<Bound<'py, PyBytes>> {
-        self.slice((start, length)).map(|bytes| PyBytes::new(py, bytes))
+    fn bytes<'py>(&self, py: Python<'py>, span: Span) -> Option<Bound<'py, PyBytes>> {
+        self.slice(span).map(|bytes| PyBytes::new(py, bytes))
     }
 
-    fn slice(&self, (start, length): (u32, u32)) -> Option<&[u8]> {
-        if start == NULL.0 { None } else { self.data.get(start as usize..start as usize + length as usize) }
+    fn slice(&self, Span { start, length }: Span) -> Option<&[u8]> {
+        if start == NULL.start {
+            None
+        } else {
+            self.data.get(start as usize..start as usize + length as usize)
+        }
     }
 }
 
 impl Field {
     fn get<'py>(&self, py: Python<'py>, batch: &Batch) -> Option<Bound<'py, PyAny>> {
         match self {
-            Self::Raw(start, length) => batch.bytes(py, (*start, *length)).map(Bound::into_any),
+            Self::Raw(span) => batch.bytes(py, *span).map(Bound::into_any),
             Self::Deserialized(object) => Some(object.bind(py).clone()),
         }
     }
@@ -192,11 +204,11 @@ fn field(
     py: Python<'_>,
     deserializer: Option<&Py<PyAny>>,
     batch: &Batch,
-    span: (u32, u32),
+    span: Span,
     part_and_offset: (&str, i64),
 ) -> PyResult<Field> {
     let Some((deserializer, bytes)) = deserializer.and_then(|one| Some((one, batch.bytes(py, span)?))) else {
-        return Ok(Field::Raw(span.0, span.1));
+        return Ok(Field::Raw(span));
     };
     let object = deserializer.call1(py, (bytes,));
     object.map(Field::Deserialized).map_err(|error| add_note(py, error, batch, part_and_offset))
@@ -251,12 +263,12 @@ pub(crate) fn decode(
 fn converted(record: &Py<Record>, convert: &Bound<'_, PyAny>) -> PyResult<Py<Record>> {
     let value = Field::Deserialized(convert.call1((record,))?.unbind());
     let Record { batch, offset, timestamp, .. } = record.get();
-    let (batch, key) = (Arc::clone(batch), Field::Raw(NULL.0, NULL.1));
+    let (batch, key) = (Arc::clone(batch), Field::Raw(NULL));
     Py::new(convert.py(), Record { batch, offset: *offset, timestamp: *timestamp, key, value, headers: None })
 }
 
-/// Memory address and length of a field.
-type Address = Option<(usize, usize)>;
+/// The memory addresses of a field; `None` if it is null.
+type Address = Option<Range<usize>>;
 
 /// A record without borrowed data, so that the cursor can be used again.
 struct RecordLayout {
@@ -269,7 +281,9 @@ struct RecordLayout {
 
 impl RecordLayout {
     fn new(record: RecordView<'_>) -> Self {
-        let address = |part: Option<&[u8]>| part.map(|part| (part.as_ptr() as usize, part.len()));
+        let address = |part: Option<&[u8]>| {
+            part.map(|part| part.as_ptr() as usize..part.as_ptr() as usize + part.len())
+        };
         Self {
             offset: record.offset,
             timestamp: record.timestamp,
@@ -291,7 +305,9 @@ impl RecordLayout {
         block: usize,
         deserializers: &Deserializers,
     ) -> PyResult<Record> {
-        let span = |at: Address| at.map_or(NULL, |(start, length)| ((start - block) as u32, length as u32));
+        let span = |at: Address| {
+            at.map_or(NULL, |at| Span { start: (at.start - block) as u32, length: at.len() as u32 })
+        };
         let header = |(name, value): (Address, Address)| Header { name: span(name), value: span(value) };
         Ok(Record {
             offset: self.offset,

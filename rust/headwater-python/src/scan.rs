@@ -1,6 +1,6 @@
 //! `scan`: reads a topic as a lazy Arrow stream. Also implements `Consumer.poll_arrow`.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use arrow_array::{RecordBatch, RecordBatchIterator, RecordBatchReader};
 use arrow_schema::{ArrowError, Schema, SchemaRef};
@@ -10,6 +10,7 @@ use headwater_arrow::{
     ValueSchema, as_requested, cast_batch, decode_fetched, infer_fetched,
 };
 use headwater_client::{FetchedPartition, FirstOffsets, PollLimits};
+use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple};
 
@@ -185,7 +186,7 @@ impl Scan {
 
     /// Returns the exception for the last failure of a stream. Libraries that read the stream only get its message.
     fn _failure<'py>(&self, py: Python<'py>) -> Option<Bound<'py, PyAny>> {
-        let failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let failure = self.failure.lock().take();
         failure.map(|error| error.into_py_err(py).into_value(py).into_bound(py).into_any())
     }
 
@@ -233,7 +234,7 @@ impl Iterator for Stream {
             return Some(Err(error.into()));
         }
         let message = message(&error);
-        *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        *self.failure.lock() = Some(error);
         Some(Err(ArrowError::ExternalError(message.into())))
     }
 }

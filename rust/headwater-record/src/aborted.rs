@@ -38,7 +38,7 @@ impl AbortedFilter {
     }
 
     /// Returns whether no aborted transaction is open or follows.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.ahead.is_empty() && self.open.is_empty()
     }
 

@@ -60,7 +60,7 @@ pub enum BuildError {
 #[derive(Debug)]
 pub struct BatchBuilder {
     // Space for the header, followed by uncompressed records. The length is larger than `used`: all bytes are already
-    // initialised, so that appending needs only one bounds check per field.
+    // initialized, so that appending needs only one bounds check per field.
     buffer: Vec<u8>,
     used: usize,
     capacity: usize,

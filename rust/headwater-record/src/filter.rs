@@ -1,7 +1,7 @@
 //! Removes records from a batch, for compaction.
 //!
 //! The batch keeps its offset range, sequence numbers and producer, so readers continue at the right offset and
-//! repeated batches are still recognised. If the batch has tombstones or markers, its base timestamp is replaced by
+//! repeated batches are still recognized. If the batch has tombstones or markers, its base timestamp is replaced by
 //! the delete horizon: the time from which compaction may remove them (KIP-534).
 
 use crate::attributes::DELETE_HORIZON_BIT;

@@ -3,6 +3,8 @@
 //! New memory from the system costs a page fault per 4 KiB and is not in the processor's caches. A stream of buffers of
 //! similar size is faster if they are reused.
 
+#![expect(clippy::disallowed_types, reason = "this crate cannot import the locks of headwater-env")]
+
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -45,14 +47,14 @@ impl Recycler {
         if capacity < GRAIN_BYTES {
             return Vec::with_capacity(capacity);
         }
-        let wanted = capacity.next_multiple_of(GRAIN_BYTES);
+        let rounded = capacity.next_multiple_of(GRAIN_BYTES);
         let fits = |buffer: &Vec<u8>| {
-            (capacity..=wanted.saturating_mul(CAPACITY_FACTOR_MAX)).contains(&buffer.capacity())
+            (capacity..=rounded.saturating_mul(CAPACITY_FACTOR_MAX)).contains(&buffer.capacity())
         };
         let mut free = self.pool.free();
         let used = free.iter().rposition(fits).and_then(|index| free.remove(index));
         drop(free);
-        used.unwrap_or_else(|| Vec::with_capacity(wanted))
+        used.unwrap_or_else(|| Vec::with_capacity(rounded))
     }
 
     /// Converts a buffer into shared bytes. The buffer returns to the pool when the last clone or slice is dropped.

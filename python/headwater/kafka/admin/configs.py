@@ -70,12 +70,12 @@ def describe_configs(
     Each has `value`, `config_source`, `read_only`, `is_sensitive`, `config_type`, `synonyms` (with `include_synonyms`)
     and `documentation`, which is None. Raises an error where kafka-python returns no settings.
     """
-    wanted = parse_enum(ConfigFilterType, config_filter)
+    selection = parse_enum(ConfigFilterType, config_filter)
 
     def describe(resource: ConfigResource) -> dict[str, dict[str, Any]]:
         return {
             name: as_dict(value._replace(documentation=None, synonyms=value.synonyms if include_synonyms else []))
-            for name, value in _settings(self._admin, resource, wanted).items()
+            for name, value in _settings(self._admin, resource, selection).items()
             if resource.configs is None or name in resource.configs
         }
 
@@ -131,14 +131,14 @@ def _by_resource(results: Iterable[tuple[ConfigResource, Any]]) -> Results:
     return found
 
 
-def _settings(admin: Admin, resource: ConfigResource, wanted: ConfigFilterType) -> dict[str, ConfigValue]:
+def _settings(admin: Admin, resource: ConfigResource, selection: ConfigFilterType) -> dict[str, ConfigValue]:
     matches: Callable[[ConfigValue], bool] = {
         ConfigFilterType.ALL: lambda value: True,
         ConfigFilterType.DYNAMIC: lambda value: not value.read_only,
         ConfigFilterType.MODIFIED: lambda value: ConfigSourceType[value.source].is_modified(),
         ConfigFilterType.DEFAULT: lambda value: not ConfigSourceType[value.source].is_modified(),
         ConfigFilterType.STATIC: lambda value: value.source == "STATIC_BROKER_CONFIG",
-    }[wanted]
+    }[selection]
     return {name: value for name, value in _calls(admin, resource)[0]().items() if matches(value)}
 
 

@@ -131,11 +131,11 @@ def reset_group_offsets(
     first, last = self._admin.list_offsets(offset_specs, at="earliest"), self._admin.list_offsets(offset_specs)
     for partition, spec in offset_specs.items():
         structs.expect_type(int, f"an OffsetSpec, an OffsetTimestamp or an offset for {partition}", spec)
-        wanted: int | None = spec
+        target: int | None = spec
         if isinstance(spec, structs.OffsetSpec | structs.OffsetTimestamp):
-            wanted = self._admin.list_offsets([partition], at=structs.to_lookup(partition, spec))[partition]
+            target = self._admin.list_offsets([partition], at=structs.to_lookup(partition, spec))[partition]
         low, high = first[partition] or 0, last[partition] or 0
-        targets[partition] = OffsetAndMetadata(high if wanted is None or wanted < 0 else min(max(wanted, low), high))
+        targets[partition] = OffsetAndMetadata(high if target is None or target < 0 else min(max(target, low), high))
     outcomes = alter_group_offsets(self, group_id, targets)
     return {at: {"error": error, "offset": targets[at].offset} for at, error in outcomes.items()}
 

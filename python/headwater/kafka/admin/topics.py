@@ -167,12 +167,12 @@ def create_partitions(
     """
 
     def create(topic: str) -> None:
-        wanted = topic_partitions[topic]
-        if isinstance(wanted, int):
-            wanted = NewPartitions(wanted)
-        elif isinstance(wanted, Mapping):
-            wanted = NewPartitions(wanted["count"], wanted.get("assignments"))
-        count, assignment = int(wanted.total_count), wanted.new_assignments
+        increase = topic_partitions[topic]
+        if isinstance(increase, int):
+            increase = NewPartitions(increase)
+        elif isinstance(increase, Mapping):
+            increase = NewPartitions(increase["count"], increase.get("assignments"))
+        count, assignment = int(increase.total_count), increase.new_assignments
         self._admin.create_partitions(str(topic), count, assignment=assignment, validate_only=validate_only)
 
     created = call_each(create, topic_partitions, raise_errors)
@@ -233,7 +233,7 @@ def _has_leaders(topic: dict[str, Any]) -> bool:
 def _parse_topics(given: Any) -> list[NewTopic]:
     if isinstance(given, Mapping):
         options = {"num_partitions": -1, "replication_factor": -1, "assignments": None, "configs": None}
-        topics = [NewTopic(name, *map(wanted.get, options, options.values())) for name, wanted in given.items()]
+        topics = [NewTopic(name, *map(increase.get, options, options.values())) for name, increase in given.items()]
     else:
         topics = [NewTopic(topic) if isinstance(topic, str) else topic for topic in given]
     if not topics or not all(isinstance(topic, NewTopic) for topic in topics):

@@ -181,8 +181,8 @@ class KafkaProducer(RecordClient):
         if generation > 0 and not member:
             raise ValueError(f"group_metadata of generation {generation} needs a member_id")
         membership = GroupMetadata(as_text(group) or "", generation, as_text(member) or "", as_text(instance))
-        wanted = {partition: to_committed(at) for partition, at in offsets.items()}
-        self._transact(self._producer.send_offsets_to_transaction, wanted, membership, _NO_LIMIT)
+        committed = {partition: to_committed(at) for partition, at in offsets.items()}
+        self._transact(self._producer.send_offsets_to_transaction, committed, membership, _NO_LIMIT)
 
     def commit_transaction(self) -> None:
         """Sends the remaining records and commits the transaction."""

@@ -9,12 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Range;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_client::{
     AutoOffsetReset, Bootstrap, ClientError, Consumer, ConsumerConfig, FetchedPartition, PollLimits, Runtime,
 };
+use headwater_env::sync::MutexGuard;
 use headwater_record::TopicPartition;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
@@ -52,9 +53,9 @@ struct Shared {
     consumer: Consumer,
     runtime: Handle,
     reading: Mutex<Option<Reading>>,
-    bounds: std::sync::Mutex<BoundsLookup>,
+    bounds: headwater_env::sync::Mutex<BoundsLookup>,
     // The ranges to read, in order, including those already read.
-    announced: std::sync::Mutex<Vec<(TopicPartition, Range<i64>)>>,
+    announced: headwater_env::sync::Mutex<Vec<(TopicPartition, Range<i64>)>>,
 }
 
 /// Partitions whose bounds will be requested, and bounds that were looked up together with another partition's.
@@ -157,7 +158,7 @@ impl Shared {
     }
 
     fn bounds(&self) -> MutexGuard<'_, BoundsLookup> {
-        self.bounds.lock().unwrap_or_else(PoisonError::into_inner)
+        self.bounds.lock()
     }
 
     /// Makes the consumer read `partition` from `offset` and prefetch the partitions after it.
@@ -189,7 +190,7 @@ impl Shared {
 
     /// Returns the partition, starting at `offset`, and those announced after it.
     fn from(&self, partition: &TopicPartition, offset: i64) -> Vec<(TopicPartition, Range<i64>)> {
-        let announced = self.announced.lock().unwrap_or_else(PoisonError::into_inner);
+        let announced = self.announced.lock();
         let index = announced.iter().position(|(name, range)| name == partition && range.contains(&offset));
         let Some(index) = index else { return vec![(partition.clone(), offset..i64::MAX)] };
         let mut wanted: Vec<_> = announced[index..].iter().take(FETCHED_AT_ONCE).cloned().collect();
@@ -351,7 +352,7 @@ impl PartitionSource for ClusterSource {
     }
 
     fn announce(&mut self, range: Range<i64>) {
-        let mut announced = self.shared.announced.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut announced = self.shared.announced.lock();
         announced.push((self.partition.clone(), range));
     }
 

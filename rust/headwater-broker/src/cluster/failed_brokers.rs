@@ -101,7 +101,7 @@ impl<E: Env> FailedBrokers<E> {
         let outcome = match probed {
             // The connection was closed for another reason.
             Ok(()) => None,
-            Err(TransportError::Refused { .. }) => Some(NEW_LEADERS_TIMEOUT),
+            Err(TransportError::ConnectionRefused { .. }) => Some(NEW_LEADERS_TIMEOUT),
             // The machine may be down or cut off. The controller waits until the session expires, which is too long
             // here.
             Err(TransportError::Unreachable { .. }) => Some(Duration::ZERO),
@@ -110,7 +110,7 @@ impl<E: Env> FailedBrokers<E> {
             set_until(self.env.now() + wait);
             let mut images = self.cluster.controller.watch();
             let reflected = images.wait_for(|image| !failed.is_pending(node_id, image));
-            // Both outcomes mean that there is nothing left to wait for.
+            // Forget the failure once the metadata reflects it, or after the timeout.
             let _ = tokio::time::timeout(FORGET_AFTER, reflected).await;
         }
         self.by_node_id.send_modify(|all| {

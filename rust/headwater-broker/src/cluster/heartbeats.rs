@@ -12,10 +12,10 @@ use headwater_controller::{BrokerError, BrokerState};
 use headwater_env::Env;
 use headwater_log::LogDir;
 
-use crate::cluster::clock_check::ClockCheck;
 use crate::cluster::Cluster;
-use crate::config::BrokerConfig;
+use crate::cluster::clock_check::ClockCheck;
 use crate::cluster::isolation::SessionExpiry;
+use crate::config::BrokerConfig;
 use crate::tasks::{BrokerFailure, Tasks};
 
 /// The task that sends heartbeats.

@@ -54,10 +54,22 @@ pub enum Valid {
     Any,
     /// Integers greater than or equal to this one.
     AtLeast(i64),
-    /// Integers from the first to the second, both included.
-    Between(i64, i64),
-    /// Integers in the range, or the third number.
-    BetweenOr(i64, i64, i64),
+    /// Integers in a range.
+    Between {
+        /// The smallest valid value.
+        least: i64,
+        /// The largest valid value.
+        most: i64,
+    },
+    /// Integers in a range, or one other value.
+    BetweenOr {
+        /// The smallest value of the range.
+        least: i64,
+        /// The largest value of the range.
+        most: i64,
+        /// The valid value outside the range.
+        other: i64,
+    },
     /// Floating-point numbers from 0 to 1.
     Fraction,
     /// One of these strings.
@@ -258,8 +270,8 @@ impl Key {
         match self.valid {
             Valid::Any => true,
             Valid::AtLeast(least) => number().is_some_and(|n| n >= least),
-            Valid::Between(least, most) => number().is_some_and(|n| (least..=most).contains(&n)),
-            Valid::BetweenOr(least, most, other) => {
+            Valid::Between { least, most } => number().is_some_and(|n| (least..=most).contains(&n)),
+            Valid::BetweenOr { least, most, other } => {
                 number().is_some_and(|n| n == other || (least..=most).contains(&n))
             }
             Valid::Fraction => canonical.parse::<f64>().is_ok_and(|n| (0.0..=1.0).contains(&n)),
@@ -289,8 +301,8 @@ impl Key {
         let _ = match self.valid {
             Valid::Any => Ok(()),
             Valid::AtLeast(least) => write!(text, " of at least {least}"),
-            Valid::Between(least, most) => write!(text, " from {least} to {most}"),
-            Valid::BetweenOr(least, most, other) => write!(text, " from {least} to {most}, or {other}"),
+            Valid::Between { least, most } => write!(text, " from {least} to {most}"),
+            Valid::BetweenOr { least, most, other } => write!(text, " from {least} to {most}, or {other}"),
             Valid::Fraction => write!(text, " from 0 to 1"),
             Valid::OneOf(words) => write!(text, ", one of {}", words.join(", ")),
             Valid::ListOf(words) => write!(text, " of {}", words.join(", ")),

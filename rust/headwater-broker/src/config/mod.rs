@@ -97,7 +97,7 @@ mod tests {
             ("retention_ms", Some("retention.ms")),
             ("retention", Some("retention.ms")),
             ("cleanup.polcy", Some("cleanup.policy")),
-            ("colour", None),
+            ("color", None),
         ] {
             assert_eq!(nearest_key(topic_keys(), written), suggestion, "{written}");
         }

@@ -48,8 +48,8 @@ fn limits(valid: Valid) -> Option<String> {
     Some(match valid {
         Valid::Any => return None,
         Valid::AtLeast(least) => format!("Minimum: {least}"),
-        Valid::Between(least, most) => format!("Range: {least} to {most}"),
-        Valid::BetweenOr(least, most, other) => format!("Range: {least} to {most}, or {other}"),
+        Valid::Between { least, most } => format!("Range: {least} to {most}"),
+        Valid::BetweenOr { least, most, other } => format!("Range: {least} to {most}, or {other}"),
         Valid::Fraction => "Range: 0 to 1".to_owned(),
         Valid::OneOf(words) => format!("One of {}", code(words)),
         Valid::ListOf(words) => format!("Elements: {}", code(words)),

@@ -10,17 +10,17 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
         .valid(Valid::ListOf(&["compact", "delete"]))
         .synonyms(&[("log.cleanup.policy", Unit::Same)]),
     Key::int("compression.gzip.level", "-1", "The gzip level for batches that the broker compresses itself.")
-        .valid(Valid::BetweenOr(1, 9, -1))
+        .valid(Valid::BetweenOr { least: 1, most: 9, other: -1 })
         .synonyms(&[("compression.gzip.level", Unit::Same)]),
     Key::int("compression.lz4.level", "9", "The lz4 level for batches that the broker compresses itself. Headwater always uses the fastest level.")
-        .valid(Valid::Between(1, 17))
+        .valid(Valid::Between { least: 1, most: 17 })
         .synonyms(&[("compression.lz4.level", Unit::Same)])
         .ignored(),
     Key::string("compression.type", "producer", "The codec of stored batches. `producer` keeps the codec of the producer; with any other value the broker recompresses batches that use another codec.")
         .valid(Valid::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]))
         .synonyms(&[("compression.type", Unit::Same)]),
     Key::int("compression.zstd.level", "3", "The zstd level for batches that the broker compresses itself.")
-        .valid(Valid::Between(-131_072, 22))
+        .valid(Valid::Between { least: -131_072, most: 22 })
         .synonyms(&[("compression.zstd.level", Unit::Same)]),
     Key::long("delete.retention.ms", "86400000", "How long tombstones of a compacted topic are kept, in milliseconds.")
         .at_least(0)

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   handlers ──▶ queue ──▶ handle ──▶ replay ──▶ open batch ──▶ append ──▶ in flight ──(HW)──▶ replies leave,
-//!                             ▲                                                                shard settles
+//!                             ▲                                                                shard resumes
 //!                  timers ────┘
 //! ```
 //!
@@ -13,8 +13,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use headwater_coordinator::{Decision, OpenTransaction, Record, RecordPosition, Refusal, ReplyToken, Shard};
+use headwater_coordinator::{
+    Decision, OpenTransaction, Record, RecordPosition, Rejection, ReplyToken, Shard,
+};
 use headwater_env::Env;
+use headwater_env::time::sleep_until_some;
 use headwater_log::{Confirmation, Origin};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -35,14 +38,14 @@ const WRITES_IN_FLIGHT_MAX: usize = 4_096;
 const REQUESTS_WAITING_MAX: usize = 65_536;
 
 /// The channel for the reply to a request.
-pub(super) type ReplyTo<S> = oneshot::Sender<Result<<S as Shard>::Reply, Refusal>>;
+pub(super) type ReplyTo<S> = oneshot::Sender<Result<<S as Shard>::Reply, Rejection>>;
 
 /// A message to the task.
 pub(super) enum Message<S: Shard> {
     /// A request for the shard.
     Request(S::Request, ReplyTo<S>),
     /// A marker that ends a transaction in this log.
-    Marker(Marker, oneshot::Sender<Result<(), Refusal>>),
+    Marker(Marker, oneshot::Sender<Result<(), Rejection>>),
 }
 
 /// The task's connections to the rest of the broker.
@@ -125,7 +128,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
     }
 
     /// Runs until leadership is lost or the broker stops. Pending requests then fail with
-    /// [`Refusal::NotCoordinator`].
+    /// [`Rejection::NotCoordinator`].
     pub(super) async fn run(mut self) {
         let first = self.shard.loaded(self.now_ms);
         self.follow_up.push_back(first);
@@ -143,7 +146,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             }
             match self.next_event().await {
                 Event::Stop | Event::LogGone => break,
-                Event::Committed => self.settle_committed().await,
+                Event::Committed => self.complete_writes().await,
                 Event::Time => self.time_out_late_writes(),
                 Event::Message(first) => self.take_messages(first),
             }
@@ -164,12 +167,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
                 None => std::future::pending().await,
             }
         };
-        let time = async {
-            match wake_at {
-                Some(at) => tokio::time::sleep_until(at).await,
-                None => std::future::pending().await,
-            }
-        };
+        let time = sleep_until_some(wake_at);
         tokio::select! { biased;
             () = self.links.stop.cancelled() => Event::Stop,
             outcome = committed => match outcome {
@@ -224,7 +222,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
     fn handle(&mut self, request: S::Request, reply: ReplyTo<S>) {
         if self.waiting.len() >= REQUESTS_WAITING_MAX {
             // The client may have disconnected.
-            let _ = reply.send(Err(Refusal::NotAvailable));
+            let _ = reply.send(Err(Rejection::NotAvailable));
             return;
         }
         let token = ReplyToken(self.next_token);
@@ -235,7 +233,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
     }
 
     /// Writes a transaction marker to this log.
-    fn append_marker(&mut self, marker: Marker, reply: oneshot::Sender<Result<(), Refusal>>) {
+    fn append_marker(&mut self, marker: Marker, reply: oneshot::Sender<Result<(), Rejection>>) {
         // Earlier decisions come first in the log. If the append fails, their requests have already been answered.
         let _ = self.append_batch();
         let appended = marker.to_batch(self.now_ms).map_err(|error| self.broken(&error));
@@ -246,11 +244,11 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
                 self.in_flight.push_back(Write { on_commit, ..Write::up_to(offset + 1) });
             }
             // The receiver is gone if the broker is stopping.
-            Err(refusal) => drop(reply.send(Err(refusal))),
+            Err(rejection) => drop(reply.send(Err(rejection))),
         }
     }
 
-    fn answer(&mut self, token: ReplyToken, outcome: Result<S::Reply, Refusal>) {
+    fn answer(&mut self, token: ReplyToken, outcome: Result<S::Reply, Rejection>) {
         if let Some(reply) = self.waiting.remove(&token) {
             // The client may have disconnected.
             let _ = reply.send(outcome);
@@ -271,12 +269,12 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             deadline: Some(self.env.now() + self.commit_timeout),
             parked: decision.parked,
             effects: decision.effects,
-            on_commit: decision.then.map_or(OnCommit::Nothing, OnCommit::Settle),
+            on_commit: decision.then.map_or(OnCommit::Nothing, OnCommit::Resume),
             ..Write::up_to(self.batch.next_offset(self.log.end()))
         };
         match staged {
             Ok(()) => self.batch.writes.push_back(write),
-            Err(refusal) => self.fail_write(write, refusal),
+            Err(rejection) => self.fail_write(write, rejection),
         }
         if decision.transaction.is_some() {
             // Append at once: the log may reject a fenced producer, and later decisions must not build on its
@@ -287,11 +285,11 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
 
     /// Assigns offsets to the records, replays them into the shard and adds them to the open batch. When a batch is
     /// full, it is appended and a new one started.
-    fn stage(&mut self, records: &[Record], transaction: Option<OpenTransaction>) -> Result<(), Refusal> {
+    fn stage(&mut self, records: &[Record], transaction: Option<OpenTransaction>) -> Result<(), Rejection> {
         let bytes_max = self.log.batch_bytes_max();
         let alone_max = bytes_max.saturating_sub(headwater_record::BATCH_OVERHEAD);
         if records.iter().any(|record| record_bytes(record) > alone_max) {
-            return Err(Refusal::TooLarge);
+            return Err(Rejection::TooLarge);
         }
         for record in records {
             if !self.batch.accepts(record, transaction, bytes_max) {
@@ -312,15 +310,15 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         Ok(())
     }
 
-    fn broken(&mut self, error: &dyn std::error::Error) -> Refusal {
+    fn broken(&mut self, error: &dyn std::error::Error) -> Rejection {
         tracing::error!(%error, "stopping coordinator: cannot write or replay its own record");
         self.is_broken = true;
-        Refusal::NotCoordinator
+        Rejection::NotCoordinator
     }
 
     /// Appends the open batch. If the log rejects it, its records are reverted in the shard and all writes that
     /// depend on them fail.
-    fn append_batch(&mut self) -> Result<(), Refusal> {
+    fn append_batch(&mut self) -> Result<(), Rejection> {
         let base = self.batch.base();
         let outcome = if self.batch.has_records() { self.append(base) } else { Ok(()) };
         if outcome.is_err() {
@@ -328,14 +326,14 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         }
         for write in std::mem::take(&mut self.batch.writes) {
             match outcome {
-                Err(refusal) if write.end > base => self.fail_write(write, refusal),
+                Err(rejection) if write.end > base => self.fail_write(write, rejection),
                 _ => self.in_flight.push_back(write),
             }
         }
         outcome
     }
 
-    fn append(&mut self, base: i64) -> Result<(), Refusal> {
+    fn append(&mut self, base: i64) -> Result<(), Rejection> {
         let (batch, transaction) = self.batch.finish().map_err(|error| self.broken(&error))?;
         let origin = transaction.map_or(Origin::Coordinator, |transaction| {
             Origin::CoordinatorInTransaction(Confirmation(transaction.confirmation))
@@ -345,24 +343,24 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             // Something else wrote to this log, so the offsets assumed by the shard are wrong from here on.
             tracing::error!(first, base, "stopping coordinator: something else wrote to its log");
             self.is_broken = true;
-            return Err(Refusal::NotCoordinator);
+            return Err(Rejection::NotCoordinator);
         }
         Ok(())
     }
 
     /// Fails a write: answers its pending requests and notifies the shard.
-    fn fail_write(&mut self, write: Write<S>, refusal: Refusal) {
+    fn fail_write(&mut self, write: Write<S>, rejection: Rejection) {
         for (token, _) in write.parked {
-            self.answer(token, Err(refusal));
+            self.answer(token, Err(rejection));
         }
         match write.on_commit {
-            OnCommit::Settle(then) => {
-                let decision = self.shard.settle(self.now_ms, then, Err(refusal));
+            OnCommit::Resume(then) => {
+                let decision = self.shard.resume(self.now_ms, then, Err(rejection));
                 self.follow_up.push_back(decision);
             }
-            OnCommit::ConfirmMarker(reply) => drop(reply.send(Err(refusal))),
+            OnCommit::ConfirmMarker(reply) => drop(reply.send(Err(rejection))),
             OnCommit::ContinueRewrite(_) | OnCommit::Trim(_) => {
-                tracing::warn!(%refusal, "cannot rewrite coordinator log, retrying later");
+                tracing::warn!(%rejection, "cannot rewrite coordinator log, retrying later");
                 self.rewrite = Rewrite::idle_after(self.log.end());
             }
             OnCommit::Nothing => {}
@@ -383,7 +381,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         }
     }
 
-    async fn settle_committed(&mut self) {
+    async fn complete_writes(&mut self) {
         self.read_clock();
         let high_watermark = self.log.high_watermark();
         self.shard.committed(high_watermark);
@@ -396,8 +394,8 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             match write.on_commit {
                 OnCommit::Nothing => {}
                 OnCommit::ConfirmMarker(reply) => drop(reply.send(Ok(()))),
-                OnCommit::Settle(then) => {
-                    let decision = self.shard.settle(self.now_ms, then, Ok(()));
+                OnCommit::Resume(then) => {
+                    let decision = self.shard.resume(self.now_ms, then, Ok(()));
                     self.follow_up.push_back(decision);
                 }
                 OnCommit::ContinueRewrite(Some(cursor)) => self.rewrite_piece(Some(cursor)),
@@ -416,7 +414,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             if write.deadline.is_some_and(|deadline| deadline <= now) {
                 write.deadline = None;
                 let on_commit = match &write.on_commit {
-                    OnCommit::Settle(_) => std::mem::replace(&mut write.on_commit, OnCommit::Nothing),
+                    OnCommit::Resume(_) => std::mem::replace(&mut write.on_commit, OnCommit::Nothing),
                     _ => OnCommit::Nothing,
                 };
                 let parked = std::mem::take(&mut write.parked);
@@ -424,7 +422,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             }
         }
         for write in late {
-            self.fail_write(write, Refusal::TimedOut);
+            self.fail_write(write, Rejection::TimedOut);
         }
     }
 
@@ -446,7 +444,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         let write = Write { on_commit: OnCommit::ContinueRewrite(piece.next), ..Write::up_to(end) };
         match staged {
             Ok(()) => self.batch.writes.push_back(write),
-            Err(refusal) => self.fail_write(write, refusal),
+            Err(rejection) => self.fail_write(write, rejection),
         }
     }
 

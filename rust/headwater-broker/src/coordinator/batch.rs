@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use headwater_coordinator::{OpenTransaction, Record, Refusal, ReplyToken, Shard};
+use headwater_coordinator::{OpenTransaction, Record, Rejection, ReplyToken, Shard};
 use headwater_record::{
     BatchBuilder, BuildError, Compression, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE,
 };
@@ -36,9 +36,9 @@ pub(super) enum OnCommit<S: Shard> {
     /// Nothing.
     Nothing,
     /// Continue the shard's operation.
-    Settle(S::Then),
+    Resume(S::Then),
     /// Confirm a transaction marker to its sender.
-    ConfirmMarker(oneshot::Sender<Result<(), Refusal>>),
+    ConfirmMarker(oneshot::Sender<Result<(), Rejection>>),
     /// Write the next part of a rewrite, starting after the cursor; `None` after the last part.
     ContinueRewrite(Option<S::Cursor>),
     /// Finish a rewrite by trimming the log up to this offset.

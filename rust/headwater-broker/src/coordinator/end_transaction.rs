@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use headwater_controller::MetadataImage;
 use headwater_coordinator::transactions::{EndingTransaction, TransactionRequest};
-use headwater_coordinator::{EndTransaction, Refusal};
+use headwater_coordinator::{EndTransaction, Rejection};
 use headwater_env::Env;
+use headwater_env::time::Backoff;
 use headwater_log::AppendError;
 use headwater_protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
@@ -17,19 +18,17 @@ use headwater_record::TopicPartition;
 use tokio_util::sync::CancellationToken;
 
 use super::{GroupCoordinator, Marker, OFFSETS, TRANSACTIONS, Term, TransactionCoordinator};
-use crate::request::context::Order;
 use crate::partition::{Acks, Unavailable, WriteError};
 use crate::peers::Purpose;
+use crate::request::context::Order;
 
 /// The version of WriteTxnMarkers used between brokers.
 const MARKERS_VERSION: i16 = 2;
 /// How long a leader on another node may take to commit a marker.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause after the first failed attempt to write a marker; it doubles with each attempt.
-const PAUSE_FIRST: Duration = Duration::from_millis(20);
-/// The longest pause.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The pauses between attempts to write a marker.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(10));
 
 /// The pause before reporting the end of a transaction to its coordinator is retried.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
@@ -45,7 +44,7 @@ pub(crate) enum MarkerError {
     Write(#[from] WriteError),
     /// The group coordinator that owns the partition rejected the marker.
     #[error(transparent)]
-    Rejected(#[from] Refusal),
+    Rejected(#[from] Rejection),
     /// The marker was appended, but the partition stopped before it was committed.
     #[error("the partition stopped before the marker was committed")]
     Gone,
@@ -70,7 +69,7 @@ impl MarkerError {
                     AppendError::InvalidProducerEpoch { .. }
                         | AppendError::TransactionCoordinatorFenced { .. }
                 ))
-                | MarkerError::Rejected(Refusal::ProducerFenced)
+                | MarkerError::Rejected(Rejection::ProducerFenced)
                 | MarkerError::Internal
                 | MarkerError::Superseded
         )
@@ -134,7 +133,7 @@ impl Marker {
         match ErrorCode::from_wire(code.unwrap_or(ErrorCode::UnknownServerError.code())) {
             ErrorCode::None => Ok(()),
             ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced => {
-                Err(Refusal::ProducerFenced.into())
+                Err(Rejection::ProducerFenced.into())
             }
             ErrorCode::TransactionCoordinatorFenced => Err(MarkerError::Superseded),
             code => Err(MarkerError::Remote(code.message().to_owned())),
@@ -163,17 +162,16 @@ impl Marker {
         partition: &TopicPartition,
         leader: Option<i32>,
     ) {
-        let mut pause = PAUSE_FIRST;
+        let mut backoff = BACKOFF;
         while let Err(error) = self.send(groups, partition, leader).await {
             if error.is_final() {
                 tracing::debug!(%partition, producer = self.producer.id, %error, "transaction marker no longer needed");
                 return;
             }
-            if pause == PAUSE_MAX {
+            if backoff.is_at_max() {
                 tracing::warn!(%partition, producer = self.producer.id, %error, "cannot write transaction marker, retrying");
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            backoff.sleep().await;
         }
     }
 }
@@ -204,8 +202,8 @@ pub(super) async fn end<E: Env>(
             .await;
         loop {
             let ended = TransactionRequest::Ended { id: ending.id.clone(), revision: ending.revision };
-            match transactions.ask_partition(partition, ended, &Order::default()).await {
-                Ok(_) | Err(Refusal::NotCoordinator) => return,
+            match transactions.request_partition(partition, ended, &Order::default()).await {
+                Ok(_) | Err(Rejection::NotCoordinator) => return,
                 Err(_) => tokio::time::sleep(REPORT_PAUSE).await,
             }
         }

@@ -1,7 +1,7 @@
 //! What a coordinator needs from its log. Implemented by partitions and, in tests, by a log in memory.
 
 use bytes::BytesMut;
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_log::Origin;
 
 /// The log of one coordinator partition. Clones refer to the same log. The coordinator must be the only writer.
@@ -20,7 +20,7 @@ pub(crate) trait CoordinatorLog: Clone + Send + Sync + 'static {
 
     /// Appends one batch and returns the offset of its first record. If the append fails, no part of the batch is in
     /// the log.
-    fn append(&self, batch: BytesMut, origin: Origin, now_ms: i64) -> Result<i64, Refusal>;
+    fn append(&self, batch: BytesMut, origin: Origin, now_ms: i64) -> Result<i64, Rejection>;
 
     /// Waits until everything below `offset` is committed.
     fn committed(&self, offset: i64) -> impl Future<Output = Result<(), LogGone>> + Send;

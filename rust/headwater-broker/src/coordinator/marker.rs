@@ -12,7 +12,7 @@ use headwater_record::control::EndTransactionMarker;
 pub(crate) struct Marker {
     /// The producer. An epoch higher than that of the transaction's records also fences late writes.
     pub(crate) producer: Producer,
-    /// The protocol version of the transaction; decides how the log recognises a delayed marker.
+    /// The protocol version of the transaction; decides how the log recognizes a delayed marker.
     pub(crate) version: TransactionVersion,
     /// Commit, or abort.
     pub(crate) end: EndTransaction,

@@ -32,7 +32,7 @@ use std::time::Duration;
 pub(crate) use end_transaction::MarkerError;
 pub(crate) use groups::GroupCoordinator;
 use headwater_controller::{MetadataImage, TopicError, TopicImage};
-use headwater_coordinator::{Refusal, Shard};
+use headwater_coordinator::{Rejection, Shard};
 use headwater_env::Env;
 pub(crate) use leadership::Leadership;
 pub(crate) use marker::Marker;
@@ -42,12 +42,12 @@ pub(crate) use topic::{OFFSETS, TRANSACTIONS};
 pub(crate) use transactions::{TransactionCoordinator, failure as transaction_failure};
 
 use crate::cluster::Cluster;
-use crate::config::BrokerConfig;
-use crate::request::context::Order;
 use crate::cluster::isolation::SessionExpiry;
+use crate::cluster::producer_ids::ProducerIds;
+use crate::config::BrokerConfig;
 use crate::metrics::CoordinatorMetrics;
 use crate::partition::{LocalPartitions, Unavailable};
-use crate::cluster::producer_ids::ProducerIds;
+use crate::request::context::Order;
 use crate::tasks::Tasks;
 
 /// How long a request waits for a partition to load. After that the client gets a retriable error.
@@ -85,22 +85,22 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
         Coordinator { context: context.clone(), runtime, topic, empty: Arc::new(empty) }
     }
 
-    /// Sends a request to the coordinator of `name`; see [`CoordinatorRuntime::ask`].
-    pub(crate) async fn ask(
+    /// Sends a request to the coordinator of `name`; see [`CoordinatorRuntime::request`].
+    pub(crate) async fn request(
         &self,
         name: &str,
         request: S::Request,
         order: &Order,
-    ) -> Result<S::Reply, Refusal> {
+    ) -> Result<S::Reply, Rejection> {
         let partition = self
             .partition_of(&self.context.cluster.controller.image(), name)
-            .ok_or(Refusal::NotCoordinator)?;
+            .ok_or(Rejection::NotCoordinator)?;
         if !self.runtime.is_assigned(partition) && self.may_be_assigned(partition) {
             // Another broker may already name this one as the coordinator, although it has not created its replica yet.
             let _hold = order.hold();
             self.wait_briefly_until_loaded(partition).await;
         }
-        self.runtime.ask(partition, request, order).await
+        self.runtime.request(partition, request, order).await
     }
 
     /// Whether this broker may still create its replica of `partition`. An isolated broker runs no coordinators.
@@ -110,17 +110,17 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
     }
 
     /// Sends a request to the coordinator of one partition.
-    pub(crate) async fn ask_partition(
+    pub(crate) async fn request_partition(
         &self,
         partition: i32,
         request: S::Request,
         order: &Order,
-    ) -> Result<S::Reply, Refusal> {
-        self.runtime.ask(partition, request, order).await
+    ) -> Result<S::Reply, Rejection> {
+        self.runtime.request(partition, request, order).await
     }
 
     /// Writes a transaction marker to the log of one partition and waits until it is committed.
-    pub(crate) async fn write_marker(&self, partition: i32, marker: Marker) -> Result<(), Refusal> {
+    pub(crate) async fn write_marker(&self, partition: i32, marker: Marker) -> Result<(), Rejection> {
         self.runtime.write_marker(partition, marker).await
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_env::Env;
 use headwater_log::{AppendError, Isolation, Origin, StorageError};
 
@@ -40,10 +40,10 @@ impl<E: Env> CoordinatorLog for LedLog<E> {
         self.partition.settings().max_message_bytes
     }
 
-    fn append(&self, batch: BytesMut, origin: Origin, now_ms: i64) -> Result<i64, Refusal> {
+    fn append(&self, batch: BytesMut, origin: Origin, now_ms: i64) -> Result<i64, Rejection> {
         // Acknowledged changes must survive the loss of this broker, so wait for all in-sync replicas.
         let appended = self.partition.append_in(self.epoch, batch, origin, Acks::All, now_ms);
-        appended.map(|appended| appended.first_offset).map_err(|error| refusal(&error))
+        appended.map(|appended| appended.first_offset).map_err(|error| rejection(&error))
     }
 
     async fn committed(&self, offset: i64) -> Result<(), LogGone> {
@@ -67,18 +67,18 @@ impl<E: Env> CoordinatorLog for LedLog<E> {
     }
 }
 
-fn refusal(error: &WriteError) -> Refusal {
+fn rejection(error: &WriteError) -> Rejection {
     match error {
-        WriteError::NotLeader => Refusal::NotCoordinator,
-        WriteError::NotEnoughReplicas { .. } => Refusal::NotEnoughReplicas,
-        WriteError::Append(AppendError::FencedLeaderEpoch { .. }) => Refusal::NotCoordinator,
-        WriteError::Append(AppendError::Storage(StorageError::Closed)) => Refusal::NotCoordinator,
-        WriteError::Append(AppendError::TooLarge { .. }) => Refusal::TooLarge,
+        WriteError::NotLeader => Rejection::NotCoordinator,
+        WriteError::NotEnoughReplicas { .. } => Rejection::NotEnoughReplicas,
+        WriteError::Append(AppendError::FencedLeaderEpoch { .. }) => Rejection::NotCoordinator,
+        WriteError::Append(AppendError::Storage(StorageError::Closed)) => Rejection::NotCoordinator,
+        WriteError::Append(AppendError::TooLarge { .. }) => Rejection::TooLarge,
         WriteError::Append(
             AppendError::InvalidProducerEpoch { .. } | AppendError::TransactionCoordinatorFenced { .. },
-        ) => Refusal::ProducerFenced,
+        ) => Rejection::ProducerFenced,
         // The transaction ended after it was confirmed. The producer retries and then gets the final error.
-        WriteError::Append(AppendError::UnconfirmedTransaction { .. }) => Refusal::NotAvailable,
-        WriteError::Append(_) => Refusal::Storage,
+        WriteError::Append(AppendError::UnconfirmedTransaction { .. }) => Rejection::NotAvailable,
+        WriteError::Append(_) => Rejection::Storage,
     }
 }

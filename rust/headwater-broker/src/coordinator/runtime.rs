@@ -3,10 +3,10 @@
 //!
 //! ```text
 //!   leads a partition of the topic ──▶ load (on the blocking pool) ──▶ actor ──▶ leadership lost: unload
-//!                                      Refusal::Loading               answers    Refusal::NotCoordinator
+//!                                      Rejection::Loading               answers    Rejection::NotCoordinator
 //!                                        │      ▲
 //!                                 failed ▼      │ after a pause
-//!                                      Refusal::NotAvailable
+//!                                      Rejection::NotAvailable
 //! ```
 //!
 //! A log that cannot be read is retried for as long as this broker leads the partition. No other broker could
@@ -20,8 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use headwater_coordinator::{Refusal, Shard};
+use headwater_coordinator::{Rejection, Shard};
 use headwater_env::Env;
+use headwater_env::time::Backoff;
 use headwater_record::Uuid;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -30,18 +31,16 @@ use super::actor::{Actor, Links, Message};
 use super::load;
 use super::log::CoordinatorLog;
 use super::marker::Marker;
-use crate::request::context::Order;
 use crate::metrics::CoordinatorMetrics;
+use crate::request::context::Order;
 use crate::tasks::Tasks;
 
 /// The queue length of one partition. When the queue is full, senders wait.
 const QUEUE_MAX: usize = 1_024;
 /// Partitions that are loaded at the same time.
 const LOADS_AT_ONCE: usize = 4;
-/// The pause after the first failed attempt to load; it doubles with each attempt.
-const LOAD_PAUSE_FIRST: Duration = Duration::from_millis(100);
-/// The longest pause between attempts to load.
-const LOAD_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pauses between attempts to load.
+const LOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
 /// Settings shared by all partitions of a runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,7 +137,7 @@ impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
         self.tasks.spawn("coordinator", task);
     }
 
-    /// Stops coordinating `partition`. Pending requests fail with [`Refusal::NotCoordinator`].
+    /// Stops coordinating `partition`. Pending requests fail with [`Rejection::NotCoordinator`].
     pub(crate) fn unload(&self, partition: i32) {
         if let Some(loaded) = self.loaded.load().get(&partition) {
             loaded.stop.cancel();
@@ -164,44 +163,44 @@ impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
     /// Sends a request to the coordinator of `partition` and waits for the reply. The first poll puts the request
     /// into the queue, so requests of a connection keep their order. If the queue is full, the connection's next
     /// request is held back until this one is queued.
-    pub(crate) async fn ask(
+    pub(crate) async fn request(
         &self,
         partition: i32,
         request: S::Request,
         order: &Order,
-    ) -> Result<S::Reply, Refusal> {
+    ) -> Result<S::Reply, Rejection> {
         let loaded = self.loaded(partition)?;
         let (reply, answer) = oneshot::channel();
         match loaded.messages.try_send(Message::Request(request, reply)) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(message)) => {
                 let _hold = order.hold();
-                loaded.messages.send(message).await.map_err(|_| Refusal::NotCoordinator)?;
+                loaded.messages.send(message).await.map_err(|_| Rejection::NotCoordinator)?;
             }
-            Err(mpsc::error::TrySendError::Closed(_)) => return Err(Refusal::NotCoordinator),
+            Err(mpsc::error::TrySendError::Closed(_)) => return Err(Rejection::NotCoordinator),
         }
         // The task has ended if the reply channel is closed.
-        answer.await.unwrap_or(Err(Refusal::NotCoordinator))
+        answer.await.unwrap_or(Err(Rejection::NotCoordinator))
     }
 
     /// Writes a transaction marker to the log of `partition` and waits until it is committed.
-    pub(crate) async fn write_marker(&self, partition: i32, marker: Marker) -> Result<(), Refusal> {
+    pub(crate) async fn write_marker(&self, partition: i32, marker: Marker) -> Result<(), Rejection> {
         let loaded = self.loaded(partition)?;
         let (reply, answer) = oneshot::channel();
         let message = Message::Marker(marker, reply);
-        loaded.messages.send(message).await.map_err(|_| Refusal::NotCoordinator)?;
-        answer.await.unwrap_or(Err(Refusal::NotCoordinator))
+        loaded.messages.send(message).await.map_err(|_| Rejection::NotCoordinator)?;
+        answer.await.unwrap_or(Err(Rejection::NotCoordinator))
     }
 
     /// Returns the coordinator of `partition` if it is ready for requests.
-    fn loaded(&self, partition: i32) -> Result<Arc<Loaded<S>>, Refusal> {
-        let loaded = self.loaded.load().get(&partition).cloned().ok_or(Refusal::NotCoordinator)?;
+    fn loaded(&self, partition: i32) -> Result<Arc<Loaded<S>>, Rejection> {
+        let loaded = self.loaded.load().get(&partition).cloned().ok_or(Rejection::NotCoordinator)?;
         let phase = *loaded.phase.borrow();
         match phase {
             Phase::Active => Ok(loaded),
-            Phase::Loading => Err(Refusal::Loading),
-            Phase::Failing => Err(Refusal::NotAvailable),
-            Phase::Ended => Err(Refusal::NotCoordinator),
+            Phase::Loading => Err(Rejection::Loading),
+            Phase::Failing => Err(Rejection::NotAvailable),
+            Phase::Ended => Err(Rejection::NotCoordinator),
         }
     }
 
@@ -291,7 +290,7 @@ impl<E: Env, L: CoordinatorLog> PartitionTask<E, L> {
 
     /// Reads the log, retrying until it succeeds.
     async fn load<S: Shard>(&self, empty: impl Fn() -> S) -> S {
-        let mut pause = LOAD_PAUSE_FIRST;
+        let mut backoff = LOAD_BACKOFF;
         let mut logged = None;
         loop {
             let failure = match self.try_to_load(empty()).await {
@@ -313,8 +312,7 @@ impl<E: Env, L: CoordinatorLog> PartitionTask<E, L> {
                 logged = Some(failure);
             }
             self.phase.send_replace(Phase::Failing);
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LOAD_PAUSE_MAX);
+            backoff.sleep().await;
         }
     }
 

@@ -7,15 +7,15 @@ use headwater_coordinator::transactions::{
     Change, ChangeRequest, TransactionConfig, TransactionError, TransactionReply, TransactionRequest,
     TransactionShard, TransactionVersion, VerifyRequest,
 };
-use headwater_coordinator::{Name, Producer, Refusal};
+use headwater_coordinator::{Name, Producer, Rejection};
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
 use super::{Coordinator, CoordinatorContext, RuntimeSettings, TRANSACTIONS};
-use crate::request::context::Order;
 use crate::metrics::CoordinatorMetrics;
 use crate::peers::{Kind, Purpose, TransactionCheck, decode, encode};
+use crate::request::context::Order;
 
 /// How long a coordinator on another node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,7 +57,7 @@ impl<E: Env> TransactionCoordinator<E> {
         let mut fresh_id = None;
         loop {
             let request = ChangeRequest { id: id.clone(), change: change.clone(), fresh_id };
-            match self.ask(id, TransactionRequest::Change(request), order).await {
+            match self.request(id, TransactionRequest::Change(request), order).await {
                 Ok(TransactionReply::Changed(Err(TransactionError::NeedsProducerId)))
                     if fresh_id.is_none() =>
                 {
@@ -117,7 +117,7 @@ impl<E: Env> TransactionCoordinator<E> {
         }
         for partition in partitions {
             let request = VerifyRequest { id: id.clone(), producer, partition };
-            match self.ask(&id, TransactionRequest::Verify(request), &order).await {
+            match self.request(&id, TransactionRequest::Verify(request), &order).await {
                 Ok(TransactionReply::Verified(verified)) => verified.map_err(|error| error.code())?,
                 other => return Err(failure(other)),
             }
@@ -127,9 +127,9 @@ impl<E: Env> TransactionCoordinator<E> {
 }
 
 /// Returns the error code for a failed request or an unexpected reply.
-pub(crate) fn failure(outcome: Result<TransactionReply, Refusal>) -> ErrorCode {
+pub(crate) fn failure(outcome: Result<TransactionReply, Rejection>) -> ErrorCode {
     match outcome {
-        Err(refusal) => refusal.code(),
+        Err(rejection) => rejection.code(),
         Ok(reply) => {
             tracing::error!(?reply, "unexpected reply from transaction coordinator");
             ErrorCode::UnknownServerError

@@ -15,9 +15,10 @@
 //! This module does no I/O, and time is passed as an argument.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, hash_map};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::fetch::FetchRequest;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
@@ -52,7 +53,7 @@ pub(crate) enum TopicKey {
 
 /// The partition to fetch, and from where.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct PartitionFetch {
     /// The topic.
     pub(crate) topic: TopicKey,
     /// The partition.
@@ -89,7 +90,7 @@ pub(crate) struct Answer {
 
 #[derive(Debug, Clone)]
 struct CachedPartition {
-    wanted: Wanted,
+    requested: PartitionFetch,
     high_watermark: i64,
     log_start: i64,
 }
@@ -137,19 +138,19 @@ impl Kind {
         match self {
             Kind::Sessionless => Arc::default(),
             Kind::Full { changed, .. } => changed.clone(),
-            Kind::Incremental(session) => lock(session).changed.clone(),
+            Kind::Incremental(session) => session.lock().changed.clone(),
         }
     }
 
     /// Returns the partitions to read next, given those of the previous read (`last`) and those that have `changed`.
     pub(crate) fn read_again(
         &self,
-        last: impl Iterator<Item = Wanted>,
+        last: impl Iterator<Item = PartitionFetch>,
         changed: &BTreeSet<(Uuid, i32)>,
-    ) -> Vec<Wanted> {
+    ) -> Vec<PartitionFetch> {
         match self {
             Kind::Sessionless | Kind::Full { .. } => last.collect(),
-            Kind::Incremental(session) => lock(session).read_again(changed),
+            Kind::Incremental(session) => session.lock().read_again(changed),
         }
     }
 
@@ -158,11 +159,11 @@ impl Kind {
     pub(crate) fn check_unchanged(
         &self,
         now: Instant,
-        has_changed: impl FnMut(&Wanted, i64) -> bool,
-    ) -> Vec<Wanted> {
+        has_changed: impl FnMut(&PartitionFetch, i64) -> bool,
+    ) -> Vec<PartitionFetch> {
         match self {
             Kind::Sessionless | Kind::Full { .. } => Vec::new(),
-            Kind::Incremental(session) => lock(session).check_unchanged(now, has_changed),
+            Kind::Incremental(session) => session.lock().check_unchanged(now, has_changed),
         }
     }
 }
@@ -202,7 +203,7 @@ impl FetchSessions {
         uses_ids: bool,
         follower: Option<i32>,
         now_ms: i64,
-    ) -> Result<(Kind, Vec<Wanted>), ErrorCode> {
+    ) -> Result<(Kind, Vec<PartitionFetch>), ErrorCode> {
         if matches!(request.session_epoch, FINAL_EPOCH | INITIAL_EPOCH) {
             if request.session_id != 0 {
                 self.lock().remove(&request.session_id);
@@ -212,7 +213,7 @@ impl FetchSessions {
             } else {
                 Kind::Full { uses_ids, follower, changed: Arc::default() }
             };
-            return Ok((kind, deduplicate(wanted(request, uses_ids))));
+            return Ok((kind, deduplicate(requested_partitions(request, uses_ids))));
         }
         let session = {
             let mut entries = self.lock();
@@ -220,13 +221,13 @@ impl FetchSessions {
             entry.used_ms = now_ms;
             entry.session.clone()
         };
-        let (wanted, size) = lock(&session).update(request, uses_ids, follower)?;
+        let (requested, size) = session.lock().update(request, uses_ids, follower)?;
         if size == 0 {
             self.lock().remove(&request.session_id);
-            return Ok((Kind::Sessionless, wanted));
+            return Ok((Kind::Sessionless, requested));
         }
         self.resize(request.session_id, size)?;
-        Ok((Kind::Incremental(session), wanted))
+        Ok((Kind::Incremental(session), requested))
     }
 
     /// Updates the number of partitions of a session. Removes the session if there are then too many in total, so that
@@ -248,7 +249,7 @@ impl FetchSessions {
     pub(crate) fn finish(
         &self,
         kind: Kind,
-        answers: &[(Wanted, Answer)],
+        answers: &[(PartitionFetch, Answer)],
         now_ms: i64,
         new_id: impl FnMut() -> i32,
     ) -> (i32, Vec<bool>) {
@@ -260,8 +261,9 @@ impl FetchSessions {
                 (id, vec![true; answers.len()])
             }
             Kind::Incremental(session) => {
-                let mut session = lock(&session);
-                let sent = answers.iter().map(|(wanted, answer)| session.answered(wanted, answer)).collect();
+                let mut session = session.lock();
+                let sent =
+                    answers.iter().map(|(requested, answer)| session.answered(requested, answer)).collect();
                 (session.id, sent)
             }
         }
@@ -270,7 +272,7 @@ impl FetchSessions {
     fn create(
         &self,
         mut session: Session,
-        answers: &[(Wanted, Answer)],
+        answers: &[(PartitionFetch, Answer)],
         now_ms: i64,
         mut new_id: impl FnMut() -> i32,
     ) -> Option<i32> {
@@ -293,9 +295,9 @@ impl FetchSessions {
             id = new_id();
         }
         session.id = id;
-        for (wanted, answer) in answers {
-            session.put(wanted.clone());
-            session.answered(wanted, answer);
+        for (requested, answer) in answers {
+            session.put(requested.clone());
+            session.answered(requested, answer);
         }
         let session = Arc::new(Mutex::new(session));
         entries.insert(id, Entry { session, created_ms: now_ms, used_ms: now_ms, size, is_follower });
@@ -303,8 +305,7 @@ impl FetchSessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<i32, Entry>> {
-        // Safe after a panic: each change is a single call on the map.
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 
@@ -329,21 +330,16 @@ fn make_room(entries: &mut HashMap<i32, Entry>, size: usize, is_follower: bool, 
     victim.is_some_and(|id| entries.remove(&id).is_some())
 }
 
-fn lock(session: &Mutex<Session>) -> MutexGuard<'_, Session> {
-    // After a panic, a half-updated session at worst sends too many or too few partitions.
-    session.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn topic_key(uses_ids: bool, name: &Str, id: Uuid) -> TopicKey {
     // Copy the name, because sessions outlive the buffer of the request.
     if uses_ids { TopicKey::Id(id) } else { TopicKey::Name(name.detach()) }
 }
 
-fn wanted(request: &FetchRequest, uses_ids: bool) -> Vec<Wanted> {
-    let mut wanted = Vec::new();
+fn requested_partitions(request: &FetchRequest, uses_ids: bool) -> Vec<PartitionFetch> {
+    let mut requested = Vec::new();
     for topic in &request.topics {
         let key = topic_key(uses_ids, &topic.topic, topic.topic_id);
-        wanted.extend(topic.partitions.iter().map(|partition| Wanted {
+        requested.extend(topic.partitions.iter().map(|partition| PartitionFetch {
             topic: key.clone(),
             partition: partition.partition,
             offset: partition.fetch_offset,
@@ -356,21 +352,21 @@ fn wanted(request: &FetchRequest, uses_ids: bool) -> Vec<Wanted> {
             is_flushed: partition.replica_directory_id != Uuid::ZERO,
         }));
     }
-    wanted
+    requested
 }
 
 /// Removes duplicate partitions. The last occurrence wins and takes the position of the first.
 ///
 /// A single request can repeat a partition so often that answering every occurrence would exhaust the memory.
-fn deduplicate(all: Vec<Wanted>) -> Vec<Wanted> {
+fn deduplicate(all: Vec<PartitionFetch>) -> Vec<PartitionFetch> {
     let mut positions: HashMap<(TopicKey, i32), usize> = HashMap::with_capacity(all.len());
-    let mut unique: Vec<Wanted> = Vec::with_capacity(all.len());
-    for wanted in all {
-        match positions.entry((wanted.topic.clone(), wanted.partition)) {
-            hash_map::Entry::Occupied(position) => unique[*position.get()] = wanted,
+    let mut unique: Vec<PartitionFetch> = Vec::with_capacity(all.len());
+    for requested in all {
+        match positions.entry((requested.topic.clone(), requested.partition)) {
+            hash_map::Entry::Occupied(position) => unique[*position.get()] = requested,
             hash_map::Entry::Vacant(position) => {
                 position.insert(unique.len());
-                unique.push(wanted);
+                unique.push(requested);
             }
         }
     }
@@ -399,7 +395,7 @@ impl Session {
         request: &FetchRequest,
         uses_ids: bool,
         follower: Option<i32>,
-    ) -> Result<(Vec<Wanted>, usize), ErrorCode> {
+    ) -> Result<(Vec<PartitionFetch>, usize), ErrorCode> {
         // `unread` reflects the progress of one follower, so no other client may use its session.
         if follower != self.follower {
             return Err(ErrorCode::FetchSessionIdNotFound);
@@ -411,8 +407,8 @@ impl Session {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
-        for wanted in wanted(request, uses_ids) {
-            self.put(wanted);
+        for requested in requested_partitions(request, uses_ids) {
+            self.put(requested);
         }
         for topic in &request.forgotten_topics_data {
             let key = topic_key(uses_ids, &topic.topic, topic.topic_id);
@@ -428,51 +424,52 @@ impl Session {
     }
 
     /// Returns the partitions to read, including those in `changed`.
-    fn read_again(&mut self, changed: &BTreeSet<(Uuid, i32)>) -> Vec<Wanted> {
+    fn read_again(&mut self, changed: &BTreeSet<(Uuid, i32)>) -> Vec<PartitionFetch> {
         let position = |(id, partition): &(Uuid, i32)| self.positions.get(&(TopicKey::Id(*id), *partition));
         self.unread.extend(changed.iter().filter_map(position));
-        self.wanted(&self.unread)
+        self.partitions_at(&self.unread)
     }
 
     fn check_unchanged(
         &mut self,
         now: Instant,
-        mut has_changed: impl FnMut(&Wanted, i64) -> bool,
-    ) -> Vec<Wanted> {
+        mut has_changed: impl FnMut(&PartitionFetch, i64) -> bool,
+    ) -> Vec<PartitionFetch> {
         if self.checked_at.is_some_and(|at| now.duration_since(at) < CHECK_INTERVAL) {
             return Vec::new();
         }
         self.checked_at = Some(now);
         let unchanged = self.queue.iter().filter(|(position, _)| !self.unread.contains(position));
-        let changed = unchanged.filter(|(_, known)| has_changed(&known.wanted, known.log_start));
+        let changed = unchanged.filter(|(_, known)| has_changed(&known.requested, known.log_start));
         let changed: BTreeSet<u64> = changed.map(|(position, _)| *position).collect();
         self.unread.extend(&changed);
-        self.wanted(&changed)
+        self.partitions_at(&changed)
     }
 
-    fn wanted(&self, positions: &BTreeSet<u64>) -> Vec<Wanted> {
+    fn partitions_at(&self, positions: &BTreeSet<u64>) -> Vec<PartitionFetch> {
         let cached = positions.iter().filter_map(|position| self.queue.get(position));
-        cached.map(|cached| cached.wanted.clone()).collect()
+        cached.map(|cached| cached.requested.clone()).collect()
     }
 
-    fn put(&mut self, wanted: Wanted) {
-        let key = (wanted.topic.clone(), wanted.partition);
+    fn put(&mut self, requested: PartitionFetch) {
+        let key = (requested.topic.clone(), requested.partition);
         if let Some(position) = self.positions.get(&key)
             && let Some(cached) = self.queue.get_mut(position)
         {
-            cached.wanted = wanted;
+            cached.requested = requested;
             self.unread.insert(*position);
             return;
         }
         self.unread.insert(self.next_position);
         self.positions.insert(key, self.next_position);
-        self.queue.insert(self.next_position, CachedPartition { wanted, high_watermark: -1, log_start: -1 });
+        self.queue
+            .insert(self.next_position, CachedPartition { requested, high_watermark: -1, log_start: -1 });
         self.next_position += 1;
     }
 
     /// Remembers the response for a partition. Returns whether it must be sent.
-    fn answered(&mut self, wanted: &Wanted, answer: &Answer) -> bool {
-        let key = (wanted.topic.clone(), wanted.partition);
+    fn answered(&mut self, requested: &PartitionFetch, answer: &Answer) -> bool {
+        let key = (requested.topic.clone(), requested.partition);
         let Some(position) = self.positions.get(&key).copied() else {
             // Another request has removed the partition in the meantime.
             return true;

@@ -27,16 +27,16 @@ fn run(
     answer: Answer,
     now_ms: i64,
 ) -> Result<(i32, Vec<(String, bool)>), ErrorCode> {
-    let (kind, wanted) = sessions.begin(request, false, None, now_ms)?;
-    let answers: Vec<_> = wanted.into_iter().map(|wanted| (wanted, answer)).collect();
+    let (kind, requested) = sessions.begin(request, false, None, now_ms)?;
+    let answers: Vec<_> = requested.into_iter().map(|requested| (requested, answer)).collect();
     let mut next = 100;
     let (id, sent) = sessions.finish(kind, &answers, now_ms, || {
         next += 1;
         next
     });
-    let names = answers.iter().map(|(wanted, _)| match &wanted.topic {
-        TopicKey::Name(name) => format!("{name}-{}", wanted.partition),
-        TopicKey::Id(id) => format!("{id}-{}", wanted.partition),
+    let names = answers.iter().map(|(requested, _)| match &requested.topic {
+        TopicKey::Name(name) => format!("{name}-{}", requested.partition),
+        TopicKey::Id(id) => format!("{id}-{}", requested.partition),
     });
     Ok((id, names.zip(sent).collect()))
 }
@@ -85,10 +85,10 @@ fn partitions_can_be_added_and_removed_and_an_empty_session_is_closed() {
 fn partitions_with_records_move_to_the_end_of_the_queue() {
     let sessions = FetchSessions::new(10);
     let (id, _) = run(&sessions, &request(0, 0, &[("a", 0), ("b", 0), ("c", 0)]), IDLE, 0).unwrap();
-    let (kind, wanted) = sessions.begin(&request(id, 1, &[]), false, None, 0).unwrap();
+    let (kind, requested) = sessions.begin(&request(id, 1, &[]), false, None, 0).unwrap();
     let answers: Vec<_> = (0..)
-        .zip(wanted)
-        .map(|(index, wanted)| (wanted, Answer { has_records: index == 0, ..IDLE }))
+        .zip(requested)
+        .map(|(index, requested)| (requested, Answer { has_records: index == 0, ..IDLE }))
         .collect();
     sessions.finish(kind, &answers, 0, || 1);
     let (_, order) = run(&sessions, &request(id, 2, &[]), IDLE, 0).unwrap();
@@ -113,8 +113,8 @@ fn followers_replace_consumers_but_not_the_other_way_round() {
     let sessions = FetchSessions::new(1);
     let big = request(0, 0, &[("a", 0), ("a", 1)]);
     let create = |follower, now_ms| {
-        let (kind, wanted) = sessions.begin(&big, false, follower, now_ms).unwrap();
-        let answers: Vec<_> = wanted.into_iter().map(|wanted| (wanted, IDLE)).collect();
+        let (kind, requested) = sessions.begin(&big, false, follower, now_ms).unwrap();
+        let answers: Vec<_> = requested.into_iter().map(|requested| (requested, IDLE)).collect();
         sessions.finish(kind, &answers, now_ms, || 7).0
     };
     assert_eq!(create(None, 0), 7);
@@ -132,28 +132,29 @@ fn now() -> Instant {
 fn a_caught_up_partition_is_only_read_again_after_a_change() {
     const FOLLOWER: Option<i32> = Some(2);
     let sessions = FetchSessions::new(10);
-    let indexes = |wanted: &[Wanted]| wanted.iter().map(|one| one.partition).collect::<Vec<_>>();
-    let finish = |kind, wanted: Vec<Wanted>| {
-        let answer = |one: Wanted| {
+    let indexes =
+        |requested: &[PartitionFetch]| requested.iter().map(|one| one.partition).collect::<Vec<_>>();
+    let finish = |kind, requested: Vec<PartitionFetch>| {
+        let answer = |one: PartitionFetch| {
             let is_complete = one.partition != 3;
             (one, Answer { is_complete, ..IDLE })
         };
-        let answers: Vec<_> = wanted.into_iter().map(answer).collect();
+        let answers: Vec<_> = requested.into_iter().map(answer).collect();
         sessions.finish(kind, &answers, 0, || 7).0
     };
     let all = request(0, 0, &[("", 0), ("", 1), ("", 2), ("", 3)]);
-    let (kind, wanted) = sessions.begin(&all, true, FOLLOWER, 0).unwrap();
+    let (kind, requested) = sessions.begin(&all, true, FOLLOWER, 0).unwrap();
     let changed = kind.changed();
-    assert_eq!(indexes(&wanted), [0, 1, 2, 3]);
-    assert_eq!(finish(kind, wanted), 7);
+    assert_eq!(indexes(&requested), [0, 1, 2, 3]);
+    assert_eq!(finish(kind, requested), 7);
 
     changed.mark(Uuid::ZERO, 1);
-    let (kind, wanted) = sessions.begin(&request(7, 1, &[("", 0)]), true, FOLLOWER, 0).unwrap();
-    assert_eq!(indexes(&wanted), [0, 1, 3]);
-    finish(kind, wanted);
+    let (kind, requested) = sessions.begin(&request(7, 1, &[("", 0)]), true, FOLLOWER, 0).unwrap();
+    assert_eq!(indexes(&requested), [0, 1, 3]);
+    finish(kind, requested);
 
-    let (kind, wanted) = sessions.begin(&request(7, 2, &[]), true, FOLLOWER, 0).unwrap();
-    assert_eq!(indexes(&wanted), [3]);
+    let (kind, requested) = sessions.begin(&request(7, 2, &[]), true, FOLLOWER, 0).unwrap();
+    assert_eq!(indexes(&requested), [3]);
     let (now, mut checked) = (now(), Vec::new());
     let mut check = |now| {
         kind.check_unchanged(now, |one, _| {

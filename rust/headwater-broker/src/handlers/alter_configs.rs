@@ -13,10 +13,10 @@ use headwater_protocol::messages::alter_configs::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use super::incremental_alter_configs::{Refusal, apply, config_resource};
+use super::incremental_alter_configs::{Rejection, apply, config_resource};
+use crate::partition::LocalPartitions;
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
-use crate::partition::LocalPartitions;
 
 /// Handles an AlterConfigs request.
 pub(crate) async fn handle<E: Env>(
@@ -46,7 +46,7 @@ fn change<E: Env>(
     context: &RequestContext,
     controller: &Controller<E>,
     requested: &AlterConfigsResource,
-) -> Result<ConfigChange, Refusal> {
+) -> Result<ConfigChange, Rejection> {
     let resource = config_resource(context, requested.resource_type, &requested.resource_name)?;
     let mut operations = Vec::new();
     let mut named = BTreeSet::new();

@@ -34,7 +34,7 @@ pub(crate) async fn handle<E: Env>(
         topic.partitions.iter().map(|partition| (topic.name.clone(), partition.partition_index))
     });
     let mut occurrences = Occurrences::of(named);
-    let mut wanted = Vec::new();
+    let mut accepted = Vec::new();
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
@@ -49,7 +49,7 @@ pub(crate) async fn handle<E: Env>(
                         None => ReplicaTarget::Cancel { index },
                     };
                     let position = (response.responses.len(), partitions.len());
-                    wanted.push((position, Reassignment { topic: topic.name.to_string(), target }));
+                    accepted.push((position, Reassignment { topic: topic.name.to_string(), target }));
                 }
                 Occurrence::First => {
                     answer.error_code = ErrorCode::InvalidRequest.code();
@@ -61,8 +61,8 @@ pub(crate) async fn handle<E: Env>(
         }
         response.responses.push(ReassignableTopicResponse { name: topic.name, partitions });
     }
-    let (positions, wanted): (Vec<_>, Vec<_>) = wanted.into_iter().unzip();
-    let outcomes = controller.reassign(wanted).await;
+    let (positions, accepted): (Vec<_>, Vec<_>) = accepted.into_iter().unzip();
+    let outcomes = controller.reassign(accepted).await;
     for ((topic, partition), outcome) in positions.into_iter().zip(outcomes) {
         let answer = response.responses.get_mut(topic).and_then(|topic| topic.partitions.get_mut(partition));
         if let (Some(answer), Err(error)) = (answer, outcome) {

@@ -47,7 +47,8 @@ pub(crate) async fn handle<E: Env>(
         };
         return call.reply(&response);
     }
-    let api_keys = advertised::<E>().map(|(key, min, max)| api(key, min, max)).collect();
+    let api_keys =
+        advertised::<E>().map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect();
     let is_ours = &*request.client_software_name == OWN_SOFTWARE_NAME;
     let may_read_locally = is_ours && call.context.connection.is_from_this_machine();
     let local_name = local_name.filter(|_| may_read_locally).map(Str::from);
@@ -101,10 +102,10 @@ pub(crate) fn unsupported_version<E: Env>(
         correlation_id: header.correlation_id,
         client_id: None,
     };
-    let itself = advertised::<E>().filter(|(key, _, _)| *key == ApiKey::ApiVersions);
+    let itself = advertised::<E>().filter(|(key, _)| *key == ApiKey::ApiVersions);
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
-        api_keys: itself.map(|(key, min, max)| api(key, min, max)).collect(),
+        api_keys: itself.map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect(),
         ..ApiVersionsResponse::default()
     };
     Reply::message(&context, &response, 0)

@@ -9,9 +9,9 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
+use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
-use crate::partition::LocalPartitions;
 
 /// Handles a CreatePartitions request.
 pub(crate) async fn handle<E: Env>(
@@ -22,11 +22,11 @@ pub(crate) async fn handle<E: Env>(
 ) -> HandlerResult<E> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.clone()));
     let mut results: Vec<CreatePartitionsTopicResult> = Vec::new();
-    let mut wanted = Vec::new();
+    let mut accepted = Vec::new();
     for topic in request.topics {
         let code = match occurrences.next(&topic.name) {
             Occurrence::Only if authorize(&call.context, Operation::Alter, Resource::Topic(&topic.name)) => {
-                wanted.push(new_partitions(topic));
+                accepted.push(new_partitions(topic));
                 continue;
             }
             Occurrence::Only => ErrorCode::TopicAuthorizationFailed,
@@ -35,8 +35,8 @@ pub(crate) async fn handle<E: Env>(
         };
         results.push(result(topic.name, code, Some(code.message().to_owned())));
     }
-    let names: Vec<String> = wanted.iter().map(|topic| topic.topic.clone()).collect();
-    let outcomes = controller.create_partitions(wanted, request.validate_only).await;
+    let names: Vec<String> = accepted.iter().map(|topic| topic.topic.clone()).collect();
+    let outcomes = controller.create_partitions(accepted, request.validate_only).await;
     if !request.validate_only {
         partitions.caught_up().await;
     }

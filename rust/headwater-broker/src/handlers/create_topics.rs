@@ -14,10 +14,10 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::config::{BrokerConfig, topic_keys};
 use crate::partition::LocalPartitions;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Handles a CreateTopics request.
 pub(crate) async fn handle<E: Env>(
@@ -29,11 +29,11 @@ pub(crate) async fn handle<E: Env>(
 ) -> HandlerResult<E> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
-    let mut wanted = Vec::new();
+    let mut accepted = Vec::new();
     for topic in &request.topics {
         match occurrences.next(&&topic.name) {
             Occurrence::Only if authorize(&call.context, Operation::Create, Resource::Topic(&topic.name)) => {
-                wanted.push(new_topic(config, topic));
+                accepted.push(new_topic(config, topic));
             }
             Occurrence::Only => {
                 results.push(rejected(&topic.name, ErrorCode::TopicAuthorizationFailed, None))
@@ -45,9 +45,9 @@ pub(crate) async fn handle<E: Env>(
             Occurrence::Repeated => {}
         }
     }
-    let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
-    let requested = wanted.clone();
-    let created = controller.create_topics(wanted, request.validate_only).await;
+    let names: Vec<String> = accepted.iter().map(|topic| topic.name.clone()).collect();
+    let requested = accepted.clone();
+    let created = controller.create_topics(accepted, request.validate_only).await;
     if !request.validate_only {
         partitions.caught_up().await;
     }

@@ -15,10 +15,10 @@ use headwater_protocol::messages::delete_records::{
 use tokio::time::Instant;
 
 use super::{HandlerResult, is_internal};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::handlers::error_codes;
 use crate::partition::{LocalPartitions, Partition};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Deletes everything that is committed.
 const UP_TO_HIGH_WATERMARK: i64 = -1;
@@ -96,7 +96,7 @@ async fn delete<E: Env>(
     if is_internal(topic) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let partition = partitions.led(topic, requested.partition_index).map_err(errors::unavailable)?;
+    let partition = partitions.led(topic, requested.partition_index).map_err(error_codes::unavailable)?;
     // A compacted log must keep the newest record of each key, even if it is at the start of the log.
     if !partition.settings().log.cleanup_policy.delete {
         return Err(ErrorCode::PolicyViolation);
@@ -108,7 +108,7 @@ async fn delete<E: Env>(
     };
     let log = partition.log().clone();
     let deleted = env.blocking(move || log.delete_records_before(offset)).await;
-    let log_start = deleted.map_err(|error| errors::delete_records(&error))?;
+    let log_start = deleted.map_err(|error| error_codes::delete_records(&error))?;
     partition.notify_followers();
     Ok(Deleted { partition, epoch, log_start })
 }

@@ -10,10 +10,10 @@ use headwater_record::Uuid;
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::config::BrokerConfig;
 use crate::partition::LocalPartitions;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// From this version on topics can be given by id.
 const TOPIC_IDS_SINCE: i16 = 6;
@@ -34,15 +34,15 @@ pub(crate) async fn handle<E: Env>(
     };
     let image = controller.image();
     let mut responses: Vec<DeletableTopicResult> = Vec::with_capacity(requested.len());
-    let mut wanted = Vec::new();
+    let mut accepted = Vec::new();
     for topic in requested {
         match reference(&call, config, controller, &topic) {
-            Ok(reference) => wanted.push((identity(&image, &topic), topic, reference)),
+            Ok(reference) => accepted.push((identity(&image, &topic), topic, reference)),
             Err((code, message)) => responses.push(result(topic, code, Some(message.to_owned()))),
         }
     }
-    let mut occurrences = Occurrences::of(wanted.iter().map(|(identity, ..)| identity.clone()));
-    wanted.retain(|(identity, topic, _)| {
+    let mut occurrences = Occurrences::of(accepted.iter().map(|(identity, ..)| identity.clone()));
+    accepted.retain(|(identity, topic, _)| {
         let occurrence = occurrences.next(identity);
         if occurrence == Occurrence::First {
             let message = "duplicate topic in the request".to_owned();
@@ -50,10 +50,10 @@ pub(crate) async fn handle<E: Env>(
         }
         occurrence == Occurrence::Only
     });
-    let references = wanted.iter().map(|(_, _, reference)| reference.clone()).collect();
+    let references = accepted.iter().map(|(_, _, reference)| reference.clone()).collect();
     let deleted = controller.delete_topics(references).await;
     partitions.caught_up().await;
-    for ((_, requested, _), outcome) in wanted.into_iter().zip(deleted) {
+    for ((_, requested, _), outcome) in accepted.into_iter().zip(deleted) {
         responses.push(match outcome {
             Ok(topic) => {
                 let named = DeleteTopicState { name: Some(Str::from(&*topic.name)), topic_id: topic.id };

@@ -7,9 +7,9 @@ use headwater_protocol::messages::describe_cluster::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{HandlerResult, controller_id};
+use crate::cluster::Cluster;
 use crate::request::authorize::{Resource, authorized_operations};
 use crate::request::call::Call;
-use crate::cluster::Cluster;
 
 /// The endpoint type for brokers.
 const BROKERS: i8 = 1;
@@ -30,7 +30,7 @@ pub(crate) async fn handle<E: Env>(
         controller_id: controller_id(cluster, &image),
         ..DescribeClusterResponse::default()
     };
-    let refusal = match request.endpoint_type {
+    let rejection = match request.endpoint_type {
         BROKERS => None,
         CONTROLLERS => Some((
             ErrorCode::MismatchedEndpointType,
@@ -38,7 +38,7 @@ pub(crate) async fn handle<E: Env>(
         )),
         _ => Some((ErrorCode::UnsupportedEndpointType, "unknown endpoint type")),
     };
-    if let Some((code, message)) = refusal {
+    if let Some((code, message)) = rejection {
         response.error_code = code.code();
         response.error_message = Some(Str::from(message));
         return call.reply(&response);

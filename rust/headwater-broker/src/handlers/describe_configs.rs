@@ -12,12 +12,12 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::cluster::Cluster;
 use crate::config::{BrokerConfig, Key, Layers, Resolved, Update, broker_keys, topic_keys};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
-type Refusal = (ErrorCode, String);
+type Rejection = (ErrorCode, String);
 
 /// Handles a DescribeConfigs request.
 pub(crate) async fn handle<E: Env>(
@@ -62,7 +62,7 @@ fn describe<E: Env>(
     image: &MetadataImage,
     request: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
-) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
+) -> Result<Vec<DescribeConfigsResourceResult>, Rejection> {
     let name = &*resource.resource_name;
     let layers = config.layers_in(image);
     let lines = match kind(resource.resource_type)? {
@@ -86,24 +86,26 @@ fn describe<E: Env>(
         }
     };
     // Both an empty list and null request all configs.
-    let wanted: Option<BTreeSet<&str>> = resource
+    let requested_keys: Option<BTreeSet<&str>> = resource
         .configuration_keys
         .as_ref()
         .filter(|keys| !keys.is_empty())
         .map(|keys| keys.iter().map(|key| &**key).collect());
     Ok(lines
         .into_iter()
-        .filter(|(key, _, _)| wanted.as_ref().is_none_or(|wanted| wanted.contains(key.name)))
+        .filter(|(key, _, _)| {
+            requested_keys.as_ref().is_none_or(|requested_keys| requested_keys.contains(key.name))
+        })
         .map(|(key, resolved, read_only)| line(request, key, resolved, read_only))
         .collect())
 }
 
-fn plain(code: ErrorCode) -> Refusal {
+fn plain(code: ErrorCode) -> Rejection {
     (code, code.message().to_owned())
 }
 
 /// Returns the kind of resource, if its configs can be described.
-fn kind(code: i8) -> Result<ConfigResourceKind, Refusal> {
+fn kind(code: i8) -> Result<ConfigResourceKind, Rejection> {
     let kind = u8::try_from(code).ok().and_then(ConfigResourceKind::from_code);
     match kind {
         Some(kind @ (ConfigResourceKind::Topic | ConfigResourceKind::Broker)) => Ok(kind),
@@ -118,7 +120,11 @@ fn lines(keys: &'static [Key], value: impl Fn(&'static Key) -> Option<(Resolved,
 }
 
 /// Returns the configs of this broker or, if `name` is empty, those set for all brokers.
-fn broker_lines<E: Env>(cluster: &Cluster<E>, layers: &Layers<'_>, name: &str) -> Result<Vec<Line>, Refusal> {
+fn broker_lines<E: Env>(
+    cluster: &Cluster<E>,
+    layers: &Layers<'_>,
+    name: &str,
+) -> Result<Vec<Line>, Rejection> {
     if name.is_empty() {
         let set = |key: &Key| layers.cluster.is_some_and(|cluster| cluster.contains_key(key.name));
         let alone = Layers { broker: None, ..*layers };

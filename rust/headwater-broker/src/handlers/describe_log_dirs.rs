@@ -11,9 +11,9 @@ use headwater_protocol::messages::describe_log_dirs::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
+use crate::partition::{LocalPartitions, Partition};
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
-use crate::partition::{LocalPartitions, Partition};
 
 /// Handles a DescribeLogDirs request.
 pub(crate) async fn handle<E: Env>(
@@ -52,19 +52,20 @@ fn topics<E: Env>(
     partitions: &LocalPartitions<E>,
     request: &DescribeLogDirsRequest,
 ) -> Vec<DescribeLogDirsTopic> {
-    let wanted: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
+    let requested: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
         topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(move |index| (&*topic.topic, *index)))
             .collect()
     });
-    let requested = |partition: &Partition<E>| {
+    let is_requested = |partition: &Partition<E>| {
         let id = partition.id();
-        wanted.as_ref().is_none_or(|wanted| wanted.contains(&(&*id.topic, id.partition)))
+        requested.as_ref().is_none_or(|requested| requested.contains(&(&*id.topic, id.partition)))
     };
     let table = partitions.table();
     let mut topics: BTreeMap<Arc<str>, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for partition in table.topics().flat_map(|topic| topic.online()).filter(|partition| requested(partition))
+    for partition in
+        table.topics().flat_map(|topic| topic.online()).filter(|partition| is_requested(partition))
     {
         topics.entry(partition.id().topic.clone()).or_default().push(DescribeLogDirsPartition {
             partition_index: partition.id().partition,

@@ -10,11 +10,11 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
+use crate::handlers::error_codes;
+use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
-use crate::handlers::error_codes;
-use crate::partition::LocalPartitions;
 
 /// Handles a DescribeProducers request.
 pub(crate) async fn handle<E: Env>(
@@ -47,7 +47,7 @@ fn producers<E: Env>(
     if !authorize(context, Operation::Read, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    Ok(partitions.led(topic, index).map_err(errors::unavailable)?.log().producers())
+    Ok(partitions.led(topic, index).map_err(error_codes::unavailable)?.log().producers())
 }
 
 fn partition(partition_index: i32, producers: Result<Vec<ProducerView>, ErrorCode>) -> PartitionResponse {

@@ -12,12 +12,12 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::metadata::offline_replicas;
 use super::{HandlerResult, is_internal};
-use crate::request::authorize::{Operation, Resource, authorize, authorized_operations};
-use crate::request::call::Call;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
-use crate::request::context::RequestContext;
 use crate::partition::LocalPartitions;
+use crate::request::authorize::{Operation, Resource, authorize, authorized_operations};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 use crate::request::reply::HandlerError;
 
 /// Handles a DescribeTopicPartitions request.

@@ -36,10 +36,10 @@ pub(crate) async fn handle<E: Env>(
     };
     let includes_all = named.is_none();
     let partitions = named.unwrap_or_else(|| all_partitions(controller));
-    let wanted = partitions
+    let elections = partitions
         .iter()
         .flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic.to_string(), *index)));
-    let mut outcomes = controller.elect_leaders(election, wanted.collect()).await.into_iter();
+    let mut outcomes = controller.elect_leaders(election, elections.collect()).await.into_iter();
     let result = |(index, outcome): (i32, Result<(), ElectionError>)| PartitionResult {
         partition_id: index,
         error_code: outcome.as_ref().err().map_or(ErrorCode::None.code(), ElectionError::kafka_code),

@@ -10,12 +10,12 @@ use headwater_protocol::messages::find_coordinator::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
-use crate::coordinator::Coordinator as Coordinators;
-use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::cluster::failed_brokers::FailedBrokers;
 use crate::cluster::isolation::SessionExpiry;
+use crate::coordinator::Coordinator as Coordinators;
+use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

@@ -13,13 +13,13 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
+use crate::config::{broker_keys, topic_keys, without_effect};
+use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
-use crate::config::{broker_keys, topic_keys, without_effect};
 use crate::request::context::RequestContext;
-use crate::partition::LocalPartitions;
 
-pub(super) type Refusal = (ErrorCode, String);
+pub(super) type Rejection = (ErrorCode, String);
 
 /// Handles an IncrementalAlterConfigs request.
 pub(crate) async fn handle<E: Env>(
@@ -44,7 +44,7 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&IncrementalAlterConfigsResponse { throttle_time_ms: call.throttle_ms(), responses })
 }
 
-fn change(context: &RequestContext, resource: &AlterConfigsResource) -> Result<ConfigChange, Refusal> {
+fn change(context: &RequestContext, resource: &AlterConfigsResource) -> Result<ConfigChange, Rejection> {
     let mut operations = Vec::with_capacity(resource.configs.len());
     for config in &resource.configs {
         let kind = ConfigOperationKind::from_code(config.config_operation).ok_or_else(|| {
@@ -65,9 +65,9 @@ pub(super) fn config_resource(
     context: &RequestContext,
     code: i8,
     name: &str,
-) -> Result<ConfigResource, Refusal> {
+) -> Result<ConfigResource, Rejection> {
     let kind = u8::try_from(code).ok().and_then(ConfigResourceKind::from_code);
-    let (kind, resource, refusal) = match kind {
+    let (kind, resource, rejection) = match kind {
         Some(kind @ ConfigResourceKind::Topic) => {
             (kind, Resource::Topic(name), ErrorCode::TopicAuthorizationFailed)
         }
@@ -82,7 +82,7 @@ pub(super) fn config_resource(
         }
     };
     if !authorize(context, Operation::AlterConfigs, resource) {
-        return Err((refusal, refusal.message().to_owned()));
+        return Err((rejection, rejection.message().to_owned()));
     }
     if kind == ConfigResourceKind::Topic {
         if name.is_empty() {
@@ -109,7 +109,7 @@ fn code(kind: ConfigResourceKind, error: &ConfigError) -> ErrorCode {
 pub(super) async fn apply<E: Env>(
     controller: &Controller<E>,
     partitions: &LocalPartitions<E>,
-    mut changes: Vec<Result<ConfigChange, Refusal>>,
+    mut changes: Vec<Result<ConfigChange, Rejection>>,
     validate_only: bool,
 ) -> Vec<(ErrorCode, Option<String>)> {
     let mut occurrences = Occurrences::of(changes.iter().flatten().map(|change| change.resource.clone()));

@@ -5,8 +5,8 @@ use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
 
-use crate::request::call::Call;
 use crate::cluster::Cluster;
+use crate::request::call::Call;
 
 /// Collects the leaders that a response names.
 pub(super) struct LeaderHints<'a> {
@@ -25,6 +25,12 @@ pub(super) struct LeaderEndpoint {
     pub(super) rack: Option<Str>,
 }
 
+/// The current leader of a partition.
+pub(super) struct Leader {
+    pub(super) leader_id: i32,
+    pub(super) leader_epoch: i32,
+}
+
 impl<'a> LeaderHints<'a> {
     /// Starts without leaders.
     pub(super) fn new<E: Env>(call: &'a Call, cluster: &Cluster<E>) -> LeaderHints<'a> {
@@ -38,7 +44,7 @@ impl<'a> LeaderHints<'a> {
         (name, id): (&str, Uuid),
         partition: i32,
         error_code: i16,
-    ) -> Option<(i32, i32)> {
+    ) -> Option<Leader> {
         let code = ErrorCode::from_wire(error_code);
         if !matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
             return None;
@@ -52,7 +58,7 @@ impl<'a> LeaderHints<'a> {
         if !self.leaders.contains(&partition.leader) {
             self.leaders.push(partition.leader);
         }
-        Some((partition.leader, partition.leader_epoch))
+        Some(Leader { leader_id: partition.leader, leader_epoch: partition.leader_epoch })
     }
 
     /// Returns the addresses of the leaders.

@@ -15,12 +15,12 @@ use headwater_record::{BATCH_OVERHEAD, BatchHeader};
 
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, check_leader_epoch};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
-use crate::server::compute_pool::ComputePool;
-use crate::request::context::RequestContext;
 use crate::handlers::error_codes;
 use crate::partition::{LocalPartitions, Partition};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
+use crate::server::compute_pool::ComputePool;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -148,7 +148,7 @@ fn look_up<E: Env>(
     if context.api_version < known_since(requested.timestamp) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    let partition = partitions.led(topic, requested.partition_index).map_err(errors::unavailable)?;
+    let partition = partitions.led(topic, requested.partition_index).map_err(error_codes::unavailable)?;
     check_leader_epoch(requested.current_leader_epoch, partition.leader_epoch())?;
     let progress = partition.log().progress();
     // A new leader does not know the committed offsets of its predecessor until its followers have fetched from it.
@@ -173,7 +173,7 @@ fn look_up<E: Env>(
                 MAX_TIMESTAMP => log.max_timestamp_offset(),
                 time => log.offset_for_timestamp(time),
             };
-            found.map_err(|error| errors::read(&error))?.filter(|found| found.offset < end)
+            found.map_err(|error| error_codes::read(&error))?.filter(|found| found.offset < end)
         }
     };
     Ok(found)

@@ -15,13 +15,13 @@ use headwater_record::Uuid;
 
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, controller_id, is_internal};
+use crate::cluster::Cluster;
+use crate::cluster::failed_brokers::FailedBrokers;
+use crate::config::BrokerConfig;
+use crate::partition::{LocalPartitions, Unavailable};
 use crate::request::authorize::{Operation, Resource, authorize, authorized_operations};
 use crate::request::call::Call;
-use crate::cluster::Cluster;
-use crate::config::BrokerConfig;
 use crate::request::context::RequestContext;
-use crate::cluster::failed_brokers::FailedBrokers;
-use crate::partition::{LocalPartitions, Unavailable};
 
 /// From this version on topics can be requested by id.
 const TOPIC_IDS_SINCE: i16 = 12;
@@ -111,8 +111,8 @@ async fn create_missing<E: Env>(
     }
     let replication_factor = i16::try_from(config.int("default.replication.factor")).unwrap_or(i16::MAX);
     let new = |name: &str| NewTopic::new(name, config.int("num.partitions"), replication_factor);
-    let wanted = missing.iter().map(|name| new(name)).collect();
-    let created = controller.create_topics(wanted, !create).await;
+    let new_topics = missing.iter().map(|name| new(name)).collect();
+    let created = controller.create_topics(new_topics, !create).await;
     let mut illegal = BTreeSet::new();
     for (name, outcome) in missing.into_iter().zip(created) {
         match outcome {

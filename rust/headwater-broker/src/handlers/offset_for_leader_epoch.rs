@@ -10,11 +10,11 @@ use headwater_protocol::messages::offset_for_leader_epoch::{
 };
 
 use super::{HandlerResult, check_leader_epoch};
+use crate::handlers::error_codes;
+use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
-use crate::handlers::error_codes;
-use crate::partition::LocalPartitions;
 
 /// Handles an OffsetForLeaderEpoch request.
 pub(crate) async fn handle<E: Env>(
@@ -51,7 +51,7 @@ fn end_of<E: Env>(
     if !authorize(context, Operation::Describe, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
-    let partition = partitions.led(topic, requested.partition).map_err(errors::unavailable)?;
+    let partition = partitions.led(topic, requested.partition).map_err(error_codes::unavailable)?;
     let current = partition.leader_epoch();
     check_leader_epoch(requested.current_leader_epoch, current)?;
     if requested.leader_epoch == current {

@@ -14,12 +14,12 @@ use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_record::Uuid;
 
 use super::HandlerResult;
-use crate::cluster::addresses;
-use crate::request::call::Call;
 use crate::cluster::Cluster;
+use crate::cluster::addresses;
 use crate::config::BrokerConfig;
 use crate::coordinator::TransactionCoordinator;
 use crate::peers::{Hello, Kind, decode, encode};
+use crate::request::call::Call;
 use crate::request::reply::HandlerError;
 
 /// How long a new node may take to answer at its advertised address.
@@ -64,7 +64,7 @@ pub(crate) async fn handle<E: Env>(
         Kind::Join => {
             let joining_node =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;
-            encode(&admit(&call, config, cluster, joining_node, request.incarnation).await)
+            encode(&add_node(&call, config, cluster, joining_node, request.incarnation).await)
         }
         Kind::Register => {
             let registration =
@@ -86,7 +86,7 @@ fn hello<E: Env>(cluster: &Cluster<E>) -> Hello {
 }
 
 /// Adds a node to the cluster, if both nodes can reach each other.
-async fn admit<E: Env>(
+async fn add_node<E: Env>(
     call: &Call,
     config: &BrokerConfig,
     cluster: &Cluster<E>,

@@ -6,6 +6,7 @@
 
 use std::future::Future;
 use std::marker::PhantomData;
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -139,11 +140,11 @@ pub(crate) fn row<E: Env>(key: ApiKey) -> Option<&'static ApiRow<E>> {
 }
 
 /// Returns the APIs and version ranges to report in ApiVersions, sorted by API key.
-pub(crate) fn advertised<E: Env>() -> impl Iterator<Item = (ApiKey, i16, i16)> {
+pub(crate) fn advertised<E: Env>() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
     let offered = Table::<E>::ROWS.iter().filter(|row| row.key != ApiKey::Peer);
     offered.map(|row| match row.key {
-        ApiKey::Produce => (row.key, PRODUCE_ADVERTISED_MIN, row.max),
-        key => (key, row.min, row.max),
+        ApiKey::Produce => (row.key, PRODUCE_ADVERTISED_MIN..=row.max),
+        key => (key, row.min..=row.max),
     })
 }
 
@@ -160,7 +161,7 @@ mod tests {
 
     #[test]
     fn the_table_is_sorted_by_number() {
-        let keys: Vec<i16> = advertised::<RealEnv>().map(|(key, _, _)| key as i16).collect();
+        let keys: Vec<i16> = advertised::<RealEnv>().map(|(key, _)| key as i16).collect();
         assert!(keys.is_sorted_by(|a, b| a < b), "{keys:?}");
     }
 }

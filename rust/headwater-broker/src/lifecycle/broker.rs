@@ -43,9 +43,9 @@ use crate::cluster::addresses::{self, Bound};
 use crate::config::{BrokerConfig, Listener, PLAINTEXT, broker_keys, without_effect};
 use crate::coordinator::Leadership;
 use crate::lifecycle::membership::{self, NodeIdentity};
+use crate::lifecycle::node::Node;
 use crate::metrics::Metrics;
 use crate::network::{accept_local, accept_memory, accept_tcp, disconnect_clients};
-use crate::lifecycle::node::Node;
 use crate::partition::LocalReplica;
 use crate::reconcile::{CreatedPartitions, open_partitions};
 use crate::replication;
@@ -179,7 +179,7 @@ async fn bring_up<E: Env>(
     };
     let epoch = tokio::select! { biased;
         epoch = with_quorum(|| cluster.controller.register_broker(registration.clone())) => epoch?,
-        error = membership::keep_introducing(config, cluster, &registration) => return Err(error.into()),
+        error = membership::send_hellos(config, cluster, &registration) => return Err(error.into()),
     };
     cluster.set_broker_epoch(epoch);
     // Only after the registration: if it fails, the next start must detect the lost page cache again.

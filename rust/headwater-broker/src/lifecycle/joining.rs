@@ -22,9 +22,9 @@ use headwater_env::{Disk, Env, crashsafe, net};
 use headwater_record::Uuid;
 
 use crate::cluster::addresses::{Address, own_address};
-use crate::server::limits::Limits;
 use crate::network::answer_hellos;
 use crate::peers::{Hello, Kind, Peers, decode, encode};
+use crate::server::limits::Limits;
 use crate::start_error::{JoinFailure, StartError};
 
 /// How long to wait for the `Hello` of a node.
@@ -212,11 +212,11 @@ pub(crate) async fn check_cluster<E: Env>(
 ) -> Result<(), JoinFailure> {
     let hello =
         Hello { incarnation: Uuid::ZERO, cluster_id: Some(own), node_id: None, addresses: Vec::new() };
-    let asked = addresses.iter().map(async |address| {
+    let calls = addresses.iter().map(async |address| {
         let answer = tokio::time::timeout(CHECK_TIMEOUT, greet(peers, address, &hello)).await;
         (address, answer.ok().and_then(Result::ok).and_then(|other| other.cluster_id))
     });
-    match join_all(asked).await.into_iter().find(|(_, other)| other.is_some_and(|other| other != own)) {
+    match join_all(calls).await.into_iter().find(|(_, other)| other.is_some_and(|other| other != own)) {
         Some((address, Some(other))) => {
             Err(JoinFailure::OtherCluster { own, address: address.to_string(), other })
         }

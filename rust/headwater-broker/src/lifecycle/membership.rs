@@ -14,13 +14,13 @@ use headwater_log::LogDir;
 use headwater_record::{TopicPartition, Uuid};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::addresses::{self, Bound};
 use crate::cluster::Cluster;
+use crate::cluster::addresses::{self, Bound};
 use crate::config::{BrokerConfig, Listener, PLAINTEXT};
 use crate::lifecycle::joining::{Search, SearchOutcome, check_cluster};
-use crate::server::limits::Limits;
 use crate::partition::LocalPartitions;
 use crate::peers::{Kind, Peers, Sender, decode, encode};
+use crate::server::limits::Limits;
 use crate::start_error::StartError;
 
 /// Contains the boot id of the machine when the broker last started.
@@ -140,7 +140,7 @@ pub(crate) fn listener_between_nodes(config: &BrokerConfig) -> String {
 /// Regularly asks the other nodes to register this one, until the future is dropped. If this node has a new address,
 /// the leader of the metadata quorum cannot reach it, so it does not know the leader. Returns an error if another
 /// machine has replaced this one.
-pub(crate) async fn keep_introducing<E: Env>(
+pub(crate) async fn send_hellos<E: Env>(
     config: &BrokerConfig,
     cluster: &Cluster<E>,
     registration: &BrokerRegistration,
@@ -149,11 +149,11 @@ pub(crate) async fn keep_introducing<E: Env>(
     loop {
         tokio::time::sleep(INTRODUCTION_INTERVAL).await;
         let addresses = addresses::of_others(config, cluster);
-        let asked = addresses.iter().map(|address| {
+        let calls = addresses.iter().map(|address| {
             let message = (Kind::Register, encode(registration));
             cluster.peers.send_to_address((&address.host, address.port), message, CONTROLLER_TIMEOUT)
         });
-        for answer in join_all(asked).await.into_iter().flatten() {
+        for answer in join_all(calls).await.into_iter().flatten() {
             match decode::<Result<i64, BrokerError>>(&answer) {
                 Some(Err(error @ BrokerError::Replaced(_))) => return error,
                 Some(Err(error @ BrokerError::Invalid(_))) if reported.insert(error.to_string()) => {
@@ -169,10 +169,10 @@ pub(crate) async fn keep_introducing<E: Env>(
 /// become voters once they have copied its log.
 pub(crate) async fn wait_for_voters<E: Env>(config: &BrokerConfig, cluster: &Cluster<E>) {
     let addresses = addresses::configured(config).unwrap_or_default();
-    let wanted = if addresses.len() >= VOTERS { VOTERS } else { 1 };
+    let voters_needed = if addresses.len() >= VOTERS { VOTERS } else { 1 };
     let voters = || cluster.controller.members().iter().filter(|member| member.is_voter).count();
     let complete = async {
-        while voters() < wanted {
+        while voters() < voters_needed {
             tokio::time::sleep(VOTERS_PAUSE).await;
         }
     };

@@ -11,25 +11,25 @@ use headwater_log::LogDir;
 use headwater_record::Uuid;
 
 use crate::cluster::Cluster;
-use crate::server::compute_pool::ComputePool;
+use crate::cluster::failed_brokers::FailedBrokers;
+use crate::cluster::heartbeats::Heartbeats;
+use crate::cluster::isolation::SessionExpiry;
+use crate::cluster::producer_ids::ProducerIds;
 use crate::config::BrokerConfig;
 use crate::config::policy::TablePolicy;
 use crate::coordinator::{CoordinatorContext, GroupCoordinator, TransactionCoordinator};
-use crate::cluster::failed_brokers::FailedBrokers;
 use crate::fetch_sessions::FetchSessions;
-use crate::cluster::heartbeats::Heartbeats;
-use crate::cluster::isolation::SessionExpiry;
-use crate::server::limits::Limits;
 use crate::lifecycle::membership;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::peers::{Peers, Sender};
-use crate::cluster::producer_ids::ProducerIds;
 use crate::reconcile::{ReconcileContext, RoleChanges};
 use crate::replication::{Replication, ReplicationContext};
 use crate::server::Server;
-use crate::tasks::Tasks;
+use crate::server::compute_pool::ComputePool;
+use crate::server::limits::Limits;
 use crate::server::tcp_clients::TcpClients;
+use crate::tasks::Tasks;
 
 /// The parts of a running broker.
 pub(crate) struct Node<E: Env> {

@@ -10,8 +10,8 @@ use headwater_env::net::MemoryNetwork;
 use headwater_env::real::RealEnv;
 use headwater_log::StorageError;
 
-use crate::lifecycle::broker::{Broker, BrokerHandle};
 use crate::config::BrokerConfig;
+use crate::lifecycle::broker::{Broker, BrokerHandle};
 use crate::start_error::StartError;
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -13,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use super::memory::MemoryTransport;
 use super::tcp::TcpTransport;
 use super::{ConnectionError, Transport, listener};
-use crate::request::context::{PeerAddress, RequestContext};
-use crate::server::limits::Limits;
 use crate::metrics::Metrics;
 use crate::peers::{Hello, Kind, PEER_VERSION, decode, encode};
+use crate::request::context::{PeerAddress, RequestContext};
 use crate::request::reply::{HandlerError, Reply};
+use crate::server::limits::Limits;
 
 /// Answers other nodes on all `listeners` until the future is dropped.
 pub(crate) async fn answer_hellos<E: Env>(

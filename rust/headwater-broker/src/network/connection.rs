@@ -10,15 +10,16 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, Ready, ready};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use headwater_env::Env;
+use headwater_env::time::sleep_until_some;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::dispatch::{self, Outcome};
 use super::{ConnectionError, Frame, Transport};
 use crate::request::context::{ConnectionContext, Order};
-use crate::server::limits::Limits;
 use crate::request::reply::{Chunk, Reply};
 use crate::server::Server;
+use crate::server::limits::Limits;
 
 /// The maximum number of replies in one write.
 const REPLIES_PER_WRITE: usize = 128;
@@ -114,7 +115,7 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
             }
             match self.wait().await? {
                 Wake::Stop | Wake::Idle | Wake::Frame(None) => return Ok(()),
-                Wake::Answered(answered) => self.settle(answered)?,
+                Wake::Answered(answered) => self.complete_request(answered)?,
                 Wake::Frame(Some(frame)) => self.start(frame).await?,
                 Wake::Unmuted => self.muted_until = None,
             }
@@ -152,7 +153,7 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
             Poll::Pending => Poll::Ready(None),
         });
         match first.await {
-            Some(outcome) if self.pending.is_empty() => self.post(outcome)?,
+            Some(outcome) if self.pending.is_empty() => self.queue_reply(outcome)?,
             Some(outcome) => {
                 let bytes = size + outcome.as_ref().map_or(0, bytes_in_memory);
                 self.bytes_in_flight += bytes;
@@ -178,7 +179,7 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
                 answered => answered,
             });
             match next.await {
-                Some(answered) => self.settle(answered)?,
+                Some(answered) => self.complete_request(answered)?,
                 None => return Ok(()),
             }
         }
@@ -188,19 +189,19 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
     fn collect_answered(&mut self) -> Result<(), ConnectionError> {
         while self.outbox.len() < REPLIES_PER_WRITE && !self.pending.is_empty() {
             match self.pending.next().now_or_never() {
-                Some(Some(answered)) => self.settle(answered)?,
+                Some(Some(answered)) => self.complete_request(answered)?,
                 Some(None) | None => break,
             }
         }
         Ok(())
     }
 
-    fn settle(&mut self, answered: Answered<E>) -> Result<(), ConnectionError> {
+    fn complete_request(&mut self, answered: Answered<E>) -> Result<(), ConnectionError> {
         self.bytes_in_flight = self.bytes_in_flight.saturating_sub(answered.bytes);
-        self.post(answered.outcome)
+        self.queue_reply(answered.outcome)
     }
 
-    fn post(&mut self, outcome: Outcome<E>) -> Result<(), ConnectionError> {
+    fn queue_reply(&mut self, outcome: Outcome<E>) -> Result<(), ConnectionError> {
         let reply = outcome?;
         if let Ok(hold @ 1..) = u64::try_from(reply.throttle_ms) {
             self.muted_until = Some(self.server.env.now() + Duration::from_millis(hold));
@@ -222,7 +223,7 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
             () = self.stop.of(&self.context).cancelled() => Ok(Wake::Stop),
             Some(answered) = self.pending.next(), if !self.pending.is_empty() => Ok(Wake::Answered(answered)),
             frame = self.transport.receive(), if has_room => Ok(Wake::Frame(frame?)),
-            () = sleep_until(muted_until) , if muted_until.is_some() => Ok(Wake::Unmuted),
+            () = sleep_until_some(muted_until)  => Ok(Wake::Unmuted),
             () = sleep(idle), if idle.is_some() => Ok(Wake::Idle),
         }
     }
@@ -231,12 +232,6 @@ impl<E: Env, T: Transport<E>> Connection<E, T> {
 async fn sleep(duration: Option<Duration>) {
     if let Some(duration) = duration {
         tokio::time::sleep(duration).await;
-    }
-}
-
-async fn sleep_until(moment: Option<Instant>) {
-    if let Some(moment) = moment {
-        tokio::time::sleep_until(moment).await;
     }
 }
 

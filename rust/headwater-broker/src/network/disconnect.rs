@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::Env;
+use headwater_env::time::Backoff;
 
 use crate::server::Server;
 
@@ -22,13 +23,15 @@ pub(crate) async fn disconnect_clients<E: Env>(server: Arc<Server<E>>) {
     let work = async {
         loop {
             server.session_expiry.isolation_changed(false).await;
-            let mut pause = FIRST_PAUSE;
-            while tokio::time::timeout(pause, server.session_expiry.isolation_changed(true)).await.is_err() {
+            let mut backoff = Backoff::new(FIRST_PAUSE, PAUSE_MAX);
+            while tokio::time::timeout(backoff.next_pause(), server.session_expiry.isolation_changed(true))
+                .await
+                .is_err()
+            {
                 if server.cluster.shares_led_partitions() {
                     tracing::warn!("disconnecting clients, because this broker is cut off from the cluster");
                     server.tcp_clients.reject_for(REJECTION).await;
                 }
-                pause = PAUSE_MAX.min(pause * 2);
             }
         }
     };

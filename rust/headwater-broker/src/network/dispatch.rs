@@ -11,10 +11,10 @@ use headwater_env::{Env, panic_message};
 use headwater_protocol::{ApiKey, Reader, RequestHeader, Str};
 
 use super::{ConnectionError, Frame};
-use crate::request::call::Call;
-use crate::request::context::{ConnectionContext, Order, PeerAddress, RequestContext};
 use crate::handlers;
 use crate::metrics::Metrics;
+use crate::request::call::Call;
+use crate::request::context::{ConnectionContext, Order, PeerAddress, RequestContext};
 use crate::request::reply::{HandlerError, Reply};
 use crate::server::Server;
 
@@ -49,11 +49,11 @@ async fn handle<E: Env>(
     frame: Frame,
     order: Order,
 ) -> Result<Reply<E>, HandlerError> {
-    let (key, version) = peek(&frame.bytes)?;
+    let HeaderStart { key, version } = peek(&frame.bytes)?;
     let api_key =
         ApiKey::from_i16(key).ok_or(HandlerError::Disconnect("the request has an unknown API key"))?;
     if api_key != ApiKey::Peer {
-        admit(&server, &connection)?;
+        check_serving(&server, &connection)?;
     }
     if handlers::is_rejected_produce(api_key, version) {
         let (call, reader) = open(&server.metrics, connection, api_key, version, frame, order)?;
@@ -68,7 +68,7 @@ async fn handle<E: Env>(
 }
 
 /// Fails if the broker does not serve Kafka requests on this connection now.
-fn admit<E: Env>(server: &Server<E>, connection: &ConnectionContext) -> Result<(), HandlerError> {
+fn check_serving<E: Env>(server: &Server<E>, connection: &ConnectionContext) -> Result<(), HandlerError> {
     if !server.is_ready.load(Ordering::Acquire) {
         return Err(HandlerError::NotRunning);
     }
@@ -104,15 +104,21 @@ fn open(
 
 /// Returns whether the frame is a Produce request.
 pub(super) fn is_produce(frame: &Bytes) -> bool {
-    peek(frame).is_ok_and(|(key, _)| key == ApiKey::Produce as i16)
+    peek(frame).is_ok_and(|start| start.key == ApiKey::Produce as i16)
 }
 
-/// Returns API key and version, the first fields in all versions of the header.
-fn peek(frame: &Bytes) -> Result<(i16, i16), HandlerError> {
+/// The first fields in all versions of the request header.
+struct HeaderStart {
+    key: i16,
+    version: i16,
+}
+
+fn peek(frame: &Bytes) -> Result<HeaderStart, HandlerError> {
     match frame[..] {
-        [key_high, key_low, version_high, version_low, ..] => {
-            Ok((i16::from_be_bytes([key_high, key_low]), i16::from_be_bytes([version_high, version_low])))
-        }
+        [key_high, key_low, version_high, version_low, ..] => Ok(HeaderStart {
+            key: i16::from_be_bytes([key_high, key_low]),
+            version: i16::from_be_bytes([version_high, version_low]),
+        }),
         _ => Err(HandlerError::Disconnect("the request has no header")),
     }
 }

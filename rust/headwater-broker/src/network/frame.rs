@@ -60,15 +60,15 @@ impl FrameBuffer {
     /// Returns the buffer to read into, with room for the rest of the current frame. Never reads past the end of a
     /// large frame.
     pub(super) fn room(&mut self) -> Limit<&mut BytesMut> {
-        let wanted = match self.announced {
+        let needed = match self.announced {
             Some(length) => length.saturating_sub(self.bytes.len()),
             None => 0,
         };
-        if wanted > IDLE_BUFFER_BYTES {
-            self.bytes.reserve(wanted);
-            return (&mut self.bytes).limit(wanted);
+        if needed > IDLE_BUFFER_BYTES {
+            self.bytes.reserve(needed);
+            return (&mut self.bytes).limit(needed);
         }
-        if self.bytes.capacity() - self.bytes.len() < wanted.max(PREFIX) {
+        if self.bytes.capacity() - self.bytes.len() < needed.max(PREFIX) {
             self.bytes.reserve(IDLE_BUFFER_BYTES);
         }
         let spare = self.bytes.capacity() - self.bytes.len();

@@ -13,8 +13,8 @@ use super::local::LocalTransport;
 use super::memory::MemoryTransport;
 use super::tcp::TcpTransport;
 use super::{ConnectionError, Transport};
-use crate::request::context::{ConnectionContext, PeerAddress, Principal};
 use crate::metrics::Metrics;
+use crate::request::context::{ConnectionContext, PeerAddress, Principal};
 use crate::request::reply::HandlerError;
 use crate::server::Server;
 
@@ -116,7 +116,7 @@ fn serve<E: Env, T: Transport<E> + 'static>(
     let open = server.metrics.connections.inc();
     if usize::try_from(open).unwrap_or(0) >= server.limits.connections_max {
         server.metrics.connections.dec();
-        server.metrics.connections_refused.inc();
+        server.metrics.connections_rejected.inc();
         return;
     }
     let peer = context.peer;
@@ -129,7 +129,7 @@ fn serve<E: Env, T: Transport<E> + 'static>(
     let server_at_end = server.clone();
     server.tasks.spawn("connection", async move {
         if let Err(error) = connection.run().await {
-            report(&server_at_end.metrics, peer, &error);
+            log_connection_error(&server_at_end.metrics, peer, &error);
         }
         server_at_end.metrics.connections.dec();
         if let Some((node_id, incarnation)) = ended.peer_node.get() {
@@ -141,7 +141,7 @@ fn serve<E: Env, T: Transport<E> + 'static>(
 }
 
 /// Logs why a connection failed.
-fn report(metrics: &Metrics, peer: PeerAddress, error: &ConnectionError) {
+fn log_connection_error(metrics: &Metrics, peer: PeerAddress, error: &ConnectionError) {
     match error {
         // Normal: clients disconnect at any time.
         ConnectionError::Io(error) => tracing::debug!(%peer, %error, "connection lost"),

@@ -17,9 +17,9 @@ use tokio::io::AsyncWriteExt;
 
 use super::stream::{Inbound, write_bytes};
 use super::{ConnectionError, Frame, Transport};
-use crate::server::limits::Limits;
 use crate::metrics::Metrics;
 use crate::request::reply::{Chunk, FileRange, length_prefix};
+use crate::server::limits::Limits;
 
 /// Smaller ranges are written, because passing a descriptor is not faster.
 const DIRECT_READ_BYTES_MIN: usize = 32 * 1024;
@@ -69,7 +69,7 @@ impl<E: Env> LocalTransport<E> {
         part.put_u64(range.position);
         let sent = match self.limits.written(self.stream.send_with_file(&part, file)).await {
             Ok(sent) => sent,
-            Err(error) if is_refusal(&error) => {
+            Err(error) if is_descriptor_rejected(&error) => {
                 tracing::debug!(%error, "cannot pass a segment file descriptor");
                 return Ok(false);
             }
@@ -148,7 +148,7 @@ fn file_to_pass<E: Env>(range: &FileRange<E>) -> Option<ReadOnlyFile> {
 
 /// Returns whether only the descriptor was rejected and the connection still works: too many descriptors are in flight
 /// (ETOOMANYREFS, which has no `ErrorKind`), or a security module forbids it.
-fn is_refusal(error: &io::Error) -> bool {
+fn is_descriptor_rejected(error: &io::Error) -> bool {
     !matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
 }
 

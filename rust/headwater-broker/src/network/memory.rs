@@ -6,9 +6,9 @@ use headwater_env::net::{MemoryConnection, MemoryReceiver, MemorySender};
 use headwater_protocol::FrameError;
 
 use super::{ConnectionError, Frame, Transport};
-use crate::server::limits::Limits;
 use crate::metrics::Metrics;
 use crate::request::reply::Chunk;
+use crate::server::limits::Limits;
 
 /// A connection of a client in the same process.
 pub(super) struct MemoryTransport<E: Env> {

@@ -30,8 +30,8 @@ pub(crate) use disconnect::disconnect_clients;
 use headwater_env::Env;
 pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
 
-use crate::request::reply::Chunk;
 use crate::request::memory::Reservation;
+use crate::request::reply::Chunk;
 
 /// A received request, with the memory that is reserved for it.
 pub(crate) struct Frame {

@@ -11,9 +11,9 @@ use tokio::time::Sleep;
 
 use super::frame::FrameBuffer;
 use super::{ConnectionError, Frame};
-use crate::server::limits::Limits;
 use crate::metrics::Metrics;
 use crate::request::memory::Reservation;
+use crate::server::limits::Limits;
 
 /// The maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
@@ -56,7 +56,7 @@ impl Inbound {
         stream: &mut (impl AsyncRead + Unpin),
     ) -> Result<Option<Frame>, ConnectionError> {
         loop {
-            self.admit().await?;
+            self.reserve_memory().await?;
             if let Some(frame) = self.whole()? {
                 return Ok(Some(frame));
             }
@@ -108,7 +108,7 @@ impl Inbound {
     }
 
     /// Reserves memory for the current frame, and waits if there is none.
-    async fn admit(&mut self) -> Result<(), ConnectionError> {
+    async fn reserve_memory(&mut self) -> Result<(), ConnectionError> {
         let Some(length) = self.buffer.announced()? else { return Ok(()) };
         if self.admitted.is_none() {
             self.admitted = self.limits.memory.try_reserve(length);

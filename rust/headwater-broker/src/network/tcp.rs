@@ -10,9 +10,9 @@ use headwater_env::{DiskFile, Env};
 
 use super::stream::{Inbound, write_bytes};
 use super::{ConnectionError, Frame, Transport};
-use crate::server::limits::Limits;
 use crate::metrics::Metrics;
 use crate::request::reply::{Chunk, FileRange, length_prefix};
+use crate::server::limits::Limits;
 
 /// A TCP connection.
 pub(super) struct TcpTransport<E: Env> {

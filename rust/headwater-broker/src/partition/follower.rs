@@ -1,10 +1,9 @@
 //! The role of a follower: it keeps its log a prefix of the leader's log.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use headwater_env::Env;
-use headwater_log::{AppendError, DeleteRecordsError, StorageError};
+use headwater_log::{AppendError, DeleteRecordsError, EpochEnd, StorageError};
 
 use super::Partition;
 use super::role::{RoleKind, hold_role};
@@ -26,6 +25,14 @@ pub(crate) struct Position {
     pub(crate) can_write: bool,
     /// The epoch of the last record, -1 if there is none. The leader uses it to detect diverging logs.
     pub(crate) last_epoch: i32,
+}
+
+/// The leader's response to a fetch of one partition.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Fetched<'a> {
+    pub(crate) records: &'a [u8],
+    pub(crate) high_watermark: i64,
+    pub(crate) log_start: i64,
 }
 
 /// An error that prevents a fetch response from being applied.
@@ -79,17 +86,13 @@ impl<E: Env> Partition<E> {
 
     /// Returns whether this broker has recently resigned as the leader because its disk was full.
     fn was_full_recently(&self) -> bool {
-        let full_at = *self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let full_at = *self.full_at.lock();
         full_at.is_some_and(|at| self.env.now() - at < FULL_PAUSE)
     }
 
-    /// Applies the leader's response to a fetch at `position`: records, high watermark and log start offset.
-    pub(crate) fn apply_fetched(
-        &self,
-        position: &Position,
-        records: &[u8],
-        (high_watermark, log_start): (i64, i64),
-    ) -> Result<(), FollowError> {
+    /// Applies the leader's response to a fetch at `position`.
+    pub(crate) fn apply_fetched(&self, position: &Position, fetched: Fetched<'_>) -> Result<(), FollowError> {
+        let Fetched { records, high_watermark, log_start } = fetched;
         {
             let _guard = hold_role(&self.role_lock);
             self.check(position)?;
@@ -120,11 +123,11 @@ impl<E: Env> Partition<E> {
         Ok(())
     }
 
-    /// Removes records that the leader does not have, given that its `epoch` ends at offset `end`. Blocking.
-    pub(crate) fn truncate(&self, position: &Position, (epoch, end): (i32, i64)) -> Result<(), FollowError> {
+    /// Removes records that the leader does not have, given the `end` of an epoch in its log. Blocking.
+    pub(crate) fn truncate(&self, position: &Position, end: EpochEnd) -> Result<(), FollowError> {
         let _guard = hold_role(&self.role_lock);
         self.check(position)?;
-        let target = end.min(self.log.end_offset_for_epoch(epoch).end_offset).max(0);
+        let target = end.end_offset.min(self.log.end_offset_for_epoch(end.epoch).end_offset).max(0);
         let high_watermark = self.log.high_watermark();
         if target < high_watermark {
             tracing::warn!(partition = %self.id, target, high_watermark, "truncating committed records");

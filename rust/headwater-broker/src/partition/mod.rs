@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   Leader     append ──▶ Log ──(log end, flushed)──▶ ReplicaState ──(HW)──▶ Log::set_high_watermark
-//!                 followers: Fetched, Flushed ──────────────▲       └───────▶ Waiters: acks, long polls
-//!   Follower   fetched records ──▶ Log ──(flushed)──▶ a report to the leader; see `replication`
+//!                 followers: Fetched ───────────────────────▲       └───────▶ Waiters: acks, long polls
+//!   Follower   fetched records ──▶ Log ──(flushed)──▶ the offset of the next fetch; see `replication`
 //! ```
 //!
 //! The log notifies its listener when offsets change, on the thread that changed them. On the leader, the partition
@@ -23,12 +23,13 @@ mod table;
 mod waiters;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub(crate) use follower::{FollowError, Position};
+pub(crate) use follower::{Fetched, FollowError, Position};
 use headwater_env::Env;
+use headwater_env::sync::{Mutex, RwLock};
 use headwater_log::{
     AppendError, Appended, Isolation, Log, LogListener, Origin, ReadError, Slice, StorageError,
 };
@@ -204,14 +205,11 @@ impl<E: Env> Partition<E> {
         let role = self.role.load();
         let lead = role.lead(epoch).ok_or(WriteError::NotLeader)?;
         if acks == Acks::All {
-            let (in_sync, needed) = lead.in_sync();
-            if in_sync < needed {
-                return Err(WriteError::NotEnoughReplicas { in_sync, needed });
-            }
+            lead.check_in_sync()?;
         }
         let appended = self.log.append_as_leader(batch, epoch, origin, now_ms);
         if let Err(AppendError::Storage(StorageError::StorageFull { .. })) = appended {
-            *self.full_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.env.now());
+            *self.full_at.lock() = Some(self.env.now());
             self.apply(|_| Event::DiskFull);
         }
         Ok(appended?)

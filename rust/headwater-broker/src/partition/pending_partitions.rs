@@ -1,8 +1,9 @@
 //! A set of partitions that a task has to process.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_record::Uuid;
 use tokio::sync::Notify;
 
@@ -38,8 +39,7 @@ impl PendingPartitions {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<(Uuid, i32)>> {
-        // Each change is a single call on the set, so a panic elsewhere does no harm.
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.partitions.lock()
     }
 }
 
@@ -65,8 +65,7 @@ impl Watchers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<PendingPartitions>>> {
-        // Every step leaves the list consistent, so a panic elsewhere does no harm.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

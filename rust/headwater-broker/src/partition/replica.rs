@@ -22,6 +22,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use headwater_controller::IsrMember;
 use tokio::time::Instant;
 
 /// When a record counts as durable on a replica.
@@ -98,10 +99,18 @@ pub(crate) enum Event {
 /// An ISR to propose to the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct IsrProposal {
-    /// Node ids and the epochs of their registrations; the leader's own epoch is -1.
-    pub(crate) isr: Vec<(i32, i64)>,
+    /// The members. The leader's own broker epoch is -1.
+    pub(crate) isr: Vec<IsrMember>,
     /// The partition epoch that the proposal is based on.
     pub(crate) partition_epoch: i32,
+}
+
+/// The offsets of the log when this broker becomes its leader.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct LeaderOffsets {
+    pub(crate) log_end: i64,
+    pub(crate) flushed: i64,
+    pub(crate) high_watermark: i64,
 }
 
 /// The leader's view of its partition. Invariants: `high_watermark <= log_end` and `flushed <= log_end`.
@@ -120,7 +129,7 @@ pub(crate) struct ReplicaState {
     epoch_start: i64,
     members: Members,
     /// The proposed ISR that the controller has not answered yet.
-    asked: Option<IsrProposal>,
+    pending_isr: Option<IsrProposal>,
     followers: BTreeMap<i32, Follower>,
 }
 
@@ -145,8 +154,9 @@ impl ReplicaState {
         node_id: i32,
         durability: Durability,
         lag_max: Duration,
-        (log_end, flushed, high_watermark): (i64, i64, i64),
+        offsets: LeaderOffsets,
     ) -> ReplicaState {
+        let LeaderOffsets { log_end, flushed, high_watermark } = offsets;
         let state = ReplicaState {
             node_id,
             durability,
@@ -164,7 +174,7 @@ impl ReplicaState {
                 partition_epoch: 0,
                 image_index: 0,
             },
-            asked: None,
+            pending_isr: None,
             followers: BTreeMap::new(),
         };
         state.validate();
@@ -227,13 +237,13 @@ impl ReplicaState {
     }
 
     /// Returns a new ISR to propose, if it should change. There is only one proposal at a time, until
-    /// [`Event::MembersChanged`] confirms it or [`ReplicaState::refused`] rejects it.
+    /// [`Event::MembersChanged`] confirms it or [`ReplicaState::drop_proposal`] is called.
     pub(crate) fn propose(&mut self, now: Instant) -> Option<IsrProposal> {
-        if self.asked.is_some() {
+        if self.pending_isr.is_some() {
             return None;
         }
-        let proposal = self.wanted_isr(now);
-        self.asked.clone_from(&proposal);
+        let proposal = self.next_isr(now);
+        self.pending_isr.clone_from(&proposal);
         proposal
     }
 
@@ -244,33 +254,33 @@ impl ReplicaState {
             true => !one.can_write,
             false => self.can_join(*id, one),
         };
-        let has_to_resign = || self.is_full && self.wanted_isr(now).is_some();
-        self.asked.is_none() && (self.followers.iter().any(is_outdated) || has_to_resign())
+        let has_to_resign = || self.is_full && self.next_isr(now).is_some();
+        self.pending_isr.is_none() && (self.followers.iter().any(is_outdated) || has_to_resign())
     }
 
     /// Drops the proposal based on `partition_epoch`, because the controller rejected it.
-    pub(crate) fn refused(&mut self, partition_epoch: i32) {
-        self.asked.take_if(|asked| asked.partition_epoch == partition_epoch);
+    pub(crate) fn drop_proposal(&mut self, partition_epoch: i32) {
+        self.pending_isr.take_if(|pending_isr| pending_isr.partition_epoch == partition_epoch);
     }
 
-    fn wanted_isr(&self, now: Instant) -> Option<IsrProposal> {
+    fn next_isr(&self, now: Instant) -> Option<IsrProposal> {
         let stays = |id: &i32| match self.followers.get(id) {
             Some(one) => one.can_write && self.is_caught_up(one, now),
             None => *id == self.node_id,
         };
         let isr = &self.members.isr;
-        let mut wanted: Vec<i32> = isr.iter().copied().filter(stays).collect();
+        let mut next: Vec<i32> = isr.iter().copied().filter(stays).collect();
         let joining =
             |(id, one): (&i32, &Follower)| (!isr.contains(id) && self.can_join(*id, one)).then_some(*id);
-        let staying = wanted.len();
-        wanted.extend(self.followers.iter().filter_map(joining));
+        let staying = next.len();
+        next.extend(self.followers.iter().filter_map(joining));
         // Followers join first, because new members can change how many replicas are needed.
-        if self.is_full && wanted.len() == staying && staying > self.members.needed {
-            wanted.retain(|id| *id != self.node_id);
+        if self.is_full && next.len() == staying && staying > self.members.needed {
+            next.retain(|id| *id != self.node_id);
         }
         let epoch = |id: &i32| self.followers.get(id).map_or(-1, |one| one.broker_epoch);
-        (wanted != *isr).then(|| IsrProposal {
-            isr: wanted.iter().map(|id| (*id, epoch(id))).collect(),
+        (next != *isr).then(|| IsrProposal {
+            isr: next.iter().map(|id| IsrMember { node_id: *id, broker_epoch: epoch(id) }).collect(),
             partition_epoch: self.members.partition_epoch,
         })
     }
@@ -295,11 +305,15 @@ impl ReplicaState {
         if self.members.isr.len() < self.members.needed {
             return None;
         }
-        let asked = self.asked.iter().flat_map(|asked| asked.isr.iter().map(|(id, _)| id));
+        let pending_isr = self
+            .pending_isr
+            .iter()
+            .flat_map(|pending_isr| pending_isr.isr.iter().map(|member| &member.node_id));
         let is_joining =
             |(id, one): &(&i32, &Follower)| self.is_eligible(**id, one) && self.is_caught_up(one, now);
         let joining = self.followers.iter().filter(is_joining).map(|(id, _)| id);
-        let others = self.members.isr.iter().chain(asked).chain(joining).filter(|id| **id != self.node_id);
+        let others =
+            self.members.isr.iter().chain(pending_isr).chain(joining).filter(|id| **id != self.node_id);
         let durable = |id: &i32| self.followers.get(id).map_or(0, |follower| follower.durable);
         Some(others.map(durable).fold(self.leader_durable(), i64::min))
     }
@@ -342,7 +356,7 @@ impl ReplicaState {
             return;
         }
         if members.partition_epoch > self.members.partition_epoch {
-            self.asked = None;
+            self.pending_isr = None;
         }
         self.followers.retain(|id, _| members.replicas.contains(id));
         for id in members.replicas.iter().filter(|id| **id != self.node_id) {

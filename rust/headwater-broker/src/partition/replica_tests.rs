@@ -11,8 +11,15 @@ fn now() -> Instant {
     std::time::Instant::now().into()
 }
 
-fn alone(durability: Durability, offsets: (i64, i64, i64)) -> ReplicaState {
+fn alone(durability: Durability, offsets: LeaderOffsets) -> ReplicaState {
     ReplicaState::new(1, durability, LAG, offsets)
+}
+
+/// The leader, as a member of a proposed ISR.
+const LEADER: IsrMember = IsrMember { node_id: 1, broker_epoch: -1 };
+
+fn follower(node_id: i32) -> IsrMember {
+    IsrMember { node_id, broker_epoch: 7 }
 }
 
 fn members(isr: &[i32], needed: usize, partition_epoch: i32) -> Members {
@@ -29,7 +36,7 @@ fn members(isr: &[i32], needed: usize, partition_epoch: i32) -> Members {
 #[tokio::test]
 async fn with_fsync_only_what_is_flushed_is_committed() {
     let now = now();
-    let mut state = alone(Durability::Fsync, (0, 0, 0));
+    let mut state = alone(Durability::Fsync, LeaderOffsets::default());
     assert_eq!(state.apply(Event::Local { log_end: 10, flushed: 0 }, now), None);
     assert_eq!(state.apply(Event::Local { log_end: 12, flushed: 10 }, now), Some(10));
     assert_eq!(state.leader_durable(), 10);
@@ -40,7 +47,7 @@ async fn with_fsync_only_what_is_flushed_is_committed() {
 
 #[tokio::test]
 async fn with_the_page_cache_an_append_commits() {
-    let mut state = alone(Durability::PageCache, (3, 0, 3));
+    let mut state = alone(Durability::PageCache, LeaderOffsets { log_end: 3, flushed: 0, high_watermark: 3 });
     assert_eq!(state.apply(Event::Local { log_end: 5, flushed: 0 }, now()), Some(5));
 }
 
@@ -57,17 +64,17 @@ struct Fixture {
 impl Fixture {
     fn new(durability: Durability, needed: usize) -> Fixture {
         let now = now();
-        let mut state = alone(durability, (0, 0, 0));
+        let mut state = alone(durability, LeaderOffsets::default());
         state.apply(Event::MembersChanged(members(&[1, 2, 3], needed, 1)), now);
         Fixture { state, now }
     }
 
-    fn report(&self, node_id: i32) -> FollowerReport {
+    fn follower_report(&self, node_id: i32) -> FollowerReport {
         FollowerReport { node_id, broker_epoch: 7, at: self.now }
     }
 
     fn fetched(&mut self, node_id: i32, offset: i64) -> Option<i64> {
-        self.state.apply(Event::Fetched(self.report(node_id), at(offset)), self.now)
+        self.state.apply(Event::Fetched(self.follower_report(node_id), at(offset)), self.now)
     }
 }
 
@@ -88,7 +95,7 @@ async fn with_too_few_replicas_in_sync_the_high_watermark_stands_still() {
     one.fetched(2, 10);
     assert!(one.state.is_isr_outdated(one.now));
     let proposal = one.state.propose(one.now).unwrap();
-    assert_eq!(proposal, IsrProposal { isr: vec![(1, -1), (2, 7)], partition_epoch: 2 });
+    assert_eq!(proposal, IsrProposal { isr: vec![LEADER, follower(2)], partition_epoch: 2 });
     assert_eq!(one.state.propose(one.now), None, "one proposal at a time");
     assert_eq!(one.state.apply(Event::MembersChanged(members(&[1, 2], 2, 3)), one.now), Some(10));
 }
@@ -110,7 +117,7 @@ async fn a_proposed_isr_member_counts_before_the_controller_confirms_it() {
     one.state.propose(one.now).unwrap();
     assert_eq!(one.state.apply(Event::Local { log_end: 20, flushed: 0 }, one.now), None);
     assert_eq!(one.fetched(2, 15), Some(15));
-    one.state.refused(2);
+    one.state.drop_proposal(2);
     assert_eq!(one.state.apply(Event::Local { log_end: 21, flushed: 0 }, one.now), None, "it can still join");
     let fenced = Members { active: vec![1, 3], ..members(&[1], 1, 2) };
     assert_eq!(one.state.apply(Event::MembersChanged(fenced), one.now), Some(21));
@@ -129,14 +136,14 @@ async fn followers_leave_when_they_lag_or_cannot_write() {
         one.fetched(2, 5 + 10 * round);
     }
     let proposal = one.state.propose(one.now).unwrap();
-    assert_eq!(proposal.isr, [(1, -1), (2, 7)]);
+    assert_eq!(proposal.isr, [LEADER, follower(2)]);
     one.state.apply(Event::MembersChanged(members(&[1, 2], 1, 2)), one.now);
     assert_eq!(one.state.propose(one.now), None);
     assert!(!one.state.is_isr_outdated(one.now));
     let full = FollowerPosition { can_write: false, ..at(95) };
-    one.state.apply(Event::Fetched(one.report(2), full), one.now);
+    one.state.apply(Event::Fetched(one.follower_report(2), full), one.now);
     assert!(one.state.is_isr_outdated(one.now));
-    assert_eq!(one.state.propose(one.now).unwrap().isr, [(1, -1)]);
+    assert_eq!(one.state.propose(one.now).unwrap().isr, [LEADER]);
 }
 
 #[tokio::test]
@@ -152,7 +159,7 @@ async fn a_leader_without_space_resigns_if_enough_followers_are_in_sync() {
         with_space.apply(Event::Local { log_end: 12, flushed: 10 }, one.now);
         assert_eq!(with_space.propose(one.now), None);
         let proposed = one.state.propose(one.now).map(|proposal| proposal.isr);
-        assert_eq!(proposed, resigns.then(|| vec![(2, 7), (3, 7)]));
+        assert_eq!(proposed, resigns.then(|| vec![follower(2), follower(3)]));
     }
 }
 
@@ -163,7 +170,7 @@ async fn followers_join_before_a_leader_without_space_resigns() {
     one.fetched(2, 0);
     one.fetched(3, 0);
     one.state.apply(Event::DiskFull, one.now);
-    assert_eq!(one.state.propose(one.now).unwrap().isr, [(1, -1), (2, 7), (3, 7)]);
+    assert_eq!(one.state.propose(one.now).unwrap().isr, [LEADER, follower(2), follower(3)]);
 }
 
 #[tokio::test]
@@ -172,7 +179,7 @@ async fn a_follower_that_does_not_flush_commits_nothing_with_fsync() {
     one.state.apply(Event::Local { log_end: 10, flushed: 10 }, one.now);
     one.fetched(3, 10);
     let unflushed = FollowerPosition { is_flushed: false, ..at(10) };
-    assert_eq!(one.state.apply(Event::Fetched(one.report(2), unflushed), one.now), None);
+    assert_eq!(one.state.apply(Event::Fetched(one.follower_report(2), unflushed), one.now), None);
     assert_eq!(one.fetched(2, 10), Some(10));
 }
 
@@ -222,7 +229,7 @@ async fn records_are_deleted_once_all_live_followers_have_deleted_them() {
     let mut one = Fixture::new(Durability::Fsync, 1);
     one.state.apply(Event::Local { log_end: 10, flushed: 10 }, one.now);
     let deleted = FollowerPosition { log_start: 7, ..at(10) };
-    one.state.apply(Event::Fetched(one.report(2), deleted), one.now);
+    one.state.apply(Event::Fetched(one.follower_report(2), deleted), one.now);
     assert!(one.state.followers_start() < 7);
     let without_3 = Members { active: vec![1, 2], ..members(&[1, 2, 3], 1, 1) };
     one.state.apply(Event::MembersChanged(without_3), one.now);
@@ -234,7 +241,7 @@ async fn the_progress_of_a_restarted_follower_is_reset() {
     let mut one = Fixture::new(Durability::PageCache, 1);
     one.state.apply(Event::Local { log_end: 10, flushed: 0 }, one.now);
     one.fetched(2, 10);
-    let restarted = FollowerReport { broker_epoch: 8, ..one.report(2) };
+    let restarted = FollowerReport { broker_epoch: 8, ..one.follower_report(2) };
     one.state.apply(Event::Fetched(restarted, at(3)), one.now);
     assert_eq!(one.fetched(2, 10), None, "a late report of the old process");
     assert_eq!(one.fetched(3, 10), Some(3));
@@ -251,7 +258,7 @@ proptest! {
         }
         let run = |reports: &[(i64, i64)]| {
             let now = now();
-            let mut state = alone(Durability::Fsync, (0, 0, 0));
+            let mut state = alone(Durability::Fsync, LeaderOffsets::default());
             let mut last = 0;
             for (log_end, flushed) in reports {
                 let event = Event::Local { log_end: *log_end, flushed: *flushed };
@@ -275,7 +282,7 @@ proptest! {
         needed in 1..4_usize,
     ) {
         let now = now();
-        let mut one = Fixture { state: alone(Durability::Fsync, (0, 0, 0)), now };
+        let mut one = Fixture { state: alone(Durability::Fsync, LeaderOffsets::default()), now };
         one.state.apply(Event::MembersChanged(members(&[1, 2, 3], needed, 1)), now);
         let (mut leader, mut have) = ((0, 0), [(0, 0); 4]);
         for (kind, node, by) in steps {
@@ -288,8 +295,8 @@ proptest! {
                 4 => drop(one.state.propose(now)),
                 _ => {
                     let epoch = one.state.members.partition_epoch + 1;
-                    let isr: Vec<i32> = match &one.state.asked {
-                        Some(asked) => asked.isr.iter().map(|(id, _)| *id).collect(),
+                    let isr: Vec<i32> = match &one.state.pending_isr {
+                        Some(pending_isr) => pending_isr.isr.iter().map(|member| member.node_id).collect(),
                         None => one.state.members.isr.iter().copied().filter(|id| *id != node).collect(),
                     };
                     one.state.apply(Event::MembersChanged(members(&isr, needed, epoch)), now);

@@ -1,17 +1,16 @@
 //! The role of this broker for a partition in a leader epoch, and the transition to the next epoch.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError,
-};
 
 use headwater_controller::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use headwater_env::Env;
+use headwater_env::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use headwater_log::{EpochEnd, Log};
 use tokio::sync::Notify;
 
-use super::replica::{Event, FollowerPosition, FollowerReport, IsrProposal, ReplicaState};
-use super::{Members, Partition, durability};
+use super::replica::{Event, FollowerPosition, FollowerReport, IsrProposal, LeaderOffsets, ReplicaState};
+use super::{Members, Partition, WriteError, durability};
 
 /// What the metadata says about a partition.
 #[derive(Debug, Clone)]
@@ -96,21 +95,21 @@ impl Role {
 
 impl LeaderState {
     fn term(&self) -> MutexGuard<'_, Term> {
-        // The state machine validates itself after each step, so it is consistent even after a panic.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
-    /// Returns the number of replicas in sync, and the required number.
-    pub(super) fn in_sync(&self) -> (usize, usize) {
+    /// Fails if too few replicas are in sync for `acks=all`.
+    pub(super) fn check_in_sync(&self) -> Result<(), WriteError> {
         let term = self.term();
         let members = term.replicas.members();
-        (members.isr.len(), members.needed)
+        let (in_sync, needed) = (members.isr.len(), members.needed);
+        if in_sync < needed { Err(WriteError::NotEnoughReplicas { in_sync, needed }) } else { Ok(()) }
     }
 }
 
 /// Prevents role changes until the guard is dropped. Blocks only briefly, while a role change is in progress.
 pub(super) fn hold_role(role_lock: &RwLock<()>) -> RwLockReadGuard<'_, ()> {
-    role_lock.read().unwrap_or_else(PoisonError::into_inner)
+    role_lock.read()
 }
 
 impl<E: Env> Partition<E> {
@@ -159,13 +158,9 @@ impl<E: Env> Partition<E> {
     ) -> bool {
         let role = self.role.load();
         if role.epoch < assignment.leader_epoch {
-            let role_guard = match self.role_lock.try_write() {
-                Ok(role_guard) => role_guard,
-                Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-                Err(TryLockError::WouldBlock) => {
-                    role.end_term();
-                    return false;
-                }
+            let Some(role_guard) = self.role_lock.try_write() else {
+                role.end_term();
+                return false;
             };
             self.change_role(role_guard, assignment, flushed);
         }
@@ -180,7 +175,7 @@ impl<E: Env> Partition<E> {
         assigned: impl FnOnce() -> Option<Assignment>,
         flushed: impl FnOnce(i32) -> Arc<Notify>,
     ) {
-        let role_guard = self.role_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let role_guard = self.role_lock.write();
         let Some(assignment) = assigned() else { return };
         self.change_role(role_guard, &assignment, flushed);
         self.apply(|_| Event::MembersChanged(assignment.members.clone()));
@@ -191,7 +186,7 @@ impl<E: Env> Partition<E> {
     /// be kept.
     pub(crate) fn leave_in(&self, epoch: i32) -> bool {
         {
-            let _role_guard = self.role_lock.write().unwrap_or_else(PoisonError::into_inner);
+            let _role_guard = self.role_lock.write();
             if self.leader_epoch() > epoch {
                 return false;
             }
@@ -219,7 +214,11 @@ impl<E: Env> Partition<E> {
                 let progress = self.log.progress();
                 // The epoch starts at the log end. Divergence of followers is detected with this entry.
                 self.log.assign_leader_epoch(epoch, progress.log_end);
-                let offsets = (progress.log_end, progress.flushed, progress.high_watermark);
+                let offsets = LeaderOffsets {
+                    log_end: progress.log_end,
+                    flushed: progress.flushed,
+                    high_watermark: progress.high_watermark,
+                };
                 let durability = durability(&self.settings.load());
                 let mut replicas = ReplicaState::new(self.node_id, durability, self.lag_max, offsets);
                 let members = Event::MembersChanged(assignment.members.clone());
@@ -320,9 +319,9 @@ impl<E: Env> Partition<E> {
     }
 
     /// Records that the controller rejected the ISR that was proposed in `epoch`, based on `partition_epoch`.
-    pub(crate) fn isr_refused(&self, epoch: i32, partition_epoch: i32) {
+    pub(crate) fn isr_rejected(&self, epoch: i32, partition_epoch: i32) {
         if let Some(lead) = self.role.load().lead(epoch) {
-            lead.term().replicas.refused(partition_epoch);
+            lead.term().replicas.drop_proposal(partition_epoch);
         }
         // The high watermark no longer waits for the replicas that were proposed.
         self.advance();

@@ -5,8 +5,9 @@
 //! completes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use headwater_env::sync::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// The waiters of one partition.
@@ -18,14 +19,21 @@ pub(crate) struct Waiters {
 #[derive(Debug, Default)]
 struct Inner {
     next_id: u64,
-    by_target: BTreeMap<(i64, u64), Arc<Notify>>,
+    by_target: BTreeMap<Key, Arc<Notify>>,
+}
+
+/// Identifies a waiter. Keys sort by target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    target: i64,
+    id: u64,
 }
 
 /// The registration of a waiter, removed on drop.
 #[derive(Debug)]
 pub(crate) struct Waiting {
     waiters: Arc<Waiters>,
-    key: (i64, u64),
+    key: Key,
 }
 
 impl Waiters {
@@ -34,7 +42,7 @@ impl Waiters {
     pub(crate) fn enter(self: &Arc<Self>, target: i64, notify: Arc<Notify>) -> Waiting {
         let key = {
             let mut inner = self.lock();
-            let key = (target, inner.next_id);
+            let key = Key { target, id: inner.next_id };
             inner.next_id += 1;
             inner.by_target.insert(key, notify);
             key
@@ -47,10 +55,10 @@ impl Waiters {
         let due = {
             let mut inner = self.lock();
             match inner.by_target.first_key_value() {
-                Some(((target, _), _)) if *target <= reached => {}
+                Some((first, _)) if first.target <= reached => {}
                 _ => return,
             }
-            let later = inner.by_target.split_off(&(reached, u64::MAX));
+            let later = inner.by_target.split_off(&Key { target: reached, id: u64::MAX });
             std::mem::replace(&mut inner.by_target, later)
         };
         due.values().for_each(|notify| notify.notify_one());
@@ -63,8 +71,7 @@ impl Waiters {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Every step leaves the map consistent, so a panic elsewhere does no harm.
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   controller ──(Transport)──┐
-//!   follower, fetching        ├──▶ Peers ──▶ one connection for each node and purpose ──▶ the node's listener
-//!   follower, flushed offsets ┘
+//!   follower fetches ─────────┼──▶ Peers ──▶ one connection for each node and purpose ──▶ the node's listener
+//!   transaction markers ──────┘
 //! ```
 //!
 //! Responses on a connection arrive in order, so each purpose has its own connection: a long poll does not delay other
@@ -13,7 +13,7 @@ mod messages;
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,6 +21,8 @@ use headwater_client::{ClientConfig, Link, Runtime};
 use headwater_controller::{Answer, Endpoint, Lane, Peer, Transport, TransportError};
 use headwater_env::Env;
 use headwater_env::net::first_success;
+use headwater_env::sync::Mutex;
+use headwater_env::time::Backoff;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_protocol::{ErrorCode, Request};
 use headwater_record::{Recycler, Uuid};
@@ -35,9 +37,8 @@ pub(crate) const PEER_VERSION: i16 = 0;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an attempt may take before the next endpoint of the node is tried as well.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
-/// The pause after the first failed connect. It doubles with each further failure.
-const PAUSE_FIRST: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The pauses between attempts to connect.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// The total size of receive buffers that are kept for reuse.
 const FREE_BYTES_MAX: usize = 16 << 20;
 
@@ -91,13 +92,18 @@ struct Shared<E: Env> {
 /// The connections, by node and purpose.
 type Slots = BTreeMap<(i32, Purpose), Arc<tokio::sync::Mutex<Slot>>>;
 
-#[derive(Default)]
 struct Slot {
     /// The connection, and the endpoints of the node when it was opened.
     link: Option<(Arc<Link>, Vec<Endpoint>)>,
     /// After a failed connect: when to retry, and the error to return until then.
-    backoff: Option<(Instant, TransportError)>,
-    pause: Duration,
+    failure: Option<(Instant, TransportError)>,
+    backoff: Backoff,
+}
+
+impl Default for Slot {
+    fn default() -> Slot {
+        Slot { link: None, failure: None, backoff: BACKOFF }
+    }
 }
 
 impl<E: Env> Peers<E> {
@@ -181,13 +187,13 @@ impl<E: Env> Peers<E> {
 
     /// Closes the connection for a purpose. The next call opens a new one.
     pub(crate) fn disconnect(&self, node_id: i32, purpose: Purpose) {
-        lock(&self.0.slots).remove(&(node_id, purpose));
+        self.0.slots.lock().remove(&(node_id, purpose));
     }
 
     /// Returns the open connection, or opens one.
     async fn link(&self, peer: &Peer, purpose: Purpose) -> Result<Arc<Link>, TransportError> {
         let node_id = peer.node_id;
-        let slot = lock(&self.0.slots).entry((node_id, purpose)).or_default().clone();
+        let slot = self.0.slots.lock().entry((node_id, purpose)).or_default().clone();
         // Held while connecting, so concurrent callers share one attempt.
         let slot = slot.lock_owned().await;
         // A machine that lost power does not close its connections. It may have returned with another address.
@@ -195,7 +201,7 @@ impl<E: Env> Peers<E> {
         if let Some((link, _)) = slot.link.as_ref().filter(is_usable) {
             return Ok(link.clone());
         }
-        if let Some((until, error)) = slot.backoff.as_ref().filter(|(until, _)| *until > self.0.env.now()) {
+        if let Some((until, error)) = slot.failure.as_ref().filter(|(until, _)| *until > self.0.env.now()) {
             tracing::trace!(?until, "waiting before the next attempt to connect");
             return Err(error.clone());
         }
@@ -216,15 +222,14 @@ impl<E: Env> Peers<E> {
             Ok(link) => {
                 let link = Arc::new(link);
                 *slot = Slot { link: Some((link.clone(), peer.endpoints.clone())), ..Slot::default() };
-                if lock(&self.0.down).remove(&peer.node_id) {
+                if self.0.down.lock().remove(&peer.node_id) {
                     tracing::info!(node_id = peer.node_id, "node is reachable again");
                 }
                 Ok(link)
             }
             Err(error) => {
-                slot.pause = (slot.pause * 2).clamp(PAUSE_FIRST, PAUSE_MAX);
-                slot.backoff = Some((self.0.env.now() + slot.pause, error.clone()));
-                if lock(&self.0.down).insert(peer.node_id) {
+                slot.failure = Some((self.0.env.now() + slot.backoff.next_pause(), error.clone()));
+                if self.0.down.lock().insert(peer.node_id) {
                     tracing::warn!(%error, "node is unreachable, retrying");
                 }
                 Err(error)
@@ -263,7 +268,7 @@ impl<E: Env> Peers<E> {
         match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(link)) => Ok(link),
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                Err(TransportError::Refused { node_id, reason: format!("{host}:{port}: {error}") })
+                Err(TransportError::ConnectionRefused { node_id, reason: format!("{host}:{port}: {error}") })
             }
             Ok(Err(error)) => Err(unreachable(format!("{host}:{port}: {error}"))),
             Err(_) => Err(unreachable(format!("{host}:{port}: no connection within {CONNECT_TIMEOUT:?}"))),
@@ -306,9 +311,4 @@ fn body(response: PeerResponse) -> Result<Bytes, String> {
         }
         code => Err(code.message().to_owned()),
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Each change is one call on a map or set.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -89,7 +89,7 @@ pub(crate) async fn open_partitions<E: Env>(
             }
         }
     };
-    let mut logs = report(context.partitions.log_dir.load(placement_of).await?);
+    let mut logs = log_load_failures(context.partitions.log_dir.load(placement_of).await?);
     let mut reconciler = Reconciler { context, created, image: image.clone(), incomplete: BTreeSet::new() };
     let mut topics = Vec::new();
     for topic in image.topics.iter() {
@@ -112,7 +112,7 @@ enum Loaded<E: Env> {
 }
 
 /// Reports the logs that could not be opened, and returns all results by partition.
-fn report<E: Env>(loaded: LoadedLogs<E>) -> Logs<E> {
+fn log_load_failures<E: Env>(loaded: LoadedLogs<E>) -> Logs<E> {
     let mut logs = HashMap::new();
     for (log, _) in loaded.logs {
         logs.insert(log.identity().topic_partition(), Loaded::Log(log));

@@ -14,15 +14,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::Env;
-use headwater_log::AppendError;
+use headwater_env::time::sleep_until_some;
+use headwater_log::{AppendError, EpochEnd};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::fetch::{FetchRequest, FetchResponse, PartitionData, ReplicaState};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::session::{FetchSession, Key, SessionRequest, Wanted};
+use super::session::{FetchParameters, FetchSession, Key, SessionRequest};
 use super::{Followed, ReplicationContext};
-use crate::partition::{FollowError, Partition, Position};
+use crate::partition::{Fetched, FollowError, Partition, Position};
 use crate::peers::Purpose;
 
 const FETCH_VERSION: i16 = 18;
@@ -47,7 +48,7 @@ pub(super) struct Fetcher<E: Env> {
     /// When to check the positions of all partitions.
     check_at: Instant,
     /// Partitions to check before the next request: they received a response, or cannot be fetched at the moment.
-    unsettled: BTreeSet<Key>,
+    to_check: BTreeSet<Key>,
     /// Partitions that are not fetched until the given time, after an error.
     backoff_until: BTreeMap<Key, Instant>,
     /// Partitions that could not be written because the disk was full, with the time of the next attempt.
@@ -64,8 +65,8 @@ impl<E: Env> Fetcher<E> {
         flushed: Arc<Notify>,
     ) -> Self {
         let (session, check_at) = (FetchSession::default(), context.env.now());
-        let (unsettled, backoff_until, full) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        Fetcher { context, leader, followed, session, check_at, unsettled, backoff_until, full, flushed }
+        let (to_check, backoff_until, full) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
+        Fetcher { context, leader, followed, session, check_at, to_check, backoff_until, full, flushed }
     }
 
     /// Follows until the broker stops.
@@ -87,7 +88,7 @@ impl<E: Env> Fetcher<E> {
                         Ok(()) => self.check_at = self.context.env.now(),
                         Err(_) => return,
                     },
-                    () = sleep_until(wake_at) => {}
+                    () = sleep_until_some(wake_at) => {}
                     () = self.flushed.notified() => {}
                 }
                 continue;
@@ -108,22 +109,22 @@ impl<E: Env> Fetcher<E> {
     fn update_session(&mut self) {
         let now = self.context.env.now();
         // Also check partitions that found the disk full: their next attempt may be due.
-        self.unsettled.extend(self.full.keys());
+        self.to_check.extend(self.full.keys());
         self.backoff_until.retain(|_, until| *until > now);
         self.full.retain(|_, until| *until > now);
         let bytes_max = self.context.config.int("replica.fetch.max.bytes");
-        let unsettled = std::mem::take(&mut self.unsettled);
+        let to_check = std::mem::take(&mut self.to_check);
         let mut check = |key: &Key, partition: &Partition<E>| {
             let position = partition.position(self.leader).filter(|_| !self.backoff_until.contains_key(key));
             if position.is_none() && partition.leader_followed() == Some(self.leader) {
-                self.unsettled.insert(*key);
+                self.to_check.insert(*key);
             }
-            let wanted = position.map(|position| Wanted {
+            let parameters = position.map(|position| FetchParameters {
                 position,
                 log_start: partition.log().log_start(),
                 bytes_max: if position.can_write && !self.full.contains_key(key) { bytes_max } else { 0 },
             });
-            self.session.set(*key, wanted);
+            self.session.set(*key, parameters);
         };
         let followed = self.followed.borrow_and_update();
         if followed.has_changed() || self.check_at <= now {
@@ -131,7 +132,7 @@ impl<E: Env> Fetcher<E> {
             followed.iter().for_each(|(key, partition)| check(key, partition));
             self.session.retain(|key| followed.contains_key(key));
         } else {
-            let partitions = unsettled.iter().filter_map(|key| followed.get_key_value(key));
+            let partitions = to_check.iter().filter_map(|key| followed.get_key_value(key));
             partitions.for_each(|(key, partition)| check(key, partition));
         }
     }
@@ -191,7 +192,7 @@ impl<E: Env> Fetcher<E> {
                 replica_epoch: self.context.cluster.broker_epoch(),
             },
             // A partition that cannot be fetched right now must not wait until a long poll ends.
-            max_wait_ms: match self.unsettled.is_empty() {
+            max_wait_ms: match self.to_check.is_empty() {
                 true => wait_max,
                 false => wait_max.min(PAUSE.as_millis() as i32),
             },
@@ -211,9 +212,11 @@ impl<E: Env> Fetcher<E> {
         for topic in response.responses {
             for data in topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
-                let Some(position) = self.session.get(&key).map(|wanted| wanted.position) else { continue };
+                let Some(position) = self.session.get(&key).map(|parameters| parameters.position) else {
+                    continue;
+                };
                 let Some(partition) = self.followed.borrow().get(&key).cloned() else { continue };
-                self.unsettled.insert(key);
+                self.to_check.insert(key);
                 match self.apply_partition_response(partition.clone(), position, data).await {
                     Applied::Done => written.push(partition),
                     Applied::Failed => drop(self.backoff_until.insert(key, self.context.env.now() + PAUSE)),
@@ -246,15 +249,21 @@ impl<E: Env> Fetcher<E> {
         position: Position,
         data: PartitionData,
     ) -> Applied {
-        let diverging = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
+        let diverging =
+            EpochEnd { epoch: data.diverging_epoch.epoch, end_offset: data.diverging_epoch.end_offset };
         let id = partition.id().clone();
         let outcome = match ErrorCode::from_wire(data.error_code) {
-            ErrorCode::None if diverging.1 >= 0 => {
+            ErrorCode::None if diverging.end_offset >= 0 => {
                 self.context.env.blocking(move || partition.truncate(&position, diverging)).await
             }
             ErrorCode::None => {
                 let records = data.records.unwrap_or_default();
-                partition.apply_fetched(&position, &records, (data.high_watermark, data.log_start_offset))
+                let fetched = Fetched {
+                    records: &records,
+                    high_watermark: data.high_watermark,
+                    log_start: data.log_start_offset,
+                };
+                partition.apply_fetched(&position, fetched)
             }
             ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
                 self.context.env.blocking(move || partition.restart(&position, data.log_start_offset)).await
@@ -291,11 +300,4 @@ enum Outcome {
     Answered(FetchResponse),
     Unreachable,
     Interrupted,
-}
-
-async fn sleep_until(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment).await,
-        None => std::future::pending().await,
-    }
 }

@@ -17,11 +17,14 @@ const PAUSE: Duration = Duration::from_millis(200);
 struct Proposal<E: Env> {
     partition: Arc<Partition<E>>,
     epoch: i32,
-    wanted: IsrProposal,
+    change: IsrProposal,
 }
 
 /// Maintains the ISRs until the broker stops. `caught_up` receives the partitions whose ISR a follower could join.
-pub(super) async fn keep<E: Env>(context: Arc<ReplicationContext<E>>, caught_up: Arc<PendingPartitions>) {
+pub(super) async fn maintain_isrs<E: Env>(
+    context: Arc<ReplicationContext<E>>,
+    caught_up: Arc<PendingPartitions>,
+) {
     let lag_max = context.config.replica_lag_max();
     let mut applied = context.partitions.watch_applied();
     // Outside the loop, because a busy cluster would otherwise postpone the check forever.
@@ -42,24 +45,26 @@ pub(super) async fn keep<E: Env>(context: Arc<ReplicationContext<E>>, caught_up:
             changed = applied.changed() => if changed.is_err() { return } else { continue },
         };
         let propose = |partition: Arc<Partition<E>>| {
-            let (epoch, wanted) = partition.propose_isr()?;
-            Some(Proposal { partition, epoch, wanted })
+            let (epoch, change) = partition.propose_isr()?;
+            Some(Proposal { partition, epoch, change })
         };
         let proposals: Vec<Proposal<E>> = candidates.into_iter().filter_map(propose).collect();
         if !proposals.is_empty() {
-            context.tasks.spawn_until_stop("ask-for-in-sync-replicas", ask(context.clone(), proposals));
+            context
+                .tasks
+                .spawn_until_stop("propose-in-sync-replicas", send_proposals(context.clone(), proposals));
         }
     }
 }
 
 /// Sends proposals until each is answered. If an answer is lost, the change may have been applied, so the same proposal
 /// is sent again.
-async fn ask<E: Env>(context: Arc<ReplicationContext<E>>, mut proposals: Vec<Proposal<E>>) {
+async fn send_proposals<E: Env>(context: Arc<ReplicationContext<E>>, mut proposals: Vec<Proposal<E>>) {
     while !proposals.is_empty() {
         let requests = proposals.iter().map(|proposal| proposal.request(&context.cluster)).collect();
         let answers = context.cluster.controller.alter_partitions(requests).await;
         let mut open = Vec::new();
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         for (proposal, answer) in proposals.into_iter().zip(answers) {
             match answer {
                 Ok(()) => {}
@@ -68,20 +73,20 @@ async fn ask<E: Env>(context: Arc<ReplicationContext<E>>, mut proposals: Vec<Pro
                 }
                 Err(error) => {
                     tracing::debug!(partition = %proposal.partition.id(), %error, "ISR change rejected");
-                    refused.push(proposal);
+                    rejected.push(proposal);
                 }
             }
         }
-        if !open.is_empty() || !refused.is_empty() {
+        if !open.is_empty() || !rejected.is_empty() {
             tokio::time::sleep(PAUSE).await;
         }
-        if !refused.is_empty() {
+        if !rejected.is_empty() {
             // An earlier attempt may have succeeded although its answer was lost. The partition must then apply the
             // new ISR from the metadata before it drops the proposal.
             context.partitions.caught_up().await;
         }
-        for Proposal { partition, epoch, wanted } in refused {
-            partition.isr_refused(epoch, wanted.partition_epoch);
+        for Proposal { partition, epoch, change } in rejected {
+            partition.isr_rejected(epoch, change.partition_epoch);
         }
         proposals = open;
     }
@@ -90,9 +95,9 @@ async fn ask<E: Env>(context: Arc<ReplicationContext<E>>, mut proposals: Vec<Pro
 impl<E: Env> Proposal<E> {
     fn request(&self, cluster: &Cluster<E>) -> AlterPartition {
         let own_epoch = cluster.broker_epoch();
-        let member = |(node_id, epoch): &(i32, i64)| IsrMember {
-            node_id: *node_id,
-            broker_epoch: if *node_id == cluster.node_id { own_epoch } else { *epoch },
+        let member = |member: &IsrMember| match member.node_id == cluster.node_id {
+            true => IsrMember { broker_epoch: own_epoch, ..*member },
+            false => *member,
         };
         AlterPartition {
             node_id: cluster.node_id,
@@ -100,8 +105,8 @@ impl<E: Env> Proposal<E> {
             topic_id: self.partition.topic_id(),
             partition: self.partition.id().partition,
             leader_epoch: self.epoch,
-            partition_epoch: self.wanted.partition_epoch,
-            isr: self.wanted.isr.iter().map(member).collect(),
+            partition_epoch: self.change.partition_epoch,
+            isr: self.change.isr.iter().map(member).collect(),
         }
     }
 }

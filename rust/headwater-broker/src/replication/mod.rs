@@ -22,15 +22,16 @@ mod in_sync;
 mod session;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use headwater_env::Env;
+use headwater_env::sync::{Mutex, MutexGuard};
 use session::Key;
 use tokio::sync::{Notify, watch};
 
 use crate::cluster::Cluster;
-use crate::config::BrokerConfig;
 use crate::cluster::failed_brokers::FailedBrokers;
+use crate::config::BrokerConfig;
 use crate::partition::{LocalPartitions, Partition, PendingPartitions};
 use crate::tasks::Tasks;
 
@@ -99,8 +100,7 @@ impl<E: Env> Replication<E> {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, Leader<E>>> {
-        // Every step leaves the map consistent, so a panic elsewhere does no harm.
-        self.leaders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leaders.lock()
     }
 }
 
@@ -117,7 +117,9 @@ pub(crate) struct ReplicationContext<E: Env> {
 /// Starts the tasks.
 pub(crate) fn start<E: Env>(context: ReplicationContext<E>, replication: &Arc<Replication<E>>) {
     let context = Arc::new(context);
-    context.tasks.spawn("keep-in-sync-replicas", in_sync::keep(context.clone(), replication.caught_up()));
+    context
+        .tasks
+        .spawn("keep-in-sync-replicas", in_sync::maintain_isrs(context.clone(), replication.caught_up()));
     context.tasks.spawn("replication", follow_leaders(context.clone(), replication.clone()));
 }
 

@@ -27,7 +27,7 @@ pub(super) type Key = (Uuid, i32);
 
 /// What the leader needs to know to send the next records of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct FetchParameters {
     pub(super) position: Position,
     /// The start of the follower's log.
     pub(super) log_start: i64,
@@ -42,7 +42,7 @@ pub(super) struct FetchSession {
     id: i32,
     /// The number of the next request. 0 starts a new session.
     epoch: i32,
-    partitions: BTreeMap<Key, Wanted>,
+    partitions: BTreeMap<Key, FetchParameters>,
     /// Partitions that were added or have changed since the last request.
     changed: BTreeSet<Key>,
     /// Partitions that were removed since the last request.
@@ -64,10 +64,10 @@ pub(super) struct SessionRequest {
 
 impl FetchSession {
     /// Sets from where to fetch a partition, or `None` to leave it out.
-    pub(super) fn set(&mut self, key: Key, wanted: Option<Wanted>) {
-        match wanted {
-            Some(wanted) => {
-                if self.partitions.insert(key, wanted) != Some(wanted) {
+    pub(super) fn set(&mut self, key: Key, parameters: Option<FetchParameters>) {
+        match parameters {
+            Some(parameters) => {
+                if self.partitions.insert(key, parameters) != Some(parameters) {
                     self.changed.insert(key);
                     self.forgotten.remove(&key);
                 }
@@ -88,7 +88,7 @@ impl FetchSession {
     }
 
     /// Returns from where a partition is fetched.
-    pub(super) fn get(&self, key: &Key) -> Option<&Wanted> {
+    pub(super) fn get(&self, key: &Key) -> Option<&FetchParameters> {
         self.partitions.get(key)
     }
 
@@ -133,11 +133,11 @@ impl FetchSession {
 }
 
 fn topics<'a>(
-    partitions: impl Iterator<Item = (&'a Key, &'a Wanted)>,
+    partitions: impl Iterator<Item = (&'a Key, &'a FetchParameters)>,
     directory_id: Uuid,
 ) -> Vec<FetchTopic> {
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for ((topic_id, partition), Wanted { position, log_start, bytes_max }) in partitions {
+    for ((topic_id, partition), FetchParameters { position, log_start, bytes_max }) in partitions {
         let partition = FetchPartition {
             partition: *partition,
             current_leader_epoch: position.epoch,
@@ -200,9 +200,9 @@ mod tests {
 
     const DISK: Uuid = Uuid::from_bytes([1; 16]);
 
-    fn at(offset: i64) -> Option<Wanted> {
+    fn at(offset: i64) -> Option<FetchParameters> {
         let position = Position { epoch: 1, offset, is_flushed: true, can_write: true, last_epoch: 1 };
-        Some(Wanted { position, log_start: 0, bytes_max: 100 })
+        Some(FetchParameters { position, log_start: 0, bytes_max: 100 })
     }
 
     fn response(error: ErrorCode, session_id: i32) -> FetchResponse {
@@ -247,10 +247,10 @@ mod tests {
     #[test]
     fn a_flush_is_sent_like_a_new_offset() {
         let mut session = open();
-        let mut wanted = at(5).unwrap();
+        let mut parameters = at(5).unwrap();
         for (is_flushed, directory) in [(false, Uuid::ZERO), (true, DISK)] {
-            wanted.position.is_flushed = is_flushed;
-            session.set((Uuid::ZERO, 1), Some(wanted));
+            parameters.position.is_flushed = is_flushed;
+            session.set((Uuid::ZERO, 1), Some(parameters));
             let request = session.next_request(DISK);
             assert_eq!(request.topics[0].partitions[0].replica_directory_id, directory);
             session.answered(&response(ErrorCode::None, 7));

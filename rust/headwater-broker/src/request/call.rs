@@ -7,8 +7,8 @@ use headwater_env::Env;
 use headwater_protocol::Message;
 
 use crate::request::context::{Order, RequestContext};
-use crate::request::reply::{HandlerError, Reply};
 use crate::request::memory::Reservation;
+use crate::request::reply::{HandlerError, Reply};
 
 /// The state of one request. It contains no socket: handlers behave the same over TCP and in memory.
 pub(crate) struct Call {

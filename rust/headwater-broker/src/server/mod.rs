@@ -10,18 +10,18 @@ use std::sync::atomic::AtomicBool;
 use headwater_env::Env;
 
 use crate::cluster::Cluster;
-use crate::server::compute_pool::ComputePool;
+use crate::cluster::failed_brokers::FailedBrokers;
+use crate::cluster::isolation::SessionExpiry;
+use crate::cluster::producer_ids::ProducerIds;
 use crate::config::BrokerConfig;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
-use crate::cluster::failed_brokers::FailedBrokers;
 use crate::fetch_sessions::FetchSessions;
-use crate::cluster::isolation::SessionExpiry;
-use crate::server::limits::Limits;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
-use crate::cluster::producer_ids::ProducerIds;
-use crate::tasks::Tasks;
+use crate::server::compute_pool::ComputePool;
+use crate::server::limits::Limits;
 use crate::server::tcp_clients::TcpClients;
+use crate::tasks::Tasks;
 
 /// Serves the requests of clients and of other nodes.
 pub(crate) struct Server<E: Env> {

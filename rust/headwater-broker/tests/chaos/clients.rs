@@ -121,7 +121,7 @@ struct Client {
 }
 
 impl Client {
-    fn report(&self, event: Event) {
+    fn record_event(&self, event: Event) {
         // Fails when the run is over.
         drop(self.events.send(event));
     }
@@ -186,7 +186,7 @@ impl Client {
             for (delivery, value) in sent {
                 let written = delivery.wait().await.unwrap();
                 let partition = TopicPartition::new(topic, written.partition);
-                self.report(Event::Acknowledged(Record { partition, offset: written.offset, value }));
+                self.record_event(Event::Acknowledged(Record { partition, offset: written.offset, value }));
             }
             if is_last {
                 return;
@@ -241,10 +241,10 @@ impl Client {
                 0 => return Err(ClientError::Closed),
                 1..=3 => producer.abort_transaction(None).await?,
                 _ => {
-                    self.report(Event::Committing(value.clone()));
+                    self.record_event(Event::Committing(value.clone()));
                     producer.commit_transaction(None).await?;
-                    self.report(Event::Committed(value));
-                    self.report(Event::OffsetCommitted { group: id, offset: *number });
+                    self.record_event(Event::Committed(value));
+                    self.record_event(Event::OffsetCommitted { group: id, offset: *number });
                     if is_last {
                         return Ok(());
                     }
@@ -265,7 +265,7 @@ impl Client {
             };
             match attempt.await {
                 Ok(()) if is_last => return,
-                Ok(()) => self.report(Event::OffsetCommitted { group, offset }),
+                Ok(()) => self.record_event(Event::OffsetCommitted { group, offset }),
                 Err(error) => assert!(error.retriable(), "cannot commit an offset: {error}"),
             }
         }
@@ -274,7 +274,7 @@ impl Client {
     async fn fetch_offset(&self, consumer: &Consumer, group: &'static str) -> Result<(), ClientError> {
         let committed = consumer.committed(&[TopicPartition::new(EVENTS, 0)]).await?;
         let offset = committed.into_values().flatten().next().map(|committed| committed.offset);
-        self.report(Event::OffsetFetched { group, offset });
+        self.record_event(Event::OffsetFetched { group, offset });
         Ok(())
     }
 
@@ -289,7 +289,7 @@ impl Client {
                 while let Some(record) = cursor.next_record().unwrap() {
                     let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
                     let partition = TopicPartition::new(topic, fetched.partition);
-                    self.report(Event::Consumed(Record { partition, offset: record.offset, value }));
+                    self.record_event(Event::Consumed(Record { partition, offset: record.offset, value }));
                 }
             }
         }

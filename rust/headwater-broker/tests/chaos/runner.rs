@@ -2,21 +2,21 @@
 
 use std::fmt;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::Mutex;
 
 use headwater_env::sim;
+use headwater_env::sync::Mutex;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 
 /// Calls `test` for every seed, even after one has failed.
 pub(super) fn for_each(seeds: impl Iterator<Item = u64> + Send, test: impl Fn(u64) + Sync) {
     let (seeds, failed) = (Mutex::new(seeds), Mutex::new(Vec::new()));
-    let next = || seeds.lock().unwrap().next();
+    let next = || seeds.lock().next();
     let work = || {
         let _logging = log_if_requested();
         while let Some(seed) = next() {
             if panic::catch_unwind(AssertUnwindSafe(|| test(seed))).is_err() {
-                failed.lock().unwrap().push(seed);
+                failed.lock().push(seed);
             }
         }
     };
@@ -25,7 +25,7 @@ pub(super) fn for_each(seeds: impl Iterator<Item = u64> + Send, test: impl Fn(u6
             scope.spawn(work);
         }
     });
-    let failed = failed.into_inner().unwrap();
+    let failed = failed.into_inner();
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
 }
 

@@ -9,7 +9,7 @@ mod silent_brokers;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -18,6 +18,7 @@ use headwater_client::{Bootstrap, ProduceRecord, Producer, ProducerConfig, Runti
 use headwater_env::Env;
 use headwater_env::net::MemoryNetwork;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
+use headwater_env::sync::Mutex;
 use headwater_log::{Isolation, ReadOnlyDir};
 use headwater_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -258,9 +259,9 @@ type Acknowledged = Arc<Mutex<BTreeMap<(i32, i64), String>>>;
 
 /// Waits until 20 more records are acknowledged.
 async fn more_acknowledged(acknowledged: &Acknowledged) {
-    let wanted = acknowledged.lock().unwrap().len() + 20;
+    let target = acknowledged.lock().len() + 20;
     let reached = async {
-        while acknowledged.lock().unwrap().len() < wanted {
+        while acknowledged.lock().len() < target {
             sleep(Duration::from_millis(100)).await;
         }
     };
@@ -277,13 +278,13 @@ async fn keep_producing(env: SimEnv, producer: Arc<Producer>, number: usize, ack
         let record = ProduceRecord { value: Some(value.as_bytes()), partition, ..ProduceRecord::default() };
         let sent = producer.send(&topic, &record).await.unwrap();
         let written = sent.wait().await.unwrap();
-        acknowledged.lock().unwrap().insert((written.partition, written.offset), value);
+        acknowledged.lock().insert((written.partition, written.offset), value);
     }
 }
 
 /// Checks that all acknowledged values are present, once and in the order in which each producer sent them.
 fn check(found: &BTreeMap<i32, Vec<(i64, String)>>, acknowledged: &Acknowledged) {
-    let acknowledged = acknowledged.lock().unwrap();
+    let acknowledged = acknowledged.lock();
     for ((partition, offset), value) in acknowledged.iter() {
         let records = &found[partition];
         let at = records.binary_search_by_key(offset, |(offset, _)| *offset);

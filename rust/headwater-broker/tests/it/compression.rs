@@ -35,17 +35,17 @@ async fn stored(client: &mut Client, topic: &str, offset: i64) -> Bytes {
 async fn batches_are_stored_with_the_codec_of_their_topic() {
     let server = Server::start().await;
     let mut client = server.tcp().await;
-    for (name, wanted) in CODECS {
+    for (name, stored_codec) in CODECS {
         create_topic(&mut client, name, 1, &[("compression.type", name)]).await;
         for (_, codec) in CODECS {
             let sent = compressed(codec, &["a", "b", &"c".repeat(100_000)]);
             let base = produce_ok(&mut client, name, 0, sent.clone()).await;
             let batch = stored(&mut client, name, base).await;
-            assert_eq!(BatchView::new(&batch).unwrap().header().compression(), Ok(wanted), "{codec}");
+            assert_eq!(BatchView::new(&batch).unwrap().header().compression(), Ok(stored_codec), "{codec}");
             let expected: Vec<_> =
                 decode(&sent).into_iter().map(|(offset, value)| (base + offset, value)).collect();
             assert_eq!(decode(&batch), expected);
-            if codec == wanted {
+            if codec == stored_codec {
                 assert_eq!(batch[17..], sent[17..], "a batch with the right codec is stored unchanged");
             }
         }

@@ -14,7 +14,7 @@ use crate::support::*;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const ALL: PollLimits = PollLimits { records: usize::MAX, bytes: usize::MAX };
 /// Longer than a heartbeat interval and a metadata refresh.
-const SETTLE_TIME: Duration = Duration::from_secs(5);
+const QUIET_TIME: Duration = Duration::from_secs(5);
 
 struct Cluster {
     env: SimEnv,
@@ -79,10 +79,10 @@ fn a_recreated_topic_is_read_from_its_beginning() {
                 false => consumer.assign_topics(&["t"]).unwrap(),
             }
             assert_eq!(read(&consumer, 3).await, ["1", "2", "3"]);
-            tokio::time::sleep(SETTLE_TIME).await;
+            tokio::time::sleep(QUIET_TIME).await;
 
             cluster.delete("t").await;
-            tokio::time::sleep(SETTLE_TIME).await;
+            tokio::time::sleep(QUIET_TIME).await;
             let partition = TopicPartition::new("t", 0);
             assert_eq!(
                 consumer.assignment(),
@@ -92,7 +92,7 @@ fn a_recreated_topic_is_read_from_its_beginning() {
             cluster.fill("t", &["4", "5", "6", "7"]).await;
             assert_eq!(read(&consumer, 4).await, ["4", "5", "6", "7"]);
 
-            tokio::time::sleep(SETTLE_TIME).await;
+            tokio::time::sleep(QUIET_TIME).await;
             cluster.delete("t").await;
             cluster.fill("t", &["8", "9", "10", "11", "12"]).await;
             assert_eq!(read(&consumer, 5).await, ["8", "9", "10", "11", "12"]);
@@ -109,7 +109,7 @@ fn an_added_topic_starts_where_the_reset_policy_says() {
         let consumer = cluster.consumer(&[("auto.offset.reset", "latest")]);
         for topics in [&["a"][..], &["a", "b"]] {
             consumer.assign_topics(topics).unwrap();
-            assert!(consumer.poll(ALL, SETTLE_TIME).await.unwrap().is_empty());
+            assert!(consumer.poll(ALL, QUIET_TIME).await.unwrap().is_empty());
         }
         produce_ok(&mut cluster.client, "b", 0, batch(&["new"])).await;
         assert_eq!(read(&consumer, 1).await, ["new"]);
@@ -130,7 +130,7 @@ fn closing_during_a_rebalance_commits_all_returned_records() {
         assert_eq!(read(&first, 3).await, ["1", "2", "3"]);
         let second = member();
         // The first member notices the rebalance while it processes the records.
-        assert!(second.poll(ALL, SETTLE_TIME).await.unwrap().is_empty());
+        assert!(second.poll(ALL, QUIET_TIME).await.unwrap().is_empty());
         first.close(TIMEOUT).await.unwrap();
         produce_ok(&mut cluster.client, "t", 0, batch(&["4"])).await;
         assert_eq!(read(&second, 1).await, ["4"]);

@@ -39,10 +39,10 @@ impl Cluster {
         Client::memory(self.broker(index)).await
     }
 
-    /// Waits until broker `asked` names a coordinator, and returns its machine.
-    async fn coordinator(&self, asked: usize, request: &FindCoordinatorRequest) -> usize {
+    /// Waits until broker `via` names a coordinator, and returns its machine.
+    async fn coordinator(&self, via: usize, request: &FindCoordinatorRequest) -> usize {
         for _ in 0..ATTEMPTS_MAX {
-            let found = self.client(asked).await.call(request, 3).await;
+            let found = self.client(via).await.call(request, 3).await;
             match ErrorCode::from_wire(found.error_code) {
                 ErrorCode::None => {
                     let is_found = |index: &usize| self.broker(*index).node_id() == found.node_id;
@@ -52,18 +52,18 @@ impl Cluster {
                 other => panic!("{other:?}: {:?}", found.error_message),
             }
         }
-        panic!("broker {asked} finds no coordinator");
+        panic!("broker {via} finds no coordinator");
     }
 
-    /// Returns a group that is coordinated by the broker `wanted`.
-    async fn group_at(&self, wanted: usize) -> String {
+    /// Returns a group that is coordinated by the broker `target`.
+    async fn group_at(&self, target: usize) -> String {
         for number in 0..ATTEMPTS_MAX {
             let group = format!("group-{number}");
-            if self.coordinator(wanted, &find_group(&group)).await == wanted {
+            if self.coordinator(target, &find_group(&group)).await == target {
                 return group;
             }
         }
-        panic!("broker {wanted} coordinates no group");
+        panic!("broker {target} coordinates no group");
     }
 }
 

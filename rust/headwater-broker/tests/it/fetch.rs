@@ -263,8 +263,8 @@ async fn read_committed_returns_an_empty_list_of_aborted_transactions() {
 }
 
 async fn offset_of(client: &mut Client, topic: &str, timestamp: i64, version: i16) -> (ErrorCode, i64, i64) {
-    let asked = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
-    let topic = ListOffsetsTopic { name: Str::from(topic), partitions: vec![asked] };
+    let requested = ListOffsetsPartition { partition_index: 0, timestamp, ..ListOffsetsPartition::default() };
+    let topic = ListOffsetsTopic { name: Str::from(topic), partitions: vec![requested] };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..ListOffsetsRequest::default() };
     let response = client.call(&request, version).await;
     let found = &response.topics[0].partitions[0];
@@ -297,12 +297,12 @@ async fn a_duplicate_partition_is_rejected_once() {
     let server = Server::start().await;
     let mut client = server.tcp().await;
     create_topic(&mut client, "t", 2, &[]).await;
-    let asked = |partition_index, timestamp| ListOffsetsPartition {
+    let requested = |partition_index, timestamp| ListOffsetsPartition {
         partition_index,
         timestamp,
         ..ListOffsetsPartition::default()
     };
-    let partitions = vec![asked(0, -1), asked(1, -1), asked(0, -2)];
+    let partitions = vec![requested(0, -1), requested(1, -1), requested(0, -2)];
     let topic = ListOffsetsTopic { name: Str::from("t"), partitions };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..ListOffsetsRequest::default() };
     let response = client.call(&request, 5).await;
@@ -320,21 +320,21 @@ async fn leader_epochs_end_at_the_log_end_or_the_next_epoch() {
     let mut client = server.tcp().await;
     create_topic(&mut client, "t", 1, &[]).await;
     produce_ok(&mut client, "t", 0, batch(&["a", "b"])).await;
-    let ask = |epoch: i32, current: i32| {
-        let asked =
+    let request = |epoch: i32, current: i32| {
+        let requested =
             OffsetForLeaderPartition { partition: 0, leader_epoch: epoch, current_leader_epoch: current };
-        let topic = OffsetForLeaderTopic { topic: Str::from("t"), partitions: vec![asked] };
+        let topic = OffsetForLeaderTopic { topic: Str::from("t"), partitions: vec![requested] };
         OffsetForLeaderEpochRequest { topics: vec![topic], ..OffsetForLeaderEpochRequest::default() }
     };
     let metadata = client.call(&all_topics(), 12).await;
     let epoch = metadata.topics[0].partitions[0].leader_epoch;
-    let end = client.call(&ask(epoch, -1), 4).await;
+    let end = client.call(&request(epoch, -1), 4).await;
     assert_eq!(
         (end.topics[0].partitions[0].leader_epoch, end.topics[0].partitions[0].end_offset),
         (epoch, 2)
     );
-    let unknown = client.call(&ask(epoch + 5, -1), 4).await;
+    let unknown = client.call(&request(epoch + 5, -1), 4).await;
     assert_eq!(unknown.topics[0].partitions[0].end_offset, -1);
-    let ahead = client.call(&ask(epoch, epoch + 1), 4).await;
+    let ahead = client.call(&request(epoch, epoch + 1), 4).await;
     assert_eq!(ErrorCode::from_wire(ahead.topics[0].partitions[0].error_code), ErrorCode::UnknownLeaderEpoch);
 }

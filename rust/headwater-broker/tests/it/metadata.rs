@@ -164,8 +164,8 @@ async fn the_cluster_its_directories_and_its_producers_are_described() {
     assert_eq!((&*topic.name, topic.partitions.len()), ("t", 2));
     assert!(topic.partitions[1].partition_size > 0 && topic.partitions[0].partition_size == 0);
 
-    let asked = ProducersTopic { name: Str::from("t"), partition_indexes: vec![0, 1, 2] };
-    let producers = client.call(&DescribeProducersRequest { topics: vec![asked] }, 0).await;
+    let requested = ProducersTopic { name: Str::from("t"), partition_indexes: vec![0, 1, 2] };
+    let producers = client.call(&DescribeProducersRequest { topics: vec![requested] }, 0).await;
     let partitions = &producers.topics[0].partitions;
     assert!(partitions[0].active_producers.is_empty());
     assert_eq!(

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_broker::{Broker, BrokerConfig, BrokerHandle, Listener};
@@ -16,6 +16,7 @@ use headwater_client::{Bootstrap, ProduceRecord, Producer, ProducerConfig, Runti
 use headwater_env::Env;
 use headwater_env::net::MemoryNetwork;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
+use headwater_env::sync::Mutex;
 use headwater_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use headwater_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -86,7 +87,7 @@ impl Worker {
         let answer = self.client.try_call(&topic_request(topic, 1, &[]), 7).await?;
         match ErrorCode::from_wire(answer.topics[0].error_code) {
             ErrorCode::None | ErrorCode::TopicAlreadyExists => {
-                self.history.lock().unwrap().records.entry(topic.to_owned()).or_default();
+                self.history.lock().records.entry(topic.to_owned()).or_default();
                 Some(())
             }
             _ => None,
@@ -104,7 +105,7 @@ impl Worker {
         if partition.error_code != 0 {
             return None;
         }
-        let mut history = self.history.lock().unwrap();
+        let mut history = self.history.lock();
         history.records.entry(topic.to_owned()).or_default().extend((partition.base_offset..).zip(values));
         Some(())
     }
@@ -131,7 +132,7 @@ impl Worker {
         let ended = self.client.try_call(&identity.end(commit), 5).await?;
         (ended.error_code == 0).then_some(())?;
         identity.start_next(&ended);
-        let mut history = self.history.lock().unwrap();
+        let mut history = self.history.lock();
         let (committed, aborted) = &mut history.transactions;
         if commit { committed } else { aborted }.push(value.to_owned());
         Some(())
@@ -141,10 +142,10 @@ impl Worker {
         let group = format!("group-{}", self.number);
         let find = FindCoordinatorRequest { key: Str::from(&group), ..FindCoordinatorRequest::default() };
         self.client.try_call(&find, 3).await?;
-        self.history.lock().unwrap().commits.entry(group.clone()).or_default().1 = offset;
+        self.history.lock().commits.entry(group.clone()).or_default().1 = offset;
         let answer = self.client.try_call(&commit_request(&group, offset), 8).await?;
         if answer.topics[0].partitions[0].error_code == 0 {
-            self.history.lock().unwrap().commits.entry(group).or_default().0 = Some(offset);
+            self.history.lock().commits.entry(group).or_default().0 = Some(offset);
         }
         Some(())
     }
@@ -267,7 +268,7 @@ async fn power_cuts(mut env: SimEnv) -> History {
     let history = Arc::new(Mutex::new(History::default()));
     for round in 0..ROUNDS {
         let broker = start_through_cuts(&mut env).await;
-        let so_far = history.lock().unwrap().clone();
+        let so_far = history.lock().clone();
         check(&broker, &so_far).await;
         check_transactions(&broker, &so_far.transactions).await;
         let mut workers = Vec::new();
@@ -283,7 +284,7 @@ async fn power_cuts(mut env: SimEnv) -> History {
         env = env.power_cut().await;
     }
     let broker = start_through_cuts(&mut env).await;
-    let history = history.lock().unwrap().clone();
+    let history = history.lock().clone();
     check(&broker, &history).await;
     check_transactions(&broker, &history.transactions).await;
     broker.stop().await.unwrap();

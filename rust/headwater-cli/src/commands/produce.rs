@@ -7,14 +7,15 @@
 //! Every step has bounded memory, so input may be endless. Records of one partition are delivered in the order of their
 //! lines. The command stops at the first failure, so that no record is missing in the middle.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
 use headwater_client::{
     BatchReport, ClientError, DeliverySink, ProduceError, ProduceRecord, Producer, TopicHandle,
 };
+use headwater_env::sync::Mutex;
 use headwater_record::{Compression, RecordHeader};
 
 use crate::arguments::{examples, key_value};
@@ -110,14 +111,14 @@ struct Tally {
 }
 
 impl DeliverySink for Tally {
-    fn report(&self, report: BatchReport) {
+    fn on_delivery(&self, report: BatchReport) {
         let count = report.len() as u64;
         let Some(error) = report.error() else {
             self.delivered.fetch_add(count, Ordering::Relaxed);
             return;
         };
-        let mut first_failure = self.first_failure.lock().unwrap_or_else(PoisonError::into_inner);
-        let line = report.records().map(|(line, _, _)| line).min().unwrap_or(u64::MAX);
+        let mut first_failure = self.first_failure.lock();
+        let line = report.records().map(|record| record.token).min().unwrap_or(u64::MAX);
         if first_failure.as_ref().is_none_or(|(earlier, _)| line < *earlier) {
             *first_failure = Some((line, error.clone()));
         }
@@ -174,8 +175,7 @@ impl Produce {
             let failures = if failed > 0 { format!(", {failed} failed") } else { String::new() };
             print_to_stderr(&format!("produced {records} to `{}`{failures}", self.topic));
         }
-        if let Some((line, error)) = tally.first_failure.lock().unwrap_or_else(PoisonError::into_inner).take()
-        {
+        if let Some((line, error)) = tally.first_failure.lock().take() {
             return Err(at_line(line, error.into()));
         }
         read?;

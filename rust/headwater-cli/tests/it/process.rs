@@ -120,5 +120,5 @@ fn shutdown_is_logged() {
     let mut stderr = String::new();
     child.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
     assert!(stderr.contains("stopping signal=\"SIGINT\"") && stderr.contains("stopped"), "{stderr}");
-    assert!(!stderr.contains('\u{1b}'), "no colours outside a terminal");
+    assert!(!stderr.contains('\u{1b}'), "no colors outside a terminal");
 }

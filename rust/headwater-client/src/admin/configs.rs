@@ -54,9 +54,9 @@ impl Admin {
         for resource in resources {
             by_destination.entry(resource.destination()).or_default().push(resource);
         }
-        let asked = by_destination.iter().map(|(to, resources)| self.describe_configs_at(to, resources));
+        let calls = by_destination.iter().map(|(to, resources)| self.describe_configs_at(to, resources));
         let mut outcomes = ItemResults::new();
-        for part in join_all(asked).await {
+        for part in join_all(calls).await {
             outcomes.extend(part?);
         }
         Ok(outcomes)

@@ -29,11 +29,11 @@ impl Admin {
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let image = self.client.fetch_metadata(Scope::Topics(BTreeSet::new()), self.limit()).await?;
         let operation = || "listing groups".to_owned();
-        let asked = image.nodes.keys().map(|node| async move {
+        let calls = image.nodes.keys().map(|node| async move {
             self.client.retrying(self.limit(), &operation, || self.list_groups_at(*node)).await
         });
         let mut groups = Vec::new();
-        for part in join_all(asked).await {
+        for part in join_all(calls).await {
             groups.extend(part?);
         }
         groups.sort_by(|one, other| one.group_id.cmp(&other.group_id));
@@ -58,12 +58,12 @@ impl Admin {
         &self,
         groups: &[&str],
     ) -> Result<ItemResults<String, GroupDescription>, ClientError> {
-        let asked = groups.iter().map(|group| async move {
+        let calls = groups.iter().map(|group| async move {
             let operation = || format!("describing group {group}");
             let attempt = || self.describe_group(group);
             ((*group).to_owned(), self.client.retrying_group(group, self.limit(), &operation, attempt).await)
         });
-        Ok(join_all(asked).await.into_iter().collect())
+        Ok(join_all(calls).await.into_iter().collect())
     }
 
     async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
@@ -83,7 +83,7 @@ impl Admin {
 
     /// Deletes groups that have no members.
     pub async fn delete_groups(&self, groups: &[&str]) -> Result<ItemResults<String, ()>, ClientError> {
-        let asked = groups.iter().map(|group| async move {
+        let calls = groups.iter().map(|group| async move {
             let operation = || format!("deleting group {group}");
             let attempt = || async {
                 let request = DeleteGroupsRequest { groups_names: vec![Str::from(*group)] };
@@ -95,7 +95,7 @@ impl Admin {
             };
             ((*group).to_owned(), self.client.retrying_group(group, self.limit(), &operation, attempt).await)
         });
-        Ok(join_all(asked).await.into_iter().collect())
+        Ok(join_all(calls).await.into_iter().collect())
     }
 
     /// Removes members from a group; the others take over their partitions immediately. Needs brokers of version 2.3 or
@@ -157,10 +157,11 @@ impl Admin {
         group: &str,
         partitions: Option<&[TopicPartition]>,
     ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndMetadata>>, ClientError> {
-        let wanted: Option<BTreeSet<TopicPartition>> = partitions.map(|list| list.iter().cloned().collect());
-        let found = offsets::committed(&self.client, group, wanted.as_ref(), self.limit()).await?;
+        let requested: Option<BTreeSet<TopicPartition>> =
+            partitions.map(|list| list.iter().cloned().collect());
+        let found = offsets::committed(&self.client, group, requested.as_ref(), self.limit()).await?;
         let mut all: BTreeMap<_, _> =
-            wanted.into_iter().flatten().map(|partition| (partition, None)).collect();
+            requested.into_iter().flatten().map(|partition| (partition, None)).collect();
         all.extend(found.into_iter().map(|(partition, committed)| (partition, Some(committed))));
         Ok(all)
     }

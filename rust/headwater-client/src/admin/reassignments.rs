@@ -18,13 +18,13 @@ impl Admin {
     /// replicas join the ISR once they have copied the log.
     pub async fn alter_partition_reassignments(
         &self,
-        wanted: &BTreeMap<TopicPartition, Vec<i32>>,
+        targets: &BTreeMap<TopicPartition, Vec<i32>>,
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
         let operation = || "reassigning partitions".to_owned();
         let attempt = || async {
             let request = AlterPartitionReassignmentsRequest {
                 timeout_ms: self.request_timeout_ms(),
-                topics: by_topic(wanted),
+                topics: by_topic(targets),
                 ..Default::default()
             };
             let answer = self.client.send(&Destination::Controller, request).await?;
@@ -75,9 +75,9 @@ impl Admin {
     }
 }
 
-fn by_topic(wanted: &BTreeMap<TopicPartition, Vec<i32>>) -> Vec<ReassignableTopic> {
+fn by_topic(targets: &BTreeMap<TopicPartition, Vec<i32>>) -> Vec<ReassignableTopic> {
     let mut topics: Vec<ReassignableTopic> = Vec::new();
-    for (partition, replicas) in wanted {
+    for (partition, replicas) in targets {
         let reassigned =
             ReassignablePartition { partition_index: partition.partition, replicas: Some(replicas.clone()) };
         match topics.last_mut().filter(|topic| *topic.name == *partition.topic) {

@@ -55,7 +55,7 @@ impl Admin {
                     return Err(error.clone());
                 }
                 let leader = image.leader(&partition.topic, partition.partition).ok_or_else(|| {
-                    ClientError::refused(ErrorCode::UnknownTopicOrPartition, partition.to_string())
+                    ClientError::rejected(ErrorCode::UnknownTopicOrPartition, partition.to_string())
                 })?;
                 let outcome = self.delete_records_at(leader, partition, *offset).await;
                 if outcome.as_ref().is_err_and(ClientError::retriable) {

@@ -80,13 +80,13 @@ impl Admin {
     /// Increases the partition count of topics, or only validates the request.
     pub async fn create_partitions(
         &self,
-        wanted: &BTreeMap<String, NewPartitions>,
+        additions: &BTreeMap<String, NewPartitions>,
         validate_only: bool,
     ) -> Result<ItemResults<String, ()>, ClientError> {
         let operation = || "creating partitions".to_owned();
         let attempt = || async {
             let request = CreatePartitionsRequest {
-                topics: wanted.iter().map(growing).collect(),
+                topics: additions.iter().map(growing).collect(),
                 timeout_ms: self.request_timeout_ms(),
                 validate_only,
             };
@@ -179,12 +179,12 @@ fn creatable(topic: &NewTopic) -> CreatableTopic {
     }
 }
 
-fn growing((name, wanted): (&String, &NewPartitions)) -> CreatePartitionsTopic {
+fn growing((name, additions): (&String, &NewPartitions)) -> CreatePartitionsTopic {
     let replicas = |broker_ids: &Vec<i32>| CreatePartitionsAssignment { broker_ids: broker_ids.clone() };
     CreatePartitionsTopic {
         name: name.into(),
-        count: wanted.count,
-        assignments: wanted.assignment.as_ref().map(|all| all.iter().map(replicas).collect()),
+        count: additions.count,
+        assignments: additions.assignment.as_ref().map(|all| all.iter().map(replicas).collect()),
     }
 }
 

@@ -11,21 +11,30 @@ use headwater_record::TopicPartition;
 
 use super::{Member, Shares, empty, partitions};
 
+/// The latest claim on a partition.
+#[derive(Clone, Copy)]
+struct Claim {
+    generation: i32,
+    /// The index of the member; `None` if several members claim the partition.
+    owner: Option<usize>,
+}
+
 /// Returns the owner of each partition, as an index into `members`. If several members claim a partition, the latest
 /// generation wins; claims of the same generation cancel each other out.
 pub(super) fn owners<'a>(members: &[&'a Member]) -> HashMap<&'a TopicPartition, usize> {
-    let mut claims: HashMap<&TopicPartition, (i32, Option<usize>)> = HashMap::new();
+    let mut claims: HashMap<&TopicPartition, Claim> = HashMap::new();
     for (index, member) in members.iter().enumerate() {
         for partition in &member.owned {
-            let claim = claims.entry(partition).or_insert((member.generation, Some(index)));
-            if claim.0 < member.generation {
-                *claim = (member.generation, Some(index));
-            } else if claim.0 == member.generation && claim.1 != Some(index) {
-                claim.1 = None;
+            let own = Claim { generation: member.generation, owner: Some(index) };
+            let claim = claims.entry(partition).or_insert(own);
+            if claim.generation < member.generation {
+                *claim = own;
+            } else if claim.generation == member.generation && claim.owner != Some(index) {
+                claim.owner = None;
             }
         }
     }
-    claims.into_iter().filter_map(|(partition, (_, index))| Some((partition, index?))).collect()
+    claims.into_iter().filter_map(|(partition, claim)| Some((partition, claim.owner?))).collect()
 }
 
 pub(super) fn assign(members: &[&Member], counts: &BTreeMap<Arc<str>, usize>) -> Shares {

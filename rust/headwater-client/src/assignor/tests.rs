@@ -129,9 +129,9 @@ proptest! {
                     prop_assert!(seen.insert(partition.clone()), "{partition} twice");
                 }
             }
-            let wanted: BTreeSet<TopicPartition> =
+            let expected: BTreeSet<TopicPartition> =
                 partitions(&counts).filter(|p| members.iter().any(|member| member.topics.contains(&p.topic))).collect();
-            prop_assert_eq!(seen, wanted);
+            prop_assert_eq!(seen, expected);
         }
     }
 
@@ -139,9 +139,9 @@ proptest! {
     #[test]
     fn sticky_is_balanced_and_sticks((members, counts) in any_group(), gone in 0_usize..6) {
         let shares = assign(AssignmentStrategy::Sticky, &members, &counts);
-        let settled = rejoin(&members, &shares, 1);
-        prop_assert_eq!(&assign(AssignmentStrategy::Sticky, &settled, &counts), &shares);
-        let mut fewer = settled;
+        let rejoined = rejoin(&members, &shares, 1);
+        prop_assert_eq!(&assign(AssignmentStrategy::Sticky, &rejoined, &counts), &shares);
+        let mut fewer = rejoined;
         if fewer.len() > 1 {
             fewer.remove(gone % fewer.len());
         }

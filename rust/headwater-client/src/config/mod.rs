@@ -193,8 +193,8 @@ mod tests {
     fn an_unknown_key_suggests_the_nearest() {
         let error = ConsumerConfig::from_pairs([("auto.offset.rest", "latest")]).unwrap_err();
         assert_eq!(error.to_string(), "unknown setting auto.offset.rest; did you mean auto.offset.reset?");
-        let error = ConsumerConfig::from_pairs([("flavour", "vanilla")]).unwrap_err();
-        assert_eq!(error.to_string(), "unknown setting flavour");
+        let error = ConsumerConfig::from_pairs([("flavor", "vanilla")]).unwrap_err();
+        assert_eq!(error.to_string(), "unknown setting flavor");
     }
 
     #[test]

@@ -119,8 +119,8 @@ impl ProducerConfig {
         Ok(())
     }
 
-    fn validate_idempotence(&self, wanted_by: &str) -> Result<(), ConfigError> {
-        let need = |what: &str| Err(ConfigError::Conflict(format!("{wanted_by} needs {what}")));
+    fn validate_idempotence(&self, required_by: &str) -> Result<(), ConfigError> {
+        let need = |what: &str| Err(ConfigError::Conflict(format!("{required_by} needs {what}")));
         if self.enable_idempotence == Some(false) {
             return need("enable.idempotence=true");
         }

@@ -8,9 +8,10 @@
 //! The bounds may lie inside a batch, so a poll of 500 records needs no copy. Decompressed records are kept with the
 //! response, so the next poll continues where this one stopped.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_env::sync::Mutex;
 use headwater_record::varint::read_varint;
 use headwater_record::{
     AbortedFilter, AbortedTransaction, BatchError, BatchHeader, BatchView, Compression, DecompressBuffer,
@@ -66,7 +67,7 @@ struct Block {
 
 impl Decoded {
     fn take(&self, base_offset: i64, from: i64) -> Option<Block> {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         let block = kept.take_if(|block| block.header.base_offset == base_offset)?;
         Some(if block.next_offset > from {
             Block { position: 0, done: 0, next_offset: base_offset, ..block }
@@ -75,8 +76,8 @@ impl Decoded {
         })
     }
 
-    fn keep(&self, block: Option<Block>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = block;
+    fn store(&self, block: Option<Block>) {
+        *self.0.lock() = block;
     }
 }
 
@@ -168,7 +169,7 @@ impl RecordCursor<'_> {
             if self.block.is_none() && !self.next_block()? {
                 return Ok(None);
             }
-            let Some((offset, start, done)) = self.step()? else { continue };
+            let Some(RecordPlace { offset, start, done }) = self.step()? else { continue };
             if offset < self.fetched.start_offset {
                 continue;
             }
@@ -176,7 +177,7 @@ impl RecordCursor<'_> {
                 // Keep the decompressed records for the next poll.
                 if let Some(mut block) = self.block.take() {
                     (block.position, block.done, block.next_offset) = (start, done, offset);
-                    self.fetched.decoded.keep(Some(block));
+                    self.fetched.decoded.store(Some(block));
                 }
                 self.position = self.fetched.bytes.len();
                 return Ok(None);
@@ -195,10 +196,9 @@ impl RecordCursor<'_> {
         self.block.as_ref().map(|block| &block.header)
     }
 
-    /// Advances past one record. Returns its offset, its start, and the number of records before it; `None` at the end
-    /// of the block.
+    /// Advances past one record. Returns its place, or `None` at the end of the block.
     #[inline]
-    fn step(&mut self) -> Result<Option<(i64, usize, i32)>, ClientError> {
+    fn step(&mut self) -> Result<Option<RecordPlace>, ClientError> {
         let Some(block) = self.block.as_mut() else { return Ok(None) };
         let rest = block.records.get(block.position..).unwrap_or_default();
         if block.done >= block.header.record_count {
@@ -211,9 +211,9 @@ impl RecordCursor<'_> {
             };
         }
         let base = block.header.base_offset;
-        let (offset, size) =
-            record_offset(rest, base).ok_or_else(|| self.fetched.corrupt(base, &"a record is cut off"))?;
-        let passed = (offset, block.position, block.done);
+        let RecordExtent { offset, size } =
+            record_extent(rest, base).ok_or_else(|| self.fetched.corrupt(base, &"a record is cut off"))?;
+        let passed = RecordPlace { offset, start: block.position, done: block.done };
         block.position += size;
         block.done += 1;
         block.next_offset = offset.saturating_add(1);
@@ -276,9 +276,24 @@ impl RecordCursor<'_> {
     }
 }
 
-/// Returns offset and encoded size of the record at the start of `bytes`.
+/// The place of a record in its block.
+struct RecordPlace {
+    offset: i64,
+    /// The position of its first byte.
+    start: usize,
+    /// The number of records before it.
+    done: i32,
+}
+
+/// The offset of a record, and its encoded size in bytes.
+struct RecordExtent {
+    offset: i64,
+    size: usize,
+}
+
+/// Returns the extent of the record at the start of `bytes`.
 #[inline]
-fn record_offset(bytes: &[u8], base_offset: i64) -> Option<(i64, usize)> {
+fn record_extent(bytes: &[u8], base_offset: i64) -> Option<RecordExtent> {
     let mut rest = bytes;
     let length = usize::try_from(read_varint(&mut rest).ok()?).ok()?;
     let prefix = bytes.len() - rest.len();
@@ -286,5 +301,5 @@ fn record_offset(bytes: &[u8], base_offset: i64) -> Option<(i64, usize)> {
     let mut body = rest.get(1..length)?;
     headwater_record::varint::read_varlong(&mut body).ok()?;
     let delta = read_varint(&mut body).ok()?;
-    Some((base_offset.wrapping_add(i64::from(delta)), prefix + length))
+    Some(RecordExtent { offset: base_offset.wrapping_add(i64::from(delta)), size: prefix + length })
 }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, Aborted, abortable};
 use futures_util::stream::FuturesUnordered;
+use headwater_env::time::sleep_until_some;
 use headwater_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
@@ -87,9 +88,9 @@ struct InFlight {
 
 impl InFlight {
     /// Returns whether it still waits although a partition was added, resumed or moved by a seek since.
-    fn is_outdated(&self, wanted: &BTreeMap<TopicPartition, (FetchParameters, u64)>) -> bool {
+    fn is_outdated(&self, fetches: &BTreeMap<TopicPartition, (FetchParameters, u64)>) -> bool {
         let Some(sent) = &self.versions_at_send else { return false };
-        wanted.iter().any(|(name, (_, version))| sent.get(name) != Some(version))
+        fetches.iter().any(|(name, (_, version))| sent.get(name) != Some(version))
     }
 }
 
@@ -116,12 +117,7 @@ impl Fetcher {
             tokio::pin!(wake);
             wake.as_mut().enable();
             let next = self.dispatch();
-            let timer = async {
-                match next {
-                    Some(next) => tokio::time::sleep_until(next).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let timer = sleep_until_some(next);
             tokio::select! {
                 biased;
                 () = closing.cancelled() => return,
@@ -148,27 +144,27 @@ impl Fetcher {
         let image = self.shared.client.metadata();
         let mut state = self.shared.state();
         let Subscription::AllOf(topics) = &state.subscription else { return };
-        let mut wanted = BTreeSet::new();
+        let mut subscribed = BTreeSet::new();
         let mut errors = Vec::new();
         for topic in topics {
             match image.topics.get(topic) {
                 Some(Ok(metadata)) => {
                     let all = metadata.partitions.iter();
-                    wanted.extend(
+                    subscribed.extend(
                         all.map(|partition| TopicPartition::new(Arc::clone(topic), partition.partition)),
                     );
                 }
                 Some(Err(error)) if !error.retriable() => errors.push(error.clone()),
                 // A broker with outdated metadata may not know the topic.
-                _ => wanted.extend(state.partitions.keys().filter(|name| name.topic == *topic).cloned()),
+                _ => subscribed.extend(state.partitions.keys().filter(|name| name.topic == *topic).cloned()),
             }
         }
         for error in errors {
             state.fail(error);
         }
-        if state.assigned() != wanted {
+        if state.assigned() != subscribed {
             let known = state.assigned();
-            state.assign(&wanted, Position::Unknown);
+            state.assign(&subscribed, Position::Unknown);
             // Records written to a new partition before it was noticed must not be missed.
             let topics: BTreeSet<&str> = known.iter().map(|name| &*name.topic).collect();
             let is_new = |name: &TopicPartition| topics.contains(&*name.topic) && !known.contains(name);
@@ -277,7 +273,7 @@ impl Fetcher {
                 wake_at(at);
                 continue;
             }
-            let Some((node, leader_epoch)) = read_from(&image, name, partition, now) else {
+            let Some(ReadTarget { node, leader_epoch }) = read_from(&image, name, partition, now) else {
                 stale = true;
                 continue;
             };
@@ -298,22 +294,22 @@ impl Fetcher {
             }
             let max_bytes = config.max_partition_fetch_bytes as i32;
             let last_epoch = partition.fetch_epoch.unwrap_or(-1);
-            let wanted =
+            let parameters =
                 FetchParameters { offset: partition.fetch_offset, last_epoch, leader_epoch, max_bytes };
-            by_node.entry(node).or_default().insert(name.clone(), (wanted, partition.version));
+            by_node.entry(node).or_default().insert(name.clone(), (parameters, partition.version));
         }
         if stale {
             // Without a current leader there is no broker to ask. The refreshed metadata wakes this task.
             self.shared.client.request_refresh();
         }
         let room = config.headwater_queued_bytes_max.saturating_sub(queued).max(1);
-        for (node, wanted) in by_node {
+        for (node, fetches) in by_node {
             let wait = match left_out.contains_key(&node) {
                 true => SHORT_WAIT.min(Duration::from_millis(config.fetch_max_wait_ms)),
                 false => Duration::from_millis(config.fetch_max_wait_ms),
             };
             let node_state = self.nodes.entry(node).or_default();
-            if let Some(former) = node_state.in_flight.take_if(|fetch| fetch.is_outdated(&wanted)) {
+            if let Some(former) = node_state.in_flight.take_if(|fetch| fetch.is_outdated(&fetches)) {
                 former.abort.abort();
                 node_state.session.reset();
                 shared.client.disconnect(node, Lane::Fetch);
@@ -327,10 +323,10 @@ impl Fetcher {
             }
             let waits = wait > SHORT_WAIT && (config.fetch_min_bytes > 1 || !have_records.contains(&node));
             let versions_at_send = waits.then(|| {
-                let read = state.partitions.iter().filter(|(_, partition)| partition.is_wanted());
+                let read = state.partitions.iter().filter(|(_, partition)| partition.should_fetch());
                 read.map(|(name, partition)| (name.clone(), partition.version)).collect()
             });
-            let abort = self.send_fetch(node, wanted, wait, room);
+            let abort = self.send_fetch(node, fetches, wait, room);
             self.nodes.entry(node).or_default().in_flight = Some(InFlight { abort, versions_at_send });
         }
     }
@@ -345,8 +341,8 @@ impl Fetcher {
     ) -> AbortHandle {
         let config = &self.shared.config;
         let state = self.nodes.entry(node).or_default();
-        let wanted = requested.iter().map(|(name, (wanted, _))| (name.clone(), *wanted)).collect();
-        let session = state.session.next_request(&wanted);
+        let fetches = requested.iter().map(|(name, (parameters, _))| (name.clone(), *parameters)).collect();
+        let session = state.session.next_request(&fetches);
         let request = FetchRequest {
             replica_id: -1,
             max_wait_ms: wait.as_millis() as i32,
@@ -380,19 +376,25 @@ impl Fetcher {
     }
 }
 
-/// Returns the broker to read from and the leader epoch.
+/// The broker to read a partition from, and the leader epoch to send.
+struct ReadTarget {
+    node: i32,
+    leader_epoch: i32,
+}
+
+/// Returns the preferred replica if there is one, otherwise the leader.
 fn read_from(
     image: &ClusterMetadata,
     name: &TopicPartition,
     partition: &mut PartitionState,
     now: Instant,
-) -> Option<(i32, i32)> {
+) -> Option<ReadTarget> {
     let metadata = image.partition(&name.topic, name.partition)?;
     let preferred =
         partition.preferred.filter(|(node, until)| *until > now && image.nodes.contains_key(node));
     partition.preferred = preferred;
     let node = preferred.map(|(node, _)| node).or(metadata.leader)?;
-    Some((node, metadata.leader_epoch))
+    Some(ReadTarget { node, leader_epoch: metadata.leader_epoch })
 }
 
 /// Clears fields that older versions do not support.

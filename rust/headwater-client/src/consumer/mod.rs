@@ -23,7 +23,7 @@ mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use fetched::{DECOMPRESSED_BYTES_MAX, FetchedPartition, RecordCursor};
@@ -32,6 +32,7 @@ use group::Member;
 pub(crate) use group::assignment_of;
 #[cfg(fuzzing)]
 pub(crate) use group::read_group_bytes;
+use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 use partition::Position;
@@ -181,9 +182,9 @@ impl Consumer {
     /// were already assigned keep their positions.
     pub fn assign(&self, partitions: &[TopicPartition]) -> Result<(), ClientError> {
         self.open()?;
-        let wanted: BTreeSet<TopicPartition> = partitions.iter().cloned().collect();
-        let topics = wanted.iter().map(|partition| Arc::clone(&partition.topic)).collect();
-        self.replace(Subscription::Partitions, &wanted, topics);
+        let target: BTreeSet<TopicPartition> = partitions.iter().cloned().collect();
+        let topics = target.iter().map(|partition| Arc::clone(&partition.topic)).collect();
+        self.replace(Subscription::Partitions, &target, topics);
         Ok(())
     }
 
@@ -201,14 +202,14 @@ impl Consumer {
     fn replace(
         &self,
         subscription: Subscription,
-        wanted: &BTreeSet<TopicPartition>,
+        target: &BTreeSet<TopicPartition>,
         topics: BTreeSet<Arc<str>>,
     ) {
         let shared = self.shared();
         {
             let mut state = shared.state();
             state.subscribe(subscription);
-            state.assign(wanted, Position::Unknown);
+            state.assign(target, Position::Unknown);
         }
         shared.client.keep_scope(Scope::Topics(topics), shared.config.allow_auto_create_topics);
         shared.wake_member.notify_one();

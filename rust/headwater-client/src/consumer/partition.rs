@@ -163,13 +163,13 @@ impl PartitionState {
     }
 
     /// Returns whether polls may return records.
-    pub(super) fn is_wanted(&self) -> bool {
+    pub(super) fn should_fetch(&self) -> bool {
         !self.paused && !self.revoking
     }
 
     /// Returns whether to fetch more, judging by the partition alone.
     pub(super) fn is_fetchable(&self) -> bool {
-        self.is_wanted()
+        self.should_fetch()
             && self.offset().is_some()
             && self.fetch_end.is_none_or(|end| self.fetch_offset < end)
     }

@@ -19,10 +19,10 @@ impl Consumer {
     ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndMetadata>>, ClientError> {
         self.open()?;
         let shared = self.shared();
-        let wanted: BTreeSet<TopicPartition> = partitions.iter().cloned().collect();
+        let requested: BTreeSet<TopicPartition> = partitions.iter().cloned().collect();
         let mut found =
-            offsets::committed(&shared.client, shared.group()?, Some(&wanted), self.limit()).await?;
-        Ok(wanted.into_iter().map(|name| (name.clone(), found.remove(&name))).collect())
+            offsets::committed(&shared.client, shared.group()?, Some(&requested), self.limit()).await?;
+        Ok(requested.into_iter().map(|name| (name.clone(), found.remove(&name))).collect())
     }
 
     /// Returns the first record of each partition whose timestamp is at least the given one (ms); `None` if there is

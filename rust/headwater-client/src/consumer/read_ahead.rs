@@ -10,8 +10,9 @@
 //! are delivered again too.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_record::TopicPartition;
 
 use super::{Consumer, FetchedPartition};
@@ -144,7 +145,7 @@ impl<F: RecordFormat> ReadAhead<F> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<F>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the next unread record. `clone` runs under a lock and must not use `self`.
@@ -273,7 +274,7 @@ impl<F: RecordFormat> ReadAhead<F> {
     /// Calls `visit` with the error that the next poll will return, for a garbage collector. Does nothing while another
     /// call holds the lock, so it never blocks.
     pub fn visit_deferred_error<T>(&self, visit: impl FnOnce(&F::Error) -> T) -> Option<T> {
-        self.state.try_lock().ok()?.deferred_error.as_ref().map(visit)
+        self.state.try_lock()?.deferred_error.as_ref().map(visit)
     }
 
     /// Returns the position of a partition that has unread records. For others, use [`Consumer::position`].

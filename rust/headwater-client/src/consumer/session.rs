@@ -30,20 +30,20 @@ impl Session {
     /// Builds the next request for these partitions.
     pub(super) fn next_request(
         &mut self,
-        wanted: &BTreeMap<TopicPartition, FetchParameters>,
+        fetches: &BTreeMap<TopicPartition, FetchParameters>,
     ) -> SessionRequest {
         let full = self.epoch == 0;
         let mut topics: Vec<FetchTopic> = Vec::new();
-        for (partition, wanted) in wanted {
-            if !full && self.sent.get(partition) == Some(wanted) {
+        for (partition, fetches) in fetches {
+            if !full && self.sent.get(partition) == Some(fetches) {
                 continue;
             }
             let entry = FetchPartition {
                 partition: partition.partition,
-                current_leader_epoch: wanted.leader_epoch,
-                fetch_offset: wanted.offset,
-                last_fetched_epoch: wanted.last_epoch,
-                partition_max_bytes: wanted.max_bytes,
+                current_leader_epoch: fetches.leader_epoch,
+                fetch_offset: fetches.offset,
+                last_fetched_epoch: fetches.last_epoch,
+                partition_max_bytes: fetches.max_bytes,
                 ..Default::default()
             };
             match topics.last_mut().filter(|topic| *topic.topic == *partition.topic) {
@@ -57,7 +57,7 @@ impl Session {
         }
         let mut forgotten: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
         if !full {
-            for partition in self.sent.keys().filter(|partition| !wanted.contains_key(partition)) {
+            for partition in self.sent.keys().filter(|partition| !fetches.contains_key(partition)) {
                 forgotten.entry(&partition.topic).or_default().push(partition.partition);
             }
         }
@@ -72,7 +72,7 @@ impl Session {
             topics,
             forgotten: forgotten.collect(),
         };
-        self.sent = wanted.iter().map(|(partition, wanted)| (partition.clone(), *wanted)).collect();
+        self.sent = fetches.iter().map(|(partition, fetches)| (partition.clone(), *fetches)).collect();
         request
     }
 
@@ -104,10 +104,10 @@ impl Session {
 mod tests {
     use super::*;
 
-    fn wanted(list: &[(i32, i64)]) -> BTreeMap<TopicPartition, FetchParameters> {
+    fn fetches_at(list: &[(i32, i64)]) -> BTreeMap<TopicPartition, FetchParameters> {
         let entry = |(partition, offset): &(i32, i64)| {
-            let wanted = FetchParameters { offset: *offset, last_epoch: -1, leader_epoch: 0, max_bytes: 9 };
-            (TopicPartition::new("t", *partition), wanted)
+            let fetches = FetchParameters { offset: *offset, last_epoch: -1, leader_epoch: 0, max_bytes: 9 };
+            (TopicPartition::new("t", *partition), fetches)
         };
         list.iter().map(entry).collect()
     }
@@ -119,29 +119,29 @@ mod tests {
     #[test]
     fn only_changes_are_sent() {
         let mut session = Session::default();
-        let request = session.next_request(&wanted(&[(0, 0), (1, 0)]));
+        let request = session.next_request(&fetches_at(&[(0, 0), (1, 0)]));
         assert_eq!((request.session_id, request.session_epoch, partitions(&request)), (0, 0, vec![0, 1]));
         session.answered(77);
-        let request = session.next_request(&wanted(&[(0, 0), (1, 5)]));
+        let request = session.next_request(&fetches_at(&[(0, 0), (1, 5)]));
         assert_eq!((request.session_id, request.session_epoch, partitions(&request)), (77, 1, vec![1]));
         session.answered(77);
-        let request = session.next_request(&wanted(&[(1, 5), (2, 0)]));
+        let request = session.next_request(&fetches_at(&[(1, 5), (2, 0)]));
         assert_eq!((request.session_epoch, partitions(&request)), (2, vec![2]));
         assert_eq!(request.forgotten[0].partitions, [0]);
         session.reset();
-        let request = session.next_request(&wanted(&[(1, 5)]));
+        let request = session.next_request(&fetches_at(&[(1, 5)]));
         assert_eq!((request.session_id, request.session_epoch, partitions(&request)), (77, 0, vec![1]));
         assert!(request.forgotten.is_empty());
         session.unknown();
-        assert_eq!(session.next_request(&wanted(&[(1, 5)])).session_id, 0);
+        assert_eq!(session.next_request(&fetches_at(&[(1, 5)])).session_id, 0);
     }
 
     #[test]
     fn a_broker_without_sessions_gets_full_requests() {
         let mut session = Session::default();
-        session.next_request(&wanted(&[(0, 0)]));
+        session.next_request(&fetches_at(&[(0, 0)]));
         session.answered(0);
-        let request = session.next_request(&wanted(&[(0, 0)]));
+        let request = session.next_request(&fetches_at(&[(0, 0)]));
         assert_eq!((request.session_epoch, partitions(&request)), (0, vec![0]));
     }
 }

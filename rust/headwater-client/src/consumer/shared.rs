@@ -1,9 +1,10 @@
 //! What the polling thread and the tasks of one consumer share, including commits of positions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_record::TopicPartition;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -34,12 +35,11 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        // Every change leaves the state consistent, so it is usable after a panic of another thread.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn membership(&self) -> Option<Committer> {
-        self.membership.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.membership.lock().clone()
     }
 
     /// Returns what the polling thread would commit now.
@@ -49,7 +49,7 @@ impl Shared {
     }
 
     pub(super) fn set_membership(&self, membership: Option<Committer>) {
-        *self.membership.lock().unwrap_or_else(PoisonError::into_inner) = membership;
+        *self.membership.lock() = membership;
         self.changed.notify_waiters();
     }
 

@@ -134,9 +134,9 @@ impl State {
     }
 
     /// Replaces the assignment; partitions in both keep their positions.
-    pub(super) fn assign(&mut self, wanted: &BTreeSet<TopicPartition>, start: Position) {
-        self.partitions.retain(|partition, _| wanted.contains(partition));
-        for partition in wanted {
+    pub(super) fn assign(&mut self, target: &BTreeSet<TopicPartition>, start: Position) {
+        self.partitions.retain(|partition, _| target.contains(partition));
+        for partition in target {
             if !self.partitions.contains_key(partition) {
                 self.assignments += 1;
                 self.partitions.insert(partition.clone(), PartitionState::new(start, self.assignments << 32));
@@ -426,7 +426,7 @@ impl State {
         checksums: Checksums,
     ) -> Result<Vec<FetchedPartition>, ClientError> {
         let mut left = PollBudget::of(limits);
-        match self.partitions.get_mut(name).filter(|partition| partition.is_wanted()) {
+        match self.partitions.get_mut(name).filter(|partition| partition.should_fetch()) {
             Some(partition) => partition.take(name, &mut left, checksums),
             None => Ok(Vec::new()),
         }
@@ -444,7 +444,7 @@ impl State {
         for step in 0..count {
             let index = (first + step) % count;
             let Some((name, partition)) = self.partitions.iter_mut().nth(index) else { break };
-            if !partition.is_wanted() || partition.answers.is_empty() {
+            if !partition.should_fetch() || partition.answers.is_empty() {
                 continue;
             }
             match partition.take(name, &mut left, checksums) {

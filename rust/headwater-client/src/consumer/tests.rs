@@ -425,7 +425,7 @@ fn a_rebalance_does_not_apply_after_a_manual_assignment() {
     state.remove(&owned);
     state.take_over(&BTreeSet::new());
     assert_eq!(state.assigned(), owned);
-    assert!(state.partitions.values().all(|partition| partition.is_wanted()));
+    assert!(state.partitions.values().all(|partition| partition.should_fetch()));
     let limits = PollLimits { records: 1, bytes: usize::MAX };
     assert!(state.take(limits, None, Checksums::Verified).unwrap().is_none(), "no events are left");
 }

@@ -32,7 +32,7 @@ pub(crate) struct Coordinator {
 
 impl Coordinator {
     /// Checks a batch that is about to be appended after `values` others.
-    pub(super) fn admit(&mut self, epoch: i16, values: usize) -> ErrorCode {
+    pub(super) fn check_batch(&mut self, epoch: i16, values: usize) -> ErrorCode {
         if self.uses_transactions_v2 && epoch == self.epoch {
             self.open_since.get_or_insert(values);
         }
@@ -64,8 +64,8 @@ impl Coordinator {
 
     fn end(&mut self, epoch: i16, committed: bool, values: &[Vec<u8>]) -> ErrorCode {
         // A repeated request means that the first response was lost.
-        let asked_before = self.open_since.is_none() && self.last == Some(committed);
-        if self.uses_transactions_v2 && asked_before && epoch == self.epoch - 1 {
+        let is_retry = self.open_since.is_none() && self.last == Some(committed);
+        if self.uses_transactions_v2 && is_retry && epoch == self.epoch - 1 {
             return ErrorCode::None;
         }
         if epoch != self.epoch {
@@ -76,7 +76,7 @@ impl Coordinator {
             Some(since) => since,
             // In the second version, an abort may arrive although none of the batches did.
             None if self.uses_transactions_v2 && !committed => values.len(),
-            None if !self.uses_transactions_v2 && asked_before => values.len(),
+            None if !self.uses_transactions_v2 && is_retry => values.len(),
             None => return ErrorCode::InvalidTxnState,
         };
         if committed {
@@ -91,9 +91,9 @@ impl Script {
     /// Returns the coordinator's response; `Some(None)` means no response, `None` closes the connection.
     pub(super) fn coordinate(&mut self, whole: Bytes) -> Option<Option<Writer>> {
         let fault = self.coordinator.faults.pop_front().unwrap_or(Fault::None);
-        let refusal = match fault {
+        let rejection = match fault {
             Fault::None | Fault::LoseAnswer | Fault::HandleSilently => None,
-            Fault::Refuse(code) => Some(code),
+            Fault::Reject(code) => Some(code),
             Fault::LoseRequest => return None,
             Fault::Silence => return Some(None),
         };
@@ -102,14 +102,14 @@ impl Script {
         let answer = match key {
             ApiKey::FindCoordinator => {
                 let (_, _) = frame::decode_request::<FindCoordinatorRequest>(whole).unwrap();
-                let error_code = refusal.unwrap_or(ErrorCode::None).code();
+                let error_code = rejection.unwrap_or(ErrorCode::None).code();
                 let node = FindCoordinatorResponse { error_code, node_id: 1, port: 1, ..Default::default() };
                 frame::encode_response(&node, key, version, id)
             }
             ApiKey::InitProducerId => {
                 let (_, request) = frame::decode_request::<InitProducerIdRequest>(whole).unwrap();
                 let code =
-                    refusal.unwrap_or_else(|| self.coordinator.init_producer_id(request.producer_epoch));
+                    rejection.unwrap_or_else(|| self.coordinator.init_producer_id(request.producer_epoch));
                 let producer_epoch = self.coordinator.epoch;
                 let error_code = code.code();
                 let identity = InitProducerIdResponse {
@@ -124,7 +124,7 @@ impl Script {
                 let (_, request) = frame::decode_request::<AddPartitionsToTxnRequest>(whole).unwrap();
                 let epoch = request.v3_and_below_producer_epoch;
                 let values = self.values.len();
-                let code = refusal.unwrap_or_else(|| self.coordinator.add_partition(epoch, values));
+                let code = rejection.unwrap_or_else(|| self.coordinator.add_partition(epoch, values));
                 let partition = AddPartitionsToTxnPartitionResult {
                     partition_index: 0,
                     partition_error_code: code.code(),
@@ -141,7 +141,7 @@ impl Script {
                 let (_, request) = frame::decode_request::<EndTxnRequest>(whole).unwrap();
                 let (epoch, committed) = (request.producer_epoch, request.committed);
                 let end = || self.coordinator.end(epoch, committed, &self.values);
-                let error_code = refusal.unwrap_or_else(end).code();
+                let error_code = rejection.unwrap_or_else(end).code();
                 let producer_epoch = self.coordinator.epoch;
                 let ended =
                     EndTxnResponse { error_code, producer_id: 7, producer_epoch, ..Default::default() };

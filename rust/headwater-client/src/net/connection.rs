@@ -3,12 +3,14 @@
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_env::net::Frame;
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use headwater_protocol::{ErrorCode, Message, Request, Str, Writer, frame};
 use tokio::sync::{mpsc, oneshot};
@@ -30,7 +32,7 @@ pub(crate) struct Connection {
     runtime: Runtime,
     shared: Arc<Shared>,
     outgoing: mpsc::Sender<Outgoing>,
-    versions: HashMap<i16, (i16, i16)>,
+    versions: HashMap<i16, RangeInclusive<i16>>,
     /// The cluster's level of the feature `transaction.version`.
     transaction_version: i16,
     local_name: Option<Str>,
@@ -68,7 +70,7 @@ pub(crate) struct Reply<T> {
 
 impl Shared {
     fn pending(&self) -> MutexGuard<'_, VecDeque<Pending>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     fn close(&self, reason: impl FnOnce() -> String) {
@@ -120,7 +122,7 @@ impl Connection {
         let mut connection = Self::start(runtime, config, node, streams, parent);
         let offer = connection.handshake(config.request_timeout()).await?;
         let keys = offer.api_keys.iter();
-        connection.versions = keys.map(|key| (key.api_key, (key.min_version, key.max_version))).collect();
+        connection.versions = keys.map(|key| (key.api_key, key.min_version..=key.max_version)).collect();
         let mut features = offer.finalized_features.iter();
         let transactions = features.find(|feature| *feature.name == *"transaction.version");
         connection.transaction_version = transactions.map_or(0, |feature| feature.max_version_level);
@@ -224,11 +226,11 @@ impl Connection {
 
     /// Returns the newest version of `R`, at most `newest`, that both sides support.
     pub(crate) fn version_of<R: Request>(&self, newest: i16) -> Result<i16, ClientError> {
-        let offered = self.versions.get(&(R::API_KEY as i16)).copied();
+        let offered = self.versions.get(&(R::API_KEY as i16)).cloned();
         let unsupported =
             |what: String| ClientError::Unsupported { node: self.shared.node.clone(), feature: what };
         let name = R::API_KEY.name();
-        let (oldest_there, newest_there) = offered.ok_or_else(|| unsupported(name.to_owned()))?;
+        let (oldest_there, newest_there) = offered.ok_or_else(|| unsupported(name.to_owned()))?.into_inner();
         let version = newest.min(R::MAX_VERSION).min(newest_there);
         if version < R::MIN_VERSION || version < oldest_there {
             return Err(unsupported(format!(
@@ -299,7 +301,7 @@ impl Connection {
     }
 
     fn queue<R: Request>(&self, outgoing: Outgoing) -> Result<(), ClientError> {
-        self.outgoing.try_send(outgoing).map_err(|refused| match refused {
+        self.outgoing.try_send(outgoing).map_err(|rejected| match rejected {
             mpsc::error::TrySendError::Closed(_) => self.shared.disconnected(R::API_KEY.name()),
             mpsc::error::TrySendError::Full(_) => ClientError::Unreachable {
                 node: self.shared.node.clone(),

@@ -1,10 +1,11 @@
 //! The connections of one client: opened when first needed, one per node and lane, reopened with backoff.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::net::{self, MemoryConnection, MemoryNetwork, connect_local};
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Recycler;
 use tokio::time::Instant;
@@ -87,7 +88,7 @@ struct Attempts {
 
 impl Slot {
     fn current(&self) -> MutexGuard<'_, Option<(Address, Arc<Connection>)>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 
     /// Returns the connection to `address`, if it is open and none of its requests has timed out.
@@ -111,7 +112,7 @@ impl Pool {
     }
 
     fn slots(&self) -> MutexGuard<'_, BTreeMap<(Target, Lane), Arc<Slot>>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 
     fn slot(&self, target: Target, lane: Lane) -> Arc<Slot> {

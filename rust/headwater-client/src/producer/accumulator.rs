@@ -11,10 +11,11 @@
 //! atomic operation on shared memory.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use headwater_env::sync::Mutex;
 use headwater_record::{BATCH_OVERHEAD, BatchBuilder};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -164,11 +165,6 @@ impl Drop for CounterGuard<'_> {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Every change leaves the state consistent, so it is usable after a panic of another thread.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Accumulator {
     pub(crate) fn new(config: ProducerConfig, runtime: Runtime) -> Self {
         Self {
@@ -190,7 +186,7 @@ impl Accumulator {
 
     /// Returns the topic with this name, and whether it is new.
     pub(crate) fn topic(&self, name: &str) -> Result<(Arc<Topic>, bool), ProduceError> {
-        let mut topics = lock(&self.topics);
+        let mut topics = self.topics.lock();
         if let Some(topic) = topics.get(name) {
             return Ok((Arc::clone(topic), false));
         }
@@ -210,7 +206,7 @@ impl Accumulator {
     }
 
     pub(crate) fn topics(&self) -> Vec<Arc<Topic>> {
-        lock(&self.topics).values().cloned().collect()
+        self.topics.lock().values().cloned().collect()
     }
 
     /// Applies new metadata to a topic. Existing partition queues are kept.
@@ -292,7 +288,7 @@ impl Accumulator {
         size: usize,
         tracked: bool,
     ) -> Result<Option<DeliveryHandle>, ProduceError> {
-        let mut state = lock(&queue.state);
+        let mut state = queue.state.lock();
         if self.gate.is_shut() {
             self.gate.pass().map_err(ProduceError::Failed)?;
         }
@@ -364,7 +360,7 @@ impl Accumulator {
         created: Instant,
     ) -> Batch {
         let completion = Completion::new(Arc::clone(topic), partition);
-        let mut incomplete = lock(&self.incomplete);
+        let mut incomplete = self.incomplete.lock();
         let id = incomplete.next_id;
         incomplete.next_id += 1;
         incomplete.batches.insert(id, Arc::clone(&completion));
@@ -388,7 +384,7 @@ impl Accumulator {
     fn announce(&self, queue: &Arc<PartitionQueue>, state: &mut QueueState, full: bool) {
         if !state.announced {
             state.announced = true;
-            lock(&self.announced).push(Arc::clone(queue));
+            self.announced.lock().push(Arc::clone(queue));
         }
         if full || self.sender_idle.swap(false, Ordering::AcqRel) {
             self.wake_sender.notify_one();
@@ -397,7 +393,7 @@ impl Accumulator {
 
     /// Returns the partitions that were announced since the last call.
     pub(crate) fn take_announced(&self) -> Vec<Arc<PartitionQueue>> {
-        std::mem::take(&mut *lock(&self.announced))
+        std::mem::take(&mut *self.announced.lock())
     }
 
     fn reserve(&self, bytes: usize) -> bool {
@@ -429,10 +425,10 @@ impl Accumulator {
     }
 
     /// Releases the memory of a batch, then sets its result.
-    pub(crate) fn settle(&self, completion: &Completion, id: u64, reserved: usize, result: DeliveryResult) {
+    pub(crate) fn complete(&self, completion: &Completion, id: u64, reserved: usize, result: DeliveryResult) {
         self.release(reserved);
-        completion.settle(result);
-        lock(&self.incomplete).batches.remove(&id);
+        completion.complete(result);
+        self.incomplete.lock().batches.remove(&id);
     }
 
     /// Sends all lingering batches, and waits until every record appended before is delivered or has failed.
@@ -441,22 +437,22 @@ impl Accumulator {
         // A caller may have passed the gate just before it was shut. Locking each partition once waits for its append.
         for topic in self.topics() {
             if let Partitions::Known { queues, .. } = &**topic.partitions.load() {
-                queues.iter().for_each(|queue| drop(lock(&queue.state)));
+                queues.iter().for_each(|queue| drop(queue.state.lock()));
             }
         }
         self.wake_sender.notify_one();
         for completion in self.incomplete() {
-            completion.settled().await;
+            completion.completed().await;
         }
     }
 
     /// Returns the completions of all pending batches.
     pub(crate) fn incomplete(&self) -> Vec<Arc<Completion>> {
-        lock(&self.incomplete).batches.values().cloned().collect()
+        self.incomplete.lock().batches.values().cloned().collect()
     }
 
     pub(crate) fn has_incomplete(&self) -> bool {
-        !lock(&self.incomplete).batches.values().all(|completion| completion.is_settled())
+        !self.incomplete.lock().batches.values().all(|completion| completion.is_complete())
     }
 
     fn too_large(&self, size: usize) -> ProduceError {
@@ -516,7 +512,7 @@ pub(crate) enum Readiness {
 impl PartitionQueue {
     /// Returns when the first batch may be sent. An empty queue is announced again with its next record.
     pub(crate) fn readiness(&self, now: Instant, config: &ProducerConfig, skip_linger: bool) -> Readiness {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if !state.closed.is_empty() {
             return Readiness::Now;
         }
@@ -531,7 +527,7 @@ impl PartitionQueue {
 
     /// Takes the oldest batch, if it is at most `limit` bytes or `any_size`.
     pub(crate) fn take(&self, limit: usize, any_size: bool) -> Option<Batch> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let first = state.closed.front().or(state.open.as_ref())?;
         if !any_size && first.builder.uncompressed_size() > limit {
             return None;
@@ -541,13 +537,13 @@ impl PartitionQueue {
 
     /// Returns the transaction of the oldest batch.
     pub(crate) fn stamp(&self) -> Option<TransactionStamp> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         state.closed.front().or(state.open.as_ref()).map(|batch| batch.stamp)
     }
 
     /// Takes all batches, including the open one.
     pub(crate) fn take_all(&self) -> Vec<Batch> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let mut batches: Vec<Batch> = state.closed.drain(..).collect();
         batches.extend(state.open.take());
         batches
@@ -555,7 +551,7 @@ impl PartitionQueue {
 
     /// Takes all unsent batches that were created before `horizon`.
     pub(crate) fn take_older(&self, horizon: Instant) -> Vec<Batch> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let mut batches = Vec::new();
         while state.closed.front().is_some_and(|batch| batch.created <= horizon) {
             batches.extend(state.closed.pop_front());

@@ -5,8 +5,9 @@
 //! passes its tokens to its parts.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use headwater_env::sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::error::ClientError;
@@ -54,27 +55,27 @@ pub(crate) struct Completion {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: i32,
     result: OnceLock<DeliveryResult>,
-    settled: Notify,
+    completed: Notify,
 }
 
 impl Completion {
     pub(crate) fn new(topic: Arc<str>, partition: i32) -> Arc<Self> {
-        Arc::new(Self { topic, partition, result: OnceLock::new(), settled: Notify::new() })
+        Arc::new(Self { topic, partition, result: OnceLock::new(), completed: Notify::new() })
     }
 
     /// Sets the result. Returns false if there already was one, which is kept.
-    pub(crate) fn settle(&self, result: DeliveryResult) -> bool {
+    pub(crate) fn complete(&self, result: DeliveryResult) -> bool {
         let first = self.result.set(result).is_ok();
-        self.settled.notify_waiters();
+        self.completed.notify_waiters();
         first
     }
 
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.result.get().is_some()
     }
 
     /// Waits until this batch, including all parts of a split, has a result.
-    pub(crate) async fn settled(self: &Arc<Self>) {
+    pub(crate) async fn completed(self: &Arc<Self>) {
         let mut open = vec![Arc::clone(self)];
         while let Some(completion) = open.pop() {
             completion.wait_own().await;
@@ -86,13 +87,13 @@ impl Completion {
 
     async fn wait_own(&self) {
         loop {
-            let settled = self.settled.notified();
-            tokio::pin!(settled);
-            settled.as_mut().enable();
+            let completed = self.completed.notified();
+            tokio::pin!(completed);
+            completed.as_mut().enable();
             if self.result.get().is_some() {
                 return;
             }
-            settled.await;
+            completed.await;
         }
     }
 
@@ -148,7 +149,7 @@ impl DeliveryHandle {
     /// Waits for the result, which takes at most `delivery.timeout.ms`.
     pub async fn wait(&self) -> Result<RecordMetadata, ClientError> {
         loop {
-            self.completion.settled().await;
+            self.completion.completed().await;
             if let Some(result) = self.peek() {
                 return result;
             }
@@ -170,6 +171,17 @@ pub struct BatchReport {
     pub(crate) completion: Arc<Completion>,
     pub(crate) result: Result<Delivered, ClientError>,
     pub(crate) tokens: Vec<Token>,
+}
+
+/// One record of a [`BatchReport`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReportedRecord {
+    /// The token that was passed with the record.
+    pub token: u64,
+    /// The offset; -1 if it is unknown or the batch has failed.
+    pub offset: i64,
+    /// The timestamp, in milliseconds since the Unix epoch.
+    pub timestamp: i64,
 }
 
 impl BatchReport {
@@ -198,15 +210,16 @@ impl BatchReport {
         self.tokens.is_empty()
     }
 
-    /// Returns token, offset (-1 if unknown) and timestamp of each record, in the order of `produce`. For a failed
-    /// batch the offset is -1; see [`error`](Self::error).
-    pub fn records(&self) -> impl Iterator<Item = (u64, i64, i64)> + '_ {
+    /// Returns the records in the order of `produce`.
+    pub fn records(&self) -> impl Iterator<Item = ReportedRecord> + '_ {
         let (base_offset, log_append_time) = match &self.result {
             Ok(delivered) => (delivered.base_offset, delivered.log_append_time),
             Err(_) => (-1, None),
         };
-        self.tokens.iter().map(move |token| {
-            (token.token, offset_of(base_offset, token.index), log_append_time.unwrap_or(token.timestamp))
+        self.tokens.iter().map(move |token| ReportedRecord {
+            token: token.token,
+            offset: offset_of(base_offset, token.index),
+            timestamp: log_append_time.unwrap_or(token.timestamp),
         })
     }
 }
@@ -214,7 +227,7 @@ impl BatchReport {
 /// Receives reports on the sender's task, so it must not block; [`DeliveryQueue`] is the usual implementation.
 pub trait DeliverySink: Send + Sync + 'static {
     /// Takes one report.
-    fn report(&self, report: BatchReport);
+    fn on_delivery(&self, report: BatchReport);
 }
 
 /// Keeps reports until they are drained, with at most one entry per batch.
@@ -232,7 +245,7 @@ impl DeliveryQueue {
 
     /// Removes and returns all reports.
     pub fn drain(&self) -> VecDeque<BatchReport> {
-        std::mem::take(&mut *self.reports.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.reports.lock())
     }
 
     /// Waits until there is at least one report.
@@ -241,7 +254,7 @@ impl DeliveryQueue {
             let arrived = self.arrived.notified();
             tokio::pin!(arrived);
             arrived.as_mut().enable();
-            if !self.reports.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
+            if !self.reports.lock().is_empty() {
                 return;
             }
             arrived.await;
@@ -250,8 +263,8 @@ impl DeliveryQueue {
 }
 
 impl DeliverySink for DeliveryQueue {
-    fn report(&self, report: BatchReport) {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner).push_back(report);
+    fn on_delivery(&self, report: BatchReport) {
+        self.reports.lock().push_back(report);
         self.arrived.notify_waiters();
     }
 }
@@ -269,9 +282,9 @@ mod tests {
         let batch = Completion::new("t".into(), 3);
         assert!(handle(&batch, 2).peek().is_none());
         assert!(
-            batch.settle(DeliveryResult::Delivered(Delivered { base_offset: 10, log_append_time: None }))
+            batch.complete(DeliveryResult::Delivered(Delivered { base_offset: 10, log_append_time: None }))
         );
-        assert!(!batch.settle(DeliveryResult::Failed(ClientError::Closed)));
+        assert!(!batch.complete(DeliveryResult::Failed(ClientError::Closed)));
         let metadata = handle(&batch, 2).peek().unwrap().unwrap();
         assert_eq!((metadata.partition, metadata.offset, metadata.timestamp), (3, 12, 77));
     }
@@ -281,23 +294,23 @@ mod tests {
         let batch = Completion::new("t".into(), 0);
         let parts: Vec<_> =
             [0, 5].map(|first| Part { first, completion: Completion::new("t".into(), 0) }).into();
-        batch.settle(DeliveryResult::Split(parts.clone()));
+        batch.complete(DeliveryResult::Split(parts.clone()));
         assert!(handle(&batch, 6).peek().is_none());
         parts[1]
             .completion
-            .settle(DeliveryResult::Delivered(Delivered { base_offset: 100, log_append_time: Some(9) }));
+            .complete(DeliveryResult::Delivered(Delivered { base_offset: 100, log_append_time: Some(9) }));
         assert_eq!(handle(&batch, 6).peek().unwrap().unwrap().offset, 101);
         assert_eq!(handle(&batch, 6).peek().unwrap().unwrap().timestamp, 9);
         assert!(handle(&batch, 4).peek().is_none());
-        parts[0].completion.settle(DeliveryResult::Failed(ClientError::Closed));
+        parts[0].completion.complete(DeliveryResult::Failed(ClientError::Closed));
         assert!(handle(&batch, 4).wait().await.is_err());
-        batch.settled().await;
+        batch.completed().await;
     }
 
     #[test]
     fn reports_carry_tokens_in_order() {
         let queue = DeliveryQueue::new();
-        queue.report(BatchReport {
+        queue.on_delivery(BatchReport {
             completion: Completion::new("t".into(), 0),
             result: Ok(Delivered { base_offset: 40, log_append_time: None }),
             tokens: vec![
@@ -306,7 +319,13 @@ mod tests {
             ],
         });
         let reports = queue.drain();
-        assert_eq!(reports[0].records().collect::<Vec<_>>(), [(7, 40, 1), (8, 43, 2)]);
+        assert_eq!(
+            reports[0].records().collect::<Vec<_>>(),
+            [
+                ReportedRecord { token: 7, offset: 40, timestamp: 1 },
+                ReportedRecord { token: 8, offset: 43, timestamp: 2 }
+            ]
+        );
         assert!(queue.drain().is_empty());
     }
 }

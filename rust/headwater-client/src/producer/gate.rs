@@ -1,7 +1,8 @@
 //! Controls whether a producer accepts records, and to which transaction they belong.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use headwater_env::sync::{Mutex, MutexGuard};
 
 use super::sealed_batches::Identity;
 use crate::error::ClientError;
@@ -32,7 +33,7 @@ impl AppendGate {
     }
 
     fn rule(&self) -> MutexGuard<'_, Result<TransactionStamp, ClientError>> {
-        self.rule.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rule.lock()
     }
 
     #[inline]

@@ -16,7 +16,9 @@ use std::time::Duration;
 
 pub use accumulator::TopicHandle;
 use accumulator::{Accumulator, CounterGuard, Partitions};
-pub use delivery::{BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, RecordMetadata};
+pub use delivery::{
+    BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, RecordMetadata, ReportedRecord,
+};
 pub use headwater_record::RecordHeader;
 use sender::{Sender, Unclaimed};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -289,14 +291,14 @@ impl Producer {
             None => self.flush(Some(timeout)).await,
         };
         self.inner.closing.cancel();
-        let settled = async {
+        let completed = async {
             for completion in self.inner.accumulator.incomplete() {
-                completion.settled().await;
+                completion.completed().await;
             }
         };
         // The sender completes all pending batches when it stops; the limit guards against a runtime that is shutting
         // down.
-        tokio::time::timeout(Duration::from_secs(1), settled).await.ok();
+        tokio::time::timeout(Duration::from_secs(1), completed).await.ok();
         self.inner.client.close();
         flushed
     }

@@ -39,8 +39,8 @@ pub(crate) fn evaluate(
     let code = ErrorCode::from_wire(result.error_code);
     let message = result.record_errors.first().and_then(|record| record.batch_index_error_message.as_deref());
     let message = message.or(result.error_message.as_deref()).map(str::to_owned);
-    let refused = || ClientError::Refused { code, subject: subject(), message: message.clone() };
-    let again = |bump: bool| Action::Retry { error: refused(), stale_metadata: false, bump };
+    let rejected = || ClientError::Rejected { code, subject: subject(), message: message.clone() };
+    let again = |bump: bool| Action::Retry { error: rejected(), stale_metadata: false, bump };
     match code {
         // A duplicate is in the log already: the response to an earlier attempt was lost.
         ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Action::Delivered(Delivered {
@@ -60,14 +60,14 @@ pub(crate) fn evaluate(
         // An earlier batch failed without reaching the log, so this one is not in the log either.
         ErrorCode::OutOfOrderSequenceNumber if partition.unresolved => again(true),
         // The broker has lost acknowledged records: never hide that.
-        ErrorCode::OutOfOrderSequenceNumber => Action::Failed(refused()),
+        ErrorCode::OutOfOrderSequenceNumber => Action::Failed(rejected()),
         ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced | ErrorCode::InvalidProducerIdMapping => {
-            Action::NewIdentity(refused())
+            Action::NewIdentity(rejected())
         }
         code if code.is_retriable() => {
-            Action::Retry { error: refused(), stale_metadata: leader_moved(code), bump: false }
+            Action::Retry { error: rejected(), stale_metadata: leader_moved(code), bump: false }
         }
-        _ => Action::Failed(refused()),
+        _ => Action::Failed(rejected()),
     }
 }
 

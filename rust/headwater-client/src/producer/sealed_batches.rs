@@ -24,8 +24,8 @@ use crate::error::ClientError;
 
 /// Maximum decompressed size of a batch that is split; real batches are far smaller.
 const SPLIT_BYTES_MAX: usize = 1 << 30;
-/// Number of batches per producer and partition that a broker recognises as duplicates (KIP-98).
-const RECOGNISED_BATCHES: usize = 5;
+/// Number of batches per producer and partition that a broker recognizes as duplicates (KIP-98).
+const RECOGNIZED_BATCHES: usize = 5;
 
 /// Producer id and epoch; -1 without idempotence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,16 +121,16 @@ impl PartitionState {
         // it rejected the first batch (a leader that is just starting, for example) and accepted the second, the first
         // could never be delivered.
         let begun = self.acknowledged_to > self.epoch_start || self.identity == Identity::NONE;
-        (begun && !one_at_a_time && self.would_recognise_oldest()) || self.outstanding.is_empty()
+        (begun && !one_at_a_time && self.would_recognize_oldest()) || self.outstanding.is_empty()
     }
 
-    /// Returns whether the broker would still recognise the oldest outstanding batch as a duplicate after one more
+    /// Returns whether the broker would still recognize the oldest outstanding batch as a duplicate after one more
     /// batch.
-    fn would_recognise_oldest(&self) -> bool {
+    fn would_recognize_oldest(&self) -> bool {
         let Some(oldest) = self.outstanding.first().filter(|_| self.identity != Identity::NONE) else {
             return true;
         };
-        self.outstanding.len() + self.acknowledged_early.range(oldest..).count() < RECOGNISED_BATCHES
+        self.outstanding.len() + self.acknowledged_early.range(oldest..).count() < RECOGNIZED_BATCHES
     }
 
     /// Returns the identity of the next batch's transaction, if the partition was added to it.
@@ -302,12 +302,12 @@ fn split_records(batch: &Sealed, accumulator: &Accumulator) -> Result<Vec<(u32, 
                 bytes,
                 records: range.end - range.start,
                 ordinal: batch.ordinal + u64::from(range.start),
-                // Never the current identity, so the part is restamped before it is sent.
+                // No producer has this id, so the sender assigns the real id and a sequence before it sends the part.
                 identity: Identity { id: i64::MIN, epoch: 0 },
                 sequence: -1,
                 completion: part.completion,
                 tokens: inside.map(|token| Token { index: token.index - range.start, ..*token }).collect(),
-                // It is unknown which records have handles; if any has one, all count as tracked.
+                // The batch only counts its handles. If it has any, assume that every record of the part has one.
                 handles: if batch.handles == 0 { 0 } else { u32::MAX },
                 // The last part releases the memory.
                 reserved: if end == views.len() { batch.reserved } else { 0 },

@@ -10,12 +10,14 @@ mod transaction;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use headwater_env::sync::Mutex;
+use headwater_env::time::sleep_until_some;
 use headwater_protocol::Str;
 use headwater_protocol::messages::produce::{
     PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
@@ -68,12 +70,12 @@ pub(crate) struct Unclaimed(pub(crate) Mutex<Option<(u64, ClientError)>>);
 
 impl Unclaimed {
     pub(crate) fn take(&self) -> Option<(u64, ClientError)> {
-        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 
     fn add(&self, count: u64, error: &ClientError) {
         if count > 0 {
-            let mut failures = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut failures = self.0.lock();
             failures.get_or_insert_with(|| (0, error.clone())).0 += count;
         }
     }
@@ -154,19 +156,14 @@ impl Sender {
             // Set the flag before checking the queues: a record that arrives after the check sees it and wakes this
             // task.
             accumulator.sender_idle.store(true, Ordering::Release);
-            self.admit();
+            self.register_partitions();
             let now = self.client.runtime().now();
             let next = self.dispatch(now);
             let linger = Duration::from_millis(accumulator.config.linger_ms);
             if next.is_some_and(|next| next <= now + linger) {
                 accumulator.sender_idle.store(false, Ordering::Release);
             }
-            let timer = async {
-                match next {
-                    Some(next) => tokio::time::sleep_until(next).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let timer = sleep_until_some(next);
             tokio::select! {
                 biased;
                 () = self.closing.cancelled() => break,
@@ -185,7 +182,7 @@ impl Sender {
     }
 
     /// Registers partitions that have something to send.
-    fn admit(&mut self) {
+    fn register_partitions(&mut self) {
         for queue in self.accumulator.take_announced() {
             let index = self.index(queue);
             self.activate(index);
@@ -417,8 +414,8 @@ impl Sender {
                 self.transaction_failed(&error, false);
                 self.unclaimed.add(unclaimed, &error);
                 let result = DeliveryResult::Failed(error.clone());
-                self.report(&batch.completion, Err(error), batch.tokens);
-                self.accumulator.settle(&batch.completion, batch.id, batch.reserved, result);
+                self.report_delivery(&batch.completion, Err(error), batch.tokens);
+                self.accumulator.complete(&batch.completion, batch.id, batch.reserved, result);
                 None
             }
         }

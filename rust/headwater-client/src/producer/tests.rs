@@ -62,15 +62,15 @@ fn all_arrive(faults: &[Fault]) {
 
 #[test]
 fn transient_faults_lose_no_records() {
-    let refused = Fault::Refuse(ErrorCode::NotLeaderOrFollower);
+    let rejected = Fault::Reject(ErrorCode::NotLeaderOrFollower);
     all_arrive(&[]);
-    all_arrive(&[refused]);
+    all_arrive(&[rejected]);
     all_arrive(&[Fault::LoseAnswer]);
     all_arrive(&[Fault::LoseRequest]);
-    all_arrive(&[Fault::None, refused]);
+    all_arrive(&[Fault::None, rejected]);
     all_arrive(&[Fault::None, Fault::LoseAnswer, Fault::LoseAnswer, Fault::LoseRequest]);
-    all_arrive(&[Fault::None, Fault::None, refused, Fault::None, Fault::LoseAnswer, refused]);
-    all_arrive(&[Fault::None, Fault::Refuse(ErrorCode::UnknownProducerId)]);
+    all_arrive(&[Fault::None, Fault::None, rejected, Fault::None, Fault::LoseAnswer, rejected]);
+    all_arrive(&[Fault::None, Fault::Reject(ErrorCode::UnknownProducerId)]);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn random_faults_neither_lose_nor_duplicate_records() {
             faults.push(match state % 6 {
                 0 => Fault::LoseAnswer,
                 1 => Fault::LoseRequest,
-                2 => Fault::Refuse(ErrorCode::NotLeaderOrFollower),
+                2 => Fault::Reject(ErrorCode::NotLeaderOrFollower),
                 _ => Fault::None,
             });
         }
@@ -96,7 +96,7 @@ fn random_faults_neither_lose_nor_duplicate_records() {
 #[test]
 fn a_rejected_batch_fails_alone_and_the_epoch_is_bumped() {
     sim::run(2, |env| async move {
-        let faults = [Fault::None, Fault::Refuse(ErrorCode::InvalidRecord)];
+        let faults = [Fault::None, Fault::Reject(ErrorCode::InvalidRecord)];
         let (producer, broker) = start(env, script(&faults), &ONE_BY_ONE);
         let handles = send(&producer, 8).await;
         producer.flush(None).await.unwrap();
@@ -116,7 +116,7 @@ fn a_partition_keeps_its_new_epoch_while_another_partition_sends() {
     for in_flight in 1..=5 {
         sim::run(2, |env| async move {
             let faults =
-                [vec![Fault::None], vec![Fault::Refuse(ErrorCode::InvalidRecord); in_flight]].concat();
+                [vec![Fault::None], vec![Fault::Reject(ErrorCode::InvalidRecord); in_flight]].concat();
             let limit = in_flight.to_string();
             let settings = [&ONE_BY_ONE[..], &[("max.in.flight.requests.per.connection", &limit)]].concat();
             let (producer, broker) =
@@ -173,7 +173,7 @@ fn a_batch_is_not_retried_after_the_delivery_timeout() {
             let settings =
                 [("delivery.timeout.ms", &*timeout), ("request.timeout.ms", "1000"), ("linger.ms", "0")];
             let (producer, broker) =
-                start(env, script(&[Fault::Refuse(ErrorCode::NotEnoughReplicas); 20]), &settings);
+                start(env, script(&[Fault::Reject(ErrorCode::NotEnoughReplicas); 20]), &settings);
             let handles = send(&producer, 1).await;
             tokio::time::sleep(Duration::from_millis(timeout_ms + 1)).await;
             broker.script().produce.clear();
@@ -188,7 +188,7 @@ fn a_batch_is_not_retried_after_the_delivery_timeout() {
 fn produce_blocks_on_full_memory_until_records_are_delivered() {
     sim::run(4, |env| async move {
         let mut stuck = script(&[]);
-        stuck.forever = Some(Fault::Refuse(ErrorCode::NotEnoughReplicas));
+        stuck.forever = Some(Fault::Reject(ErrorCode::NotEnoughReplicas));
         let settings = [("buffer.memory", "2000"), ("batch.size", "1000"), ("max.block.ms", "300")];
         let (producer, broker) = start(env, stuck, &settings);
         let topic = producer.topic("t").unwrap();
@@ -254,7 +254,7 @@ fn undelivered_records_fail_on_close() {
         let mut reported = Vec::new();
         for report in queue.drain() {
             assert!(matches!(report.error(), Some(ClientError::Closed)));
-            reported.extend(report.records().map(|(token, ..)| token));
+            reported.extend(report.records().map(|record| record.token));
         }
         assert_eq!(reported, [0, 1, 2]);
         assert_eq!(producer.memory_used(), 0);
@@ -297,7 +297,7 @@ fn a_batch_without_a_response_is_still_known_to_the_next_leader() {
 #[test]
 fn a_batch_without_a_response_is_not_duplicated_when_the_next_one_is_rejected() {
     sim::run(8, |env| async move {
-        let faults = script(&[Fault::None, Fault::HandleSilently, Fault::Refuse(ErrorCode::InvalidRecord)]);
+        let faults = script(&[Fault::None, Fault::HandleSilently, Fault::Reject(ErrorCode::InvalidRecord)]);
         let (producer, broker) = start(env.clone(), faults, &ONE_BY_ONE);
         broker.listen(&Runtime::new(env), 2);
         send(&producer, 2).await;

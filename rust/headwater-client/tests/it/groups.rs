@@ -25,7 +25,11 @@ fn member(server: &Server, group: &str, strategy: &str) -> Consumer {
 }
 
 /// Polls all members until they own `count` partitions together, and at least `each` per member.
-async fn settle(members: &[&Consumer], count: usize, each: usize) -> Vec<BTreeSet<TopicPartition>> {
+async fn poll_until_assigned(
+    members: &[&Consumer],
+    count: usize,
+    each: usize,
+) -> Vec<BTreeSet<TopicPartition>> {
     let meeting = async {
         loop {
             for member in members {
@@ -50,17 +54,17 @@ async fn members_share_partitions_with_every_strategy() {
         let group = unique("group");
         let first = member(&server, &group, strategy);
         first.subscribe(&[&topic]).unwrap();
-        let alone = settle(&[&first], 4, 4).await;
+        let alone = poll_until_assigned(&[&first], 4, 4).await;
         let second = member(&server, &group, strategy);
         second.subscribe(&[&topic]).unwrap();
-        let shares = settle(&[&first, &second], 4, 2).await;
+        let shares = poll_until_assigned(&[&first, &second], 4, 2).await;
         assert_eq!((shares[0].len(), shares[1].len()), (2, 2), "{strategy}");
         assert!(shares[0].is_disjoint(&shares[1]));
         if strategy.contains("sticky") {
             assert!(shares[0].is_subset(&alone[0]), "{strategy} keeps existing assignments");
         }
         second.close(TIMEOUT).await.unwrap();
-        settle(&[&first], 4, 4).await;
+        poll_until_assigned(&[&first], 4, 4).await;
         first.close(TIMEOUT).await.unwrap();
     }
 }
@@ -141,11 +145,11 @@ async fn a_restarted_static_member_gets_its_partitions_back() {
         consumer
     };
     let (first, second) = (named("one"), named("two"));
-    let shares = settle(&[&first, &second], 4, 2).await;
+    let shares = poll_until_assigned(&[&first, &second], 4, 2).await;
     let (_, generation) = first.group_membership().unwrap();
     second.close(TIMEOUT).await.unwrap();
     let second = named("two");
-    let after = settle(&[&first, &second], 4, 2).await;
+    let after = poll_until_assigned(&[&first, &second], 4, 2).await;
     assert_eq!(shares, after);
     assert_eq!(first.group_membership().unwrap().1, generation, "no rebalance took place");
 }
@@ -176,9 +180,9 @@ async fn a_pattern_matches_topics_created_later() {
     };
     create("a").await;
     consumer.subscribe_pattern(&format!("{stem}-.*")).unwrap();
-    assert_eq!(settle(&[&consumer], 1, 1).await[0].len(), 1);
+    assert_eq!(poll_until_assigned(&[&consumer], 1, 1).await[0].len(), 1);
     create("b").await;
-    assert_eq!(settle(&[&consumer], 2, 2).await[0].len(), 2);
+    assert_eq!(poll_until_assigned(&[&consumer], 2, 2).await[0].len(), 2);
     assert_eq!(consumer.subscription().len(), 2);
     consumer.unsubscribe().await.unwrap();
     assert!(consumer.assignment().is_empty() && consumer.group_membership().is_none());
@@ -195,12 +199,12 @@ async fn a_member_that_stops_polling_leaves_and_can_rejoin() {
         ("session.timeout.ms", "6000"),
     ]);
     consumer.subscribe(&[&topic]).unwrap();
-    settle(&[&consumer], 1, 1).await;
+    poll_until_assigned(&[&consumer], 1, 1).await;
     tokio::time::sleep(Duration::from_millis(1_500)).await;
     assert!(consumer.group_membership().is_none());
     let polled = consumer.poll(limits(), TIMEOUT).await.unwrap();
     assert_eq!(polled.events[0].kind, RebalanceKind::Lost);
     let error = consumer.poll(limits(), TIMEOUT).await.unwrap_err();
     assert!(matches!(error, headwater_client::ClientError::PolledTooLate(_)), "{error}");
-    settle(&[&consumer], 1, 1).await;
+    poll_until_assigned(&[&consumer], 1, 1).await;
 }

@@ -49,9 +49,9 @@ async fn tokens_are_reported_once_each() {
     let mut tokens: Vec<u64> = Vec::new();
     for report in queue.drain() {
         assert!(report.error().is_none(), "{:?}", report.error());
-        tokens.extend(report.records().map(|(token, offset, _)| {
-            assert!(offset >= 0);
-            token
+        tokens.extend(report.records().map(|record| {
+            assert!(record.offset >= 0);
+            record.token
         }));
     }
     tokens.sort_unstable();
@@ -78,14 +78,14 @@ async fn a_batch_above_the_topics_limit_is_split() {
         handles.push(producer.send(&topic, &record).await.unwrap());
     }
     let large = [7; 5_000];
-    let refused =
+    let rejected =
         producer.send(&topic, &ProduceRecord { value: Some(&large), ..Default::default() }).await.unwrap();
     let after =
         producer.send(&topic, &ProduceRecord { value: Some(b"x"), ..Default::default() }).await.unwrap();
     for (number, handle) in handles.iter().enumerate() {
         assert_eq!(handle.wait().await.unwrap().offset, number as i64);
     }
-    let error = refused.wait().await.unwrap_err();
+    let error = rejected.wait().await.unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::MessageTooLarge), "{error}");
     assert_eq!(after.wait().await.unwrap().offset, 100);
 }
@@ -111,6 +111,6 @@ async fn an_invalid_topic_name_is_rejected() {
     let producer = server.producer(&[("max.block.ms", "5000")]);
     let topic = producer.topic("no/such topic").unwrap();
     let error = producer.send(&topic, &ProduceRecord::default()).await.unwrap_err();
-    assert!(matches!(error, ClientError::Refused { .. }), "{error}");
+    assert!(matches!(error, ClientError::Rejected { .. }), "{error}");
     assert_eq!(error.code(), Some(ErrorCode::InvalidTopicException), "{error}");
 }

@@ -136,11 +136,11 @@ async fn after_a_failed_batch_and_an_abort_the_next_transaction_succeeds() {
         let topic = producer.topic(&name).unwrap();
         let large = [b'7'; 5_000];
         let record = ProduceRecord { partition: Some(0), value: Some(&large), ..Default::default() };
-        let refused = producer.send(&topic, &record).await.unwrap();
+        let rejected = producer.send(&topic, &record).await.unwrap();
         let error = producer.commit_transaction(None).await.unwrap_err();
         assert!(matches!(error, ClientError::TransactionFailed(_)) && !error.fatal(), "{error}");
         assert_eq!(error.code(), Some(ErrorCode::MessageTooLarge));
-        assert_eq!(refused.wait().await.unwrap_err().code(), Some(ErrorCode::MessageTooLarge));
+        assert_eq!(rejected.wait().await.unwrap_err().code(), Some(ErrorCode::MessageTooLarge));
         let again = producer.send(&topic, &ProduceRecord { value: Some(b"8"), ..Default::default() }).await;
         assert!(matches!(again, Err(ClientError::TransactionFailed(_))));
         let error = producer.begin_transaction().unwrap_err();

@@ -102,7 +102,7 @@ impl<E: Env> Controller<E> {
     }
 
     /// Executes a command that another node has forwarded.
-    pub(super) async fn carry_out(&self, forwarded: Forwarded) -> Outcome {
+    pub(super) async fn execute_forwarded(&self, forwarded: Forwarded) -> Outcome {
         let Some(command) = command::decode(&forwarded.command) else {
             return Outcome::Failed(ProposeError::UnknownCommand);
         };

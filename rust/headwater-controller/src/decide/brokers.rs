@@ -79,7 +79,7 @@ pub(crate) fn register(
     if repeated.is_none() {
         let loss =
             |topic: &TopicImage, partition: &PartitionImage| loss(image, policy, request, topic, partition);
-        records.extend(depart(image, policy, (request.node_id, silent), false, loss));
+        records.extend(remove_from_partitions(image, policy, (request.node_id, silent), false, loss));
         records.extend(new_directories(image, request));
     }
     Ok(records)
@@ -88,7 +88,7 @@ pub(crate) fn register(
 /// Returns the records that remove a departing broker from its partitions. If that would leave only `silent` brokers in
 /// an ISR, they are fenced too. Otherwise, when several brokers fail at the same time, only the last one to be fenced
 /// could lead again.
-fn depart(
+fn remove_from_partitions(
     image: &MetadataImage,
     policy: &dyn ConfigPolicy,
     (node_id, silent): (i32, &BTreeSet<i32>),
@@ -174,11 +174,18 @@ fn is_same(known: &BrokerImage, request: &BrokerRegistration) -> bool {
         && known.metadata_level_max == request.metadata_level_max
 }
 
+/// One registration of a broker.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct BrokerEpoch {
+    pub(crate) node_id: i32,
+    pub(crate) epoch: i64,
+}
+
 /// Fences a broker, makes it active, or begins its controlled shutdown.
 pub(crate) fn set_state(
     image: &MetadataImage,
     policy: &dyn ConfigPolicy,
-    (node_id, epoch): (i32, i64),
+    BrokerEpoch { node_id, epoch }: BrokerEpoch,
     state: BrokerState,
     silent: &BTreeSet<i32>,
 ) -> Result<Vec<MetadataRecord>, BrokerError> {
@@ -189,8 +196,12 @@ pub(crate) fn set_state(
     let mut records = vec![MetadataRecord::BrokerState(BrokerStateRecord { node_id, epoch, state })];
     records.extend(match state {
         BrokerState::Active => election::on_arrival(image, policy, node_id),
-        BrokerState::Fenced => depart(image, policy, (node_id, silent), false, |_, _| Loss::Nothing),
-        BrokerState::Stopping => depart(image, policy, (node_id, silent), true, |_, _| Loss::Nothing),
+        BrokerState::Fenced => {
+            remove_from_partitions(image, policy, (node_id, silent), false, |_, _| Loss::Nothing)
+        }
+        BrokerState::Stopping => {
+            remove_from_partitions(image, policy, (node_id, silent), true, |_, _| Loss::Nothing)
+        }
     });
     Ok(records)
 }
@@ -248,7 +259,9 @@ mod tests {
 
     fn change(image: &mut MetadataImage, node_id: i32, state: BrokerState) {
         let epoch = image.brokers.get(node_id).unwrap().epoch;
-        let records = set_state(image, &AcceptAnyConfig, (node_id, epoch), state, &BTreeSet::new()).unwrap();
+        let records =
+            set_state(image, &AcceptAnyConfig, BrokerEpoch { node_id, epoch }, state, &BTreeSet::new())
+                .unwrap();
         replay(image, &records);
     }
 
@@ -294,8 +307,14 @@ mod tests {
     fn a_stopping_broker_leads_without_a_silent_follower() {
         let mut image = cluster(2, &[]);
         with_topic(&mut image, "a", 4, 2);
-        let records =
-            set_state(&image, &AcceptAnyConfig, (1, 1), BrokerState::Stopping, &BTreeSet::from([2])).unwrap();
+        let records = set_state(
+            &image,
+            &AcceptAnyConfig,
+            BrokerEpoch { node_id: 1, epoch: 1 },
+            BrokerState::Stopping,
+            &BTreeSet::from([2]),
+        )
+        .unwrap();
         replay(&mut image, &records);
         let led = image.topics.by_name("a").unwrap().partitions.clone();
         assert!(led.iter().any(|partition| partition.leader == 1 && partition.isr == [1]));
@@ -394,10 +413,16 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_incarnation_is_refused() {
+    fn a_stale_incarnation_is_rejected() {
         let image = cluster(1, &[]);
         assert_eq!(
-            set_state(&image, &AcceptAnyConfig, (1, 9), BrokerState::Fenced, &BTreeSet::new()),
+            set_state(
+                &image,
+                &AcceptAnyConfig,
+                BrokerEpoch { node_id: 1, epoch: 9 },
+                BrokerState::Fenced,
+                &BTreeSet::new()
+            ),
             Err(BrokerError::StaleEpoch { node_id: 1, current: 1, given: 9 })
         );
         assert_eq!(unregister(&image, &AcceptAnyConfig, 5), Err(BrokerError::NotRegistered(5)));

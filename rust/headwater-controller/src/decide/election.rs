@@ -1,6 +1,6 @@
 //! Elections: the ISR, the eligible leader replicas and the leader of a partition after an event.
 //!
-//! All rules are in one function, [`settle`]. They are those of KIP-966:
+//! All rules are in one function, [`decide_change`]. They are those of KIP-966:
 //!
 //! * Only a replica with all committed records can lead: a member of the ISR, or else of the ELR.
 //! * The high watermark does not advance while the ISR is smaller than `min.insync.replicas`. So a replica that leaves
@@ -48,7 +48,7 @@ pub(crate) struct Event<'a> {
 }
 
 /// Returns the change of the partition that follows from `event`; `None` if nothing changes.
-pub(crate) fn settle(
+pub(crate) fn decide_change(
     topic: &TopicImage,
     index: i32,
     partition: &PartitionImage,
@@ -173,7 +173,7 @@ pub(crate) fn on_departure(
             can_stay: &stays,
             unclean: allows_unclean(image, policy, &topic.name),
         };
-        settle(topic, index, partition, event)
+        decide_change(topic, index, partition, event)
     })
 }
 
@@ -201,7 +201,7 @@ fn elect_if_leaderless(
     unclean: bool,
 ) -> Option<PartitionChangeRecord> {
     let event = Event { isr: partition.isr.clone(), lost: None, can_lead, can_stay: &|_| false, unclean };
-    settle(topic, index, partition, event)
+    decide_change(topic, index, partition, event)
 }
 
 /// Calls `decide` for every partition with a replica on one of these brokers.

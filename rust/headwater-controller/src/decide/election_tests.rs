@@ -63,7 +63,7 @@ fn leave(
         can_stay: &|_| false,
         unclean: false,
     };
-    after(partition, settle(topic, 0, partition, event))
+    after(partition, decide_change(topic, 0, partition, event))
 }
 
 fn arrive(topic: &TopicImage, partition: &PartitionImage, active: &[i32]) -> PartitionImage {
@@ -74,7 +74,7 @@ fn arrive(topic: &TopicImage, partition: &PartitionImage, active: &[i32]) -> Par
         can_stay: &|_| false,
         unclean: false,
     };
-    after(partition, settle(topic, 0, partition, event))
+    after(partition, decide_change(topic, 0, partition, event))
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_stopping_leader_keeps_what_no_other_can_lead() {
         can_stay: &|id| id == 1,
         unclean: false,
     };
-    assert_eq!(settle(&topic(1), 0, &lone, event), None);
+    assert_eq!(decide_change(&topic(1), 0, &lone, event), None);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn an_unclean_election_happens_only_where_it_is_allowed() {
             can_stay: &|_| false,
             unclean,
         };
-        assert_eq!(after(&alone, settle(&topic(1), 0, &alone, event)).leader, leader);
+        assert_eq!(after(&alone, decide_change(&topic(1), 0, &alone, event)).leader, leader);
     }
 }
 
@@ -166,7 +166,7 @@ fn an_unclean_election_prefers_replicas_that_are_not_new() {
         can_stay: &|_| false,
         unclean: true,
     };
-    assert_eq!(after(&moving, settle(&topic(1), 0, &moving, event)).leader, 3);
+    assert_eq!(after(&moving, decide_change(&topic(1), 0, &moving, event)).leader, 3);
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn new_replicas_only_count_while_they_are_in_sync() {
     assert_eq!(partition.needed_in_sync(2), 1);
     let event =
         Event { isr: vec![1, 3], lost: None, can_lead: &|_| true, can_stay: &|_| false, unclean: false };
-    let grown = after(&partition, settle(&topic(2), 0, &partition, event));
+    let grown = after(&partition, decide_change(&topic(2), 0, &partition, event));
     assert_eq!((&grown.adding[..], grown.needed_in_sync(2)), (&[2, 3][..], 2));
     let wiped = leave(&topic(2), &partition, 2, Loss::All, &[1, 3]);
     assert_eq!((&wiped.adding[..], wiped.needed_in_sync(2)), (&[2, 3][..], 1));
@@ -217,7 +217,7 @@ proptest! {
                     let mut isr = partition.isr.clone();
                     isr.push(node);
                     let event = Event { isr, lost: None, can_lead: &|id| active.contains(&id), can_stay: &|_| false, unclean: false };
-                    partition = after(&partition, settle(&topic, 0, &partition, event));
+                    partition = after(&partition, decide_change(&topic, 0, &partition, event));
                 }
                 3 => {
                     let target: Vec<i32> = (1..6).filter(|id| nodes & (1 << (id - 1)) != 0).collect();

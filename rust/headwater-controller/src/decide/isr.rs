@@ -5,7 +5,7 @@
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
-use super::brokers::check_epoch;
+use super::brokers::{BrokerEpoch, check_epoch};
 use super::configs::ConfigPolicy;
 use super::duplicate;
 use super::election::{self, Event, Loss};
@@ -68,7 +68,8 @@ pub(crate) fn alter(
         can_stay: &|_| false,
         unclean: false,
     };
-    Ok(election::settle(topic, request.partition, partition, event).map(MetadataRecord::PartitionChange))
+    Ok(election::decide_change(topic, request.partition, partition, event)
+        .map(MetadataRecord::PartitionChange))
 }
 
 /// Removes replicas with missing or damaged logs from the ISR and all lists of possible leaders. The last replica with
@@ -76,10 +77,10 @@ pub(crate) fn alter(
 pub(crate) fn report_lost(
     image: &MetadataImage,
     policy: &dyn ConfigPolicy,
-    (node_id, broker_epoch): (i32, i64),
+    BrokerEpoch { node_id, epoch }: BrokerEpoch,
     lost: &LostReplica,
 ) -> Result<Option<MetadataRecord>, PartitionError> {
-    check_epoch(image, node_id, broker_epoch)?;
+    check_epoch(image, node_id, epoch)?;
     let (topic, partition) = find(image, lost.topic_id, lost.partition)?;
     if !partition.replicas.contains(&node_id) {
         return Ok(None);
@@ -98,7 +99,7 @@ pub(crate) fn report_lost(
         can_stay: &|_| false,
         unclean: election::allows_unclean(image, policy, &topic.name),
     };
-    Ok(election::settle(topic, lost.partition, partition, event).map(MetadataRecord::PartitionChange))
+    Ok(election::decide_change(topic, lost.partition, partition, event).map(MetadataRecord::PartitionChange))
 }
 
 fn find(
@@ -291,11 +292,12 @@ mod tests {
         let (node, epoch) = (request.node_id, request.broker_epoch);
         let lost = LostReplica { topic_id: request.topic_id, partition: 0 };
         let policy = &super::super::configs::AcceptAnyConfig;
-        let record = report_lost(&image, policy, (node, epoch), &lost).unwrap().unwrap();
+        let record =
+            report_lost(&image, policy, BrokerEpoch { node_id: node, epoch }, &lost).unwrap().unwrap();
         replay(&mut image, &[record]);
         let partition = image.topics.partition("a", 0).unwrap();
         assert!(partition.leader != node && !partition.isr.contains(&node) && !partition.elr.contains(&node));
-        assert_eq!(report_lost(&image, policy, (node, epoch), &lost), Ok(None));
+        assert_eq!(report_lost(&image, policy, BrokerEpoch { node_id: node, epoch }, &lost), Ok(None));
     }
 
     #[test]
@@ -307,7 +309,7 @@ mod tests {
         let mut outcomes = Vec::new();
         for node in replicas {
             let epoch = image.brokers.get(node).unwrap().epoch;
-            let outcome = report_lost(&image, policy, (node, epoch), &lost);
+            let outcome = report_lost(&image, policy, BrokerEpoch { node_id: node, epoch }, &lost);
             outcomes.push(outcome.is_ok());
             replay(&mut image, &outcome.ok().flatten().into_iter().collect::<Vec<_>>());
         }

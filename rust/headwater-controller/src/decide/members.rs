@@ -70,15 +70,15 @@ pub(crate) fn join(
 /// Returns the configured node id, or that of the node that had the same addresses, or a new one. A machine whose disk
 /// was replaced therefore returns as the same node when it is started with the same command.
 fn choose_node_id(image: &MetadataImage, joining_node: &JoiningNode) -> Result<i32, JoinError> {
-    let JoiningNode { node_id: wanted, endpoints, .. } = joining_node;
+    let JoiningNode { node_id: requested_id, endpoints, .. } = joining_node;
     let candidates = image.brokers.iter().filter(|broker| {
         let has_addresses =
             !endpoints.is_empty() && endpoints.iter().all(|endpoint| broker.endpoints.contains(endpoint));
-        has_addresses && wanted.is_none_or(|wanted| wanted == broker.node_id)
+        has_addresses && requested_id.is_none_or(|requested_id| requested_id == broker.node_id)
     });
-    match (candidates.max_by_key(|broker| broker.epoch), *wanted) {
+    match (candidates.max_by_key(|broker| broker.epoch), *requested_id) {
         (Some(former), _) if !former.is_fenced() => Err(JoinError::NotFencedYet { node_id: former.node_id }),
-        (_, Some(wanted)) => check_free(image, wanted).map(|()| wanted),
+        (_, Some(requested_id)) => check_free(image, requested_id).map(|()| requested_id),
         (Some(former), None) => check_replaceable(image, former.node_id).map(|()| former.node_id),
         (None, None) => Ok(next_node_id(image)),
     }
@@ -87,7 +87,8 @@ fn choose_node_id(image: &MetadataImage, joining_node: &JoiningNode) -> Result<i
 /// Checks that other nodes have all committed records of a node. Its data directory may still exist, for example on a
 /// disk that is not mounted, and could not be used again after a replacement.
 fn check_replaceable(image: &MetadataImage, node_id: i32) -> Result<(), JoinError> {
-    // A node whose successor has joined still counts as complete in the metadata, until the successor registers.
+    // The metadata lists a replaced node in ISRs and ELRs until its replacement registers. Its records are already
+    // gone, so it does not count as a copy.
     let is_replaced = |id: &i32| {
         let fenced = image.brokers.get(*id).filter(|broker| broker.is_fenced());
         let mut later = fenced.into_iter().flat_map(|broker| image.raft_ids.range(broker.raft_id + 1..));
@@ -133,7 +134,7 @@ mod tests {
         JoiningNode { directory: uuid(directory), node_id, endpoints: vec![], metadata_level_max: 1 }
     }
 
-    fn admit(image: &mut MetadataImage, joining_node: &JoiningNode) -> Membership {
+    fn add_node(image: &mut MetadataImage, joining_node: &JoiningNode) -> Membership {
         let (records, membership) = join(image, joining_node).unwrap();
         replay(image, &records);
         membership
@@ -167,12 +168,12 @@ mod tests {
     #[test]
     fn a_wiped_directory_gets_a_new_raft_id() {
         let mut image = MetadataImage::empty(Uuid::ZERO);
-        let first = admit(&mut image, &joining_node(1, Some(7)));
+        let first = add_node(&mut image, &joining_node(1, Some(7)));
         assert_eq!((first.node_id, first.raft_id), (7, FIRST_RAFT_ID));
         assert_eq!(join(&image, &joining_node(1, Some(7))), Ok((vec![], first)), "asked again");
-        let wiped = admit(&mut image, &joining_node(2, Some(7)));
+        let wiped = add_node(&mut image, &joining_node(2, Some(7)));
         assert_eq!((wiped.node_id, wiped.raft_id), (7, first.raft_id + 1));
-        let other = admit(&mut image, &joining_node(3, None));
+        let other = add_node(&mut image, &joining_node(3, None));
         assert_eq!((other.node_id, other.raft_id), (8, wiped.raft_id + 1));
     }
 

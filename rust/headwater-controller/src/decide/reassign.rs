@@ -115,8 +115,8 @@ fn min_insync_after(
         return topic.min_insync_replicas;
     }
     let count = |(index, partition): (i32, &Arc<PartitionImage>)| {
-        let wanted = targets.iter().find(|(other, _)| *other == index);
-        wanted.map_or_else(|| partition.target().len(), |(_, replicas)| replicas.len())
+        let own_target = targets.iter().find(|(other, _)| *other == index);
+        own_target.map_or_else(|| partition.target().len(), |(_, replicas)| replicas.len())
     };
     let factor = (0..).zip(&topic.partitions).map(count).max().unwrap_or(0);
     let configured = policy.configured(image, &topic.name, MIN_INSYNC_REPLICAS);
@@ -147,13 +147,13 @@ fn former(partition: &PartitionImage) -> Vec<i32> {
     partition.replicas.iter().copied().filter(|id| !partition.adding.contains(id)).collect()
 }
 
-/// Returns the replicas of all partitions when each has `wanted`. New replicas come after the existing ones.
+/// Returns the replicas of all partitions for a new replication factor. New replicas come after the existing ones.
 fn with_replication_factor(
     image: &MetadataImage,
     topic: &TopicImage,
-    wanted: i16,
+    replication_factor: i16,
 ) -> Result<Vec<(i32, Vec<i32>)>, TopicError> {
-    let factor = usize::try_from(wanted).unwrap_or(0);
+    let factor = usize::try_from(replication_factor).unwrap_or(0);
     let placed = placement::place(&image.brokers, topic.id, 0, topic.partitions.len(), factor)?;
     let grown = topic.partitions.iter().zip(placed).map(|(partition, placed)| {
         let existing = partition.target();
@@ -167,7 +167,7 @@ fn with_replication_factor(
 /// Returns the partition with the new replicas. Those that it no longer needs remain until the new ones are in sync.
 ///
 /// # Errors
-/// New replicas of an earlier reassignment that are no longer wanted, but cannot be removed yet.
+/// New replicas of an earlier reassignment that are no longer needed, but cannot be removed yet.
 pub(super) fn retarget(
     partition: &PartitionImage,
     target: &[i32],

@@ -280,8 +280,8 @@ pub(crate) fn add_partitions(
         )));
     }
     let first = topic.partitions.len();
-    let wanted = usize::try_from(request.count).unwrap_or(0);
-    let more = wanted.saturating_sub(first);
+    let target_count = usize::try_from(request.count).unwrap_or(0);
+    let more = target_count.saturating_sub(first);
     if more == 0 {
         return Err(TopicError::InvalidPartitions(format!(
             "topic `{}` has {first} partitions; the new count must be higher, not {}",

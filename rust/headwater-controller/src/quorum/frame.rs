@@ -112,7 +112,7 @@ pub(super) fn encode_frame(encoder: &mut Encoder, frame: &Frame, sequence: u64, 
 
 /// Reads the frame at the start of `bytes`.
 pub(super) fn decode_frame(bytes: &[u8]) -> Result<Framed, NoFrame> {
-    let Some((length, crc)) = bytes.first_chunk::<FRAME_PREFIX_SIZE>().map(prefix) else {
+    let Some(Prefix { length, crc }) = bytes.first_chunk::<FRAME_PREFIX_SIZE>().map(prefix) else {
         return if bytes.iter().all(|byte| *byte == 0) {
             Err(NoFrame::End)
         } else {
@@ -138,9 +138,15 @@ pub(super) fn decode_frame(bytes: &[u8]) -> Result<Framed, NoFrame> {
     decode_covered(kind, version, &mut decoder, FRAME_PREFIX_SIZE + length)
 }
 
-fn prefix(bytes: &[u8; FRAME_PREFIX_SIZE]) -> (usize, u32) {
+/// The length and the checksum of the rest of a frame.
+struct Prefix {
+    length: usize,
+    crc: u32,
+}
+
+fn prefix(bytes: &[u8; FRAME_PREFIX_SIZE]) -> Prefix {
     let [a, b, c, d, e, f, g, h] = *bytes;
-    (u32::from_be_bytes([a, b, c, d]) as usize, u32::from_be_bytes([e, f, g, h]))
+    Prefix { length: u32::from_be_bytes([a, b, c, d]) as usize, crc: u32::from_be_bytes([e, f, g, h]) }
 }
 
 fn decode_covered(kind: u8, version: u8, decoder: &mut Decoder<'_>, size: usize) -> Result<Framed, NoFrame> {
@@ -193,11 +199,19 @@ pub(super) fn encode_segment_header(encoder: &mut Encoder, number: u64, first_se
     encoder.u32(crc32c(&header));
 }
 
-/// Decodes the header of a segment: its number and the sequence number of its first frame.
+/// The header of a segment.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SegmentHeader {
+    pub(super) number: u64,
+    /// The sequence number of its first frame.
+    pub(super) first_sequence: u64,
+}
+
+/// Decodes the header of a segment.
 ///
 /// # Errors
 /// `Newer` for a newer version, `Malformed` for anything else that is not a segment header.
-pub(super) fn decode_segment_header(bytes: &[u8]) -> Result<(u64, u64), RecordError> {
+pub(super) fn decode_segment_header(bytes: &[u8]) -> Result<SegmentHeader, RecordError> {
     let mut decoder = Decoder::new(bytes);
     let covered = decoder.raw(SEGMENT_HEADER_SIZE - 4)?;
     let crc = decoder.u32()?;
@@ -218,7 +232,7 @@ pub(super) fn decode_segment_header(bytes: &[u8]) -> Result<(u64, u64), RecordEr
             "segment {number} cannot begin with frame {first_sequence}: both are counted from 1"
         )));
     }
-    Ok((number, first_sequence))
+    Ok(SegmentHeader { number, first_sequence })
 }
 
 #[cfg(test)]
@@ -307,7 +321,7 @@ mod tests {
         ]
         .concat();
         assert_eq!(encoder.into_bytes(), golden);
-        assert_eq!(decode_segment_header(&golden), Ok((3, 17)));
+        assert_eq!(decode_segment_header(&golden), Ok(SegmentHeader { number: 3, first_sequence: 17 }));
     }
 
     fn golden_frame() -> Vec<u8> {

@@ -39,9 +39,10 @@ mod wal;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::sync::Mutex;
 use headwater_env::{Disk, Env, LockError, crashsafe, is_full};
 use headwater_record::Uuid;
 use identity::Origin;
@@ -296,8 +297,7 @@ impl<E: Env> Quorum<E> {
     async fn hand_over_on_full_disk(&self) {
         let now = self.env.now();
         let is_due = {
-            let mut handed_over_at =
-                self.full_disk_handover_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut handed_over_at = self.full_disk_handover_at.lock();
             let is_due = handed_over_at
                 .is_none_or(|handed_over_at| now - handed_over_at > FULL_DISK_HANDOVER_INTERVAL);
             *handed_over_at = if is_due { Some(now) } else { *handed_over_at };
@@ -440,13 +440,13 @@ fn check_identity(
     if identity.node_id != node_id {
         return Err(OpenError::WrongNode {
             path: directory.to_owned(),
-            wanted: node_id,
+            expected: node_id,
             found: identity.node_id,
         });
     }
     match cluster_id {
-        Some(wanted) if wanted != identity.cluster_id => {
-            Err(OpenError::WrongCluster { path: directory.to_owned(), wanted, found: identity.cluster_id })
+        Some(expected) if expected != identity.cluster_id => {
+            Err(OpenError::WrongCluster { path: directory.to_owned(), expected, found: identity.cluster_id })
         }
         _ => Ok(()),
     }

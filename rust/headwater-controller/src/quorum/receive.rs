@@ -1,9 +1,9 @@
 //! Handles messages from other members.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use headwater_env::sync::Mutex;
 use headwater_env::{Env, is_full};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::SnapshotResponse;
@@ -38,7 +38,7 @@ impl IncomingSnapshot {
         let malformed = |reason: &str| PeerError::Malformed(reason.to_owned());
         let size = usize::try_from(piece.size).ok().filter(|size| *size <= SNAPSHOT_SIZE_MAX);
         let size = size.ok_or_else(|| malformed("the snapshot is too large"))?;
-        let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.0.lock();
         if piece.position == 0 {
             *current = Some(Partial { of: piece.clone(), bytes: Vec::new() });
         }
@@ -67,7 +67,7 @@ impl<E: Env> Quorum<E> {
             decode_request(&bytes).map_err(|error| PeerError::Malformed(error.to_string()))?;
         if target != self.identity.raft_id {
             // The sender uses an outdated address: that of an earlier directory of this node, or of another node.
-            return Err(PeerError::WrongMember { wanted: target, found: self.identity.raft_id });
+            return Err(PeerError::WrongMember { expected: target, found: self.identity.raft_id });
         }
         let own_term = self.raft.server_metrics().borrow_watched().vote.leader_id.term;
         check_terms(&request, own_term)?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
 
 use super::frame::{
-    Frame, Framed, NoFrame, SEGMENT_HEADER_SIZE, VERSION, decode_frame, decode_segment_header,
+    Frame, Framed, NoFrame, SEGMENT_HEADER_SIZE, SegmentHeader, VERSION, decode_frame, decode_segment_header,
     encode_segment_header, find_witness,
 };
 use super::types::{RaftLogId, RaftVote};
@@ -177,10 +177,11 @@ fn read_segment<D: Disk>(
 ) -> Result<(), OpenError> {
     let bytes = crashsafe::read_file(disk, path, SEGMENT_SIZE_MAX)
         .map_err(|source| io_error("read", path, source))?;
-    let (found, first_sequence) = decode_segment_header(&bytes).map_err(|error| match error {
-        RecordError::Newer { version, .. } => newer(path, version),
-        other => damaged(path, 0, other.to_string()),
-    })?;
+    let SegmentHeader { number: found, first_sequence } =
+        decode_segment_header(&bytes).map_err(|error| match error {
+            RecordError::Newer { version, .. } => newer(path, version),
+            other => damaged(path, 0, other.to_string()),
+        })?;
     if found != number {
         return Err(damaged(path, 0, format!("its header belongs to segment {found}")));
     }
@@ -204,7 +205,7 @@ fn read_segment<D: Disk>(
     };
     let unsynced_from = read_frames(&bytes, &mut segment, is_last, content)?;
     if is_last {
-        settle_tail(bytes, unsynced_from, &segment)?;
+        rewrite_tail(bytes, unsynced_from, &segment)?;
     }
     content.segments.push_back(segment);
     Ok(())
@@ -270,7 +271,7 @@ fn take_frame<F>(
 /// A sync alone is not enough: after a failed one, the operating system still returns the frames, but never writes
 /// them. So the frames from `unsynced_from` on are written again. The file keeps its size, because votes need the
 /// preallocated space if the disk is full.
-fn settle_tail<F: DiskFile>(
+fn rewrite_tail<F: DiskFile>(
     mut bytes: Vec<u8>,
     unsynced_from: u64,
     segment: &Segment<F>,
@@ -283,8 +284,8 @@ fn settle_tail<F: DiskFile>(
         bytes[end..].fill(0);
     }
     let tail = &bytes[unsynced_from as usize..end + torn];
-    let settled = segment.file.write_all_at(tail, unsynced_from).and_then(|()| segment.file.sync());
-    settled.map_err(|source| io_error("sync", &segment.path, source))
+    let synced = segment.file.write_all_at(tail, unsynced_from).and_then(|()| segment.file.sync());
+    synced.map_err(|source| io_error("sync", &segment.path, source))
 }
 
 pub(super) fn damaged(path: &Path, position: u64, reason: impl Into<String>) -> OpenError {

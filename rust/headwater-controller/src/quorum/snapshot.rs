@@ -11,9 +11,10 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_env::sync::Mutex;
 use headwater_env::{Disk, Env, crashsafe};
 use headwater_record::{Uuid, crc32c};
 use openraft::storage::SnapshotMeta;
@@ -204,8 +205,8 @@ impl<E: Env> SnapshotStore<E> {
         self.current().as_ref().map(|(meta, _)| meta.clone())
     }
 
-    fn current(&self) -> std::sync::MutexGuard<'_, Option<(Meta, PathBuf)>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    fn current(&self) -> headwater_env::sync::MutexGuard<'_, Option<(Meta, PathBuf)>> {
+        self.current.lock()
     }
 
     /// Reads the newest snapshot.
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn another_clusters_snapshot_is_refused() {
+    fn another_clusters_snapshot_is_rejected() {
         let (_, _, bytes) = snapshot();
         assert!(matches!(decode(&bytes, Uuid::from_bytes([9; 16])), Err(RecordError::Mismatch(_))));
     }

@@ -8,11 +8,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
 use headwater_env::Env;
+use headwater_env::sync::{Mutex, MutexGuard};
 use openraft::OptionalSend;
 use openraft::impls::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
@@ -94,18 +95,18 @@ impl Published {
     }
 
     fn requested(&self) -> MutexGuard<'_, BTreeMap<i32, (i64, Vec<Endpoint>)>> {
-        self.requested.lock().unwrap_or_else(PoisonError::into_inner)
+        self.requested.lock()
     }
 
     /// Returns the error that stopped this node from applying the log, if any.
     pub(crate) fn defect(&self) -> Option<RecordError> {
-        self.defect.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.defect.lock().clone()
     }
 
     /// Stores why a record was not replayed, and returns it as the error type of openraft.
-    fn refuse(&self, error: RecordError) -> io::Error {
+    fn record_defect(&self, error: RecordError) -> io::Error {
         let text = error.to_string();
-        self.defect.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+        self.defect.lock().get_or_insert(error);
         io::Error::new(io::ErrorKind::InvalidData, text)
     }
 }
@@ -155,7 +156,7 @@ impl<E: Env> StateMachine<E> {
         let applied = match payload {
             EntryPayload::Blank => None,
             EntryPayload::Normal(proposal) => {
-                self.replay_proposal(log_id, proposal).map_err(|error| self.published.refuse(error))?
+                self.replay_proposal(log_id, proposal).map_err(|error| self.published.record_defect(error))?
             }
             EntryPayload::Membership(members) => {
                 self.members = StoredMembers::new(Some(log_id), members.clone());
@@ -231,7 +232,7 @@ impl<E: Env> RaftStateMachine<TypeConfig> for StateMachine<E> {
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: SnapshotBytes) -> Result<(), io::Error> {
         let image = snapshot::decode(&snapshot, self.image.cluster_id)
-            .map_err(|error| self.published.refuse(error))?;
+            .map_err(|error| self.published.record_defect(error))?;
         self.snapshots.write(meta, snapshot).await?;
         self.image = image;
         self.applied = meta.last_log_id;

@@ -1,6 +1,6 @@
 //! The types for openraft, and the byte formats of those that are stored or sent.
 //!
-//! The formats are defined here, because openraft's own serialisation is switched off.
+//! The formats are defined here, because openraft's own serialization is switched off.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

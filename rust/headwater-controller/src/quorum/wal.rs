@@ -12,8 +12,9 @@
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_env::{DirLock, Disk, DiskFile, Env, crashsafe, is_full};
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
@@ -138,8 +139,7 @@ impl<E: Env> Wal<E> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<File<E>>> {
-        // The state is always consistent when the lock is released, so a panic of another thread does not matter.
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.state.lock()
     }
 
     /// Appends frames. `flushed` is called when they are on stable storage, or when that has failed.

@@ -217,7 +217,7 @@ pub(crate) struct CompletedRecord {
 pub(crate) enum MetadataRecord {
     /// Has no effect. Used where an entry without a change is needed.
     NoOp,
-    /// Finalises a feature at a level; zero removes it.
+    /// Finalizes a feature at a level; zero removes it.
     FeatureLevel {
         name: String,
         level: i16,

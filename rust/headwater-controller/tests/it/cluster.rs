@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use headwater_controller::{
 use headwater_env::Env;
 use headwater_env::net::{Connection, Listener};
 use headwater_env::sim::{self, SimEnv};
+use headwater_env::sync::Mutex;
 use headwater_record::Uuid;
 use tokio::time::{sleep, timeout};
 
@@ -45,7 +46,7 @@ impl Transport for SimTransport {
             match timeout(time, exchange).await {
                 Ok(Ok(answer)) => Ok(answer),
                 Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                    Err(TransportError::Refused { node_id, reason: error.to_string() })
+                    Err(TransportError::ConnectionRefused { node_id, reason: error.to_string() })
                 }
                 Ok(Err(error)) => Err(TransportError::Unreachable { node_id, reason: error.to_string() }),
                 Err(_) => Err(TransportError::Unreachable { node_id, reason: "no answer in time".into() }),
@@ -344,8 +345,8 @@ fn a_minority_accepts_nothing() {
         for other in cluster.nodes.iter().filter(|node| node.id != alone.id) {
             env.network().cut_both(alone.env.ip(), other.env.ip());
         }
-        let refused = alone.controller().create_topics(vec![topic("a".into())], false).await.remove(0);
-        assert!(matches!(refused, Err(TopicError::Propose(ProposeError::NoQuorum))), "{refused:?}");
+        let rejected = alone.controller().create_topics(vec![topic("a".into())], false).await.remove(0);
+        assert!(matches!(rejected, Err(TopicError::Propose(ProposeError::NoQuorum))), "{rejected:?}");
         env.network().heal_all();
         cluster.all_active().await;
     });
@@ -427,13 +428,13 @@ async fn client(env: SimEnv, number: usize, controllers: Directory, history: Arc
     for attempt in 0.. {
         sleep(Duration::from_millis(env.random_below(400))).await;
         let controller = {
-            let controllers = controllers.lock().unwrap();
+            let controllers = controllers.lock();
             controllers[env.random_below(3) as usize].clone()
         };
         let Some(controller) = controller else { continue };
         let name = format!("c{number}-{attempt}");
         let outcome = controller.create_topics(vec![topic(name.clone())], false).await.remove(0);
-        let mut history = history.lock().unwrap();
+        let mut history = history.lock();
         match outcome {
             Ok(_) => history.created.push(name),
             Err(TopicError::Propose(_) | TopicError::InvalidReplicationFactor(_)) => {}
@@ -446,13 +447,13 @@ async fn ids_client(env: SimEnv, controllers: Directory, history: Arc<Mutex<Hist
     loop {
         sleep(Duration::from_millis(env.random_below(1000))).await;
         let index = env.random_below(3) as usize;
-        let Some(controller) = controllers.lock().unwrap()[index].clone() else { continue };
+        let Some(controller) = controllers.lock()[index].clone() else { continue };
         let node_id = index as i32 + 1;
         let Some(epoch) = controller.image().brokers.get(node_id).map(|broker| broker.epoch) else {
             continue;
         };
         if let Ok(block) = controller.allocate_producer_ids(node_id, epoch).await {
-            let is_new = history.lock().unwrap().producer_ids.insert(block.start);
+            let is_new = history.lock().producer_ids.insert(block.start);
             assert!(is_new, "producer ids from {} were assigned twice", block.start);
         }
     }
@@ -463,7 +464,7 @@ async fn chaos(env: SimEnv, faults: usize) -> History {
     let mut cluster = Cluster::found(&env).await;
     let controllers: Directory = Arc::default();
     let publish = |cluster: &Cluster| {
-        *controllers.lock().unwrap() = cluster.nodes.iter().map(|node| node.controller.clone()).collect();
+        *controllers.lock() = cluster.nodes.iter().map(|node| node.controller.clone()).collect();
     };
     publish(&cluster);
     let history = Arc::new(Mutex::new(History::default()));
@@ -476,7 +477,7 @@ async fn chaos(env: SimEnv, faults: usize) -> History {
         let index = env.random_below(3) as usize;
         match env.random_below(6) {
             kind @ (0 | 1) => {
-                controllers.lock().unwrap()[index] = None;
+                controllers.lock()[index] = None;
                 cluster.nodes[index].stop(kind == 0).await;
                 sleep(Duration::from_millis(env.random_below(3000))).await;
                 cluster.nodes[index].start().await;
@@ -491,7 +492,7 @@ async fn chaos(env: SimEnv, faults: usize) -> History {
                 env.network().cut(one.env.ip(), other.env.ip());
             }
             4 => {
-                *controllers.lock().unwrap() = vec![None, None, None];
+                *controllers.lock() = vec![None, None, None];
                 for node in &mut cluster.nodes {
                     node.stop(false).await;
                 }
@@ -509,7 +510,7 @@ async fn chaos(env: SimEnv, faults: usize) -> History {
     cluster.all_active().await;
     cluster.nodes[0].controller().create_topics(vec![topic("last".into())], false).await.remove(0).unwrap();
     sleep(Duration::from_secs(5)).await;
-    let history = std::mem::take(&mut *history.lock().unwrap());
+    let history = std::mem::take(&mut *history.lock());
     let first = cluster.nodes[0].image();
     for node in &cluster.nodes {
         assert_eq!(node.controller().defect(), None);

@@ -15,15 +15,15 @@ fn a_full_disk_rejects_changes_without_stopping_the_controller() {
         let controller = open(&env).await;
         register(&controller, 1).await;
         env.disk().set_capacity(0);
-        let mut refused = None;
+        let mut rejected = None;
         for number in 0..2000 {
             let answer = controller.create_topics(vec![topic(format!("t{number}"))], false).await.remove(0);
             if let Err(error) = answer {
-                refused = Some((number, error));
+                rejected = Some((number, error));
                 break;
             }
         }
-        let (number, error) = refused.expect("the disk fills up");
+        let (number, error) = rejected.expect("the disk fills up");
         assert!(matches!(error, TopicError::Propose(ProposeError::NoSpace(_))), "{error}");
         assert_eq!(controller.image().topics.len(), number);
         env.disk().remove_capacity_limit();

@@ -46,7 +46,7 @@ fn two_controllers_do_not_share_a_directory() {
 }
 
 #[test]
-fn after_a_shutdown_operations_are_refused() {
+fn after_a_shutdown_operations_are_rejected() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         let other = controller.clone();

@@ -31,7 +31,7 @@ impl GroupShard {
 
     pub(super) fn list(&self, request: &ListRequest) -> GroupReply {
         let passes = |filter: &[Name], name: &str| {
-            filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
+            filter.is_empty() || filter.iter().any(|requested| requested.eq_ignore_ascii_case(name))
         };
         if !passes(&request.types, CLASSIC_GROUP_TYPE) {
             return GroupReply::List(Vec::new());

@@ -1,7 +1,7 @@
 //! The durable state of a group shard: groups, committed offsets, offsets of open transactions, and records of unknown
 //! types.
 //!
-//! Only replay changes it. The journal keeps the previous value of every uncommitted change, so a failed append can be
+//! Only replay changes it. The undo log keeps the previous value of every uncommitted change, so a failed append can be
 //! reverted and a reader can see the last committed offsets.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -96,9 +96,9 @@ pub(crate) struct DurableState {
     /// Records with keys of unknown types, kept so that a snapshot does not lose them.
     foreign: BTreeMap<Bytes, StoredGroup>,
     /// Uncommitted changes, oldest first.
-    journal: VecDeque<(i64, Undo)>,
+    undo_log: VecDeque<(i64, Undo)>,
     /// The end of the changes that an earlier coordinator wrote.
-    inherited_end: i64,
+    loaded_end: i64,
     offset_count: usize,
 }
 
@@ -137,7 +137,7 @@ impl DurableState {
                     value.map(|value| StoredGroup { position: offset, value: Bytes::copy_from_slice(value) });
                 let removed = new.is_none();
                 let previous = put(&mut self.groups, group.clone(), new);
-                self.journal.push_back((offset, Undo::Group(group.clone(), previous)));
+                self.undo_log.push_back((offset, Undo::Group(group.clone(), previous)));
                 Ok(if removed { ReplayedChange::GroupRemoved(group) } else { ReplayedChange::GroupSet })
             }
             Key::Foreign => {
@@ -145,7 +145,7 @@ impl DurableState {
                     value.map(|value| StoredGroup { position: offset, value: Bytes::copy_from_slice(value) });
                 let key = Bytes::copy_from_slice(key);
                 let previous = put(&mut self.foreign, key.clone(), new);
-                self.journal.push_back((offset, Undo::Foreign(key, previous)));
+                self.undo_log.push_back((offset, Undo::Foreign(key, previous)));
                 Ok(ReplayedChange::Nothing)
             }
         }
@@ -162,14 +162,14 @@ impl DurableState {
         match (position.transactional_producer_id, new) {
             (Some(producer), Some(new)) => {
                 let previous = self.put_pending(producer, key.clone(), Some(new));
-                self.journal.push_back((position.offset, Undo::Pending(producer, key, previous)));
+                self.undo_log.push_back((position.offset, Undo::Pending(producer, key, previous)));
             }
             (_, new) => {
                 if new.is_none() {
                     self.forget_pending(position.offset, &key);
                 }
                 let previous = self.put_offset(key.clone(), new);
-                self.journal.push_back((position.offset, Undo::Offset(key, previous)));
+                self.undo_log.push_back((position.offset, Undo::Offset(key, previous)));
             }
         }
         if set { ReplayedChange::OffsetSet(group) } else { ReplayedChange::Nothing }
@@ -185,20 +185,20 @@ impl DurableState {
             .collect();
         for producer in producers {
             let previous = self.put_pending(producer, key.clone(), None);
-            self.journal.push_back((offset, Undo::Pending(producer, key.clone(), previous)));
+            self.undo_log.push_back((offset, Undo::Pending(producer, key.clone(), previous)));
         }
     }
 
     pub(crate) fn replay_end_transaction(&mut self, offset: i64, producer: i64, end: EndTransaction) {
         let Some(pending) = self.pending.remove(&producer) else { return };
         for (key, new) in pending {
-            self.journal.push_back((offset, Undo::Pending(producer, key.clone(), Some(new.clone()))));
+            self.undo_log.push_back((offset, Undo::Pending(producer, key.clone(), Some(new.clone()))));
             // The later record wins, regardless of which was committed first, because compaction keeps the later one.
             let is_newer =
                 self.offset(&key.0, &key.1, key.2).is_none_or(|current| new.position > current.position);
             if end == EndTransaction::Commit && is_newer {
                 let previous = self.put_offset(key.clone(), Some(new));
-                self.journal.push_back((offset, Undo::Offset(key, previous)));
+                self.undo_log.push_back((offset, Undo::Offset(key, previous)));
             }
         }
     }
@@ -242,28 +242,28 @@ impl DurableState {
         previous
     }
 
-    /// Everything below `offset` is committed: its journal entries are no longer needed.
+    /// Everything below `offset` is committed: its undo log entries are no longer needed.
     pub(crate) fn committed(&mut self, offset: i64) {
-        while self.journal.front().is_some_and(|(position, _)| *position < offset) {
-            self.journal.pop_front();
+        while self.undo_log.front().is_some_and(|(position, _)| *position < offset) {
+            self.undo_log.pop_front();
         }
     }
 
     /// The log has been replayed: its changes are those of earlier coordinators.
     pub(crate) fn loaded(&mut self) {
-        self.inherited_end = self.journal.back().map_or(0, |(position, _)| position + 1);
+        self.loaded_end = self.undo_log.back().map_or(0, |(position, _)| position + 1);
     }
 
     /// Returns whether changes of earlier coordinators are not committed here yet. They may have been committed there.
-    pub(crate) fn is_inheriting(&self) -> bool {
-        self.journal.front().is_some_and(|(position, _)| *position < self.inherited_end)
+    pub(crate) fn has_uncommitted_loaded_changes(&self) -> bool {
+        self.undo_log.front().is_some_and(|(position, _)| *position < self.loaded_end)
     }
 
     /// Reverts everything replayed at `offset` and after. Returns the affected groups.
     pub(crate) fn revert(&mut self, offset: i64) -> BTreeSet<Name> {
         let mut groups = BTreeSet::new();
-        while self.journal.back().is_some_and(|(position, _)| *position >= offset) {
-            let Some((_, undo)) = self.journal.pop_back() else { break };
+        while self.undo_log.back().is_some_and(|(position, _)| *position >= offset) {
+            let Some((_, undo)) = self.undo_log.pop_back() else { break };
             match undo {
                 Undo::Group(group, previous) => {
                     put(&mut self.groups, group.clone(), previous);
@@ -285,10 +285,10 @@ impl DurableState {
         groups
     }
 
-    /// Returns the committed values of offsets with uncommitted changes: for each, the oldest value in the journal.
+    /// Returns the committed values of offsets with uncommitted changes: for each, the oldest value in the undo log.
     pub(crate) fn committed_view(&self, group: &str) -> HashMap<(Name, i32), Option<CommittedOffset>> {
         let mut view = HashMap::new();
-        for (_, undo) in self.journal.iter().rev() {
+        for (_, undo) in self.undo_log.iter().rev() {
             if let Undo::Offset((of_group, topic, partition), previous) = undo
                 && &**of_group == group
             {
@@ -400,9 +400,9 @@ impl DurableState {
         if self.pending.values().any(BTreeMap::is_empty) {
             return Err("a transaction without offsets was not removed".to_owned());
         }
-        let positions = self.journal.iter().map(|(position, _)| *position);
+        let positions = self.undo_log.iter().map(|(position, _)| *position);
         if !positions.is_sorted() {
-            return Err("the journal is not sorted by offset".to_owned());
+            return Err("the undo log is not sorted by offset".to_owned());
         }
         Ok(())
     }

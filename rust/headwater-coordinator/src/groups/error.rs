@@ -3,7 +3,7 @@
 use headwater_protocol::ErrorCode;
 use thiserror::Error;
 
-use crate::shard::Refusal;
+use crate::shard::Rejection;
 
 /// Why a group coordinator rejected a request. Variants have Kafka's names; their docs say what the caller should do
 /// next.
@@ -11,7 +11,7 @@ use crate::shard::Refusal;
 pub enum GroupError {
     /// The coordinator is not available, or could not write its records.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Rejected(#[from] Rejection),
     /// Join again with generation -1.
     #[error("the generation does not match the group's current one")]
     IllegalGeneration,
@@ -66,7 +66,7 @@ impl GroupError {
     /// Returns Kafka's error code.
     pub fn code(self) -> ErrorCode {
         match self {
-            GroupError::Refused(refusal) => refusal.code(),
+            GroupError::Rejected(rejection) => rejection.code(),
             GroupError::IllegalGeneration => ErrorCode::IllegalGeneration,
             GroupError::InconsistentGroupProtocol => ErrorCode::InconsistentGroupProtocol,
             GroupError::InvalidGroupId => ErrorCode::InvalidGroupId,

@@ -75,9 +75,9 @@ impl Member {
         }
     }
 
-    /// Returns whether an expired session is ignored: a member that waits for an answer cannot send heartbeats on that
-    /// connection.
-    pub(crate) fn is_excused(&self) -> bool {
+    /// Returns whether a known member waits for its JoinGroup or SyncGroup response. Its session does not expire
+    /// meanwhile, because it cannot send heartbeats on that connection.
+    pub(crate) fn is_awaiting_reply(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
 }

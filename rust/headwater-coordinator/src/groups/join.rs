@@ -17,16 +17,16 @@ const MEMBER_NAME_BYTES_MAX: usize = NAME_BYTES_MAX - 37;
 
 impl GroupShard {
     pub(super) fn join(&mut self, now_ms: i64, token: ReplyToken, request: JoinRequest) -> Decision<Self> {
-        let refuse = |member_id: Name, error| {
+        let reject = |member_id: Name, error| {
             Decision::reply(token, GroupReply::Join(JoinReply::error(member_id, error)))
         };
         if let Err(error) = self.check_join(&request) {
-            return refuse(request.member_id, error);
+            return reject(request.member_id, error);
         }
         let group_id = request.group_id.clone();
         let is_new_group = !self.groups.contains_key(&group_id);
         if is_new_group && !request.member_id.is_empty() {
-            return refuse(request.member_id, GroupError::UnknownMemberId);
+            return reject(request.member_id, GroupError::UnknownMemberId);
         }
         if is_new_group {
             self.groups.insert(group_id.clone(), Group::new(group_id.clone(), now_ms));
@@ -78,9 +78,9 @@ impl Step<'_> {
         if !self.has_room_for(&member_id) {
             self.unwatch(&member_id);
             self.group.remove(&member_id);
-            self.refuse_join(token, Name::default(), GroupError::GroupMaxSizeReached);
+            self.reject_join(token, Name::default(), GroupError::GroupMaxSizeReached);
         } else if !self.group.supports(&request.protocol_type, &request.protocols) {
-            self.refuse_join(token, member_id, GroupError::InconsistentGroupProtocol);
+            self.reject_join(token, member_id, GroupError::InconsistentGroupProtocol);
         } else if !member_id.is_empty() {
             self.join_again(token, request);
         } else if request.group_instance_id.is_some() {
@@ -90,7 +90,7 @@ impl Step<'_> {
         }
     }
 
-    fn refuse_join(&mut self, token: ReplyToken, member_id: Name, error: GroupError) {
+    fn reject_join(&mut self, token: ReplyToken, member_id: Name, error: GroupError) {
         self.reply_join(token, JoinReply::error(member_id, error));
     }
 
@@ -115,7 +115,7 @@ impl Step<'_> {
         if request.requires_known_member_id {
             self.group.pending_join.insert(member_id.clone());
             self.watch(&member_id, request.session_timeout_ms);
-            self.refuse_join(token, member_id, GroupError::MemberIdRequired);
+            self.reject_join(token, member_id, GroupError::MemberIdRequired);
         } else {
             self.add_member(request, member_id, token);
         }
@@ -136,14 +136,14 @@ impl Step<'_> {
         if self.group.pending_join.contains(&member_id) {
             // Only dynamic members get a pending member id.
             if request.group_instance_id.is_some() {
-                self.refuse_join(token, member_id, GroupError::UnknownMemberId);
+                self.reject_join(token, member_id, GroupError::UnknownMemberId);
             } else {
                 self.add_member(request, member_id, token);
             }
             return;
         }
         if let Err(error) = self.group.check_member(&member_id, request.group_instance_id.as_deref()) {
-            self.refuse_join(token, member_id, error);
+            self.reject_join(token, member_id, error);
             return;
         }
         let is_unchanged =
@@ -156,7 +156,7 @@ impl Step<'_> {
             // changed.
             GroupState::Stable => self.group.is_leader(&member_id) || !is_unchanged,
             GroupState::Empty | GroupState::Dead => {
-                self.refuse_join(token, member_id, GroupError::UnknownMemberId);
+                self.reject_join(token, member_id, GroupError::UnknownMemberId);
                 return;
             }
         };
@@ -186,7 +186,7 @@ impl Step<'_> {
         let supports_skipping = request.supports_skipping_assignment;
         self.unwatch(old_id);
         if let Some(fenced) = self.group.take_join(old_id) {
-            self.refuse_join(fenced, old_id.clone(), GroupError::FencedInstanceId);
+            self.reject_join(fenced, old_id.clone(), GroupError::FencedInstanceId);
         }
         if let Some(fenced) = old.awaiting_sync {
             self.reply(fenced, GroupReply::Sync(SyncReply::error(GroupError::FencedInstanceId)));
@@ -206,7 +206,7 @@ impl Step<'_> {
                     former_leader,
                     supports_skipping,
                 };
-                match self.present_record() {
+                match self.current_record() {
                     Ok(record) => {
                         self.out.records.push(record);
                         let then = Continuation::StaticMember(Box::new(replacement));

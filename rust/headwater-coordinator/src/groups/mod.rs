@@ -46,7 +46,7 @@ use rebalance::Step;
 pub use state::GroupState;
 
 use crate::shard::{
-    Decision, EndTransaction, RecordPosition, Refusal, ReplayError, ReplyToken, Shard, SnapshotChunk,
+    Decision, EndTransaction, RecordPosition, Rejection, ReplayError, ReplyToken, Shard, SnapshotChunk,
 };
 use crate::timers::TimerQueue;
 
@@ -225,7 +225,7 @@ impl GroupShard {
             // A member without a session timer that waits for no answer would never be removed.
             for member in group.members() {
                 let timer = Timer::Session(group.id.clone(), member.id.clone());
-                if !watched.contains(&timer) && !member.is_excused() {
+                if !watched.contains(&timer) && !member.is_awaiting_reply() {
                     return Err(format!("member {} of {} has no session timer", member.id, group.id));
                 }
             }
@@ -239,12 +239,12 @@ impl GroupShard {
                 return Err(format!("group {} prepares a rebalance without a join timer", group.id));
             }
             // Once the leader has sent the assignment, the group waits for the log, not for a timer.
-            let is_brought = group
+            let has_assignment = group
                 .leader
                 .as_ref()
                 .and_then(|leader| group.member(leader))
                 .is_some_and(|leader| leader.awaiting_sync.is_some());
-            let needs_sync_timer = group.state() == GroupState::CompletingRebalance && !is_brought;
+            let needs_sync_timer = group.state() == GroupState::CompletingRebalance && !has_assignment;
             if needs_sync_timer && !watched.contains(&Timer::Sync(group.id.clone())) {
                 return Err(format!("group {} waits for an assignment without a sync timer", group.id));
             }
@@ -300,7 +300,7 @@ impl Shard for GroupShard {
         self.timers.shift(by_ms);
     }
 
-    fn settle(&mut self, now_ms: i64, then: GroupThen, outcome: Result<(), Refusal>) -> Decision<Self> {
+    fn resume(&mut self, now_ms: i64, then: GroupThen, outcome: Result<(), Rejection>) -> Decision<Self> {
         let group_id = match &then.0 {
             Continuation::NewGroup(group_id) => {
                 if outcome.is_err() {
@@ -313,10 +313,10 @@ impl Shard for GroupShard {
         };
         let Some(mut step) = self.step(now_ms, group_id) else { return Decision::default() };
         match (&then.0, outcome) {
-            (Continuation::Assignment(assignment), outcome) => step.assignment_settled(assignment, outcome),
+            (Continuation::Assignment(assignment), outcome) => step.assignment_written(assignment, outcome),
             (Continuation::StaticMember(replacement), Ok(())) => step.static_member_written(replacement),
-            (Continuation::StaticMember(replacement), Err(refusal)) => {
-                step.static_member_not_written(replacement, refusal.into());
+            (Continuation::StaticMember(replacement), Err(rejection)) => {
+                step.static_member_not_written(replacement, rejection.into());
             }
             (Continuation::NewGroup(_), _) => {}
         }

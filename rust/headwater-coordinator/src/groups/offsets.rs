@@ -113,7 +113,7 @@ impl GroupShard {
     /// contains the latest offsets and is sent when these are committed. A new coordinator also waits, because it does
     /// not know yet which offsets were committed before.
     pub(super) fn fetch_offsets(&self, token: ReplyToken, request: &FetchRequest) -> Decision<Self> {
-        let waits = request.require_stable || self.durable.is_inheriting();
+        let waits = request.require_stable || self.durable.has_uncommitted_loaded_changes();
         let view = match waits {
             true => HashMap::new(),
             false => self.durable.committed_view(&request.group_id),
@@ -191,15 +191,15 @@ impl GroupShard {
     }
 
     pub(super) fn delete_offsets(&self, token: ReplyToken, request: DeleteOffsetsRequest) -> Decision<Self> {
-        let refuse = |error| Decision::reply(token, GroupReply::DeleteOffsets(Err(error)));
+        let reject = |error| Decision::reply(token, GroupReply::DeleteOffsets(Err(error)));
         if request.group_id.is_empty() {
-            return refuse(GroupError::InvalidGroupId);
+            return reject(GroupError::InvalidGroupId);
         }
         let Some(group) = self.groups.get(&request.group_id) else {
-            return refuse(GroupError::GroupIdNotFound);
+            return reject(GroupError::GroupIdNotFound);
         };
         if group.state() != GroupState::Empty && !group.uses_consumer_protocol() {
-            return refuse(GroupError::NonEmptyGroup);
+            return reject(GroupError::NonEmptyGroup);
         }
         let mut written = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());

@@ -210,7 +210,7 @@ impl Step<'_> {
         );
         if self.group.state() == GroupState::Empty {
             // If this write fails, a restart restores the old members, and their sessions then expire.
-            self.out.records.extend(self.present_record());
+            self.out.records.extend(self.current_record());
             return;
         }
         for member_id in self.group.member_ids() {
@@ -263,7 +263,7 @@ impl Step<'_> {
             return;
         }
         let Some(member) = self.group.member(member_id) else { return };
-        if member.is_excused() {
+        if member.is_awaiting_reply() {
             return;
         }
         tracing::info!(group = %self.group.id, member = %member_id, "removing member: session expired");
@@ -318,7 +318,7 @@ impl Step<'_> {
     }
 
     /// Returns the record of the group in its current state, with the current assignments.
-    pub(super) fn present_record(&self) -> Result<Record, EncodeError> {
+    pub(super) fn current_record(&self) -> Result<Record, EncodeError> {
         records::group_record(&self.group.id, &self.group.to_value(|member| member.assignment.clone()))
     }
 

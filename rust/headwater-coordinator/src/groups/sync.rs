@@ -9,20 +9,20 @@ use super::message::{GroupReply, Name, SyncReply, SyncRequest};
 use super::rebalance::Step;
 use super::state::GroupState;
 use super::{Assignment, Continuation, GroupShard, GroupThen, records};
-use crate::shard::{Decision, Refusal, ReplyToken};
+use crate::shard::{Decision, Rejection, ReplyToken};
 
 impl GroupShard {
     pub(super) fn sync(&mut self, now_ms: i64, token: ReplyToken, request: SyncRequest) -> Decision<Self> {
-        let refuse = |error| Decision::reply(token, GroupReply::Sync(SyncReply::error(error)));
+        let reject = |error| Decision::reply(token, GroupReply::Sync(SyncReply::error(error)));
         if request.group_id.is_empty() {
-            return refuse(GroupError::InvalidGroupId);
+            return reject(GroupError::InvalidGroupId);
         }
         let Some(mut step) = self.step(now_ms, &request.group_id) else {
-            return refuse(GroupError::UnknownMemberId);
+            return reject(GroupError::UnknownMemberId);
         };
         match step.check_sync(&request) {
             Ok(()) => step.sync(token, request),
-            Err(error) => return refuse(error),
+            Err(error) => return reject(error),
         }
         step.out
     }
@@ -31,8 +31,9 @@ impl GroupShard {
 impl Step<'_> {
     fn check_sync(&self, request: &SyncRequest) -> Result<(), GroupError> {
         let group = &self.group;
-        let differs =
-            |asked: &Option<Name>, known: &Option<Name>| asked.is_some() && known.is_some() && asked != known;
+        let differs = |requested: &Option<Name>, known: &Option<Name>| {
+            requested.is_some() && known.is_some() && requested != known
+        };
         if group.state() == GroupState::Empty {
             return Err(GroupError::UnknownMemberId);
         }
@@ -91,7 +92,7 @@ impl Step<'_> {
         match records::group_record(&self.group.id, &value) {
             Ok(record) => self.out.records.push(record),
             // The assignment is too large for the record format, so a retry would fail, too.
-            Err(_) => return self.assignment_refused(GroupError::UnknownServerError),
+            Err(_) => return self.assignment_rejected(GroupError::UnknownServerError),
         }
         self.out.then = Some(GroupThen(Continuation::Assignment(Assignment {
             group_id: self.group.id.clone(),
@@ -102,7 +103,7 @@ impl Step<'_> {
 
     /// The assignment is committed, or the write failed. If the group has changed meanwhile, there is nothing left to
     /// do.
-    pub(super) fn assignment_settled(&mut self, assignment: &Assignment, outcome: Result<(), Refusal>) {
+    pub(super) fn assignment_written(&mut self, assignment: &Assignment, outcome: Result<(), Rejection>) {
         if self.group.state() != GroupState::CompletingRebalance
             || self.group.generation != assignment.generation
         {
@@ -113,11 +114,11 @@ impl Step<'_> {
                 self.send_assignments(&assignment.assignments);
                 self.group.transition(GroupState::Stable, self.now_ms);
             }
-            Err(refusal) => self.assignment_refused(refusal.into()),
+            Err(rejection) => self.assignment_rejected(rejection.into()),
         }
     }
 
-    fn assignment_refused(&mut self, error: GroupError) {
+    fn assignment_rejected(&mut self, error: GroupError) {
         self.drop_assignments(error);
         self.rebalance_or_complete();
     }

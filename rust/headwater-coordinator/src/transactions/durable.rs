@@ -1,6 +1,6 @@
 //! The durable state of a transaction shard: the state of each transactional id.
 //!
-//! Only replay changes it. The journal keeps the previous value of every uncommitted change, so a failed append can be
+//! Only replay changes it. The undo log keeps the previous value of every uncommitted change, so a failed append can be
 //! reverted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,7 +27,7 @@ pub(super) struct DurableState {
     /// The offset of the first record of an unknown type. Compaction must keep the log from there on.
     foreign_from: Option<i64>,
     /// Uncommitted changes with the previous value, oldest first.
-    journal: VecDeque<(i64, Name, Option<StoredTransaction>)>,
+    undo_log: VecDeque<(i64, Name, Option<StoredTransaction>)>,
 }
 
 impl DurableState {
@@ -61,7 +61,7 @@ impl DurableState {
             None => None,
         };
         let previous = self.put(&id, new);
-        self.journal.push_back((offset, id.clone(), previous));
+        self.undo_log.push_back((offset, id.clone(), previous));
         Ok(Some(id))
     }
 
@@ -72,18 +72,18 @@ impl DurableState {
         }
     }
 
-    /// Everything below `offset` is committed: its journal entries are no longer needed.
+    /// Everything below `offset` is committed: its undo log entries are no longer needed.
     pub(super) fn committed(&mut self, offset: i64) {
-        while self.journal.front().is_some_and(|(position, ..)| *position < offset) {
-            self.journal.pop_front();
+        while self.undo_log.front().is_some_and(|(position, ..)| *position < offset) {
+            self.undo_log.pop_front();
         }
     }
 
     /// Reverts everything replayed at `offset` and after. Returns the affected ids.
     pub(super) fn revert(&mut self, offset: i64) -> BTreeSet<Name> {
         let mut ids = BTreeSet::new();
-        while self.journal.back().is_some_and(|(position, ..)| *position >= offset) {
-            let Some((_, id, previous)) = self.journal.pop_back() else { break };
+        while self.undo_log.back().is_some_and(|(position, ..)| *position >= offset) {
+            let Some((_, id, previous)) = self.undo_log.pop_back() else { break };
             self.put(&id, previous);
             ids.insert(id);
         }
@@ -129,8 +129,8 @@ impl DurableState {
     }
 
     pub(super) fn validate(&self) -> Result<(), String> {
-        if !self.journal.iter().map(|(position, ..)| *position).is_sorted() {
-            return Err("the journal is not sorted by offset".to_owned());
+        if !self.undo_log.iter().map(|(position, ..)| *position).is_sorted() {
+            return Err("the undo log is not sorted by offset".to_owned());
         }
         let flaw = |(id, kept): (&Name, &StoredTransaction)| {
             kept.transaction.validate().map_err(|flaw| format!("{id}: {flaw}"))

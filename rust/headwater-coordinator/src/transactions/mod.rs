@@ -41,7 +41,7 @@ pub use state::TransactionState;
 use transaction::{Step, Transaction};
 
 use crate::shard::{
-    Decision, EndTransaction, Name, Producer, RecordPosition, Refusal, ReplayError, ReplyToken, Shard,
+    Decision, EndTransaction, Name, Producer, RecordPosition, Rejection, ReplayError, ReplyToken, Shard,
     SnapshotChunk,
 };
 use crate::timers::TimerQueue;
@@ -322,7 +322,7 @@ impl Shard for TransactionShard {
                 match self.known(&id).and_then(|current| current.verify(producer, &partition)) {
                     // Only valid once the record that added the partition is committed.
                     Ok(()) => Decision::write(Vec::new(), token, TransactionReply::Verified(Ok(()))),
-                    refused => Decision::reply(token, TransactionReply::Verified(refused)),
+                    rejected => Decision::reply(token, TransactionReply::Verified(rejected)),
                 }
             }
             TransactionRequest::Ended { id, revision } => self.ended(now_ms, token, &id, revision),
@@ -356,7 +356,7 @@ impl Shard for TransactionShard {
         }
     }
 
-    fn settle(&mut self, _: i64, then: Infallible, _: Result<(), Refusal>) -> Decision<Self> {
+    fn resume(&mut self, _: i64, then: Infallible, _: Result<(), Rejection>) -> Decision<Self> {
         match then {}
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use headwater_coordinator::{Decision, Record, RecordPosition, Refusal, ReplyToken, Shard};
+use headwater_coordinator::{Decision, Record, RecordPosition, Rejection, ReplyToken, Shard};
 
 /// How the driver creates and checks a shard.
 pub(crate) trait TestShard: Shard<Reply: Clone> {
@@ -12,7 +12,7 @@ pub(crate) trait TestShard: Shard<Reply: Clone> {
     fn check(&self) -> Result<(), String>;
 }
 
-type Outcome<S> = Result<<S as Shard>::Reply, Refusal>;
+type Outcome<S> = Result<<S as Shard>::Reply, Rejection>;
 
 struct Write<S: Shard> {
     end: i64,
@@ -28,7 +28,7 @@ pub(crate) struct Driver<S: TestShard> {
     producers: HashMap<i64, i64>,
     pub(crate) now: i64,
     /// While set, appends fail with this error.
-    pub(crate) refuse: Option<Refusal>,
+    pub(crate) reject: Option<Rejection>,
     /// While set, commits wait for [`Driver::commit`].
     pub(crate) hold: bool,
     /// Effects that have not been carried out yet.
@@ -50,7 +50,7 @@ impl<S: TestShard> Driver<S> {
             log: Vec::new(),
             producers: HashMap::new(),
             now: 1_000_000,
-            refuse: None,
+            reject: None,
             hold: false,
             effects: Vec::new(),
             config,
@@ -70,11 +70,11 @@ impl<S: TestShard> Driver<S> {
             replay(&mut shard, offset, self.producers.get(&offset).copied(), record);
         }
         for token in std::mem::replace(&mut self.shard, shard).unload() {
-            self.replies.insert(token, Err(Refusal::NotCoordinator));
+            self.replies.insert(token, Err(Rejection::NotCoordinator));
         }
         for write in self.writes.drain(..) {
             for (token, _) in write.parked {
-                self.replies.insert(token, Err(Refusal::NotCoordinator));
+                self.replies.insert(token, Err(Rejection::NotCoordinator));
             }
         }
         let decision = self.shard.loaded(self.now);
@@ -99,14 +99,14 @@ impl<S: TestShard> Driver<S> {
             replay(&mut self.shard, offset, producer, record);
             self.producers.extend(producer.map(|producer| (offset, producer)));
         }
-        match self.refuse {
-            Some(refusal) if !decision.records.is_empty() => {
+        match self.reject {
+            Some(rejection) if !decision.records.is_empty() => {
                 self.shard.revert(first);
                 for (token, _) in decision.parked {
-                    self.answer(token, Err(refusal));
+                    self.answer(token, Err(rejection));
                 }
                 if let Some(then) = decision.then {
-                    let next = self.shard.settle(self.now, then, Err(refusal));
+                    let next = self.shard.resume(self.now, then, Err(rejection));
                     self.apply(next);
                 }
             }
@@ -136,7 +136,7 @@ impl<S: TestShard> Driver<S> {
                 self.answer(token, Ok(reply));
             }
             if let Some(then) = write.then {
-                let next = self.shard.settle(self.now, then, Ok(()));
+                let next = self.shard.resume(self.now, then, Ok(()));
                 self.apply(next);
             }
         }
@@ -146,12 +146,12 @@ impl<S: TestShard> Driver<S> {
     pub(crate) fn time_out(&mut self) {
         for mut write in std::mem::take(&mut self.writes) {
             for (token, _) in std::mem::take(&mut write.parked) {
-                self.answer(token, Err(Refusal::TimedOut));
+                self.answer(token, Err(Rejection::TimedOut));
             }
             let then = write.then.take();
             self.writes.push_back(write);
             if let Some(then) = then {
-                let next = self.shard.settle(self.now, then, Err(Refusal::TimedOut));
+                let next = self.shard.resume(self.now, then, Err(Rejection::TimedOut));
                 self.apply(next);
             }
         }
@@ -176,9 +176,9 @@ impl<S: TestShard> Driver<S> {
         !self.replies.contains_key(&token)
     }
 
-    pub(crate) fn ask(&mut self, request: S::Request) -> S::Reply {
+    pub(crate) fn request(&mut self, request: S::Request) -> S::Reply {
         let token = self.send(request);
-        self.outcome(token).expect("an immediate reply").expect("no refusal")
+        self.outcome(token).expect("an immediate reply").expect("no rejection")
     }
 }
 

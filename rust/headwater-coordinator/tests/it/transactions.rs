@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use headwater_coordinator::transactions::*;
-use headwater_coordinator::{Name, Producer, Refusal, ReplyToken, Shard};
+use headwater_coordinator::{Name, Producer, Rejection, ReplyToken, Shard};
 use headwater_record::TopicPartition;
 use proptest::prelude::*;
 
@@ -39,7 +39,7 @@ impl Driver {
         for fresh_id in [None, fresh_id] {
             let request = ChangeRequest { id: "tx".into(), change: change.clone(), fresh_id };
             let token = self.send(TransactionRequest::Change(request));
-            match self.settled(token) {
+            match self.finish(token) {
                 Err(TransactionError::NeedsProducerId) => {}
                 changed => return changed,
             }
@@ -48,7 +48,7 @@ impl Driver {
     }
 
     /// Writes the requested markers until the reply is there.
-    fn settled(&mut self, token: ReplyToken) -> Changed {
+    fn finish(&mut self, token: ReplyToken) -> Changed {
         loop {
             match self.outcome(token) {
                 Some(Ok(TransactionReply::Changed(changed))) => return changed,
@@ -108,7 +108,7 @@ impl Driver {
     }
 
     fn describe(&mut self) -> Option<DescribedTransaction> {
-        match self.ask(TransactionRequest::Describe("tx".into())) {
+        match self.request(TransactionRequest::Describe("tx".into())) {
             TransactionReply::Described(described) => described,
             other => panic!("{other:?}"),
         }
@@ -155,7 +155,7 @@ fn markers_are_written_after_the_decision_and_complete_the_transaction() {
     assert_eq!(driver.effects, [expected]);
     assert_eq!(driver.state(), TransactionState::PrepareCommit);
     assert!(driver.is_waiting(ending), "EndTxn waits until the markers are written");
-    assert_eq!(driver.settled(ending), Ok(producer));
+    assert_eq!(driver.finish(ending), Ok(producer));
     assert_eq!(driver.state(), TransactionState::CompleteCommit);
     assert_eq!(driver.end(producer, true, V1), Ok(producer), "repeating a commit succeeds");
     assert_eq!(driver.end(producer, false, V1), Err(TransactionError::InvalidTransactionState));
@@ -170,7 +170,7 @@ fn a_decision_is_carried_out_after_its_commit_timed_out() {
     let ending = driver.change(Change::End { producer, commit: true, version: V1 });
     driver.time_out();
     driver.advance(1_000);
-    assert_eq!(driver.settled(ending), Err(TransactionError::ConcurrentTransactions));
+    assert_eq!(driver.finish(ending), Err(TransactionError::ConcurrentTransactions));
     assert!(driver.effects.is_empty());
     driver.commit();
     assert_eq!(driver.effects.len(), 1);
@@ -182,13 +182,13 @@ fn a_repeated_ended_message_does_not_end_the_next_transaction() {
     let producer = driver.init(None).expect("a producer");
     driver.add(producer, &[0], V1).expect("added");
     let (first, ending) = driver.decide(producer, true, V1);
-    driver.settled(first).expect("committed");
+    driver.finish(first).expect("committed");
     driver.add(producer, &[1], V1).expect("added");
     let (second, _) = driver.decide(producer, true, V1);
     driver.send_ended(&ending);
     assert!(driver.is_waiting(second), "its markers are not written");
     assert_eq!(driver.state(), TransactionState::PrepareCommit);
-    driver.settled(second).expect("committed");
+    driver.finish(second).expect("committed");
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn requests_wait_while_a_transaction_is_ending() {
     let (first, second) = (driver.change(add(1)), driver.change(add(2)));
     assert!(driver.is_waiting(first) && driver.is_waiting(second));
     driver.write_markers();
-    assert_eq!((driver.settled(first), driver.settled(second)), (Ok(producer), Ok(producer)));
+    assert_eq!((driver.finish(first), driver.finish(second)), (Ok(producer), Ok(producer)));
     assert_eq!(
         driver.describe().expect("a known id").partitions,
         of_t(&[1, 2]),
@@ -222,10 +222,10 @@ fn waiting_for_markers_times_out() {
     assert!(driver.is_waiting(early));
     driver.advance(1);
     let timed_out = |outcome| assert_eq!(outcome, Err(TransactionError::ConcurrentTransactions));
-    timed_out(driver.settled(early));
+    timed_out(driver.finish(early));
     assert!(driver.is_waiting(late));
     driver.advance(600);
-    timed_out(driver.settled(late));
+    timed_out(driver.finish(late));
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_new_producer_aborts_the_open_transaction_and_fences_the_old_one() {
     let token = driver.change(Change::Init { timeout_ms: 60_000, known: None });
     let [ending] = &driver.effects[..] else { panic!("{:?}", driver.effects) };
     assert!(!ending.commit && ending.producer.epoch > first.epoch, "the marker also fences late writes");
-    let second = driver.settled(token).expect("a producer");
+    let second = driver.finish(token).expect("a producer");
     assert!(second.id == first.id && second.epoch > first.epoch);
     assert_eq!(driver.add(first, &[0], V1), Err(TransactionError::ProducerFenced));
     assert_eq!(driver.end(first, true, V1), Err(TransactionError::ProducerFenced));
@@ -288,10 +288,10 @@ fn a_failed_abort_is_retried_after_a_pause() {
     let mut driver = Driver::new();
     let producer = driver.init(None).expect("a producer");
     driver.add(producer, &[0], V1).expect("added");
-    driver.refuse = Some(Refusal::Storage);
+    driver.reject = Some(Rejection::Storage);
     driver.advance(65_000);
     assert_eq!(driver.state(), TransactionState::Ongoing);
-    driver.refuse = None;
+    driver.reject = None;
     driver.advance(1_000);
     assert_eq!(driver.state(), TransactionState::PrepareAbort);
 }
@@ -302,7 +302,7 @@ fn each_version_2_transaction_has_its_own_epoch() {
     let first = driver.init(None).expect("a producer");
     driver.add(first, &[0], V2).expect("added");
     let (token, ending) = driver.decide(first, true, V2);
-    let second = driver.settled(token).expect("committed");
+    let second = driver.finish(token).expect("committed");
     assert_eq!(second, Producer { epoch: first.epoch + 1, ..first });
     assert_eq!(ending.producer, second, "late writes with the old epoch are rejected from now on");
     assert_eq!(driver.end(first, true, V2), Ok(second), "the answer was lost");
@@ -330,10 +330,10 @@ fn exhausted_epochs_lead_to_a_new_producer_id() {
     let last = driver.init_with_epoch(EPOCH_MAX);
     driver.add(last, &[0], V2).expect("added");
     let token = driver.change(Change::End { producer: last, commit: true, version: V2 });
-    assert_eq!(driver.settled(token), Err(TransactionError::NeedsProducerId));
+    assert_eq!(driver.finish(token), Err(TransactionError::NeedsProducerId));
     let (token, ending) = driver.decide(last, true, V2);
     assert_eq!(ending.producer, Producer { epoch: i16::MAX, ..last });
-    let fresh = driver.settled(token).expect("committed");
+    let fresh = driver.finish(token).expect("committed");
     assert!(fresh.id != last.id && fresh.epoch == 0);
     assert_eq!(driver.end(last, true, V2), Ok(fresh), "the answer was lost");
     driver.add(fresh, &[0], V2).expect("added");
@@ -347,7 +347,7 @@ fn only_partitions_of_the_open_transaction_may_be_written_to() {
     let verify = |driver: &mut Driver, producer, partition| {
         let request =
             VerifyRequest { id: "tx".into(), producer, partition: TopicPartition::new("t", partition) };
-        match driver.ask(TransactionRequest::Verify(request)) {
+        match driver.request(TransactionRequest::Verify(request)) {
             TransactionReply::Verified(verified) => verified,
             other => panic!("{other:?}"),
         }
@@ -398,12 +398,12 @@ fn invalid_requests_are_rejected() {
     for id in ["".into(), long] {
         let change = Change::Init { timeout_ms: 1, known: None };
         let request = ChangeRequest { id, change, fresh_id: Some(1) };
-        let reply = driver.ask(TransactionRequest::Change(request));
+        let reply = driver.request(TransactionRequest::Change(request));
         assert_eq!(reply, TransactionReply::Changed(Err(TransactionError::InvalidId)));
     }
     for timeout_ms in [-1, 0, 900_001] {
-        let refused = driver.changed(Change::Init { timeout_ms, known: None });
-        assert_eq!(refused, Err(TransactionError::InvalidTimeout));
+        let rejected = driver.changed(Change::Init { timeout_ms, known: None });
+        assert_eq!(rejected, Err(TransactionError::InvalidTimeout));
     }
     assert!(driver.log.is_empty());
 }
@@ -414,7 +414,7 @@ fn listings_are_filtered() {
     let producer = driver.init(None).expect("a producer");
     driver.add(producer, &[0], V1).expect("added");
     driver.advance(5_000);
-    let mut count = |request: ListRequest| match driver.ask(TransactionRequest::List(request.into())) {
+    let mut count = |request: ListRequest| match driver.request(TransactionRequest::List(request.into())) {
         TransactionReply::Listed(listed) => listed.len(),
         other => panic!("{other:?}"),
     };
@@ -448,11 +448,11 @@ fn a_partition_is_verified_once_the_record_that_adds_it_is_committed() {
     driver.hold = true;
     let adding = driver.change(Change::AddPartitions { producer, partitions: of_t(&[0]), version: V1 });
     let partition = TopicPartition::new("t", 0);
-    let asked =
+    let verifying =
         driver.send(TransactionRequest::Verify(VerifyRequest { id: "tx".into(), producer, partition }));
-    assert!(driver.is_waiting(adding) && driver.is_waiting(asked));
+    assert!(driver.is_waiting(adding) && driver.is_waiting(verifying));
     driver.commit();
-    assert_eq!(driver.outcome(asked), Some(Ok(TransactionReply::Verified(Ok(())))));
+    assert_eq!(driver.outcome(verifying), Some(Ok(TransactionReply::Verified(Ok(())))));
 }
 
 #[test]
@@ -476,7 +476,7 @@ enum Event {
     End { who: usize, commit: bool },
     Markers,
     Advance { ms: i64 },
-    Refuse { on: bool },
+    Reject { on: bool },
     Restart,
 }
 
@@ -488,7 +488,7 @@ fn event() -> impl Strategy<Value = Event> {
         4 => (who(), any::<bool>()).prop_map(|(who, commit)| Event::End { who, commit }),
         4 => Just(Event::Markers),
         2 => (0..40_000_i64).prop_map(|ms| Event::Advance { ms }),
-        1 => any::<bool>().prop_map(|on| Event::Refuse { on }),
+        1 => any::<bool>().prop_map(|on| Event::Reject { on }),
         1 => Just(Event::Restart),
     ]
 }
@@ -519,8 +519,8 @@ fn run(events: Vec<Event>, version: TransactionVersion) {
                 driver.advance(ms);
                 continue;
             }
-            Event::Refuse { on } => {
-                driver.refuse = on.then_some(Refusal::NotEnoughReplicas);
+            Event::Reject { on } => {
+                driver.reject = on.then_some(Rejection::NotEnoughReplicas);
                 continue;
             }
             Event::Restart => {
@@ -545,7 +545,7 @@ fn run(events: Vec<Event>, version: TransactionVersion) {
         let contradicts = |before: &EndingTransaction| version == V2 && before.commit != ending.commit;
         assert!(!same.clone().any(contradicts), "{ending:?} was decided otherwise before");
     }
-    driver.refuse = None;
+    driver.reject = None;
     driver.advance(1_000);
     for _ in 0..3 {
         driver.try_to_write_markers();

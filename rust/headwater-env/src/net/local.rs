@@ -170,7 +170,7 @@ impl ReadOnlyFile {
         let room = &mut buffer.spare_capacity_mut()[..turn];
         let read = || rustix::io::pread(self.0.as_fd(), &mut *room, position).map(|(filled, _)| filled.len());
         let count = rustix::io::retry_on_intr(read)?;
-        // SAFETY: the system has just initialised this many bytes after the old length, within the capacity.
+        // SAFETY: the system has just initialized this many bytes after the old length, within the capacity.
         unsafe { buffer.set_len(buffer.len() + count) };
         Ok(count)
     }

@@ -8,11 +8,13 @@
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::coop::consume_budget;
+
+use crate::sync::{Mutex, MutexGuard};
 
 /// One frame without its length prefix, in chunks.
 pub type Frame = Vec<Bytes>;
@@ -148,7 +150,7 @@ impl MemoryNetwork {
     }
 
     fn table(&self) -> MutexGuard<'_, Nodes> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 }
 
@@ -344,7 +346,6 @@ impl Direction {
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        // The queue is always consistent, so a poisoned lock can be used.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -129,8 +129,8 @@ pub fn read_ahead(file: BorrowedFd<'_>, position: u64, length: usize) -> io::Res
     let mut buffer = vec![0; length.min(READ_AHEAD_BYTES)];
     let mut done = 0;
     while done < length {
-        let wanted = (length - done).min(buffer.len());
-        let piece = &mut buffer[..wanted];
+        let piece_length = (length - done).min(buffer.len());
+        let piece = &mut buffer[..piece_length];
         match rustix::io::retry_on_intr(|| rustix::io::pread(file, &mut *piece, position + done as u64))? {
             0 => break,
             count => done += count,

@@ -15,7 +15,6 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
@@ -23,6 +22,7 @@ use rustix::process::{Flock, FlockType, Pid, fcntl_getlk};
 
 use crate::crashsafe::parent;
 use crate::disk::{DirLock, LockError, LockHolder};
+use crate::sync::{Mutex, MutexGuard};
 
 /// Longest command line in error messages, in characters. Notebook kernels have long ones.
 const COMMAND_CHARACTERS_MAX: usize = 120;
@@ -116,8 +116,7 @@ fn canonical(path: &Path) -> io::Result<PathBuf> {
 }
 
 fn held() -> MutexGuard<'static, BTreeMap<PathBuf, u32>> {
-    // The map is always consistent, so a poisoned lock can be used.
-    HELD.lock().unwrap_or_else(PoisonError::into_inner)
+    HELD.lock()
 }
 
 impl Claim {

@@ -8,6 +8,7 @@
 //! | a name change | kept or lost independently; renames are atomic, and only kept with earlier ones of that file |
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use rand::Rng;
 use rand::rngs::SmallRng;
@@ -58,7 +59,7 @@ impl World {
         for node in self.nodes.values_mut() {
             match node {
                 Node::File(file) => {
-                    settle_content(&mut file.durable, &file.unsynced, &mut self.random);
+                    apply_surviving_changes(&mut file.durable, &file.unsynced, &mut self.random);
                     file.unsynced.clear();
                     file.content.clone_from(&file.durable);
                 }
@@ -130,7 +131,7 @@ impl World {
 }
 
 /// Applies any part of `changes` to the durable content. Also used for failed syncs.
-pub(super) fn settle_content(durable: &mut Vec<u8>, changes: &[Change], random: &mut SmallRng) {
+pub(super) fn apply_surviving_changes(durable: &mut Vec<u8>, changes: &[Change], random: &mut SmallRng) {
     let survival = Survival::draw(random);
     for change in changes {
         match change {
@@ -157,7 +158,7 @@ fn tear(durable: &mut Vec<u8>, position: usize, bytes: &[u8], random: &mut Small
         1 => overlay(durable, position, bytes),
         2 => overlay(durable, position, &bytes[..random.random_range(0..=bytes.len())]),
         3 => {
-            for (start, end) in sectors(position, bytes.len()) {
+            for Range { start, end } in sectors(position, bytes.len()) {
                 if random.random() {
                     overlay(durable, start, &bytes[start - position..end - position]);
                 }
@@ -172,9 +173,9 @@ fn tear(durable: &mut Vec<u8>, position: usize, bytes: &[u8], random: &mut Small
 }
 
 /// Splits a range at sector boundaries.
-fn sectors(position: usize, length: usize) -> impl Iterator<Item = (usize, usize)> {
+fn sectors(position: usize, length: usize) -> impl Iterator<Item = Range<usize>> {
     let end = position + length;
     let first = position / SECTOR_BYTES;
     (first..end.div_ceil(SECTOR_BYTES))
-        .map(move |sector| (position.max(sector * SECTOR_BYTES), end.min((sector + 1) * SECTOR_BYTES)))
+        .map(move |sector| position.max(sector * SECTOR_BYTES)..end.min((sector + 1) * SECTOR_BYTES))
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -11,6 +11,7 @@ use rand::rngs::SmallRng;
 use super::faults::{Counters, Fault, Operation};
 use super::world::{NodeId, World, power_lost};
 use crate::disk::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder, OpenMode};
+use crate::sync::{Mutex, MutexGuard};
 
 /// The process id of all processes on simulated machines.
 pub(super) const SIMULATED_PID: u32 = 1;
@@ -125,7 +126,7 @@ impl SimDisk {
 
     /// Returns the state, even if this disk has been replaced.
     fn any_world(&self) -> MutexGuard<'_, World> {
-        self.world.lock().unwrap_or_else(PoisonError::into_inner)
+        self.world.lock()
     }
 
     /// Returns the state, or an error if the power is off or this disk has been replaced.

@@ -1,4 +1,4 @@
-//! Simulated machines whose behaviour follows from a seed.
+//! Simulated machines whose behavior follows from a seed.
 //!
 //! [`run`] executes a scenario on a single-threaded runtime with a paused clock. When all tasks are waiting, the clock
 //! jumps to the next timer. Polls are randomly delayed, which produces task orders that a fair scheduler never shows.
@@ -24,7 +24,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::panic;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use current::current_machine;
@@ -40,6 +40,7 @@ use tokio::time::Instant;
 
 use crate::env::Env;
 use crate::net;
+use crate::sync::{Mutex, MutexGuard};
 use crate::task::TaskHandle;
 
 /// The value of [`Env::wall_ms`] at the start of a scenario: 2026-01-01T00:00:00Z.
@@ -265,7 +266,7 @@ impl SimEnv {
     }
 
     fn random(&self) -> MutexGuard<'_, SmallRng> {
-        self.machine.random.lock().unwrap_or_else(PoisonError::into_inner)
+        self.machine.random.lock()
     }
 }
 

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 
 use super::relay::{End, Relay};
 use crate::net::{Addresses, Hangup, MemoryConnection, PENDING_CONNECTIONS_MAX};
+use crate::sync::{Mutex, MutexGuard};
 
 /// Timeout of a connection attempt. Linux gives up after six retries, which take about this long.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(127);
@@ -196,13 +197,13 @@ impl SimNetwork {
 
     /// Listens on a port of the machine `ip`.
     pub(super) fn listen(&self, ip: IpAddr, address: &str) -> io::Result<SimListener> {
-        let wanted: SocketAddr = address.parse().map_err(|_| not_an_address(address))?;
-        if wanted.ip() != ip && !wanted.ip().is_unspecified() {
+        let requested: SocketAddr = address.parse().map_err(|_| not_an_address(address))?;
+        if requested.ip() != ip && !requested.ip().is_unspecified() {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
         let mut state = self.state();
         let host = state.hosts.get_mut(&ip).ok_or(io::ErrorKind::AddrNotAvailable)?;
-        let port = if wanted.port() == 0 { host.free_port()? } else { wanted.port() };
+        let port = if requested.port() == 0 { host.free_port()? } else { requested.port() };
         if host.listeners.contains_key(&port) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
@@ -298,7 +299,7 @@ impl SimNetwork {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! The process on a simulated machine: a set of tasks that are paused and dropped together.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use tokio::task::AbortHandle;
+
+use crate::sync::{Mutex, MutexGuard};
 
 #[derive(Debug, Default)]
 pub(super) struct Process(Mutex<State>);
@@ -87,6 +88,6 @@ impl Process {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -4,10 +4,11 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::network::SimNetwork;
 use crate::net::{Frame, Hangup, KEEPALIVE_IDLE, MemoryConnection, MemoryReceiver, MemorySender};
+use crate::time::sleep_until_some;
 
 /// Maximum number of frames in transit per direction.
 const FRAMES_IN_FLIGHT_MAX: usize = 16;
@@ -78,7 +79,7 @@ async fn carry(
         let has_room = !has_ended && in_flight.len() < FRAMES_IN_FLIGHT_MAX;
         let arrival = in_flight.front().map(|(arrival, _)| *arrival);
         tokio::select! { biased;
-            () = reach(arrival) => {
+            () = sleep_until_some(arrival) => {
                 network.until(|state| {
                     if state.passes(to, from) {
                         unacknowledged = 0;
@@ -97,13 +98,6 @@ async fn carry(
                 in_flight.push_back((arrival, frame.unwrap_or(None)));
             }
         }
-    }
-}
-
-async fn reach(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => sleep_until(moment).await,
-        None => std::future::pending().await,
     }
 }
 

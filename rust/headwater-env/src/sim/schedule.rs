@@ -5,7 +5,7 @@
 //! this happens. While a machine is paused, its tasks are not polled.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use rand::rngs::SmallRng;
@@ -13,6 +13,7 @@ use rand::{Rng, SeedableRng};
 
 use super::SimEnv;
 use super::current::within;
+use crate::sync::{Mutex, MutexGuard};
 
 /// Longest delay of a poll, in rounds of the queue.
 const ROUNDS_MAX: u32 = 4;
@@ -43,7 +44,7 @@ impl Schedule {
     }
 
     fn draw(&self) -> MutexGuard<'_, DelayGenerator> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -15,7 +15,7 @@ use std::path::{Component, Path};
 use rand::Rng;
 use rand::rngs::SmallRng;
 
-use super::crash::settle_content;
+use super::crash::apply_surviving_changes;
 use super::faults::{Counters, Fault, Operation, error_of, injected_error};
 
 /// Largest simulated file. Larger writes fail with EFBIG instead of allocating memory.
@@ -339,7 +339,7 @@ impl World {
         let file = self.file_mut(node)?;
         let changes = std::mem::take(&mut file.unsynced);
         if let Some(fault) = fault {
-            settle_content(&mut file.durable, &changes, &mut random);
+            apply_surviving_changes(&mut file.durable, &changes, &mut random);
             self.random = random;
             return Err(fault);
         }

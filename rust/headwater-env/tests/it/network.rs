@@ -2,19 +2,20 @@
 
 use std::io::ErrorKind;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_env::Env;
 use headwater_env::net::{Connection, Frame, Listener, MemoryConnection};
 use headwater_env::sim::{self, CONNECT_TIME_MAX, SimEnv};
+use headwater_env::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 const PORT: u16 = 9092;
 
 /// Longer than any latency, shorter than any other time limit.
-pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(2);
+pub(crate) const DELIVERY_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) fn frame(number: usize) -> Frame {
     vec![Bytes::from(number.to_be_bytes().to_vec())]
@@ -70,7 +71,7 @@ fn frames_arrive_delayed_and_in_order() {
             sending.await.unwrap();
             assert_eq!(theirs.recv().await.unwrap(), None, "the end comes after all frames");
             assert!(theirs.send(frame(0)).await.is_ok(), "sent before the other end can say that it is gone");
-            sleep(SETTLE_TIME).await;
+            sleep(DELIVERY_TIME).await;
             assert!(theirs.send(frame(0)).await.is_err());
         });
     }
@@ -134,7 +135,7 @@ fn without_acknowledgements_a_connection_stalls() {
             ours.send(frame(number)).await.unwrap();
         }
         let mut arrived = 0;
-        while let Ok(received) = timeout(SETTLE_TIME, theirs.recv()).await {
+        while let Ok(received) = timeout(DELIVERY_TIME, theirs.recv()).await {
             assert_eq!(received.unwrap(), Some(frame(arrived)));
             arrived += 1;
         }
@@ -161,7 +162,7 @@ fn connecting_over_a_cut_link_waits_or_times_out() {
         env.network().cut_both(env.ip(), other.ip());
         let (from, to) = (env.clone(), other.clone());
         let connecting = env.spawn("connects", async move { connect(&from, &to).await });
-        sleep(SETTLE_TIME).await;
+        sleep(DELIVERY_TIME).await;
         assert!(!connecting.is_finished());
         env.network().heal_all();
         assert!(connecting.await.unwrap().is_ok());
@@ -174,7 +175,7 @@ fn both_ends_of_a_broken_connection_see_a_reset() {
         let (other, mut ours, mut theirs) = connected(&env).await;
         let (third, mut unconcerned, mut its_peer) = connected(&env).await;
         let waiting = env.spawn("waits", async move { (ours.recv().await, ours) });
-        sleep(SETTLE_TIME).await;
+        sleep(DELIVERY_TIME).await;
         theirs.send(frame(1)).await.unwrap();
         env.network().break_connections(other.ip(), env.ip());
         let (received, mut ours) = waiting.await.unwrap();
@@ -229,17 +230,17 @@ async fn serve(env: SimEnv, note: impl Fn(&SimEnv, String) + Clone + Send + 'sta
 }
 
 /// Sends requests to one machine after the other, forever.
-async fn ask(env: SimEnv, servers: Vec<IpAddr>, note: impl Fn(&SimEnv, String)) {
+async fn send_requests(env: SimEnv, servers: Vec<IpAddr>, note: impl Fn(&SimEnv, String)) {
     for number in 0.. {
         let server = servers[number % servers.len()];
-        let asking = async {
+        let exchange = async {
             let mut connection = in_memory(env.connect(&server.to_string(), PORT).await?);
             for number in number..number + 5 {
                 connection.send(frame(number)).await?;
             }
             connection.recv().await
         };
-        let outcome = timeout(SETTLE_TIME, asking).await;
+        let outcome = timeout(DELIVERY_TIME, exchange).await;
         note(&env, format!("{server}: {outcome:?}"));
         sleep(Duration::from_millis(env.random_below(20))).await;
     }
@@ -251,7 +252,7 @@ fn history(seed: u64) -> History {
         let history = Arc::new(Mutex::new(History::new()));
         let (start, notes) = (env.now(), history.clone());
         let note = move |env: &SimEnv, what: String| {
-            notes.lock().unwrap().push((env.now() - start, env.ip(), what));
+            notes.lock().push((env.now() - start, env.ip(), what));
         };
         let mut servers: Vec<SimEnv> = (0..3).map(|_| env.new_machine()).collect();
         let addresses: Vec<IpAddr> = servers.iter().map(SimEnv::ip).collect();
@@ -260,7 +261,7 @@ fn history(seed: u64) -> History {
         }
         for _ in 0..2 {
             let client = env.new_machine();
-            client.spawn("client", ask(client.clone(), addresses.clone(), note.clone()));
+            client.spawn("client", send_requests(client.clone(), addresses.clone(), note.clone()));
         }
         for _ in 0..30 {
             sleep(Duration::from_millis(env.random_below(300))).await;
@@ -282,7 +283,7 @@ fn history(seed: u64) -> History {
                 server.spawn("server", serve(server.clone(), note.clone()));
             }
         }
-        std::mem::take(&mut *history.lock().unwrap())
+        std::mem::take(&mut *history.lock())
     })
 }
 

@@ -11,7 +11,7 @@ use headwater_env::sim::{self, SimEnv};
 use headwater_env::{Disk, DiskFile, Env, OpenMode, TaskError, ambient};
 use tokio::time::{sleep, timeout};
 
-use crate::network::{SETTLE_TIME, accept, connect, connected, frame, large_frame, listen};
+use crate::network::{DELIVERY_TIME, accept, connect, connected, frame, large_frame, listen};
 
 /// Counts seconds in a task.
 fn clock(spawn: impl FnOnce(std::pin::Pin<Box<dyn Future<Output = ()> + Send>>)) -> Arc<AtomicU64> {
@@ -44,7 +44,7 @@ fn timers_fire_after_a_pause() {
             sleep(Duration::from_secs(100)).await;
             assert_eq!((paused.load(Ordering::Relaxed), running.load(Ordering::Relaxed)), (0, 100));
             let work = env.blocking(|| ());
-            assert!(timeout(SETTLE_TIME, work).await.is_err(), "new tasks wait, too");
+            assert!(timeout(DELIVERY_TIME, work).await.is_err(), "new tasks wait, too");
             let resumed = env.now();
             env.resume();
             let (has_timed_out, at) = limited.await.unwrap();
@@ -81,7 +81,7 @@ fn connections_of_a_paused_process_stay_open() {
                 ours.send(large_frame()).await.unwrap();
             }
         };
-        assert!(timeout(SETTLE_TIME, filling).await.is_err(), "the buffer is limited");
+        assert!(timeout(DELIVERY_TIME, filling).await.is_err(), "the buffer is limited");
         let mut new = connect(&other, &env).await.expect("the system accepts");
         assert!(timeout(Duration::from_secs(600), new.recv()).await.is_err());
         env.resume();
@@ -120,7 +120,7 @@ fn a_killed_process_leaves_its_disk_and_ends_its_connections() {
                 theirs.send(frame(1)).await.unwrap();
                 theirs.recv().await
             });
-            sleep(SETTLE_TIME).await;
+            sleep(DELIVERY_TIME).await;
 
             let start = env.now();
             let after = other.kill().await;
@@ -128,7 +128,7 @@ fn a_killed_process_leaves_its_disk_and_ends_its_connections() {
             assert_eq!(ours.recv().await.unwrap(), Some(frame(1)), "frames that were already sent arrive");
             assert_eq!(ours.recv().await.unwrap(), None);
             assert_eq!(held.recv().await.unwrap(), None, "connections that no task holds are closed, too");
-            assert!(env.now() - start < SETTLE_TIME);
+            assert!(env.now() - start < DELIVERY_TIME);
             accept(&listener).await;
             assert!(listener.accept().await.is_err(), "the port was closed");
 
@@ -140,7 +140,7 @@ fn a_killed_process_leaves_its_disk_and_ends_its_connections() {
             assert_eq!(&content, b"not synced");
             drop(after.disk().lock(Path::new("lock")).unwrap());
             drop(lock);
-            sleep(SETTLE_TIME).await;
+            sleep(DELIVERY_TIME).await;
             assert!(!after.disk().exists(Path::new("cleaned-up")).unwrap());
             let _listener = listen(&after).await;
             connect(&env, &after).await.unwrap();
@@ -168,8 +168,9 @@ fn peers_see_a_reset_only_after_a_machine_is_back() {
             assert_eq!(connect(&env, &after).await.unwrap_err().kind(), ErrorKind::TimedOut);
 
             let _listener = listen(&after).await;
-            let reset =
-                timeout(SETTLE_TIME, ours.recv()).await.expect("the machine answers the frame with a reset");
+            let reset = timeout(DELIVERY_TIME, ours.recv())
+                .await
+                .expect("the machine answers the frame with a reset");
             assert_eq!(reset.unwrap_err().kind(), ErrorKind::ConnectionReset);
             let reset = timeout(Duration::from_secs(61), idle.recv())
                 .await

@@ -2,11 +2,12 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::real::RealEnv;
 use headwater_env::sim::{self, EPOCH_MS, SimEnv};
+use headwater_env::sync::Mutex;
 use headwater_env::{Disk, DiskFile, Env, OpenMode, TaskError};
 
 async fn check_tasks(env: impl Env) {
@@ -84,7 +85,7 @@ fn interleaving(seed: u64) -> (Vec<u8>, u64) {
                 let order = order.clone();
                 env.spawn("turns", async move {
                     for _ in 0..8 {
-                        order.lock().unwrap().push(number);
+                        order.lock().push(number);
                         tokio::task::yield_now().await;
                     }
                 })
@@ -93,7 +94,7 @@ fn interleaving(seed: u64) -> (Vec<u8>, u64) {
         for task in tasks {
             task.await.unwrap();
         }
-        (Arc::try_unwrap(order).unwrap().into_inner().unwrap(), env.random_u64())
+        (Arc::try_unwrap(order).unwrap().into_inner(), env.random_u64())
     })
 }
 

@@ -103,11 +103,11 @@ fn epochs<E: Env>(log: &Log<E>, model: &Model) {
     let epochs = log.leader_epochs();
     for batch in model.visible() {
         let offset = batch.header.base_offset.max(model.start);
-        let known = epochs.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch);
+        let known = epochs.iter().rev().find(|entry| entry.start_offset <= offset).map(|entry| entry.epoch);
         assert_eq!(known, Some(batch.header.partition_leader_epoch), "epoch at offset {offset}: {epochs:?}");
     }
-    if let Some((latest, _)) = epochs.last() {
-        assert_eq!(log.end_offset_for_epoch(*latest).end_offset, model.end);
+    if let Some(latest) = epochs.last() {
+        assert_eq!(log.end_offset_for_epoch(latest.epoch).end_offset, model.end);
     }
 }
 
@@ -128,10 +128,10 @@ fn times<E: Env>(log: &Log<E>, model: &Model, random: &mut Random) {
             return;
         }
         let (timestamp, _) = records[random.below(records.len() as u64) as usize];
-        let wanted = timestamp + random.below(3) as i64 - 1;
-        let expected = records.iter().find(|(timestamp, _)| *timestamp >= wanted);
-        let found = log.offset_for_timestamp(wanted).expect("readable");
-        assert_eq!(found.map(|found| (found.timestamp, found.offset)).as_ref(), expected, "time {wanted}");
+        let target = timestamp + random.below(3) as i64 - 1;
+        let expected = records.iter().find(|(timestamp, _)| *timestamp >= target);
+        let found = log.offset_for_timestamp(target).expect("readable");
+        assert_eq!(found.map(|found| (found.timestamp, found.offset)).as_ref(), expected, "time {target}");
     }
 }
 

@@ -256,7 +256,7 @@ impl<'a, W: World> Run<'a, W> {
         }
     }
 
-    /// Sends a batch again. The last one must be recognised as a duplicate; an older one may also be rejected.
+    /// Sends a batch again. The last one must be recognized as a duplicate; an older one may also be rejected.
     fn send_again(&mut self, now_ms: i64) -> Result<(), StorageError> {
         let Some((batch, is_last)) = self.generator.sent(&mut self.random, &self.model) else {
             return Ok(());
@@ -404,7 +404,7 @@ impl<'a, W: World> Run<'a, W> {
         assert_eq!((log.log_start(), log.log_end()), (before.log_start, before.log_end));
         assert_eq!(log.high_watermark(), before.high_watermark);
         self.opened = Some((directory, log));
-        self.settle();
+        self.check_recovery();
     }
 
     async fn crash_and_check(&mut self) {
@@ -431,7 +431,7 @@ impl<'a, W: World> Run<'a, W> {
             assert_eq!(bytes, check::read_all(&log), "a read-only open has different content");
         }
         self.opened = Some((directory, log));
-        self.settle();
+        self.check_recovery();
     }
 
     /// Crashes during startup.
@@ -450,7 +450,7 @@ impl<'a, W: World> Run<'a, W> {
     }
 
     /// Passes the recovered state to the model and checks it.
-    fn settle(&mut self) {
+    fn check_recovery(&mut self) {
         let (_, log) = self.opened.as_ref().expect("just opened");
         let is_new = log.size() == 0 && log.producers().is_empty();
         let interrupted = self.model.restart;

@@ -22,9 +22,10 @@ mod restore;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use buffer::AlignedBuffer;
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_env::{Disk, DiskFile, Env, OpenMode, is_full};
 use headwater_record::TopicPartition;
 pub(crate) use restore::{read_patches, restore_for_reading};
@@ -116,7 +117,7 @@ impl<E: Env> JournalFile<E> {
 }
 
 /// The result of [`Journal::write`].
-pub(crate) enum Written<E: Env> {
+pub(crate) enum JournalWrite<E: Env> {
     /// The bytes are durable. If a journal file became full, `to_sync` lists the logs to sync before it can be reused.
     Durable { to_sync: Vec<Log<E>> },
     /// Nothing was written, because no file can be reused yet. Sync the files of the logs instead.
@@ -133,26 +134,26 @@ impl<E: Env> Journal<E> {
     }
 
     fn files(&self) -> MutexGuard<'_, Files<E>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock()
     }
 
     /// Makes the bytes durable. The caller holds the flush locks of their logs.
     ///
     /// # Errors
     /// [`StorageError`]. The caller can sync the files of the logs instead, unless the directory is offline.
-    pub(crate) fn write(&self, tails: &[Tail<E>]) -> Result<Written<E>, StorageError> {
+    pub(crate) fn write(&self, tails: &[Tail<E>]) -> Result<JournalWrite<E>, StorageError> {
         let mut guard = self.files();
         let Files { files, next_number, buffer } = &mut *guard;
         let size: u64 = tails.iter().map(|tail| tail.range.end - tail.range.start).sum();
         let mut full = Vec::new();
         if files.back().is_none_or(|last| last.length + size > self.file_bytes) {
             if files.len() >= FILES_MAX && !files.front().is_some_and(JournalFile::is_free) {
-                return Ok(Written::Busy);
+                return Ok(JournalWrite::Busy);
             }
             full = unsynced_logs(files);
             self.begin_file(files, next_number)?;
         }
-        let Some(current) = files.back_mut() else { return Ok(Written::Busy) };
+        let Some(current) = files.back_mut() else { return Ok(JournalWrite::Busy) };
         buffer.clear();
         for Tail { log, segment, file, range, end } in tails {
             let partition = log.identity().topic_partition();
@@ -167,7 +168,7 @@ impl<E: Env> Journal<E> {
         }
         let written = self.append(current, buffer);
         buffer.clear();
-        written.map(|()| Written::Durable { to_sync: full })
+        written.map(|()| JournalWrite::Durable { to_sync: full })
     }
 
     /// Durably makes the entries of segments below `below` obsolete. Call this before such a segment is truncated,

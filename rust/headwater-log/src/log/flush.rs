@@ -10,9 +10,10 @@
 //! fsync takes the directory offline and is never retried.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, TryLockError};
 
+use headwater_env::sync::MutexGuard;
 use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
 
 use super::{Log, Moved};
@@ -91,11 +92,7 @@ impl<E: Env> Log<E> {
 
     /// Returns the flush lock if it is free. The log cannot be truncated while the guard exists.
     pub(crate) fn try_lock_flushing(&self) -> Option<MutexGuard<'_, ()>> {
-        match self.0.flushing.try_lock() {
-            Ok(guard) => Some(guard),
-            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        self.0.flushing.try_lock()
     }
 
     /// Returns how to flush the log. The caller holds the flush lock.
@@ -258,7 +255,7 @@ impl<E: Env> Log<E> {
         flushed
     }
 
-    /// Writes and syncs a snapshot. The caller syncs the folder. An incomplete snapshot is recognised by its CRC.
+    /// Writes and syncs a snapshot. The caller syncs the folder. An incomplete snapshot is recognized by its CRC.
     fn write_snapshot(&self, offset: i64, producers: &[u8]) -> Result<(), StorageError> {
         let context = &self.0.context;
         let path = snapshot_path(&self.0.folder, offset);

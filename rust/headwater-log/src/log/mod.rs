@@ -26,13 +26,14 @@ mod write_back;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 pub(crate) use append::marker_of;
 use arc_swap::ArcSwap;
 pub use compact::Compacted;
 pub(crate) use flush::{FlushPlan, Tail};
 use headwater_env::Env;
+use headwater_env::sync::{Mutex, MutexGuard};
 pub(crate) use load::{LoadedLog, SNAPSHOT_SIZE_MAX, load, parse_name};
 use preallocate::Preallocation;
 pub(crate) use preallocate::TRIM_DELAY;
@@ -46,7 +47,7 @@ use crate::error::{OpenError, StorageError};
 use crate::flusher::FlushState;
 use crate::producer_state::{Draft, Producers};
 use crate::segment::Segment;
-use crate::types::{Confirmation, EpochEnd, LogListener, ProducerView, Progress, RecoveryReport};
+use crate::types::{Confirmation, EpochEnd, EpochStart, LogListener, ProducerView, Progress, RecoveryReport};
 
 /// The log of one partition. Clones refer to the same log.
 pub struct Log<E: Env>(pub(crate) Arc<Inner<E>>);
@@ -350,7 +351,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Returns every leader epoch with its start offset, oldest first.
-    pub fn leader_epochs(&self) -> Vec<(i32, i64)> {
+    pub fn leader_epochs(&self) -> Vec<EpochStart> {
         self.0.state().epochs.entries().to_vec()
     }
 
@@ -364,7 +365,7 @@ impl<E: Env> Log<E> {
     /// unknown where this epoch ended.
     pub fn begins_after_epoch(&self, epoch: i32) -> bool {
         let first = self.0.state().epochs.entries().first().copied();
-        first.is_some_and(|(first, start)| {
+        first.is_some_and(|EpochStart { epoch: first, start_offset: start }| {
             (0..first).contains(&epoch) && start > 0 && start == self.log_start()
         })
     }
@@ -446,7 +447,7 @@ impl<E: Env> Log<E> {
 
 impl<E: Env> Inner<E> {
     fn state(&self) -> MutexGuard<'_, State<E>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn published(&self) -> Published {
@@ -454,11 +455,11 @@ impl<E: Env> Inner<E> {
     }
 
     fn published_mut(&self) -> MutexGuard<'_, Published> {
-        self.published.lock().unwrap_or_else(PoisonError::into_inner)
+        self.published.lock()
     }
 
     fn lock_flushing(&self) -> MutexGuard<'_, ()> {
-        self.flushing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.flushing.lock()
     }
 
     /// Returns an error if the log is closed or its directory is offline.

@@ -3,7 +3,7 @@
 //! A read does not take the locks of the append path. It copies the published offsets and the list of segments, looks
 //! up the offset in the index, and returns a file, a position and a length. One read never crosses a segment boundary.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use headwater_env::Env;
 use headwater_record::AbortedTransaction;
@@ -144,22 +144,18 @@ impl<E: Env> Inner<E> {
         if bound >= next_base || (is_active && bound == published.log_end) {
             return Ok(size);
         }
-        let key = (bound, segment.id(), published.generation);
-        if let Some(known) = self.known_bound(key) {
-            return Ok(known);
+        let generation = published.generation;
+        let is_same = |known: &&BoundPosition| {
+            known.offset == bound && known.segment == segment.id() && known.generation == generation
+        };
+        if let Some(known) = self.bounds.lock().iter().flatten().find(is_same) {
+            return Ok(known.position);
         }
         let position = segment.locate(&self.context, bound, size)?.map_or(size, |found| found.position);
-        let mut bounds = self.bounds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bounds = self.bounds.lock();
         bounds.swap(0, 1);
-        let (offset, segment, generation) = key;
-        bounds[0] = Some(BoundPosition { offset, segment, generation, position });
+        bounds[0] = Some(BoundPosition { offset: bound, segment: segment.id(), generation, position });
         Ok(position)
-    }
-
-    fn known_bound(&self, key: (i64, u64, u64)) -> Option<u64> {
-        let bounds = self.bounds.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut known = bounds.iter().flatten();
-        known.find(|known| (known.offset, known.segment, known.generation) == key).map(|known| known.position)
     }
 
     /// Returns the aborted transactions that overlap the slice; see [`crate::transaction_index`].

@@ -114,7 +114,7 @@ pub(super) fn apply<E: Env>(context: &Context<E>, loaded: &mut LoadedLog<E>) -> 
 }
 
 /// Removes the indexes and the log of a segment. The log is removed last, because index files without a log are
-/// recognised as left-overs. The snapshot is kept for now, since a crash may undo the removal of the log.
+/// recognized as left-overs. The snapshot is kept for now, since a crash may undo the removal of the log.
 pub(super) fn remove_segment_files<E: Env>(
     context: &Context<E>,
     folder: &Path,

@@ -15,6 +15,14 @@ use crate::error::{DeleteRecordsError, StorageError};
 use crate::segment::{Segment, snapshot_path};
 use crate::types::Retired;
 
+/// The oldest segments of a log, which retention can delete.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ExpiredSegments {
+    pub(super) count: usize,
+    /// The log end when they were counted, if they are all segments of the log.
+    pub(super) log_end: Option<i64>,
+}
+
 impl<E: Env> Log<E> {
     /// Durably moves the log start to `offset` (-1: the high watermark) and returns it. The next
     /// [`Log::apply_retention`] deletes the segments below. An offset below the log start changes nothing. Blocking.
@@ -57,11 +65,11 @@ impl<E: Env> Log<E> {
         self.delete_pending_segments()?;
         let mut retired = Retired::default();
         let outcome = loop {
-            let (count, whole_to) = self.retirable(now_ms);
-            if count == 0 {
+            let expired = self.expired_segments(now_ms);
+            if expired.count == 0 {
                 break Ok(());
             }
-            let recorded = self.move_log_start(count, whole_to);
+            let recorded = self.move_log_start(expired);
             let going = match &recorded {
                 Ok(going) => Some(going.clone()),
                 Err(StorageError::StorageFull { .. }) => {
@@ -86,17 +94,15 @@ impl<E: Env> Log<E> {
         outcome.map(|()| retired)
     }
 
-    /// Durably moves the log start to the end of the `count` oldest segments, and returns these segments. `whole_to` is
-    /// the log end if these were all segments.
+    /// Durably moves the log start to the end of the expired segments, and returns these segments.
     pub(super) fn move_log_start(
         &self,
-        count: usize,
-        whole_to: Option<i64>,
+        ExpiredSegments { count, log_end }: ExpiredSegments,
     ) -> Result<Vec<Arc<Segment<E>>>, StorageError> {
         let (going, log_start) = {
             let mut guard = self.0.state();
             let state = &mut *guard;
-            if let Some(log_end) = whole_to {
+            if let Some(log_end) = log_end {
                 // If records were appended since the segments were counted, keep them all until the next pass.
                 if self.0.published().log_end != log_end {
                     return Ok(Vec::new());
@@ -168,8 +174,8 @@ impl<E: Env> Log<E> {
         Ok(())
     }
 
-    /// Returns how many of the oldest segments can be deleted, and the log end if these are all segments.
-    pub(super) fn retirable(&self, now_ms: i64) -> (usize, Option<i64>) {
+    /// Returns the segments that can be deleted.
+    pub(super) fn expired_segments(&self, now_ms: i64) -> ExpiredSegments {
         let config = self.0.config.load();
         let segments = self.0.segments.load();
         let published = self.0.published();
@@ -200,7 +206,7 @@ impl<E: Env> Log<E> {
             // Without timestamps, for example after compaction has emptied it, a segment's age restarts with the
             // process. It is deleted together with the next one that has expired.
         }
-        (count, (count == segments.len()).then_some(published.log_end))
+        ExpiredSegments { count, log_end: (count == segments.len()).then_some(published.log_end) }
     }
 }
 

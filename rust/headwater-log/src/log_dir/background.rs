@@ -5,7 +5,7 @@
 //! directory ends them. Simulated crashes rely on this.
 
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use headwater_env::{Disk, Env};
@@ -32,7 +32,7 @@ pub(super) fn start<E: Env>(shared: &Arc<Shared<E>>) {
         trimming(Arc::downgrade(shared), shared.closing.subscribe(), Arc::clone(&shared.preallocated));
     let trimming = shared.env.spawn("log-trimming", trimming);
     let tasks = [flushing, housekeeping, trimming].into_iter().chain(compacting);
-    shared.tasks.lock().unwrap_or_else(PoisonError::into_inner).extend(tasks);
+    shared.tasks.lock().extend(tasks);
 }
 
 /// Why the housekeeping woke up.
@@ -90,7 +90,7 @@ async fn housekeeping<E: Env>(mut task: Housekeeping<E>) {
             WakeReason::Checkpoint => {
                 env.blocking(move || {
                     shared.checkpoint_logs();
-                    report("checkpoint", shared.update_checkpoints(true));
+                    log_failure("checkpoint", shared.update_checkpoints(true));
                 })
                 .await;
                 checkpoint_at = env.now() + task.checkpoint_interval;
@@ -168,7 +168,7 @@ impl<E: Env> Shared<E> {
     pub(super) fn checkpoint_logs(&self) {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         for log in logs {
-            report("index checkpoint", log.checkpoint());
+            log_failure("index checkpoint", log.checkpoint());
         }
     }
 
@@ -179,7 +179,7 @@ impl<E: Env> Shared<E> {
                 Ok(retired) if retired.segments > 0 => tracing::info!(
                     partition = %log.identity().topic_partition(), retired.segments, retired.bytes, "segments deleted"
                 ),
-                other => report("retention", other.map(|_| ())),
+                other => log_failure("retention", other.map(|_| ())),
             }
         }
     }
@@ -193,7 +193,7 @@ impl<E: Env> Shared<E> {
                 Ok(compacted) if compacted.segments > 0 => tracing::info!(
                     partition = %log.identity().topic_partition(), compacted.segments, compacted.bytes, "log compacted"
                 ),
-                other => report("compaction", other.map(|_| ())),
+                other => log_failure("compaction", other.map(|_| ())),
             }
         }
     }
@@ -201,7 +201,7 @@ impl<E: Env> Shared<E> {
 
 /// Logs an error of periodic work, which the next pass retries. An offline directory was already reported when it
 /// failed.
-fn report(task: &str, outcome: Result<(), StorageError>) {
+fn log_failure(task: &str, outcome: Result<(), StorageError>) {
     match outcome {
         Ok(()) | Err(StorageError::Closed | StorageError::Offline(_)) => {}
         Err(error) => tracing::warn!(task, %error, "log maintenance failed, retrying later"),

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 
+use headwater_env::sync::Mutex;
 use headwater_env::{Disk, Env};
 use headwater_record::{TopicPartition, Uuid};
 
@@ -257,7 +258,7 @@ pub(super) async fn in_parallel<E: Env, T: Send + 'static, R: Send + 'static>(
             let (queue, work) = (Arc::clone(&queue), Arc::clone(&work));
             env.blocking(move || {
                 let mut results = Vec::new();
-                let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+                let next = || queue.lock().pop_front();
                 while let Some((index, item)) = next() {
                     results.push((index, work(item)));
                 }

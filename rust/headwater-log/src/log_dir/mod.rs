@@ -21,16 +21,17 @@ mod temporary;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_env::{DirLock, Disk, Env, LockError, TaskHandle, crashsafe};
 use headwater_record::{TopicPartition, Uuid};
 pub use load::{FoundLog, LoadFailure, LoadedLogs, Placement};
 pub(crate) use metadata::Metadata;
 pub(crate) use offsets::{CLEAN_MARKER, read as read_offsets};
-use offsets::{Offsets, Written};
+use offsets::{CheckpointFiles, Offsets};
 pub use read_only::{ReadOnlyDir, ReadOnlyLog};
 pub use temporary::{LIVENESS_MARK, LOCK_FILE, lock_to_keep};
 use tokio::sync::{Notify, watch};
@@ -175,7 +176,7 @@ pub(crate) struct Shared<E: Env> {
 
 /// The state of the checkpoint files.
 struct Checkpoints {
-    written: Written,
+    written: CheckpointFiles,
     /// Checkpointed values of partitions that are not open. They are kept as they were at the start.
     carried: Offsets,
     /// Whether a partition could not be opened. The directory is not marked as cleanly closed then.
@@ -223,7 +224,7 @@ impl<E: Env> LogDir<E> {
             counters,
             logs: Mutex::new(BTreeMap::new()),
             checkpoints: Mutex::new(Checkpoints {
-                written: Written::default(),
+                written: CheckpointFiles::default(),
                 carried,
                 failed: false,
                 last_write_failed: false,
@@ -381,7 +382,7 @@ impl<E: Env> LogDir<E> {
         let shared = &self.0;
         shared.closing.send_replace(true);
         shared.flusher.stop();
-        let tasks = std::mem::take(&mut *shared.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *shared.tasks.lock());
         for task in tasks {
             if let Err(error) = task.await {
                 tracing::warn!(%error, "log directory task failed");
@@ -399,7 +400,7 @@ impl<E: Env> LogDir<E> {
 
 impl<E: Env> Shared<E> {
     fn logs(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Log<E>>> {
-        self.logs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.logs.lock()
     }
 
     /// Returns whether the directory is closing, so that long work should stop early.
@@ -408,7 +409,7 @@ impl<E: Env> Shared<E> {
     }
 
     fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
-        self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
+        self.checkpoints.lock()
     }
 
     fn context(self: &Arc<Self>) -> Context<E> {
@@ -496,7 +497,7 @@ impl<E: Env> Shared<E> {
     fn finish_closing(&self, closed: Result<(), StorageError>) -> Result<(), StorageError> {
         if !self.is_loaded.load(Ordering::Acquire) && self.logs().is_empty() {
             // Nothing was opened, so leave the checkpoints and the marker as they are.
-            *self.lock.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.lock.lock() = None;
             return closed;
         }
         let context = self.own_context();
@@ -507,7 +508,7 @@ impl<E: Env> Shared<E> {
             if self.checkpoints().failed { Ok(()) } else { offsets::mark_clean(&context, &self.directory) }
         });
         self.logs().clear();
-        *self.lock.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.lock.lock() = None;
         outcome
     }
 }
@@ -516,7 +517,7 @@ impl<E: Env> Drop for Shared<E> {
     fn drop(&mut self) {
         // After `close` there are no tasks left. Without it, they must be stopped here.
         self.flusher.stop();
-        for task in self.tasks.get_mut().unwrap_or_else(PoisonError::into_inner) {
+        for task in self.tasks.get_mut() {
             task.abort();
         }
     }

@@ -53,11 +53,11 @@ pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> Result<(Offsets, bool
 
 /// The content of the files that this process has written.
 #[derive(Debug, Default)]
-pub(crate) struct Written {
+pub(crate) struct CheckpointFiles {
     texts: BTreeMap<&'static str, String>,
 }
 
-impl Written {
+impl CheckpointFiles {
     /// Writes the files that changed. High watermarks change constantly and are only written by the periodic pass.
     pub(crate) fn update<E: Env>(
         &mut self,

@@ -8,7 +8,7 @@ use super::Completed;
 /// Batches stored per producer. This is also the maximum number of requests that a producer may have in flight.
 pub(crate) const TRACES_MAX: usize = 5;
 
-/// The properties of a batch that are needed to recognise a repeated one.
+/// The properties of a batch that are needed to recognize a repeated one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BatchTrace {
     pub(crate) last_sequence: i32,

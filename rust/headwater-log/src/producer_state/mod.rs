@@ -348,7 +348,7 @@ impl ProducerEntry {
     ///
     /// A delayed marker of version 2 has the epoch with which the producer's next transaction starts. While none is
     /// open, such a marker is a harmless repetition. In version 1, all transactions of a producer have the same epoch,
-    /// so a delayed marker cannot be recognised and ends the open transaction, as in Kafka.
+    /// so a delayed marker cannot be recognized and ends the open transaction, as in Kafka.
     fn check_epoch(&self, producer_epoch: i16, origin: Origin) -> Result<(), AppendError> {
         let is_delayed_marker =
             origin == Origin::MarkerV2 && self.transaction_start.is_some() && producer_epoch == self.epoch;

@@ -74,7 +74,7 @@ impl Fixture {
 }
 
 #[test]
-fn the_last_five_batches_are_recognised() {
+fn the_last_five_batches_are_recognized() {
     let mut log = Fixture::default();
     for index in 0..6 {
         assert_eq!(log.append(batch(1, 0, index * 10, 10)).unwrap(), Checked::Fresh);
@@ -261,8 +261,8 @@ fn a_transaction_starts_only_after_its_coordinator_has_confirmed_it() {
 fn an_unknown_producer_starts_with_its_first_batch_even_if_the_second_is_confirmed_first() {
     let mut log = Fixture::default();
     let of = |sequence| transactional(batch(1, 0, sequence, 10));
-    let asked = log.append_as(of(0), None, Origin::ClientInTransaction(None));
-    assert!(matches!(asked, Err(AppendError::UnconfirmedTransaction { .. })), "{asked:?}");
+    let outcome = log.append_as(of(0), None, Origin::ClientInTransaction(None));
+    assert!(matches!(outcome, Err(AppendError::UnconfirmedTransaction { .. })), "{outcome:?}");
     let confirmed = Origin::ClientInTransaction(Some(log.producers.confirmation(1)));
     let second = log.append_as(of(10), None, confirmed);
     assert!(matches!(second, Err(AppendError::OutOfOrderSequence { .. })), "{second:?}");

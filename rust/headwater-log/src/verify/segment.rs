@@ -93,7 +93,10 @@ pub(super) fn verify<D: Disk>(
                 }
                 let marker = view.and_then(|view| marker_of(&view).ok().flatten());
                 if marker.is_some_and(|marker| !marker.commit) {
-                    aborted.markers.push((found.header.producer_id, found.header.last_offset()));
+                    aborted.markers.push(AbortMarker {
+                        producer_id: found.header.producer_id,
+                        offset: found.header.last_offset(),
+                    });
                 }
                 expectations.producers.replay(&found.header, marker, |entry| aborted.entries.push(entry));
             }
@@ -172,8 +175,8 @@ fn epoch_fits(path: &Path, expectations: &Expectations, found: &Found, report: &
     let header = &found.header;
     // The epoch that spans the log start begins there, even when that is inside a batch.
     let offset = header.base_offset.max(expectations.hints.log_start);
-    let above = epochs.entries().partition_point(|(_, start)| *start <= offset);
-    let known = above.checked_sub(1).map(|index| epochs.entries()[index].0);
+    let above = epochs.entries().partition_point(|entry| entry.start_offset <= offset);
+    let known = above.checked_sub(1).map(|index| epochs.entries()[index].epoch);
     let flushed = expectations.hints.clean_shutdown || header.base_offset < expectations.hints.recovery_point;
     // Records below the log start are about to be deleted, and the epoch checkpoint no longer covers them.
     let visible = header.last_offset() >= expectations.hints.log_start;
@@ -235,10 +238,10 @@ impl Indexes {
     ) {
         let hints = expectations.hints;
         // After an unclean shutdown, entries above the recovery point are rebuilt.
-        let settled = hints.clean_shutdown || (!expectations.is_last && end_offset < hints.recovery_point);
+        let is_synced = hints.clean_shutdown || (!expectations.is_last && end_offset < hints.recovery_point);
         let mut add = |kind, position, what: String| {
             let path = file_path(folder, base, kind);
-            if settled { report.error(&path, position, what) } else { report.note(&path, position, what) }
+            if is_synced { report.error(&path, position, what) } else { report.note(&path, position, what) }
         };
         if self.offsets_seen < self.offsets.len() {
             add(
@@ -255,7 +258,7 @@ impl Indexes {
             );
         }
         let last = self.times.last().map_or(-1, |entry| entry.timestamp);
-        if settled && last != self.max_timestamp {
+        if is_synced && last != self.max_timestamp {
             let what = format!(
                 "ends with timestamp {last}, but the largest in the segment is {}",
                 self.max_timestamp
@@ -276,10 +279,16 @@ impl Indexes {
 /// The expected content of the transaction index.
 #[derive(Default)]
 struct Aborted {
-    /// Abort markers: producer id and offset. Compaction keeps them and their entries even if it removes the records.
-    markers: Vec<(i64, i64)>,
+    /// Compaction keeps markers and their entries even if it removes the records.
+    markers: Vec<AbortMarker>,
     /// Entries of aborted transactions that still have records.
     entries: Vec<AbortedEntry>,
+}
+
+#[derive(PartialEq)]
+struct AbortMarker {
+    producer_id: i64,
+    offset: i64,
 }
 
 fn compare_aborted<D: Disk>(
@@ -293,11 +302,13 @@ fn compare_aborted<D: Disk>(
     let path = file_path(folder, base, FileKind::TransactionIndex);
     let found = index::<D, AbortedEntry>(disk, &path, false, report)?;
     let hints = expectations.hints;
-    let settled = |entry: &AbortedEntry| hints.clean_shutdown || entry.last_offset < hints.recovery_point;
+    let is_synced = |entry: &AbortedEntry| hints.clean_shutdown || entry.last_offset < hints.recovery_point;
     for (number, entry) in found.iter().enumerate() {
         let position = Some((number * AbortedEntry::SIZE) as u64);
-        let known = expected.markers.contains(&(entry.producer_id, entry.last_offset));
-        if !known && settled(entry) && expectations.knows_producers {
+        let known = expected
+            .markers
+            .contains(&AbortMarker { producer_id: entry.producer_id, offset: entry.last_offset });
+        if !known && is_synced(entry) && expectations.knows_producers {
             report.error(&path, position, format!("{entry:?} matches no abort marker"));
         }
     }
@@ -312,7 +323,7 @@ fn compare_aborted<D: Disk>(
         found.iter().any(|other| same(other) && (is_older || other.first_offset <= entry.first_offset))
     };
     for entry in
-        expected.entries.iter().filter(|entry| settled(entry) && visible(entry) && !is_covered(entry))
+        expected.entries.iter().filter(|entry| is_synced(entry) && visible(entry) && !is_covered(entry))
     {
         report.error(&path, None, format!("missing entry {entry:?}"));
     }

@@ -1,6 +1,6 @@
 //! Appending, rolling segments, and reading the result.
 
-use headwater_log::{AppendError, Isolation, LogConfig, OpenHints, Origin};
+use headwater_log::{AppendError, EpochStart, Isolation, LogConfig, OpenHints, Origin};
 use headwater_record::{TimestampType, batches};
 
 use crate::support::{batch, batch_of, marker, open, outline, read_all, small};
@@ -14,7 +14,10 @@ fn offsets_and_epochs_are_assigned() {
     let second = log.append_as_leader(batch(2000, 2), 5, Origin::Client, 5000).unwrap();
     assert_eq!((second.first_offset, second.last_offset), (3, 4));
     assert_eq!(outline(&read_all(&log, 0)), [(0, 2, 4), (3, 4, 5)]);
-    assert_eq!(log.leader_epochs(), [(4, 0), (5, 3)]);
+    assert_eq!(
+        log.leader_epochs(),
+        [EpochStart { epoch: 4, start_offset: 0 }, EpochStart { epoch: 5, start_offset: 3 }]
+    );
     assert!(matches!(
         log.append_as_leader(batch(2000, 2), 3, Origin::Client, 5000),
         Err(AppendError::FencedLeaderEpoch { current_epoch: 5, .. })

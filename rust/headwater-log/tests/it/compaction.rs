@@ -43,7 +43,7 @@ fn append(log: &Log<RealEnv>, batch: Vec<u8>) -> i64 {
 }
 
 /// Seals, flushes and commits everything so far, which compaction requires.
-fn settle(log: &Log<RealEnv>) {
+fn seal_and_commit(log: &Log<RealEnv>) {
     let filler = "x".repeat(3_000);
     for _ in 0..2 {
         append(log, keyed(Compression::None, None, &[("filler", Some(&filler))]));
@@ -84,7 +84,7 @@ fn the_newest_record_of_each_key_keeps_its_offset() {
                 newest.insert(key, (offset, value.clone()));
             }
         }
-        settle(&log);
+        seal_and_commit(&log);
         let (end, before) = (log.log_end(), log.size());
         let compacted = log.compact(0, KEYS_MAX).expect("compacted");
         assert!(compacted.segments > 1 && before - log.size() == compacted.bytes, "{compacted:?}");
@@ -107,12 +107,12 @@ fn a_tombstone_is_kept_for_the_delete_retention_time() {
     let log = opened(folder.path());
     append(&log, keyed(Compression::None, None, &[("a", Some("1")), ("b", Some("1"))]));
     append(&log, keyed(Compression::None, None, &[("a", None)]));
-    settle(&log);
+    seal_and_commit(&log);
     let kept = vec![(1, "b".to_owned(), Some("1".to_owned())), (2, "a".to_owned(), None)];
     for now_ms in [0, HOUR - 1] {
         log.compact(now_ms, KEYS_MAX).expect("compacted");
         assert_eq!(records(&log), kept);
-        settle(&log);
+        seal_and_commit(&log);
     }
     log.compact(HOUR, KEYS_MAX).expect("compacted");
     assert_eq!(records(&log), kept[..1]);
@@ -128,7 +128,7 @@ fn aborted_records_are_removed_and_replace_nothing() {
         append(&log, keyed(Compression::None, Some((7, sequence)), &[("a", Some(value))]));
         log.append_as_leader(marker(commit, 1_000, 7, 0), 0, Origin::Coordinator, 0).expect("a marker");
     }
-    settle(&log);
+    seal_and_commit(&log);
     log.compact(0, KEYS_MAX).expect("compacted");
     let committed = |key: &str, offset, value: &str| (offset, key.to_owned(), Some(value.to_owned()));
     assert_eq!(records(&log), [committed("b", 1, "old"), committed("a", 2, "committed")]);
@@ -146,16 +146,16 @@ fn records_of_open_transactions_and_recent_records_are_kept() {
     let twice = || keyed(Compression::None, None, &[("a", Some("1")), ("a", Some("2"))]);
     append(&log, keyed(Compression::None, Some((7, 0)), &[("open", Some("1"))]));
     append(&log, twice());
-    settle(&log);
+    seal_and_commit(&log);
     assert_eq!(log.compact(0, KEYS_MAX).expect("compacted"), Compacted::default());
     log.append_as_leader(marker(true, 1_000, 7, 0), 0, Origin::Coordinator, 0).expect("a marker");
     log.set_config(LogConfig { min_compaction_lag_ms: HOUR, ..config() });
-    settle(&log);
+    seal_and_commit(&log);
     assert_eq!(log.compact(HOUR, KEYS_MAX).expect("compacted"), Compacted::default());
     assert_ne!(log.compact(HOUR + 1_000, KEYS_MAX).expect("compacted"), Compacted::default());
     log.set_config(LogConfig { cleanup_policy: CleanupPolicy::DELETE, ..config() });
     append(&log, twice());
-    settle(&log);
+    seal_and_commit(&log);
     assert_eq!(log.compact(HOUR, KEYS_MAX).expect("compacted"), Compacted::default());
 }
 
@@ -167,7 +167,7 @@ fn more_keys_than_fit_take_several_passes() {
         let key = format!("key {}", round % 100);
         append(&log, keyed(Compression::None, None, &[(&key, Some("a value that takes some room"))]));
     }
-    settle(&log);
+    seal_and_commit(&log);
     let mut passes = 0;
     while log.cleaned() < 200 {
         log.compact(0, 30).expect("compacted");
@@ -186,7 +186,7 @@ fn readers_can_continue_during_compaction() {
     for round in 0..60 {
         append(&log, keyed(Compression::None, None, &[("same", Some(&format!("a value of round {round}")))]));
     }
-    settle(&log);
+    seal_and_commit(&log);
     let slice = log.read(10, 1 << 20, true, Isolation::HighWatermark).expect("readable");
     let (mut before, mut after) = (Vec::new(), Vec::new());
     slice.read_into(&mut before).expect("readable");
@@ -206,7 +206,7 @@ fn the_space_of_old_segments_is_freed() {
     for round in 0..400 {
         append(&log, keyed(Compression::None, None, &[("same", Some(&format!("a value of round {round}")))]));
     }
-    settle(&log);
+    seal_and_commit(&log);
     read_all(&log, 0);
     assert!(log.compact(0, KEYS_MAX).expect("compacted").segments > 5);
     let open = open_files(folder.path());
@@ -221,7 +221,7 @@ fn consumers_skip_empty_batches() {
     for round in 0..400 {
         append(&log, keyed(Compression::None, None, &[("same", Some(&format!("a value of round {round}")))]));
     }
-    settle(&log);
+    seal_and_commit(&log);
     assert!(log.compact(0, KEYS_MAX).expect("compacted").segments > 5);
     let slice = log.read(1, 1 << 20, true, Isolation::HighWatermark).expect("readable");
     let mut bytes = Vec::new();
@@ -263,7 +263,7 @@ fn retention_deletes_empty_segments_with_the_next_one() {
     for round in 0..400 {
         append(&log, keyed(Compression::None, None, &[("same", Some(&format!("a value of round {round}")))]));
     }
-    settle(&log);
+    seal_and_commit(&log);
     assert!(log.compact(0, KEYS_MAX).expect("compacted").segments > 5);
     drop(log);
     // The segments were opened just now, while their records are from 1970. The topic is no longer compacted.
@@ -285,7 +285,7 @@ fn a_tombstone_expires_only_after_the_deleted_records_are_removed() {
         append(&log, keyed(Compression::None, None, &[(&format!("key {round}"), Some("a value"))]));
     }
     append(&log, keyed(Compression::None, None, &[("a", None)]));
-    settle(&log);
+    seal_and_commit(&log);
     let mut now_ms = 0;
     while log.cleaned() < 102 {
         log.compact(now_ms, 10).expect("compacted");
@@ -302,7 +302,7 @@ fn a_failed_compaction_has_no_effect() {
     for _ in 0..100 {
         append(&log, keyed(Compression::None, None, &[("same", Some("a value"))]));
     }
-    settle(&log);
+    seal_and_commit(&log);
     std::fs::rename(folder.path().join("t-0"), folder.path().join("elsewhere")).unwrap();
     let error = log.compact(0, KEYS_MAX).expect_err("there is no folder to write to");
     assert!(matches!(error, StorageError::Read { .. } | StorageError::Write { .. }), "{error:?}");

@@ -9,7 +9,8 @@ use headwater_env::sim::{self, SimEnv};
 use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
 use headwater_log::verify::verify_directory;
 use headwater_log::{
-    AbortedTransaction, Isolation, LogConfig, LogDir, LogDirOptions, LogIdentity, Origin, Placement,
+    AbortedTransaction, EpochStart, Isolation, LogConfig, LogDir, LogDirOptions, LogIdentity, Origin,
+    Placement,
 };
 use headwater_record::{TopicPartition, Uuid};
 
@@ -133,7 +134,10 @@ fn old_files_are_readable() {
         assert_eq!(loaded.logs[0].1, Default::default(), "nothing had to be repaired");
         let log = directory.log(&TopicPartition::new("golden", 0)).unwrap();
         assert_eq!((log.log_start(), log.log_end(), log.high_watermark()), (7, 111, 111));
-        assert_eq!(log.leader_epochs(), [(0, 7), (1, 96)]);
+        assert_eq!(
+            log.leader_epochs(),
+            [EpochStart { epoch: 0, start_offset: 7 }, EpochStart { epoch: 1, start_offset: 96 }]
+        );
         let ids: Vec<_> = log.producers().iter().map(|view| (view.producer_id, view.last_sequence)).collect();
         assert_eq!(ids, [(1, 35), (2, 7)]);
         let slice = log.read(96, 1 << 20, true, Isolation::LastStable).unwrap();

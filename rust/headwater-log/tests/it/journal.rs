@@ -14,7 +14,7 @@ use crate::faults::{append, start};
 use crate::support::{TOPIC_ID, batch, read_all, small};
 
 /// Long enough for the flusher to finish.
-async fn settle() {
+async fn wait_for_flusher() {
     tokio::time::sleep(Duration::from_millis(50)).await;
 }
 
@@ -27,7 +27,7 @@ async fn create_journaled(directory: &LogDir<SimEnv>) -> Log<SimEnv> {
     let log = create(directory, 0);
     for _ in 0..3 {
         append(&log).unwrap();
-        settle().await;
+        wait_for_flusher().await;
     }
     log
 }
@@ -39,10 +39,10 @@ fn all_partitions_share_one_fsync() {
         let logs: Vec<_> = (0..20).map(|partition| create(&directory, partition)).collect();
         // The first flush of a log also writes its leader epochs.
         logs.iter().for_each(|log| _ = append(log).unwrap());
-        settle().await;
+        wait_for_flusher().await;
         let before = env.disk().counters().calls(Operation::Sync);
         logs.iter().for_each(|log| _ = append(log).unwrap());
-        settle().await;
+        wait_for_flusher().await;
         assert!(logs.iter().all(|log| log.flushed() == 20));
         assert!(logs.iter().all(|log| log.recovery_point() == 10));
         assert_eq!(env.disk().counters().calls(Operation::Sync) - before, 1);
@@ -57,7 +57,7 @@ fn journaled_records_of_all_partitions_survive_a_power_failure() {
             let logs: Vec<_> = (0..5).map(|partition| create(&directory, partition)).collect();
             for _ in 0..4 {
                 logs.iter().for_each(|log| _ = append(log).unwrap());
-                settle().await;
+                wait_for_flusher().await;
             }
             let expected: Vec<_> = logs.iter().map(|log| read_all(log, 0)).collect();
             drop((logs, directory));
@@ -78,7 +78,7 @@ fn a_new_partition_does_not_get_records_of_a_deleted_one_with_its_name() {
             directory.delete_log(&TopicPartition::new("flights", 0)).unwrap();
             let log = create(&directory, 0);
             log.append_as_leader(batch(5000, 1), 0, Origin::Client, 0).unwrap();
-            settle().await;
+            wait_for_flusher().await;
             let expected = read_all(&log, 0);
             drop((log, directory));
             let env = env.power_cut().await;
@@ -99,7 +99,7 @@ fn the_journal_grows_by_several_whole_blocks() {
         let mut lengths = Vec::new();
         for _ in 0..3 {
             log.append_as_leader(batch(1000, 1), 0, Origin::Client, 0).unwrap();
-            settle().await;
+            wait_for_flusher().await;
             lengths.push(file.len().unwrap());
         }
         assert!(log.recovery_point() < log.flushed());
@@ -170,14 +170,14 @@ async fn fill_journal(env: &SimEnv, fault: Option<Fault>) -> (LogDir<SimEnv>, Lo
     let config = LogConfig { segment_bytes: 1 << 30, ..small() };
     let log = directory.create_log(LogIdentity::new("flights", TOPIC_ID, 0), config).unwrap();
     append(&log).unwrap();
-    settle().await;
+    wait_for_flusher().await;
     if let Some(fault) = fault {
         env.disk().fail(fault);
     }
     let large = batch(1000, 2000);
     for _ in 0..=(1 << 20) / large.len() {
         log.append_as_leader(large.clone(), 0, Origin::Client, 0).unwrap();
-        settle().await;
+        wait_for_flusher().await;
     }
     (directory, log)
 }

@@ -92,17 +92,17 @@ fn lookups_by_time_find_the_exact_record() {
         let timestamp = 10_000 + 100 * index - if index % 3 == 2 { 5_000 } else { 0 };
         log.append_as_leader(batch(timestamp, 10), 0, Origin::Client, 0).unwrap();
     }
-    let brute = |wanted: i64| {
+    let brute = |target: i64| {
         (0..60)
             .flat_map(|index| {
                 let timestamp = 10_000 + 100 * index - if index % 3 == 2 { 5_000 } else { 0 };
                 (0..10).map(move |record| (timestamp + record, index * 10 + record))
             })
-            .find(|(timestamp, _)| *timestamp >= wanted)
+            .find(|(timestamp, _)| *timestamp >= target)
     };
-    for wanted in (9_990..16_100).step_by(7) {
-        let found = log.offset_for_timestamp(wanted).unwrap().map(|found| (found.timestamp, found.offset));
-        assert_eq!(found, brute(wanted), "{wanted}");
+    for target in (9_990..16_100).step_by(7) {
+        let found = log.offset_for_timestamp(target).unwrap().map(|found| (found.timestamp, found.offset));
+        assert_eq!(found, brute(target), "{target}");
     }
     let newest = log.max_timestamp_offset().unwrap().unwrap();
     assert_eq!((newest.timestamp, newest.offset), (15_809, 589));

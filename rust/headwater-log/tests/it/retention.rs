@@ -1,6 +1,6 @@
 //! Deletion of records by time, by size, and by request.
 
-use headwater_log::{CleanupPolicy, DeleteRecordsError, Isolation, LogConfig, OpenHints, Origin};
+use headwater_log::{CleanupPolicy, DeleteRecordsError, EpochStart, Isolation, LogConfig, OpenHints, Origin};
 
 use crate::support::{batch, batch_of, open, outline, read_all, small};
 
@@ -73,7 +73,7 @@ fn by_request() {
     assert!(log.segment_count() < before);
     assert_eq!(log.log_start(), 123);
     assert_eq!(log.delete_records_before(-1).unwrap(), 250);
-    assert_eq!(log.leader_epochs(), [(0, 250)]);
+    assert_eq!(log.leader_epochs(), [EpochStart { epoch: 0, start_offset: 250 }]);
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn the_end_of_a_deleted_epoch_is_unknown() {
 }
 
 #[test]
-fn repeats_of_older_batches_are_recognised_after_a_truncation() {
+fn repeats_of_older_batches_are_recognized_after_a_truncation() {
     let folder = tempfile::tempdir().unwrap();
     let log = open(folder.path(), small(), OpenHints::default());
     let send = |number: i64| {

@@ -1,5 +1,7 @@
 //! Type-erased access to a message, for tests that loop over all messages.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use headwater_protocol::{DecodeError, Message, Reader};
 
@@ -17,7 +19,7 @@ pub(crate) struct Outcome {
 /// One message.
 pub(crate) struct Entry {
     pub(crate) name: &'static str,
-    pub(crate) versions: (i16, i16),
+    pub(crate) versions: RangeInclusive<i16>,
     /// Decodes a value, drops it, and returns the number of bytes after it.
     pub(crate) decode: fn(Bytes, i16) -> Result<usize, DecodeError>,
     /// Decodes, encodes, decodes again and compares.
@@ -27,7 +29,7 @@ pub(crate) struct Entry {
 pub(crate) const fn entry_of<M: Message>() -> Entry {
     Entry {
         name: M::NAME,
-        versions: (M::MIN_VERSION, M::MAX_VERSION),
+        versions: M::MIN_VERSION..=M::MAX_VERSION,
         decode: decode::<M>,
         round_trip: round_trip::<M>,
     }

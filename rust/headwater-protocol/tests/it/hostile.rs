@@ -58,7 +58,7 @@ proptest! {
         let mut dice = Random(seed);
         for entry in MESSAGES {
             let declaration = declaration(entry.name);
-            for version in entry.versions.0..=entry.versions.1 {
+            for version in entry.versions.clone() {
                 let mut bytes = sample_message(declaration, version, seed, Style::UnknownTags);
                 mutate(&mut bytes, &mut dice);
                 decode_within_limits(entry, version, bytes)?;
@@ -70,7 +70,7 @@ proptest! {
     fn random_bytes(seed: u64) {
         let mut dice = Random(seed);
         for entry in MESSAGES {
-            for version in entry.versions.0..=entry.versions.1 {
+            for version in entry.versions.clone() {
                 let size = dice.below(200);
                 let bytes = (0..size).map(|_| if dice.below(2) == 0 { 0 } else { dice.next() as u8 }).collect();
                 decode_within_limits(entry, version, bytes)?;
@@ -101,7 +101,7 @@ proptest! {
 #[test]
 fn truncated_messages_are_errors() {
     for entry in MESSAGES {
-        let version = entry.versions.1;
+        let version = *entry.versions.end();
         let bytes = Bytes::from(sample_message(declaration(entry.name), version, 5, Style::Canonical));
         for length in 0..bytes.len() {
             let result = (entry.decode)(bytes.slice(..length), version);

@@ -1,6 +1,7 @@
 //! Compares our encoding with that of the crate `kafka-protocol`, byte for byte.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable, Message};
@@ -11,13 +12,13 @@ use crate::sample_messages::{Style, declaration, sample_message};
 use crate::table::MESSAGES;
 
 struct Oracle {
-    versions: (i16, i16),
+    versions: RangeInclusive<i16>,
     /// Decodes the bytes and encodes the value again.
     pass: fn(Bytes, i16) -> Result<Bytes, String>,
 }
 
 fn oracle<M: Message + Decodable + Encodable>() -> Oracle {
-    Oracle { versions: (M::VERSIONS.min, M::VERSIONS.max), pass: pass::<M> }
+    Oracle { versions: M::VERSIONS.min..=M::VERSIONS.max, pass: pass::<M> }
 }
 
 fn pass<M: Decodable + Encodable>(mut bytes: Bytes, version: i16) -> Result<Bytes, String> {
@@ -210,9 +211,13 @@ fn every_message_without_an_oracle_is_listed() {
         match oracles.get(entry.name) {
             None => assert!(without_oracle(entry.name), "{}", entry.name),
             Some(oracle) => {
-                let (oldest, newest) = oracle.versions;
-                assert!(oldest <= entry.versions.0, "{}: the oracle starts at version {oldest}", entry.name);
-                newer.extend((newest + 1..=entry.versions.1).map(|version| (entry.name, version)));
+                let (oldest, newest) = oracle.versions.clone().into_inner();
+                assert!(
+                    oldest <= *entry.versions.start(),
+                    "{}: the oracle starts at version {oldest}",
+                    entry.name
+                );
+                newer.extend((newest + 1..=*entry.versions.end()).map(|version| (entry.name, version)));
             }
         }
     }
@@ -248,7 +253,7 @@ proptest! {
         for entry in MESSAGES {
             let Some(oracle) = oracles.get(entry.name) else { continue };
             let declaration = declaration(entry.name);
-            for version in entry.versions.0..=entry.versions.1.min(oracle.versions.1) {
+            for version in *entry.versions.start()..=*entry.versions.end().min(oracle.versions.end()) {
                 let bytes = Bytes::from(sample_message(declaration, version, seed, Style::Canonical));
                 let at = format!("{} {version}", entry.name);
                 let ours = (entry.round_trip)(bytes.clone(), version);

@@ -24,7 +24,7 @@ proptest! {
     fn every_message_in_every_version(seed: u64) {
         for entry in MESSAGES {
             let declaration = declaration(entry.name);
-            for version in entry.versions.0..=entry.versions.1 {
+            for version in entry.versions.clone() {
                 let bytes = Bytes::from(sample_message(declaration, version, seed, Style::Canonical));
                 let outcome = (entry.round_trip)(bytes.clone(), version);
                 let outcome = outcome.map_err(|e| TestCaseError::fail(format!("{} {version}: {e}", entry.name)))?;
@@ -38,7 +38,7 @@ proptest! {
     fn unknown_tags_are_skipped(seed: u64) {
         for entry in MESSAGES {
             let declaration = declaration(entry.name);
-            for version in entry.versions.0..=entry.versions.1 {
+            for version in entry.versions.clone() {
                 let plain = Bytes::from(sample_message(declaration, version, seed, Style::Canonical));
                 let tagged = Bytes::from(sample_message(declaration, version, seed, Style::UnknownTags));
                 let outcome = (entry.round_trip)(tagged, version);
@@ -53,7 +53,7 @@ proptest! {
 #[test]
 fn unsupported_versions_are_rejected() {
     for entry in MESSAGES {
-        for version in [entry.versions.0 - 1, entry.versions.1 + 1, i16::MIN, i16::MAX] {
+        for version in [*entry.versions.start() - 1, *entry.versions.end() + 1, i16::MIN, i16::MAX] {
             let error = (entry.decode)(Bytes::from_static(&[0; 64]), version).unwrap_err();
             assert!(matches!(error, headwater_protocol::DecodeError::UnsupportedVersion { .. }), "{error}");
         }

@@ -15,7 +15,7 @@ pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 /// Memory for decompressed records, which is reused for each batch.
 #[derive(Debug, Default)]
 pub struct DecompressBuffer {
-    // The length is larger than `filled`: the bytes stay initialised, so that reuse does not zero them again.
+    // The length is larger than `filled`: the bytes stay initialized, so that reuse does not zero them again.
     bytes: Vec<u8>,
     filled: usize,
 }

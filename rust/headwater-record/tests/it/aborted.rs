@@ -47,7 +47,7 @@ fn hides_a_producers_records_until_its_abort_marker() {
             assert_eq!(hides(&mut later, bytes), Ok(*hidden), "from {offset}");
         }
         assert_eq!(hides(&mut filter, bytes), Ok(*hidden), "{offset}");
-        assert_eq!(filter.is_settled(), offset >= 14);
+        assert_eq!(filter.is_exhausted(), offset >= 14);
     }
 }
 
@@ -60,7 +60,7 @@ fn an_unreadable_control_record_is_an_error() {
         let short = hides(&mut filter, &batch(11, 1, Some(&[0, 0])));
         assert_eq!(short, Err(BatchError::Control(ControlError::Key { length: 2 })));
     }
-    assert!(!filter.is_settled());
+    assert!(!filter.is_exhausted());
     assert_eq!(hides(&mut filter, &batch(12, 1, Some(&[0, 0, 0, 0]))), Ok(true));
-    assert!(filter.is_settled());
+    assert!(filter.is_exhausted());
 }

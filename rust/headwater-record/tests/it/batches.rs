@@ -104,7 +104,7 @@ fn an_incomplete_batch_ends_the_iteration_and_a_damaged_one_is_an_error() {
 }
 
 #[test]
-fn old_formats_are_recognised_even_if_shorter_than_a_header() {
+fn old_formats_are_recognized_even_if_shorter_than_a_header() {
     for magic in [0u8, 1, 3] {
         let mut message = [0u8; 30];
         message[16] = magic;

@@ -10,7 +10,7 @@ use crate::allocation::largest_during;
 use crate::model::*;
 
 const SMALL_LIMIT: usize = 256 * 1024;
-/// The limit, plus the codecs' own memory: zstd windows, and lz4 blocks of up to 4 MiB with their neighbours.
+/// The limit, plus the codecs' own memory: zstd windows, and lz4 blocks of up to 4 MiB with their neighbors.
 const ALLOCATION_MAX: usize = 9 * 1024 * 1024 + SMALL_LIMIT;
 
 /// Reads everything in `bytes` that is readable.

@@ -1,9 +1,10 @@
 //! A log in memory. Tests can delay its commits, make appends and reads fail, or end its leadership.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_log::Origin;
 use headwater_record::{BatchHeader, patch};
 use tokio::sync::Notify;
@@ -24,7 +25,7 @@ struct State {
     high_watermark: i64,
     appends: usize,
     hold: bool,
-    fail_with: Option<Refusal>,
+    fail_with: Option<Rejection>,
     gone: bool,
     reads_fail: bool,
     reads: usize,
@@ -33,7 +34,7 @@ struct State {
 
 impl MemoryLog {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// While `on`, nothing is committed. Turning it off commits everything.
@@ -49,8 +50,8 @@ impl MemoryLog {
     }
 
     /// Makes appends fail with this error.
-    pub(super) fn fail_appends(&self, refusal: Option<Refusal>) {
-        self.state().fail_with = refusal;
+    pub(super) fn fail_appends(&self, rejection: Option<Rejection>) {
+        self.state().fail_with = rejection;
     }
 
     /// Simulates the loss of leadership.
@@ -105,11 +106,11 @@ impl CoordinatorLog for MemoryLog {
         self.state().batch_bytes_max.unwrap_or(1 << 20)
     }
 
-    fn append(&self, mut batch: BytesMut, _origin: Origin, _now_ms: i64) -> Result<i64, Refusal> {
+    fn append(&self, mut batch: BytesMut, _origin: Origin, _now_ms: i64) -> Result<i64, Rejection> {
         let base = {
             let mut state = self.state();
-            if let Some(refusal) = state.fail_with {
-                return Err(refusal);
+            if let Some(rejection) = state.fail_with {
+                return Err(rejection);
             }
             let base = state.end;
             patch::set_base_offset(&mut batch, base);

@@ -8,7 +8,7 @@ mod runtime;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{
     CommitPartition, CommitRequest, CommitTopic, FetchRequest, GroupConfig, GroupReply, GroupRequest,
     GroupShard, Name,
@@ -18,8 +18,8 @@ use headwater_record::Uuid;
 
 use super::log::CoordinatorLog;
 use super::{CoordinatorRuntime, RuntimeSettings, Term};
-use crate::request::context::Order;
 use crate::metrics::CoordinatorMetrics;
+use crate::request::context::Order;
 use crate::tasks::Tasks;
 
 type Runtime<E> = CoordinatorRuntime<E, GroupShard>;
@@ -69,27 +69,27 @@ async fn try_commit<E: Env>(
     group: &str,
     partition: i32,
     offset: i64,
-) -> Result<(), Refusal> {
-    match runtime.ask(0, commit(group, [partition], offset), &Order::default()).await? {
+) -> Result<(), Rejection> {
+    match runtime.request(0, commit(group, [partition], offset), &Order::default()).await? {
         GroupReply::CommitOffsets(Ok(results)) if results[0].partitions == [(partition, None)] => Ok(()),
         other => panic!("{other:?}"),
     }
 }
 
 /// Returns the committed offset of a partition of topic `t`; -1 if there is none.
-async fn committed<E: Env>(runtime: &Runtime<E>, group: &str, partition: i32) -> Result<i64, Refusal> {
+async fn committed<E: Env>(runtime: &Runtime<E>, group: &str, partition: i32) -> Result<i64, Rejection> {
     let request = FetchRequest {
         group_id: group.into(),
         topics: Some(vec![("t".into(), vec![partition])]),
         require_stable: false,
     };
-    match runtime.ask(0, GroupRequest::FetchOffsets(request), &Order::default()).await? {
+    match runtime.request(0, GroupRequest::FetchOffsets(request), &Order::default()).await? {
         GroupReply::FetchOffsets(topics) => Ok(topics[0].partitions[0].offset),
         other => panic!("{other:?}"),
     }
 }
 
 /// Lets all tasks run that are ready.
-async fn settle() {
+async fn run_ready_tasks() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 }

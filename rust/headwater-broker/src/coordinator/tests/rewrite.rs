@@ -14,7 +14,7 @@ async fn commit_all(runtime: &Runtime<sim::SimEnv>, keys: i32, rounds: i64) {
     for offset in 0..rounds {
         for first in (0..keys).step_by(PARTITIONS_PER_REQUEST as usize) {
             let partitions = first..(first + PARTITIONS_PER_REQUEST).min(keys);
-            runtime.ask(0, commit("g", partitions, offset), &Order::default()).await.expect("committed");
+            runtime.request(0, commit("g", partitions, offset), &Order::default()).await.expect("committed");
         }
     }
 }
@@ -26,7 +26,7 @@ fn a_million_commits_leave_a_short_log_that_loads_quickly() {
         let log = MemoryLog::default();
         let runtime = loaded(env.clone(), log.clone()).await;
         commit_all(&runtime, 2_000, 500).await;
-        settle().await;
+        run_ready_tasks().await;
         let records = log.end() - log.start();
         assert!(log.end() >= 1_000_000 && records < 110_000, "{records} records of {}", log.end());
 
@@ -50,7 +50,7 @@ fn a_new_leader_finds_all_offsets_during_a_rewrite() {
         for offset in 0..9 {
             for first in (0..12_000).step_by(1_000) {
                 let request = commit("g", first..first + 1_000, offset);
-                runtime.ask(0, request, &Order::default()).await.expect("committed");
+                runtime.request(0, request, &Order::default()).await.expect("committed");
                 if log.end() > 95_000 {
                     let next = loaded(env.clone(), log.survivor()).await;
                     let expected = |partition| if partition < first + 1_000 { offset } else { offset - 1 };
@@ -77,12 +77,12 @@ fn a_failed_rewrite_is_retried_later() {
         commit_all(&runtime, 10_000, 9).await;
         log.hold(true);
         let order = Order::default();
-        let request = runtime.ask(0, commit("g", 0..500, 9), &order);
+        let request = runtime.request(0, commit("g", 0..500, 9), &order);
         let fail = async {
-            settle().await;
-            log.fail_appends(Some(Refusal::Storage));
+            run_ready_tasks().await;
+            log.fail_appends(Some(Rejection::Storage));
             log.hold(false);
-            settle().await;
+            run_ready_tasks().await;
             log.fail_appends(None);
         };
         let (outcome, ()) = tokio::join!(request, fail);
@@ -92,7 +92,7 @@ fn a_failed_rewrite_is_retried_later() {
         commit_all(&runtime, 10_000, 4).await;
         assert_eq!(log.start(), 0, "not retried at once");
         commit_all(&runtime, 10_000, 3).await;
-        settle().await;
+        run_ready_tasks().await;
         assert!(log.start() > given_up_at);
         assert_eq!(committed(&runtime, "g", 5_000).await, Ok(2));
     });

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{GroupReply, GroupRequest, JoinRequest, ListRequest, Name};
 use headwater_env::sim;
 use headwater_log::Origin;
@@ -34,7 +34,7 @@ fn replies_wait_for_the_high_watermark() {
         let mut second = std::pin::pin!(try_commit(&runtime, "g", 0, 2));
         tokio::select! { biased;
             _ = &mut second => panic!("answered before the commit"),
-            () = settle() => {}
+            () = run_ready_tasks() => {}
         }
         assert_eq!(committed(&runtime, "g", 0).await, Ok(1), "reads only see committed offsets");
         log.hold(false);
@@ -50,13 +50,13 @@ fn a_new_coordinator_shows_the_offsets_of_its_predecessor_once_they_are_committe
         let first = loaded(env.clone(), log.clone()).await;
         try_commit(&first, "g", 0, 1).await.expect("committed");
         log.hold(true);
-        assert_eq!(try_commit(&first, "g", 0, 2).await, Err(Refusal::TimedOut));
+        assert_eq!(try_commit(&first, "g", 0, 2).await, Err(Rejection::TimedOut));
         first.unload(0);
         let second = loaded(env, log.clone()).await;
         // The first coordinator may have acknowledged the newer offset.
-        assert_eq!(committed(&second, "g", 0).await, Err(Refusal::TimedOut));
+        assert_eq!(committed(&second, "g", 0).await, Err(Rejection::TimedOut));
         log.hold(false);
-        settle().await;
+        run_ready_tasks().await;
         assert_eq!(committed(&second, "g", 0).await, Ok(2));
     });
 }
@@ -68,10 +68,10 @@ fn commits_time_out_but_may_still_take_effect() {
         let runtime = loaded(env.clone(), log.clone()).await;
         log.hold(true);
         let before = env.now();
-        assert_eq!(try_commit(&runtime, "g", 0, 1).await, Err(Refusal::TimedOut));
+        assert_eq!(try_commit(&runtime, "g", 0, 1).await, Err(Rejection::TimedOut));
         assert_eq!((env.now() - before).as_secs(), 5);
         log.hold(false);
-        settle().await;
+        run_ready_tasks().await;
         assert_eq!(committed(&runtime, "g", 0).await, Ok(1));
     });
 }
@@ -82,8 +82,8 @@ fn a_failed_append_is_reverted() {
         let log = MemoryLog::default();
         let runtime = loaded(env, log.clone()).await;
         try_commit(&runtime, "g", 0, 1).await.expect("committed");
-        log.fail_appends(Some(Refusal::NotEnoughReplicas));
-        assert_eq!(try_commit(&runtime, "g", 0, 2).await, Err(Refusal::NotEnoughReplicas));
+        log.fail_appends(Some(Rejection::NotEnoughReplicas));
+        assert_eq!(try_commit(&runtime, "g", 0, 2).await, Err(Rejection::NotEnoughReplicas));
         assert_eq!(committed(&runtime, "g", 0).await, Ok(1));
         log.fail_appends(None);
         assert_eq!(try_commit(&runtime, "g", 0, 3).await, Ok(()));
@@ -103,7 +103,7 @@ fn large_commits_are_split_and_oversized_records_are_rejected() {
         log.limit_batches(2_000);
         let runtime = loaded(env, log.clone()).await;
         let request = commit("g", 0..1_000, 5);
-        let reply = runtime.ask(0, request, &Order::default()).await.expect("committed");
+        let reply = runtime.request(0, request, &Order::default()).await.expect("committed");
         assert!(
             matches!(reply, GroupReply::CommitOffsets(Ok(results)) if results[0].partitions.len() == 1_000)
         );
@@ -112,7 +112,7 @@ fn large_commits_are_split_and_oversized_records_are_rejected() {
         assert_eq!(committed(&other, "g", 999).await, Ok(5));
 
         let group = "g".repeat(3_000);
-        assert_eq!(try_commit(&runtime, &group, 0, 1).await, Err(Refusal::TooLarge));
+        assert_eq!(try_commit(&runtime, &group, 0, 1).await, Err(Rejection::TooLarge));
         assert_eq!(committed(&runtime, &group, 0).await, Ok(-1));
     });
 }
@@ -124,9 +124,9 @@ fn a_failed_large_commit_is_reverted() {
         let runtime = loaded(env, log.clone()).await;
         try_commit(&runtime, "g", 0, 1).await.expect("committed");
         log.limit_batches(2_000);
-        log.fail_appends(Some(Refusal::Storage));
-        let outcome = runtime.ask(0, commit("g", 0..1_000, 5), &Order::default()).await;
-        assert_eq!(outcome, Err(Refusal::Storage));
+        log.fail_appends(Some(Rejection::Storage));
+        let outcome = runtime.request(0, commit("g", 0..1_000, 5), &Order::default()).await;
+        assert_eq!(outcome, Err(Rejection::Storage));
         assert_eq!(committed(&runtime, "g", 0).await, Ok(1));
         assert_eq!(committed(&runtime, "g", 999).await, Ok(-1));
         log.fail_appends(None);
@@ -141,22 +141,22 @@ fn requests_fail_before_loading_and_after_unloading() {
     sim::run(7, |env| async move {
         let log = MemoryLog::default();
         let runtime = runtime(env.clone());
-        assert_eq!(committed(&runtime, "g", 0).await, Err(Refusal::NotCoordinator));
+        assert_eq!(committed(&runtime, "g", 0).await, Err(Rejection::NotCoordinator));
         runtime.load(0, TERM, log.clone(), shard, |nothing, _| match nothing {});
         assert!(runtime.is_loading());
-        assert_eq!(committed(&runtime, "g", 0).await, Err(Refusal::Loading));
+        assert_eq!(committed(&runtime, "g", 0).await, Err(Rejection::Loading));
         runtime.wait_until_loaded(0).await;
         assert_eq!((runtime.active(), runtime.terms().get(&0)), (vec![0], Some(&TERM)));
 
         let order = Order::default();
-        let waiting = runtime.ask(0, GroupRequest::Join(join_request()), &order);
+        let waiting = runtime.request(0, GroupRequest::Join(join_request()), &order);
         let unload = async {
-            settle().await;
+            run_ready_tasks().await;
             runtime.unload(0);
         };
         let (joined, ()) = tokio::join!(waiting, unload);
-        assert_eq!(joined, Err(Refusal::NotCoordinator));
-        assert_eq!(committed(&runtime, "g", 0).await, Err(Refusal::NotCoordinator));
+        assert_eq!(joined, Err(Rejection::NotCoordinator));
+        assert_eq!(committed(&runtime, "g", 0).await, Err(Rejection::NotCoordinator));
     });
 }
 
@@ -167,11 +167,11 @@ fn losing_the_log_fails_pending_requests() {
         let runtime = loaded(env, log.clone()).await;
         log.hold(true);
         let lose = async {
-            settle().await;
+            run_ready_tasks().await;
             log.lose();
         };
         let (outcome, ()) = tokio::join!(try_commit(&runtime, "g", 0, 1), lose);
-        assert_eq!(outcome, Err(Refusal::NotCoordinator));
+        assert_eq!(outcome, Err(Rejection::NotCoordinator));
         assert_eq!(runtime.active(), Vec::<i32>::new());
     });
 }
@@ -187,7 +187,7 @@ fn a_damaged_log_is_not_served() {
         let batch = builder.finish().expect("a batch").into();
         log.append(batch, Origin::Coordinator, 0).expect("appended");
         let runtime = loaded(env, log.survivor()).await;
-        assert_eq!(committed(&runtime, "g", 0).await, Err(Refusal::NotAvailable));
+        assert_eq!(committed(&runtime, "g", 0).await, Err(Rejection::NotAvailable));
         assert_eq!(runtime.active(), Vec::<i32>::new());
     });
 }
@@ -202,7 +202,11 @@ fn loading_is_retried_until_the_log_can_be_read() {
         log.fail_reads(true);
         let runtime = loaded(env.clone(), log.clone()).await;
         tokio::time::sleep(Duration::from_secs(600)).await;
-        assert_eq!(committed(&runtime, "g", 0).await, Err(Refusal::NotAvailable), "clients must retry here");
+        assert_eq!(
+            committed(&runtime, "g", 0).await,
+            Err(Rejection::NotAvailable),
+            "clients must retry here"
+        );
         assert!((10..60).contains(&log.reads()), "tried {} times in ten minutes", log.reads());
         assert_eq!(runtime.metrics().load_failures.get(), log.reads() as u64);
 
@@ -228,11 +232,11 @@ fn a_coordinator_that_cannot_load_blocks_no_notifications_and_can_be_unloaded() 
             runtime.notify_all(|| GroupRequest::TopicsDeleted(vec![("other".into(), Uuid::ZERO)])).await;
         }
         runtime.unload(0);
-        settle().await;
+        run_ready_tasks().await;
         let reads = log.reads();
         tokio::time::sleep(Duration::from_secs(600)).await;
         assert_eq!(log.reads(), reads, "loading has stopped");
-        assert_eq!(committed(&runtime, "g", 0).await, Err(Refusal::NotCoordinator));
+        assert_eq!(committed(&runtime, "g", 0).await, Err(Rejection::NotCoordinator));
     });
 }
 
@@ -244,19 +248,19 @@ fn metrics_count_groups_and_pending_appends() {
         for group in ["a", "b", "c"] {
             try_commit(&runtime, group, 0, 1).await.expect("committed");
         }
-        settle().await;
+        run_ready_tasks().await;
         let metrics = runtime.metrics();
         assert_eq!((metrics.live.get(), metrics.pending_appends.get()), (3, 0));
         log.hold(true);
         let look = async {
-            settle().await;
+            run_ready_tasks().await;
             assert_eq!(metrics.pending_appends.get(), 1);
             log.hold(false);
         };
         let (outcome, ()) = tokio::join!(try_commit(&runtime, "d", 0, 1), look);
         outcome.expect("committed");
         runtime.unload(0);
-        settle().await;
+        run_ready_tasks().await;
         assert_eq!(
             (metrics.live.get(), metrics.pending_appends.get()),
             (0, 0),
@@ -271,7 +275,7 @@ fn sessions_expire_by_timer_but_not_by_a_clock_jump() {
     sim::run(10, |env| async move {
         let log = MemoryLog::default();
         let runtime = loaded(env.clone(), log.clone()).await;
-        let reply = runtime.ask(0, GroupRequest::Join(join_request()), &Order::default()).await;
+        let reply = runtime.request(0, GroupRequest::Join(join_request()), &Order::default()).await;
         assert!(
             matches!(reply, Ok(GroupReply::Join(reply)) if reply.error.is_none()),
             "after the initial delay"
@@ -286,7 +290,7 @@ fn sessions_expire_by_timer_but_not_by_a_clock_jump() {
 
 async fn state(runtime: &Runtime<sim::SimEnv>) -> &'static str {
     let request = GroupRequest::List(ListRequest::default().into());
-    match runtime.ask(0, request, &Order::default()).await {
+    match runtime.request(0, request, &Order::default()).await {
         Ok(GroupReply::List(groups)) => groups[0].state.name(),
         other => panic!("{other:?}"),
     }
@@ -302,7 +306,7 @@ fn deleted_topics_reach_a_coordinator_that_is_still_loading() {
         runtime.load(0, TERM, log.survivor(), shard, |nothing, _| match nothing {});
         runtime.notify_all(|| GroupRequest::TopicsDeleted(vec![("t".into(), Uuid::ZERO)])).await;
         runtime.wait_until_loaded(0).await;
-        settle().await;
+        run_ready_tasks().await;
         assert_eq!(committed(&runtime, "g", 0).await, Ok(-1));
     });
 }

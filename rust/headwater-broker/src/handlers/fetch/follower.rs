@@ -12,9 +12,9 @@ use headwater_protocol::messages::fetch::{FetchRequest, ReplicaState};
 use tokio::time::Instant;
 
 use super::{FetchParams, PartitionRead, Parts, is_enough, read_all};
-use crate::request::call::Call;
-use crate::fetch_sessions::{Kind, TopicKey, Wanted};
+use crate::fetch_sessions::{Kind, PartitionFetch, TopicKey};
 use crate::partition::{FollowerPosition, FollowerReport, LocalPartitions, PendingPartitions};
+use crate::request::call::Call;
 
 /// The follower that sent a request.
 pub(super) struct Follower {
@@ -25,25 +25,25 @@ pub(super) struct Follower {
 
 /// Returns the follower that sent the request, if it is one. Before version 15 followers do not send their broker
 /// epoch, so they cannot count as in sync.
-pub(super) fn report(request: &FetchRequest, now: Instant) -> Option<FollowerReport> {
+pub(super) fn follower_report(request: &FetchRequest, now: Instant) -> Option<FollowerReport> {
     let ReplicaState { replica_id, replica_epoch } = request.replica_state;
     let node_id = if replica_id >= 0 { replica_id } else { request.replica_id };
     (node_id >= 0).then_some(FollowerReport { node_id, broker_epoch: replica_epoch, at: now })
 }
 
 /// Returns what a request says about the follower's log.
-pub(super) fn position(wanted: &Wanted) -> FollowerPosition {
-    let Wanted { offset, log_start, is_flushed, bytes_max, .. } = *wanted;
+pub(super) fn position(requested: &PartitionFetch) -> FollowerPosition {
+    let PartitionFetch { offset, log_start, is_flushed, bytes_max, .. } = *requested;
     // A follower whose disk is full requests 0 bytes.
     FollowerPosition { offset, log_start, is_flushed, can_write: bytes_max > 0 }
 }
 
 /// Returns whether the follower has all records and all are committed. A response with this high watermark is then the
 /// last one until the partition changes.
-pub(super) fn is_complete(wanted: &Wanted, progress: &Progress) -> bool {
+pub(super) fn is_complete(requested: &PartitionFetch, progress: &Progress) -> bool {
     // Changes are tracked by topic id, so a topic that is requested by name must always be read again.
-    let is_marked = matches!(wanted.topic, TopicKey::Id(_));
-    is_marked && wanted.offset == progress.log_end && progress.high_watermark == progress.log_end
+    let is_marked = matches!(requested.topic, TopicKey::Id(_));
+    is_marked && requested.offset == progress.log_end && progress.high_watermark == progress.log_end
 }
 
 /// Reads the partitions of a request that may have changed. If that finds too little data, waits for more until `wait`
@@ -51,15 +51,15 @@ pub(super) fn is_complete(wanted: &Wanted, progress: &Progress) -> bool {
 pub(super) async fn read_or_wait<E: Env>(
     call: &Call,
     parts: &Parts<'_, E>,
-    (kind, mut wanted): (&Kind, Vec<Wanted>),
+    (kind, mut requested): (&Kind, Vec<PartitionFetch>),
     (follower, params): (&Follower, &FetchParams),
     wait: Duration,
 ) -> Vec<PartitionRead<E>> {
     let deadline = parts.env.now() + wait;
-    wanted.extend(confirm_others(parts.partitions, kind, follower.report));
+    requested.extend(confirm_others(parts.partitions, kind, follower.report));
     let mut has_changed = false;
     loop {
-        let found = read_all(&call.context, parts.partitions, wanted, params);
+        let found = read_all(&call.context, parts.partitions, requested, params);
         // A new log start only ends the wait if a partition changed during this request. A follower cannot apply it
         // until its high watermark has reached it, so always responding immediately would cause a busy loop.
         if wait.is_zero() || is_enough(&found, params) || (has_changed && found.iter().any(has_new_start)) {
@@ -71,12 +71,12 @@ pub(super) async fn read_or_wait<E: Env>(
             () = parts.stop.cancelled() => return found,
             changed = follower.changed.take() => changed,
         };
-        wanted = kind.read_again(found.into_iter().map(|found| found.wanted), &changed);
+        requested = kind.read_again(found.into_iter().map(|found| found.requested), &changed);
     }
 }
 
 fn has_new_start<E: Env>(found: &PartitionRead<E>) -> bool {
-    found.outcome.as_ref().is_ok_and(|slice| slice.progress.log_start > found.wanted.log_start)
+    found.outcome.as_ref().is_ok_and(|slice| slice.progress.log_start > found.requested.log_start)
 }
 
 /// Records that the follower still has the partitions of its session that the request does not read. Returns those with
@@ -85,12 +85,12 @@ fn confirm_others<E: Env>(
     partitions: &LocalPartitions<E>,
     kind: &Kind,
     report: FollowerReport,
-) -> Vec<Wanted> {
+) -> Vec<PartitionFetch> {
     let table = partitions.table();
-    kind.check_unchanged(report.at, |wanted, log_start| {
-        let TopicKey::Id(topic_id) = wanted.topic else { return true };
-        let Some(partition) = table.replica(topic_id, wanted.partition) else { return true };
-        partition.follower_fetches(wanted.leader_epoch, report, position(wanted));
+    kind.check_unchanged(report.at, |requested, log_start| {
+        let TopicKey::Id(topic_id) = requested.topic else { return true };
+        let Some(partition) = table.replica(topic_id, requested.partition) else { return true };
+        partition.follower_fetches(requested.leader_epoch, report, position(requested));
         partition.log().log_start() != log_start
     })
 }

@@ -26,17 +26,17 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::HandlerResult;
-use super::leader_hints::{LeaderEndpoint, LeaderHints};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
+use super::leader_hints::{Leader, LeaderEndpoint, LeaderHints};
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
-use crate::request::context::RequestContext;
-use crate::handlers::error_codes;
-use crate::fetch_sessions::{Answer, FetchSessions, Kind, TopicKey, Wanted};
+use crate::fetch_sessions::{Answer, FetchSessions, Kind, PartitionFetch, TopicKey};
 use crate::handlers::check_leader_epoch;
+use crate::handlers::error_codes;
 use crate::metrics::Metrics;
 use crate::partition::{LocalPartitions, Partition, Waiting};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 use crate::request::reply::{Chunk, FileRange, HandlerError, Reply};
 
 /// From this version on topics are given by id.
@@ -50,13 +50,13 @@ const READ_COMMITTED: i8 = 1;
 
 /// The outcome of reading one partition.
 struct PartitionRead<E: Env> {
-    wanted: Wanted,
+    requested: PartitionFetch,
     partition: Option<Arc<Partition<E>>>,
-    outcome: Result<Slice<E>, Refusal>,
+    outcome: Result<Slice<E>, Rejection>,
 }
 
 /// Why a partition returns no records.
-struct Refusal {
+struct Rejection {
     /// `ErrorCode::None` if the logs diverge: the client must truncate its log first.
     code: ErrorCode,
     /// Where the logs diverge.
@@ -65,9 +65,9 @@ struct Refusal {
     log_start: i64,
 }
 
-impl From<ErrorCode> for Refusal {
-    fn from(code: ErrorCode) -> Refusal {
-        Refusal { code, diverging: None, log_start: -1 }
+impl From<ErrorCode> for Rejection {
+    fn from(code: ErrorCode) -> Rejection {
+        Rejection { code, diverging: None, log_start: -1 }
     }
 }
 
@@ -98,10 +98,10 @@ pub(crate) async fn handle<E: Env>(
     parts: &Parts<'_, E>,
 ) -> HandlerResult<E> {
     let uses_ids = call.version() >= TOPIC_IDS_SINCE;
-    let report = follower::report(&request, parts.env.now());
+    let report = follower::follower_report(&request, parts.env.now());
     let follower_id = report.map(|report| report.node_id);
     let now_ms = parts.env.wall_ms();
-    let (kind, wanted) = match parts.fetch_sessions.begin(&request, uses_ids, follower_id, now_ms) {
+    let (kind, requested) = match parts.fetch_sessions.begin(&request, uses_ids, follower_id, now_ms) {
         Ok(begun) => begun,
         Err(code) => {
             let response = FetchResponse {
@@ -130,18 +130,18 @@ pub(crate) async fn handle<E: Env>(
     call.release_memory();
     let found = match &params.follower {
         Some(follower) => {
-            follower::read_or_wait(&call, parts, (&kind, wanted), (follower, &params), wait).await
+            follower::read_or_wait(&call, parts, (&kind, requested), (follower, &params), wait).await
         }
-        None => read_or_wait(&call, parts, wanted, &params, wait).await,
+        None => read_or_wait(&call, parts, requested, &params, wait).await,
     };
-    let answers: Vec<(Wanted, Answer)> =
-        found.iter().map(|found| (found.wanted.clone(), answer(found, &params))).collect();
+    let answers: Vec<(PartitionFetch, Answer)> =
+        found.iter().map(|found| (found.requested.clone(), answer(found, &params))).collect();
     let sessions = parts.fetch_sessions;
     let wants_session = matches!(kind, Kind::Full { .. });
     let (session_id, sent) = sessions
         .finish(kind, &answers, parts.env.wall_ms(), || (parts.env.random_u64() & 0x7fff_ffff) as i32);
     if wants_session && session_id == 0 {
-        parts.metrics.fetch_sessions_refused.inc();
+        parts.metrics.fetch_sessions_rejected.inc();
     }
     parts.metrics.fetch_sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
     let found = found.into_iter().zip(sent).filter_map(|(found, sent)| sent.then_some(found)).collect();
@@ -153,11 +153,11 @@ pub(crate) async fn handle<E: Env>(
 async fn read_or_wait<E: Env>(
     call: &Call,
     parts: &Parts<'_, E>,
-    wanted: Vec<Wanted>,
+    requested: Vec<PartitionFetch>,
     params: &FetchParams,
     wait: Duration,
 ) -> Vec<PartitionRead<E>> {
-    let mut found = read_all(&call.context, parts.partitions, wanted, params);
+    let mut found = read_all(&call.context, parts.partitions, requested, params);
     if wait.is_zero() || found.is_empty() || is_enough(&found, params) {
         return found;
     }
@@ -167,8 +167,8 @@ async fn read_or_wait<E: Env>(
         // Register the waiters before reading, so that no change in between is missed.
         let waiters: Vec<Waiting> =
             found.iter().filter_map(|found| register_waiter(found, &notify)).collect();
-        let wanted = found.into_iter().map(|found| found.wanted).collect();
-        found = read_all(&call.context, parts.partitions, wanted, params);
+        let requested = found.into_iter().map(|found| found.requested).collect();
+        found = read_all(&call.context, parts.partitions, requested, params);
         if is_enough(&found, params) {
             return found;
         }
@@ -204,29 +204,29 @@ fn is_enough<E: Env>(found: &[PartitionRead<E>], params: &FetchParams) -> bool {
 fn read_all<E: Env>(
     context: &RequestContext,
     partitions: &LocalPartitions<E>,
-    wanted: Vec<Wanted>,
+    requested: Vec<PartitionFetch>,
     params: &FetchParams,
 ) -> Vec<PartitionRead<E>> {
     let table = partitions.table();
     let mut left = params.bytes_max;
     let mut is_first = true;
-    let mut found = Vec::with_capacity(wanted.len());
-    for wanted in wanted {
-        let partition = match &wanted.topic {
-            TopicKey::Name(name) => partitions.led_in(&table, name, wanted.partition),
+    let mut found = Vec::with_capacity(requested.len());
+    for requested in requested {
+        let partition = match &requested.topic {
+            TopicKey::Name(name) => partitions.led_in(&table, name, requested.partition),
             TopicKey::Id(id) => {
-                table.find_id(*id).and_then(|topic| topic.partition(wanted.partition).cloned())
+                table.find_id(*id).and_then(|topic| topic.partition(requested.partition).cloned())
             }
         };
         let outcome = match &partition {
-            Ok(partition) => read(context, partition, &wanted, params, left, is_first),
-            Err(error) => Err(errors::unavailable(*error).into()),
+            Ok(partition) => read(context, partition, &requested, params, left, is_first),
+            Err(error) => Err(error_codes::unavailable(*error).into()),
         };
         if let Ok(slice) = &outcome {
             left = left.saturating_sub(slice.length);
             is_first &= slice.is_empty();
         }
-        found.push(PartitionRead { wanted, partition: partition.ok(), outcome });
+        found.push(PartitionRead { requested, partition: partition.ok(), outcome });
     }
     found
 }
@@ -234,16 +234,16 @@ fn read_all<E: Env>(
 fn read<E: Env>(
     context: &RequestContext,
     partition: &Partition<E>,
-    wanted: &Wanted,
+    requested: &PartitionFetch,
     params: &FetchParams,
     left: u64,
     is_first: bool,
-) -> Result<Slice<E>, Refusal> {
+) -> Result<Slice<E>, Rejection> {
     if !authorize(context, Operation::Read, Resource::Topic(&partition.id().topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }
     let epoch = partition.leader_epoch();
-    check_leader_epoch(wanted.leader_epoch, epoch)?;
+    check_leader_epoch(requested.leader_epoch, epoch)?;
     if let Some(follower) = &params.follower {
         // Before the read, so that no later change is missed.
         partition.mark_next_change(&follower.changed);
@@ -255,26 +255,27 @@ fn read<E: Env>(
     let log_start = partition.log().log_start();
     // The logs may diverge below the leader's log start offset, where they cannot be compared. A follower that has
     // records must then discard them and copy the whole log.
-    let is_empty = wanted.log_start == wanted.offset;
-    let may_differ = params.follower.is_some() && wanted.last_epoch < epoch && wanted.offset >= log_start;
-    if may_differ && !is_empty && partition.log().begins_after_epoch(wanted.last_epoch) {
-        return Err(Refusal { code: ErrorCode::OffsetOutOfRange, diverging: None, log_start });
+    let is_empty = requested.log_start == requested.offset;
+    let may_differ =
+        params.follower.is_some() && requested.last_epoch < epoch && requested.offset >= log_start;
+    if may_differ && !is_empty && partition.log().begins_after_epoch(requested.last_epoch) {
+        return Err(Rejection { code: ErrorCode::OffsetOutOfRange, diverging: None, log_start });
     }
-    if let Some(end) = partition.diverging_epoch(wanted.last_epoch, wanted.offset) {
+    if let Some(end) = partition.diverging_epoch(requested.last_epoch, requested.offset) {
         let code = if end.end_offset < 0 { ErrorCode::OffsetOutOfRange } else { ErrorCode::None };
-        return Err(Refusal { code, diverging: Some(end), log_start });
+        return Err(Rejection { code, diverging: Some(end), log_start });
     }
-    let bytes_max = u64::try_from(wanted.bytes_max).unwrap_or(0).min(left);
+    let bytes_max = u64::try_from(requested.bytes_max).unwrap_or(0).min(left);
     // A follower whose disk is full requests 0 bytes.
-    let at_least_one = is_first && (wanted.bytes_max > 0 || params.follower.is_none());
-    let slice = partition.read(wanted.offset, bytes_max, at_least_one, params.isolation).map_err(|error| {
+    let at_least_one = is_first && (requested.bytes_max > 0 || params.follower.is_none());
+    let slice = partition.read(requested.offset, bytes_max, at_least_one, params.isolation).map_err(|error| {
         if let headwater_log::ReadError::Storage(error) = &error {
-            tracing::warn!(partition = %partition.id(), offset = wanted.offset, %error, "cannot read partition");
+            tracing::warn!(partition = %partition.id(), offset = requested.offset, %error, "cannot read partition");
         }
-        Refusal { code: errors::read(&error), diverging: None, log_start }
+        Rejection { code: error_codes::read(&error), diverging: None, log_start }
     })?;
     if let Some(follower) = &params.follower {
-        partition.follower_fetches(epoch, follower.report, follower::position(wanted));
+        partition.follower_fetches(epoch, follower.report, follower::position(requested));
     }
     Ok(slice)
 }
@@ -286,7 +287,8 @@ fn answer<E: Env>(found: &PartitionRead<E>, params: &FetchParams) -> Answer {
             log_start: slice.progress.log_start,
             has_records: !slice.is_empty(),
             is_error: false,
-            is_complete: params.follower.is_some() && follower::is_complete(&found.wanted, &slice.progress),
+            is_complete: params.follower.is_some()
+                && follower::is_complete(&found.requested, &slice.progress),
         },
         Err(_) => Answer {
             high_watermark: -1,
@@ -311,11 +313,12 @@ fn respond<E: Env>(
     let mut lengths = Vec::with_capacity(found.len());
     let mut ranges = Vec::new();
     let mut hints = LeaderHints::new(call, parts.cluster);
-    for PartitionRead { wanted, outcome, .. } in found {
-        let mut data = partition_data(wanted.partition, &outcome, isolation);
+    for PartitionRead { requested, outcome, .. } in found {
+        let mut data = partition_data(requested.partition, &outcome, isolation);
         if call.version() >= LEADER_HINTS_SINCE
-            && let TopicKey::Id(id) = wanted.topic
-            && let Some((leader_id, leader_epoch)) = hints.leader(("", id), wanted.partition, data.error_code)
+            && let TopicKey::Id(id) = requested.topic
+            && let Some(Leader { leader_id, leader_epoch }) =
+                hints.leader(("", id), requested.partition, data.error_code)
         {
             data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
         }
@@ -329,7 +332,7 @@ fn respond<E: Env>(
             parts.metrics.fetched_bytes.inc_by(slice.length);
             ranges.push(FileRange { file: slice.file, position: slice.position, length });
         }
-        push(&mut response.responses, wanted.topic, data);
+        push(&mut response.responses, requested.topic, data);
     }
     let endpoint = |LeaderEndpoint { node_id, host, port, rack }| NodeEndpoint { node_id, host, port, rack };
     response.node_endpoints = hints.endpoints().map(endpoint).collect();
@@ -358,7 +361,7 @@ fn push(topics: &mut Vec<FetchableTopicResponse>, key: TopicKey, data: Partition
 
 fn partition_data<E: Env>(
     partition_index: i32,
-    outcome: &Result<Slice<E>, Refusal>,
+    outcome: &Result<Slice<E>, Rejection>,
     isolation: Isolation,
 ) -> PartitionData {
     let nothing = PartitionData { partition_index, ..PartitionData::default() };
@@ -376,11 +379,11 @@ fn partition_data<E: Env>(
             }),
             ..nothing
         },
-        Err(refusal) => PartitionData {
-            error_code: refusal.code.code(),
+        Err(rejection) => PartitionData {
+            error_code: rejection.code.code(),
             high_watermark: -1,
-            log_start_offset: refusal.log_start,
-            diverging_epoch: refusal.diverging.map_or_else(EpochEndOffset::default, |end| EpochEndOffset {
+            log_start_offset: rejection.log_start,
+            diverging_epoch: rejection.diverging.map_or_else(EpochEndOffset::default, |end| EpochEndOffset {
                 epoch: end.epoch,
                 end_offset: end.end_offset,
             }),

@@ -10,11 +10,11 @@ use headwater_protocol::messages::delete_groups::{
 };
 use headwater_protocol::{ErrorCode, Str};
 
-use super::{ask_by_partition, failure, is_authorized, name};
-use crate::request::authorize::Operation;
-use crate::request::call::Call;
+use super::{failure, is_authorized, name, request_by_partition};
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
+use crate::request::authorize::Operation;
+use crate::request::call::Call;
 
 /// Handles a DeleteGroups request.
 pub(crate) async fn handle<E: Env>(
@@ -32,7 +32,7 @@ pub(crate) async fn handle<E: Env>(
         .filter(|group_id| is_authorized(&call.context, Operation::Delete, group_id))
         .map(|id| name(id));
     let mut results: HashMap<Name, ErrorCode> = HashMap::new();
-    let answers = ask_by_partition(&call, controller, groups, allowed, GroupRequest::Delete).await;
+    let answers = request_by_partition(&call, controller, groups, allowed, GroupRequest::Delete).await;
     for (group_ids, outcome) in answers {
         match outcome {
             Ok(GroupReply::Delete(deleted)) => {

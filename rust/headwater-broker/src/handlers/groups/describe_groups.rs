@@ -12,13 +12,13 @@ use headwater_protocol::messages::describe_groups::{
 };
 use headwater_protocol::{ErrorCode, Str};
 
-use super::{ask_by_partition, failure, is_authorized, name, text};
-use crate::request::authorize::{Operation, Resource, authorized_operations};
-use crate::request::call::Call;
-use crate::request::context::RequestContext;
+use super::{failure, is_authorized, name, request_by_partition, text};
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
+use crate::request::authorize::{Operation, Resource, authorized_operations};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 
 /// From this version on a group that does not exist is an error. Before, its state is `Dead`.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 6;
@@ -36,7 +36,7 @@ pub(crate) async fn handle<E: Env>(
     let visible = |group_id: &&&Str| is_authorized(&call.context, Operation::Describe, group_id);
     let group_ids = requested.iter().filter(visible).map(|group_id| name(group_id));
     let mut described: HashMap<Name, DescribedGroup> = HashMap::new();
-    let answers = ask_by_partition(&call, controller, groups, group_ids, GroupRequest::Describe).await;
+    let answers = request_by_partition(&call, controller, groups, group_ids, GroupRequest::Describe).await;
     for (group_ids, outcome) in answers {
         match outcome {
             Ok(GroupReply::Describe(groups)) => {

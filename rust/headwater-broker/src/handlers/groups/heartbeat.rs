@@ -1,16 +1,16 @@
 //! Heartbeat: keeps the session of a group member alive.
 
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{GroupReply, GroupRequest, HeartbeatRequest as CoordinatorHeartbeat};
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
 use super::{failure, is_authorized, name};
-use crate::request::authorize::Operation;
-use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
+use crate::request::authorize::Operation;
+use crate::request::call::Call;
 
 /// Handles a Heartbeat request.
 pub(crate) async fn handle<E: Env>(
@@ -25,12 +25,12 @@ pub(crate) async fn handle<E: Env>(
             group_instance_id: request.group_instance_id.as_ref().map(name),
             generation_id: request.generation_id,
         };
-        match groups.ask(&request.group_id, GroupRequest::Heartbeat(heartbeat), &call.order).await {
+        match groups.request(&request.group_id, GroupRequest::Heartbeat(heartbeat), &call.order).await {
             Ok(GroupReply::Heartbeat(result)) => {
                 result.map_or_else(|error| error.code(), |()| ErrorCode::None)
             }
             // Sessions restart when the group has been loaded, so the member loses nothing.
-            Err(Refusal::Loading) => ErrorCode::None,
+            Err(Rejection::Loading) => ErrorCode::None,
             other => failure(other).code(),
         }
     } else {

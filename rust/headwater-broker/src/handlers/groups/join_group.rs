@@ -9,10 +9,10 @@ use headwater_protocol::messages::join_group::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{code, failure, is_authorized, name, text};
-use crate::request::authorize::Operation;
-use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
+use crate::request::authorize::Operation;
+use crate::request::call::Call;
 
 /// From this version on the request contains the rebalance timeout. Before, the session timeout is used.
 const REBALANCE_TIMEOUT_FROM: i16 = 1;
@@ -42,7 +42,7 @@ pub(crate) async fn handle<E: Env>(
     drop(request);
     call.release_memory();
     let group_id = join.group_id.clone();
-    let reply = match groups.ask(&group_id, GroupRequest::Join(join), &call.order).await {
+    let reply = match groups.request(&group_id, GroupRequest::Join(join), &call.order).await {
         Ok(GroupReply::Join(reply)) => reply,
         other => JoinReply::error(Name::default(), failure(other)),
     };

@@ -6,10 +6,10 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
 
 use super::{code, failure, is_authorized, name, text};
-use crate::request::authorize::Operation;
-use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
+use crate::request::authorize::Operation;
+use crate::request::call::Call;
 
 /// From this version on a request can contain several members, each with its own result.
 const BATCHED_FROM: i16 = 3;
@@ -31,7 +31,7 @@ pub(crate) async fn handle<E: Env>(
         group_id: name(&request.group_id),
         members: if is_batched { members(&request) } else { vec![only_member(&request)] },
     });
-    match groups.ask(&request.group_id, to_coordinator, &call.order).await {
+    match groups.request(&request.group_id, to_coordinator, &call.order).await {
         Ok(GroupReply::Leave(Ok(left))) if is_batched => {
             response.members = left.iter().map(member_response).collect();
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{
     CLASSIC_GROUP_TYPE, GroupReply, GroupRequest, ListRequest, ListedGroup as Listed,
 };
@@ -11,10 +11,10 @@ use headwater_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsRes
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{failure, is_authorized, name, text};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Handles a ListGroups request.
 pub(crate) async fn handle<E: Env>(
@@ -34,7 +34,7 @@ pub(crate) async fn handle<E: Env>(
     });
     let replies = groups.active().into_iter().map(|partition| {
         let to_coordinator = GroupRequest::List(Arc::clone(&to_coordinator));
-        groups.ask_partition(partition, to_coordinator, &call.order)
+        groups.request_partition(partition, to_coordinator, &call.order)
     });
     let sees_all = authorize(&call.context, Operation::Describe, Resource::Cluster);
     for outcome in futures_util::future::join_all(replies).await {
@@ -46,7 +46,7 @@ pub(crate) async fn handle<E: Env>(
                 response.groups.extend(visible.map(to_wire));
             }
             // Another broker coordinates these groups now.
-            Err(Refusal::NotCoordinator) => {}
+            Err(Rejection::NotCoordinator) => {}
             other => {
                 response.error_code = failure(other).code().code();
                 response.groups.clear();

@@ -17,25 +17,25 @@ mod tests;
 use std::collections::BTreeMap;
 
 use headwater_controller::Controller;
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{GroupError, GroupReply, GroupRequest, Name};
 use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 
+use crate::coordinator::GroupCoordinator;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
-use crate::coordinator::GroupCoordinator;
 
 /// Sends one request to each coordinator of the groups, with the groups that it coordinates. Returns each reply
 /// together with these groups.
-async fn ask_by_partition<E: Env>(
+async fn request_by_partition<E: Env>(
     call: &Call,
     controller: &Controller<E>,
     groups: &GroupCoordinator<E>,
     group_ids: impl Iterator<Item = Name>,
     request: impl Fn(Vec<Name>) -> GroupRequest,
-) -> Vec<(Vec<Name>, Result<GroupReply, Refusal>)> {
+) -> Vec<(Vec<Name>, Result<GroupReply, Rejection>)> {
     let image = controller.image();
     let mut by_partition: BTreeMap<Option<i32>, Vec<Name>> = BTreeMap::new();
     for group_id in group_ids {
@@ -45,8 +45,8 @@ async fn ask_by_partition<E: Env>(
         let to_coordinator = request(group_ids.clone());
         async move {
             let outcome = match partition {
-                Some(partition) => groups.ask_partition(partition, to_coordinator, &call.order).await,
-                None => Err(Refusal::NotCoordinator),
+                Some(partition) => groups.request_partition(partition, to_coordinator, &call.order).await,
+                None => Err(Rejection::NotCoordinator),
             };
             (group_ids, outcome)
         }
@@ -56,9 +56,9 @@ async fn ask_by_partition<E: Env>(
 }
 
 /// Returns the error for a failed request or an unexpected reply.
-fn failure(outcome: Result<GroupReply, Refusal>) -> GroupError {
+fn failure(outcome: Result<GroupReply, Rejection>) -> GroupError {
     match outcome {
-        Err(refusal) => refusal.into(),
+        Err(rejection) => rejection.into(),
         Ok(reply) => {
             tracing::error!(?reply, "unexpected reply from group coordinator");
             GroupError::UnknownServerError

@@ -15,11 +15,11 @@ use headwater_protocol::messages::offset_commit::{
 };
 
 use super::{code, failure, is_authorized, name};
+use crate::coordinator::GroupCoordinator;
+use crate::handlers::HandlerResult;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
-use crate::coordinator::GroupCoordinator;
-use crate::handlers::HandlerResult;
 
 /// From this version on clients understand GROUP_ID_NOT_FOUND.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
@@ -60,7 +60,7 @@ pub(in crate::handlers) async fn commit_in<E: Env>(
     let mut results = outcome.map(VecDeque::from);
     let mut topics = topics.into_iter();
     respond(call, request, |_| match (topics.next(), &mut results) {
-        (Some(Err(refusal)), _) => Err(refusal),
+        (Some(Err(rejection)), _) => Err(rejection),
         (_, Err(code)) => Err(*code),
         (_, Ok(results)) => results.pop_front().ok_or(ErrorCode::UnknownServerError),
     })
@@ -118,7 +118,7 @@ async fn commit<E: Env>(
         transaction,
         topics,
     });
-    match groups.ask(&request.group_id, to_coordinator, &call.order).await {
+    match groups.request(&request.group_id, to_coordinator, &call.order).await {
         Ok(GroupReply::CommitOffsets(result)) => result.map_err(|error| error.code()),
         other => Err(failure(other).code()),
     }
@@ -133,31 +133,23 @@ fn respond(
 ) -> OffsetCommitResponse {
     let topics = request.topics.iter().map(|topic| {
         let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
-        let partitions: Vec<(i32, i16)> = match result(topic) {
+        let response =
+            |partition_index, error_code| OffsetCommitResponsePartition { partition_index, error_code };
+        let partitions = match result(topic) {
             Ok(results) => {
                 // The results are in the order of the request, without the unknown partitions.
                 let mut results = results.partitions.into_iter().peekable();
                 let unknown = ErrorCode::UnknownTopicOrPartition.code();
                 indexes
                     .map(|index| match results.next_if(|(partition, _)| *partition == index) {
-                        Some((_, error)) => (index, code(error)),
-                        None => (index, unknown),
+                        Some((_, error)) => response(index, code(error)),
+                        None => response(index, unknown),
                     })
                     .collect()
             }
-            Err(code) => indexes.map(|index| (index, code.code())).collect(),
+            Err(code) => indexes.map(|index| response(index, code.code())).collect(),
         };
-        OffsetCommitResponseTopic {
-            name: topic.name.clone(),
-            topic_id: topic.topic_id,
-            partitions: partitions
-                .into_iter()
-                .map(|(partition_index, error_code)| OffsetCommitResponsePartition {
-                    partition_index,
-                    error_code,
-                })
-                .collect(),
-        }
+        OffsetCommitResponseTopic { name: topic.name.clone(), topic_id: topic.topic_id, partitions }
     });
     OffsetCommitResponse { throttle_time_ms: call.throttle_ms(), topics: topics.collect() }
 }

@@ -10,11 +10,11 @@ use headwater_protocol::messages::offset_delete::{
 };
 
 use super::{code, failure, is_authorized, name, text};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::partitions_by_topic;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Handles an OffsetDelete request.
 pub(crate) async fn handle<E: Env>(
@@ -45,7 +45,7 @@ pub(crate) async fn handle<E: Env>(
     let requested =
         requested.map(|(topic, partitions)| (name(&topic), partitions.into_iter().collect())).collect();
     let to_coordinator = DeleteOffsetsRequest { group_id: name(&request.group_id), topics: requested };
-    match groups.ask(&request.group_id, GroupRequest::DeleteOffsets(to_coordinator), &call.order).await {
+    match groups.request(&request.group_id, GroupRequest::DeleteOffsets(to_coordinator), &call.order).await {
         Ok(GroupReply::DeleteOffsets(Ok(results))) => response.topics.extend(results.iter().map(to_wire)),
         Ok(GroupReply::DeleteOffsets(Err(error))) => reject_all(&mut response, error.code()),
         other => reject_all(&mut response, failure(other).code()),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use headwater_controller::{Controller, MetadataImage};
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{
     FetchRequest, FetchedOffset, FetchedTopic, GroupReply, GroupRequest, Name, topic_ids_match,
 };
@@ -17,12 +17,12 @@ use headwater_protocol::messages::offset_fetch::{
 use headwater_protocol::{ErrorCode, Str, Uuid};
 
 use super::{code, failure, is_authorized, name, text};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
-use crate::request::context::RequestContext;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 
 /// From this version on a request can contain several groups.
 const BATCHED_FROM: i16 = 8;
@@ -147,7 +147,7 @@ async fn fetch_group<E: Env>(
         topics: group.topics.is_some().then_some(requested),
         require_stable,
     });
-    match groups.ask(&group.group_id, to_coordinator, &call.order).await {
+    match groups.request(&group.group_id, to_coordinator, &call.order).await {
         Ok(GroupReply::FetchOffsets(fetched)) => {
             let topics =
                 fetched.into_iter().filter_map(|topic| topic_to_wire(&call.context, &image, group, topic));
@@ -155,7 +155,7 @@ async fn fetch_group<E: Env>(
         }
         other => {
             response.topics.clear();
-            response.error_code = refusal_code(other).code();
+            response.error_code = rejection_code(other).code();
         }
     }
     response
@@ -234,7 +234,7 @@ fn partition_to_wire(fetched: FetchedOffset) -> OffsetFetchResponsePartitions {
 
 /// Consumers before Kafka 3.9 retry after COORDINATOR_LOAD_IN_PROGRESS and NOT_COORDINATOR, but fail after
 /// COORDINATOR_NOT_AVAILABLE. Like Kafka, this API returns NOT_COORDINATOR instead.
-fn refusal_code(outcome: Result<GroupReply, Refusal>) -> ErrorCode {
+fn rejection_code(outcome: Result<GroupReply, Rejection>) -> ErrorCode {
     match failure(outcome).code() {
         ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
         code => code,

@@ -1,17 +1,17 @@
 //! SyncGroup: distributes the assignment. Responds when the leader's assignment is in the log.
 
 use bytes::Bytes;
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{GroupError, GroupReply, GroupRequest, SyncReply, SyncRequest};
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
 use super::{code, failure, is_authorized, name, text};
-use crate::request::authorize::Operation;
-use crate::request::call::Call;
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
+use crate::request::authorize::Operation;
+use crate::request::call::Call;
 
 /// From this version on protocol type and name are required.
 const PROTOCOL_FROM: i16 = 5;
@@ -33,11 +33,11 @@ pub(crate) async fn handle<E: Env>(
         let sync = to_sync_request(&request);
         drop(request);
         call.release_memory();
-        match groups.ask(&sync.group_id.clone(), GroupRequest::Sync(sync), &call.order).await {
+        match groups.request(&sync.group_id.clone(), GroupRequest::Sync(sync), &call.order).await {
             Ok(GroupReply::Sync(reply)) => reply,
             // The rebalance was lost with the earlier coordinator, so the member has to join again. The Java client
             // does not expect COORDINATOR_LOAD_IN_PROGRESS here.
-            Err(Refusal::Loading) => SyncReply::error(GroupError::RebalanceInProgress),
+            Err(Rejection::Loading) => SyncReply::error(GroupError::RebalanceInProgress),
             other => SyncReply::error(failure(other)),
         }
     };

@@ -97,8 +97,9 @@ impl Client {
 }
 
 fn near<R: Request>(version: i16) -> i16 {
-    let (_, min, max) =
-        crate::handlers::advertised::<SimEnv>().find(|(key, _, _)| *key == R::API_KEY).expect("served");
+    let (_, versions) =
+        crate::handlers::advertised::<SimEnv>().find(|(key, _)| *key == R::API_KEY).expect("served");
+    let (min, max) = versions.into_inner();
     assert_eq!(
         (min, max),
         (R::MIN_VERSION.max(min), R::MAX_VERSION.min(max)),

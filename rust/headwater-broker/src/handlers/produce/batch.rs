@@ -42,7 +42,7 @@ fn is_heavy(records: &[u8], settings: &TopicSettings) -> bool {
 
 /// Returns the topic's codec if it differs from the batch's.
 fn other_codec(codec: Compression, settings: &TopicSettings) -> Option<TopicCompression> {
-    settings.compression.filter(|wanted| wanted.codec != codec)
+    settings.compression.filter(|configured| configured.codec != codec)
 }
 
 /// Validates and converts a batch.
@@ -69,7 +69,7 @@ pub(super) fn convert(
         return Err(Rejection::new(ErrorCode::UnsupportedCompressionType, message));
     }
     let records = match other_codec(codec, settings) {
-        Some(wanted) => in_codec(&records, wanted, settings.rules.batch_size_max)?,
+        Some(configured) => in_codec(&records, configured, settings.rules.batch_size_max)?,
         None => records,
     };
     // Modifies the batch in place if nothing else uses the buffer, which is usual for large batches.
@@ -79,10 +79,10 @@ pub(super) fn convert(
 }
 
 /// Recompresses a valid batch with the topic's codec. `max.message.bytes` also limits the result.
-fn in_codec(records: &[u8], wanted: TopicCompression, size_max: usize) -> Result<Bytes, Rejection> {
+fn in_codec(records: &[u8], configured: TopicCompression, size_max: usize) -> Result<Bytes, Rejection> {
     let recompressed = BatchView::new(records)
         .map_err(RecompressError::from)
-        .and_then(|view| recompress(&view, wanted.codec, wanted.level, size_max));
+        .and_then(|view| recompress(&view, configured.codec, configured.level, size_max));
     recompressed.map(Bytes::from).map_err(|error| match error {
         RecompressError::TooLarge { .. } => Rejection::new(
             ErrorCode::MessageTooLarge,

@@ -32,16 +32,16 @@ use tokio::time::Instant;
 
 use super::transactions::may_write;
 use super::{HandlerResult, is_internal};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::cluster::Cluster;
-use crate::server::compute_pool::ComputePool;
-use crate::request::context::RequestContext;
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::error_codes;
 use crate::metrics::Metrics;
 use crate::partition::{Acks, LocalPartitions, Partition, PartitionTable, WriteError};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
+use crate::request::context::RequestContext;
 use crate::request::reply::{HandlerError, Reply};
+use crate::server::compute_pool::ComputePool;
 
 /// Wait for all in-sync replicas.
 const ACKS_ALL: i16 = -1;
@@ -71,7 +71,7 @@ struct Write<E: Env> {
 }
 
 /// A batch in the leader's log.
-struct Written<E: Env> {
+struct AppendedBatch<E: Env> {
     partition: Arc<Partition<E>>,
     /// The leader epoch of the append. If it is older than the actual one, the producer has to retry.
     epoch: i32,
@@ -183,14 +183,14 @@ fn find_partition<E: Env>(
     target: &Target,
 ) -> Result<Arc<Partition<E>>, Rejection> {
     let found = if context.api_version >= TOPIC_IDS_SINCE {
-        let topic = table.find_id(target.topic_id).map_err(errors::unavailable)?;
+        let topic = table.find_id(target.topic_id).map_err(error_codes::unavailable)?;
         check_topic(context, &topic.name)?;
         topic.partition(target.index).cloned()
     } else {
         check_topic(context, &target.topic)?;
         partitions.led_in(table, &target.topic, target.index)
     };
-    found.map_err(|error| errors::unavailable(error).into())
+    found.map_err(|error| error_codes::unavailable(error).into())
 }
 
 fn check_topic(context: &RequestContext, topic: &str) -> Result<(), Rejection> {
@@ -229,7 +229,7 @@ async fn append<E: Env>(
     parts: &Parts<'_, E>,
     params: &ProduceParams,
     write: Write<E>,
-) -> Result<Written<E>, Rejection> {
+) -> Result<AppendedBatch<E>, Rejection> {
     let Write { partition, records, confirmed } = write;
     let (settings, version, now_ms) = (partition.settings(), call.version(), params.now_ms);
     let mut batch = match batch::validate_quickly(&records, &settings, now_ms) {
@@ -260,17 +260,17 @@ async fn append<E: Env>(
         }
     };
     parts.metrics.produced_bytes.inc_by(batch.len() as u64);
-    Ok(Written { partition, epoch, appended })
+    Ok(AppendedBatch { partition, epoch, appended })
 }
 
 /// Waits until enough replicas have the batch, the partition is gone, or the deadline has passed.
 async fn acknowledged<E: Env>(
     partitions: &LocalPartitions<E>,
-    written: Written<E>,
+    written: AppendedBatch<E>,
     acks: Acks,
     deadline: Instant,
 ) -> Result<Appended, Rejection> {
-    let Written { partition, epoch, appended } = written;
+    let AppendedBatch { partition, epoch, appended } = written;
     let acknowledged = partition.acknowledged(epoch, appended.last_offset + 1, acks);
     match tokio::time::timeout_at(deadline, acknowledged).await {
         Ok(Ok(())) => Ok(appended),

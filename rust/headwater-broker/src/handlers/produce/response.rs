@@ -11,11 +11,11 @@ use headwater_protocol::messages::produce::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::{ProduceError, Uuid};
 
-use crate::request::call::Call;
 use crate::cluster::Cluster;
 use crate::handlers::error_codes;
-use crate::handlers::leader_hints::{LeaderEndpoint, LeaderHints};
+use crate::handlers::leader_hints::{Leader, LeaderEndpoint, LeaderHints};
 use crate::partition::WriteError;
+use crate::request::call::Call;
 
 /// From this version on errors can name the actual leader.
 const LEADER_HINTS_SINCE: i16 = 10;
@@ -55,13 +55,13 @@ impl From<WriteError> for Rejection {
         if let WriteError::Append(AppendError::Storage(error)) = &error {
             tracing::warn!(%error, "cannot append to partition");
         }
-        Rejection::new(errors::write(&error), error.to_string())
+        Rejection::new(error_codes::write(&error), error.to_string())
     }
 }
 
 impl From<ProduceError> for Rejection {
     fn from(error: ProduceError) -> Rejection {
-        let mut rejection = Rejection::new(errors::produce(&error), error.to_string());
+        let mut rejection = Rejection::new(error_codes::produce(&error), error.to_string());
         if let ProduceError::InvalidRecords(records) | ProduceError::InvalidTimestamps(records) = error {
             let invalid = records.errors.iter().map(|record| BatchIndexAndErrorMessage {
                 batch_index: i32::try_from(record.index).unwrap_or(i32::MAX),
@@ -84,7 +84,7 @@ pub(super) fn response<E: Env>(
     for (Target { topic, topic_id, index }, outcome) in outcomes {
         let mut partition = partition_response(index, outcome);
         if call.version() >= LEADER_HINTS_SINCE
-            && let Some((leader_id, leader_epoch)) =
+            && let Some(Leader { leader_id, leader_epoch }) =
                 hints.leader((&topic, topic_id), index, partition.error_code)
         {
             partition.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };

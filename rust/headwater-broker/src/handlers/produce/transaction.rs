@@ -8,10 +8,10 @@ use headwater_record::{BatchHeader, TopicPartition};
 
 use super::Parts;
 use super::response::Rejection;
-use crate::request::call::Call;
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::transactions::{self, ConfirmRequest};
 use crate::partition::Partition;
+use crate::request::call::Call;
 
 /// From this version on a partition joins a transaction with its first batch (KIP-890).
 const JOINS_FROM: i16 = 12;

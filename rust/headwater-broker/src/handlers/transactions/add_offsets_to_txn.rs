@@ -9,10 +9,10 @@ use headwater_protocol::messages::add_offsets_to_txn::{AddOffsetsToTxnRequest, A
 
 use super::confirm::offsets_partition;
 use super::{change, code};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::handlers::HandlerResult;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 const FENCED_FROM: i16 = 2;
 

@@ -17,11 +17,11 @@ use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 
 use super::{change, name};
+use crate::coordinator::TransactionCoordinator;
+use crate::handlers::HandlerResult;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
-use crate::coordinator::TransactionCoordinator;
-use crate::handlers::HandlerResult;
 
 const FENCED_FROM: i16 = 2;
 
@@ -33,7 +33,7 @@ pub(crate) async fn handle<E: Env>(
     transactions: &TransactionCoordinator<E>,
 ) -> HandlerResult<E> {
     let topics = request.v3_and_below_topics;
-    let rejected = |topic: &str, index: i32| refusal(&call.context, controller, topic, index);
+    let rejected = |topic: &str, index: i32| rejection(&call.context, controller, topic, index);
     let is_rejected =
         |topic: &str, indexes: &[i32]| indexes.iter().any(|index| rejected(topic, *index).is_some());
     let outcome = if topics.iter().any(|topic| is_rejected(&topic.name, &topic.partitions)) {
@@ -68,7 +68,7 @@ pub(crate) async fn handle<E: Env>(
 }
 
 /// Returns the error if the client cannot write to the partition.
-fn refusal<E: Env>(
+fn rejection<E: Env>(
     context: &RequestContext,
     controller: &Controller<E>,
     topic: &str,

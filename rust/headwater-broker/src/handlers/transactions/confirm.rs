@@ -37,7 +37,7 @@ pub(in crate::handlers) async fn confirm<E: Env>(
     to_confirm: &ConfirmRequest<'_>,
     partition: &TopicPartition,
 ) -> Result<OpenTransaction, ErrorCode> {
-    let log = partitions.led(&partition.topic, partition.partition).map_err(errors::unavailable)?;
+    let log = partitions.led(&partition.topic, partition.partition).map_err(error_codes::unavailable)?;
     let producer = to_confirm.producer;
     // Get this value before asking: a marker written in between must invalidate the answer.
     let confirmation = log.log().confirmation(producer.id).0;

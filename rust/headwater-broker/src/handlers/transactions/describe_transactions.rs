@@ -8,11 +8,11 @@ use headwater_protocol::messages::describe_transactions::{
 use headwater_protocol::{ErrorCode, Str};
 
 use super::{name, text};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::coordinator::{TransactionCoordinator, transaction_failure};
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Handles a DescribeTransactions request.
 pub(crate) async fn handle<E: Env>(
@@ -47,7 +47,7 @@ async fn describe<E: Env>(
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
     let to_coordinator = TransactionRequest::Describe(name(transactional_id));
-    match transactions.ask(transactional_id, to_coordinator, &call.order).await {
+    match transactions.request(transactional_id, to_coordinator, &call.order).await {
         Ok(TransactionReply::Described(described)) => described.ok_or(ErrorCode::TransactionalIdNotFound),
         other => Err(transaction_failure(other)),
     }

@@ -7,9 +7,9 @@ use headwater_env::Env;
 use headwater_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 
 use super::{change, code};
-use crate::request::call::Call;
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::HandlerResult;
+use crate::request::call::Call;
 
 const FENCED_FROM: i16 = 2;
 /// From this version on a producer gets a new epoch for its next transaction (KIP-890).

@@ -10,10 +10,10 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
 use super::{change, code};
-use crate::request::call::Call;
+use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::HandlerResult;
-use crate::cluster::producer_ids::ProducerIds;
+use crate::request::call::Call;
 
 const FENCED_FROM: i16 = 4;
 

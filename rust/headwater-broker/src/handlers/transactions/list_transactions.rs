@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_coordinator::transactions::{
     ListRequest, ListedTransaction, TransactionReply, TransactionRequest, TransactionState as State,
 };
@@ -15,10 +15,10 @@ use headwater_protocol::{ErrorCode, Str};
 use regex::Regex;
 
 use super::text;
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::call::Call;
 use crate::coordinator::{TransactionCoordinator, transaction_failure};
 use crate::handlers::HandlerResult;
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::call::Call;
 
 /// Handles a ListTransactions request.
 pub(crate) async fn handle<E: Env>(
@@ -68,7 +68,7 @@ async fn list<E: Env>(
     let pattern = pattern.transpose().map_err(|_| ErrorCode::InvalidRegularExpression)?;
     let to_coordinator = Arc::new(to_coordinator);
     let replies = transactions.active().into_iter().map(|partition| {
-        transactions.ask_partition(
+        transactions.request_partition(
             partition,
             TransactionRequest::List(Arc::clone(&to_coordinator)),
             &call.order,
@@ -85,7 +85,7 @@ async fn list<E: Env>(
                 states.extend(listed.iter().filter(|id| is_visible(id)).map(to_wire))
             }
             // Another broker coordinates these ids now.
-            Err(Refusal::NotCoordinator) => {}
+            Err(Rejection::NotCoordinator) => {}
             other => return Err(transaction_failure(other)),
         }
     }

@@ -18,10 +18,10 @@ use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 
 use super::groups::{name, text};
+use crate::coordinator::TransactionCoordinator;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
-use crate::coordinator::TransactionCoordinator;
 
 /// Changes the state of a transactional id at its coordinator. Clients understand PRODUCER_FENCED from version
 /// `fenced_from` on.

@@ -15,11 +15,11 @@ use headwater_protocol::messages::txn_offset_commit::{
 
 use super::confirm::{ConfirmRequest, confirm, offsets_partition};
 use super::may_write;
-use crate::request::call::Call;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::handlers::HandlerResult;
 use crate::handlers::groups::offset_commit::commit_in;
 use crate::partition::LocalPartitions;
+use crate::request::call::Call;
 
 /// From this version on the offsets partition joins the transaction with the first commit (KIP-890).
 const JOINS_FROM: i16 = 5;

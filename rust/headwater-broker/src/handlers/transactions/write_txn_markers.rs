@@ -13,11 +13,11 @@ use headwater_protocol::messages::write_txn_markers::{
 use headwater_record::TopicPartition;
 
 use super::name;
+use crate::coordinator::{GroupCoordinator, Marker, MarkerError};
+use crate::handlers::HandlerResult;
+use crate::handlers::error_codes;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
-use crate::coordinator::{GroupCoordinator, Marker, MarkerError};
-use crate::handlers::error_codes;
-use crate::handlers::HandlerResult;
 
 /// Markers of a topic that are written at the same time. A request can contain millions of partitions.
 const AT_ONCE: usize = 128;
@@ -73,9 +73,9 @@ async fn write<E: Env>(
 fn written(outcome: Result<(), MarkerError>) -> ErrorCode {
     match outcome {
         Ok(()) => ErrorCode::None,
-        Err(MarkerError::Unavailable(error)) => errors::unavailable(error),
-        Err(MarkerError::Write(error)) => errors::write(&error),
-        Err(MarkerError::Rejected(refusal)) => refusal.code(),
+        Err(MarkerError::Unavailable(error)) => error_codes::unavailable(error),
+        Err(MarkerError::Write(error)) => error_codes::write(&error),
+        Err(MarkerError::Rejected(rejection)) => rejection.code(),
         Err(MarkerError::Superseded) => ErrorCode::TransactionCoordinatorFenced,
         Err(MarkerError::Gone | MarkerError::Remote(_)) => ErrorCode::NotLeaderOrFollower,
         Err(MarkerError::Internal) => ErrorCode::InvalidTopicException,

@@ -22,11 +22,11 @@ pub(crate) fn check_nothing_lags(nodes: &Nodes) -> Result<(), Violation> {
             let logs: Vec<Progress> =
                 logs.filter(|log| id_of(log) == (topic.id, index)).map(|log| log.progress()).collect();
             let end = logs.iter().map(|log| log.log_end).max();
-            let is_settled = !partition.is_reassigned()
+            let is_stable = !partition.is_reassigned()
                 && partition.isr.contains(&partition.leader)
                 && [partition.isr.len(), logs.len()] == [partition.replicas.len(); 2]
                 && logs.iter().all(|log| Some(log.last_stable) == end);
-            if !is_settled {
+            if !is_stable {
                 lagging.push(format!("{}-{index} lags: {partition:?}, {logs:?}", topic.name));
             }
         }

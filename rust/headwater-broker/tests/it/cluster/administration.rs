@@ -253,8 +253,8 @@ fn every_broker_describes_the_metadata_quorum() {
 }
 
 /// Removes a broker from the cluster.
-async fn unregister(asked: &BrokerHandle<SimEnv>, broker_id: i32) {
-    let response = Client::memory(asked).await.call(&UnregisterBrokerRequest { broker_id }, 0).await;
+async fn unregister(receiver: &BrokerHandle<SimEnv>, broker_id: i32) {
+    let response = Client::memory(receiver).await.call(&UnregisterBrokerRequest { broker_id }, 0).await;
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
 }
 

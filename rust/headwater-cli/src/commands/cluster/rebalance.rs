@@ -66,21 +66,21 @@ impl Rebalance {
         without_removed(&mut topics, &moving);
         self.check_drained(&cluster, &topics)?;
         self.leave_out_immovable(&cluster, &mut topics);
-        let wanted = self.plan(cluster, &topics)?;
-        let changes = changes(&topics, &wanted);
+        let targets = self.plan(cluster, &topics)?;
+        let changes = changes(&topics, &targets);
         session.print(if self.json { table::json(&changes) } else { show(&changes) }).await?;
         if self.dry_run {
             return Ok(());
         }
-        if wanted.is_empty() && moving.is_empty() {
+        if targets.is_empty() && moving.is_empty() {
             print_to_stderr("the cluster is balanced");
             return Ok(());
         }
-        if !wanted.is_empty() {
-            let outcomes = admin.alter_partition_reassignments(&wanted).await?.into_values();
+        if !targets.is_empty() {
+            let outcomes = admin.alter_partition_reassignments(&targets).await?.into_values();
             all_or_failure(outcomes.map(|outcome| outcome.map_err(Failure::from)).collect())?;
         }
-        let partitions = wanted.into_keys().chain(moving.into_keys()).collect();
+        let partitions = targets.into_keys().chain(moving.into_keys()).collect();
         wait(&admin, &partitions).await?;
         print_to_stderr(&format!("moved {}", counted(partitions.len(), "partition")));
         Ok(())
@@ -149,11 +149,11 @@ impl Rebalance {
     }
 }
 
-fn changes(topics: &[TopicDescription], wanted: &BTreeMap<TopicPartition, Vec<i32>>) -> Vec<Change> {
+fn changes(topics: &[TopicDescription], targets: &BTreeMap<TopicPartition, Vec<i32>>) -> Vec<Change> {
     let mut changes = Vec::new();
     for topic in topics {
         for partition in &topic.partitions {
-            if let Some(to) = wanted.get(&TopicPartition::new(topic.name.as_str(), partition.partition)) {
+            if let Some(to) = targets.get(&TopicPartition::new(topic.name.as_str(), partition.partition)) {
                 changes.push(Change {
                     topic: topic.name.clone(),
                     partition: partition.partition,

@@ -164,11 +164,14 @@ impl Consume {
                 known.len()
             )));
         }
-        let wanted = if self.partitions.is_empty() { &known } else { &self.partitions };
-        let mut wanted = wanted.clone();
-        wanted.sort_unstable();
-        wanted.dedup();
-        Ok(wanted.into_iter().map(|partition| TopicPartition::new(self.topic.as_str(), partition)).collect())
+        let requested = if self.partitions.is_empty() { &known } else { &self.partitions };
+        let mut requested = requested.clone();
+        requested.sort_unstable();
+        requested.dedup();
+        Ok(requested
+            .into_iter()
+            .map(|partition| TopicPartition::new(self.topic.as_str(), partition))
+            .collect())
     }
 
     /// Appends one record as text to `output`.

@@ -52,9 +52,9 @@ impl From {
         let firsts = consumer.beginning_offsets(partitions).await?;
         let times = match self {
             Self::Time(ms) => {
-                let wanted: HashMap<_, _> =
+                let lookup: HashMap<_, _> =
                     partitions.iter().map(|partition| (partition.clone(), ms)).collect();
-                consumer.offsets_for_times(&wanted).await?
+                consumer.offsets_for_times(&lookup).await?
             }
             _ => BTreeMap::new(),
         };
@@ -62,20 +62,20 @@ impl From {
         for partition in partitions {
             let end = ends.get(partition).copied().unwrap_or(0);
             let first = firsts.get(partition).copied().unwrap_or(0).min(end);
-            let wanted = match self {
+            let lookup = match self {
                 Self::Beginning => first,
                 Self::End => end,
                 Self::Offset(offset) => offset,
                 Self::BeforeEnd(count) => end.saturating_sub(count).max(first),
                 Self::Time(_) => times.get(partition).copied().flatten().map_or(end, |found| found.offset),
             };
-            if wanted < first {
-                tracing::warn!(%partition, wanted, first, "offset is no longer retained, starting at the first one");
+            if lookup < first {
+                tracing::warn!(%partition, lookup, first, "offset is no longer retained, starting at the first one");
             }
-            if wanted > end {
-                tracing::warn!(%partition, wanted, end, "offset does not exist yet, starting at the end");
+            if lookup > end {
+                tracing::warn!(%partition, lookup, end, "offset does not exist yet, starting at the end");
             }
-            starts.insert(partition.clone(), wanted.clamp(first, end));
+            starts.insert(partition.clone(), lookup.clamp(first, end));
         }
         Ok(starts)
     }

@@ -56,13 +56,13 @@ impl AddReplicas {
         }
         let mut layout = Layout::new(&nodes, &topics);
         layout.fill(factor);
-        let wanted = layout.changes(&topics);
-        if !wanted.is_empty() {
-            let outcomes = admin.alter_partition_reassignments(&wanted).await?.into_values();
+        let targets = layout.changes(&topics);
+        if !targets.is_empty() {
+            let outcomes = admin.alter_partition_reassignments(&targets).await?.into_values();
             all_or_failure(outcomes.map(|outcome| outcome.map_err(Failure::from)).collect())?;
         }
         for topic in &topics {
-            let changed = wanted.keys().filter(|partition| *partition.topic == *topic.name).count();
+            let changed = targets.keys().filter(|partition| *partition.topic == *topic.name).count();
             print_to_stderr(&match changed {
                 0 => format!("`{}` already has {factor} replicas", topic.name),
                 _ => format!("adding replicas to {} of `{}`", counted(changed, "partition"), topic.name),

@@ -61,8 +61,8 @@ struct Row<'a> {
 impl Create {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.connect.admin(session).await?;
-        let wanted: Vec<NewTopic> = self.topics.iter().map(|name| self.wanted(name)).collect();
-        let created = admin.create_topics(&wanted, self.dry_run).await?;
+        let new_topics: Vec<NewTopic> = self.topics.iter().map(|name| self.new_topic(name)).collect();
+        let created = admin.create_topics(&new_topics, self.dry_run).await?;
         let outcomes = self.topics.iter().filter_map(|name| Some((name.as_str(), created.get(name)?)));
         let rows = all_or_failure(outcomes.map(|(name, outcome)| self.row(name, outcome)).collect())?;
         if self.json {
@@ -72,7 +72,7 @@ impl Create {
         Ok(())
     }
 
-    fn wanted(&self, name: &str) -> NewTopic {
+    fn new_topic(&self, name: &str) -> NewTopic {
         NewTopic {
             name: name.to_owned(),
             partitions: self.partitions,

@@ -143,8 +143,8 @@ impl Fetcher {
             for data in topic.partitions {
                 let name = TopicPartition::new(&*topic.topic, data.partition_index);
                 // In a session, a response may contain partitions of an earlier request.
-                let Some((wanted, version)) = requested.get(&name) else { continue };
-                stale |= self.fetched_partition(&mut state, &name, *wanted, *version, data, now, pause);
+                let Some((parameters, version)) = requested.get(&name) else { continue };
+                stale |= self.fetched_partition(&mut state, &name, *parameters, *version, data, now, pause);
             }
         }
         drop(state);
@@ -159,7 +159,7 @@ impl Fetcher {
         &self,
         state: &mut State,
         name: &TopicPartition,
-        wanted: FetchParameters,
+        parameters: FetchParameters,
         version: u64,
         data: PartitionData,
         now: Instant,
@@ -168,7 +168,7 @@ impl Fetcher {
         let Some(partition) = current(state, name, version) else { return false };
         let code = ErrorCode::from_wire(data.error_code);
         if code != ErrorCode::None {
-            return self.partition_failed(state, name, wanted, code, pause);
+            return self.partition_failed(state, name, parameters, code, pause);
         }
         if data.diverging_epoch.end_offset >= 0 {
             self.diverged(state, name, &data.diverging_epoch, pause);
@@ -185,14 +185,19 @@ impl Fetcher {
             return false;
         }
         let bytes = data.records.unwrap_or_default();
-        if bytes.is_empty() || partition.fetch_offset != wanted.offset {
+        if bytes.is_empty() || partition.fetch_offset != parameters.offset {
             return false;
         }
         let Some(end) = end_of(&bytes) else {
             let reason = "the response contains no complete batch".to_owned();
             let (topic, number) = (Arc::clone(&name.topic), name.partition);
             partition.not_before = Some(pause);
-            state.fail(ClientError::CorruptBatch { topic, partition: number, offset: wanted.offset, reason });
+            state.fail(ClientError::CorruptBatch {
+                topic,
+                partition: number,
+                offset: parameters.offset,
+                reason,
+            });
             return false;
         };
         let log_offsets = LogOffsets {
@@ -208,7 +213,7 @@ impl Fetcher {
             });
             aborted.collect()
         });
-        let end = OffsetAndEpoch { offset: end.offset.max(wanted.offset), ..end };
+        let end = OffsetAndEpoch { offset: end.offset.max(parameters.offset), ..end };
         partition.push(FetchBuffer::new(bytes, log_offsets, aborted), end);
         false
     }
@@ -239,7 +244,7 @@ impl Fetcher {
         &self,
         state: &mut State,
         name: &TopicPartition,
-        wanted: FetchParameters,
+        parameters: FetchParameters,
         code: ErrorCode,
         pause: Instant,
     ) -> bool {
@@ -259,7 +264,7 @@ impl Fetcher {
                         state.fail(ClientError::OffsetOutOfRange {
                             topic,
                             partition: number,
-                            offset: wanted.offset,
+                            offset: parameters.offset,
                         });
                     }
                 }
@@ -277,7 +282,7 @@ impl Fetcher {
             }
             code => {
                 partition.not_before = Some(pause);
-                state.fail(ClientError::refused(code, name.to_string()));
+                state.fail(ClientError::rejected(code, name.to_string()));
                 false
             }
         }

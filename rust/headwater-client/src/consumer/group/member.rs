@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::time::sleep_until_some;
 use headwater_protocol::Str;
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, MemberIdentity};
 use headwater_record::TopicPartition;
@@ -107,11 +108,7 @@ impl Member {
 
     /// Runs while partitions are assigned manually: only commits are due then.
     async fn idle(&mut self) {
-        let auto = self.shared.config.auto_commit();
-        let next_commit = self.next_commit;
-        let timer = async move {
-            if auto { tokio::time::sleep_until(next_commit).await } else { std::future::pending().await }
-        };
+        let timer = sleep_until_some(self.shared.config.auto_commit().then_some(self.next_commit));
         tokio::select! {
             biased;
             () = self.shared.leaving.cancelled() => {}
@@ -155,7 +152,7 @@ impl Member {
 
     /// Waits for `operation`; returns `None` if the subscription ends first.
     async fn interruptible<T>(&self, operation: impl Future<Output = T>) -> Option<T> {
-        let unwanted = async {
+        let unsubscribed = async {
             while self.wants_membership() {
                 self.shared.wake_member.notified().await;
             }
@@ -163,7 +160,7 @@ impl Member {
         tokio::select! {
             biased;
             () = self.shared.leaving.cancelled() => None,
-            () = unwanted => None,
+            () = unsubscribed => None,
             done = operation => Some(done),
         }
     }

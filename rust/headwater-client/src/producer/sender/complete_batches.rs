@@ -54,11 +54,16 @@ impl Sender {
             let queue = &self.partitions[index].queue;
             let result = results.get(&(&*queue.topic, queue.partition)).copied();
             self.partitions[index].on_wire -= 1;
-            self.settle(index, batch, result);
+            self.apply_response(index, batch, result);
         }
     }
 
-    pub(super) fn settle(&mut self, index: usize, batch: Sealed, result: Option<&PartitionProduceResponse>) {
+    pub(super) fn apply_response(
+        &mut self,
+        index: usize,
+        batch: Sealed,
+        result: Option<&PartitionProduceResponse>,
+    ) {
         match evaluate(&self.partitions[index], &batch, result) {
             Action::Delivered(delivered) => self.delivered(index, batch, delivered),
             Action::Split => self.split(index, batch),
@@ -74,7 +79,7 @@ impl Sender {
                 }
                 self.retry(index, batch, &error);
             }
-            // No bump yet: other batches may be in the log, and the broker only recognises them under their old epoch.
+            // No bump yet: other batches may be in the log, and the broker only recognizes them under their old epoch.
             Action::Failed(error) => self.fail_with_possible_gap(index, batch, error),
             Action::NewIdentity(error) => {
                 self.identity = None;
@@ -124,7 +129,7 @@ impl Sender {
     pub(super) fn split(&mut self, index: usize, batch: Sealed) {
         match self.partitions[index].split(&batch, &self.accumulator) {
             Ok(parts) => {
-                self.accumulator.settle(&batch.completion, batch.id, 0, DeliveryResult::Split(parts));
+                self.accumulator.complete(&batch.completion, batch.id, 0, DeliveryResult::Split(parts));
                 self.activate(index);
             }
             Err(error) => self.failed(index, batch, error),
@@ -135,8 +140,8 @@ impl Sender {
         let partition = &mut self.partitions[index];
         partition.acknowledged(&batch);
         partition.not_before = None;
-        self.report(&batch.completion, Ok(delivered), batch.tokens);
-        self.accumulator.settle(
+        self.report_delivery(&batch.completion, Ok(delivered), batch.tokens);
+        self.accumulator.complete(
             &batch.completion,
             batch.id,
             batch.reserved,
@@ -158,20 +163,20 @@ impl Sender {
         self.transaction_failed(&error, true);
         let claimed = (batch.tokens.len() as u64).saturating_add(u64::from(batch.handles));
         self.unclaimed.add(u64::from(batch.records).saturating_sub(claimed), &error);
-        self.report(&batch.completion, Err(error.clone()), batch.tokens);
-        self.accumulator.settle(&batch.completion, batch.id, batch.reserved, DeliveryResult::Failed(error));
+        self.report_delivery(&batch.completion, Err(error.clone()), batch.tokens);
+        self.accumulator.complete(&batch.completion, batch.id, batch.reserved, DeliveryResult::Failed(error));
         self.activate(index);
     }
 
-    /// Must be called before the batch is settled, so that all reports are available when a flush returns.
-    pub(super) fn report(
+    /// Must be called before the batch is completed, so that all reports are available when a flush returns.
+    pub(super) fn report_delivery(
         &self,
         completion: &Arc<Completion>,
         result: Result<Delivered, ClientError>,
         tokens: Vec<Token>,
     ) {
         if let Some(sink) = self.sink.as_ref().filter(|_| !tokens.is_empty()) {
-            sink.report(BatchReport { completion: Arc::clone(completion), result, tokens });
+            sink.on_delivery(BatchReport { completion: Arc::clone(completion), result, tokens });
         }
     }
 
@@ -230,8 +235,8 @@ impl Sender {
         });
         self.transaction_failed(&error, false);
         self.unclaimed.add(batch.unclaimed(), &error);
-        self.report(&batch.completion, Err(error.clone()), batch.tokens);
-        self.accumulator.settle(&batch.completion, batch.id, batch.reserved, DeliveryResult::Failed(error));
+        self.report_delivery(&batch.completion, Err(error.clone()), batch.tokens);
+        self.accumulator.complete(&batch.completion, batch.id, batch.reserved, DeliveryResult::Failed(error));
     }
 
     /// Fails all batches that wait to be sent, including retries.
@@ -250,7 +255,7 @@ impl Sender {
         for batches in std::mem::take(&mut self.requests).into_values() {
             self.request_failed(batches, error);
         }
-        self.admit();
+        self.register_partitions();
         self.fail_waiting(error);
     }
 }

@@ -1,9 +1,10 @@
 //! The calls of one transactional producer: they execute the steps of the state machine at the coordinators until done.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
@@ -84,7 +85,7 @@ impl Transactions {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Changes the state, and updates whether records are accepted.

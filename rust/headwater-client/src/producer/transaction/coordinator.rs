@@ -69,7 +69,7 @@ impl Coordinators {
         Arc::clone(&self.turn).lock_owned().await
     }
 
-    async fn ask<R: Request + Send + 'static>(
+    async fn request<R: Request + Send + 'static>(
         &self,
         turn: Turn,
         to: Destination,
@@ -120,7 +120,7 @@ impl Coordinators {
             producer_epoch: known.epoch,
             ..Default::default()
         };
-        let answer = self.ask(turn, self.own(), INIT_PRODUCER_ID_VERSION_MAX, request).await?;
+        let answer = self.request(turn, self.own(), INIT_PRODUCER_ID_VERSION_MAX, request).await?;
         self.check(answer.error_code, || self.subject())?;
         let connection = self.client.connection(&self.own(), Lane::General).await?;
         self.is_second.store(connection.transaction_version() >= 2, Ordering::Release);
@@ -144,7 +144,7 @@ impl Coordinators {
             ),
             ..Default::default()
         };
-        let answer = self.ask(turn, self.own(), ADD_PARTITIONS_VERSION_MAX, request).await?;
+        let answer = self.request(turn, self.own(), ADD_PARTITIONS_VERSION_MAX, request).await?;
         let mut outcome = Ok(());
         for topic in &answer.results_by_topic_v3_and_below {
             for partition in &topic.results_by_partition {
@@ -172,7 +172,7 @@ impl Coordinators {
             producer_epoch: identity.epoch,
             group_id: group.into(),
         };
-        let answer = self.ask(turn, self.own(), ADD_OFFSETS_VERSION_MAX, request).await?;
+        let answer = self.request(turn, self.own(), ADD_OFFSETS_VERSION_MAX, request).await?;
         self.check(answer.error_code, || format!("offsets of group {group} in a transaction"))
     }
 
@@ -205,7 +205,7 @@ impl Coordinators {
             topics: by_topic(entries, |name, partitions| TxnOffsetCommitRequestTopic { name, partitions }),
         };
         let to = Destination::Group(group.group_id.clone());
-        let answer = self.ask(turn, to, self.newest(SECOND_OFFSET_COMMIT_VERSION), request).await?;
+        let answer = self.request(turn, to, self.newest(SECOND_OFFSET_COMMIT_VERSION), request).await?;
         for topic in &answer.topics {
             for partition in &topic.partitions {
                 self.check(partition.error_code, || {
@@ -230,7 +230,7 @@ impl Coordinators {
             producer_epoch: identity.epoch,
             committed,
         };
-        let answer = self.ask(turn, self.own(), self.newest(SECOND_END_VERSION), request).await?;
+        let answer = self.request(turn, self.own(), self.newest(SECOND_END_VERSION), request).await?;
         self.check(answer.error_code, || self.subject())?;
         let next = Identity { id: answer.producer_id, epoch: answer.producer_epoch };
         Ok(if next == Identity::NONE { identity } else { next })

@@ -18,8 +18,8 @@ use crate::runtime::Runtime;
 
 const IDENTITY: Identity = Identity { id: 7, epoch: 3 };
 
-fn refused(code: ErrorCode) -> ClientError {
-    ClientError::refused(code, "t-0")
+fn rejected(code: ErrorCode) -> ClientError {
+    ClientError::rejected(code, "t-0")
 }
 
 /// A producer in an open transaction that is registered at the coordinator.
@@ -55,7 +55,7 @@ fn failed_transactions_must_be_aborted_and_lost_sequence_numbers_need_a_new_epoc
     for was_sent in [false, true] {
         let mut state = in_transaction();
         state.commit().unwrap();
-        state.fail(refused(ErrorCode::InvalidRecord), was_sent);
+        state.fail(rejected(ErrorCode::InvalidRecord), was_sent);
         assert_eq!(state.phase(), Phase::AbortableError);
         for outcome in [state.next_step().map(drop), state.commit(), state.begin(), state.produce().map(drop)]
         {
@@ -78,7 +78,7 @@ fn failed_transactions_must_be_aborted_and_lost_sequence_numbers_need_a_new_epoc
 fn an_abort_continues_after_further_failures() {
     let mut state = in_transaction();
     state.abort().unwrap();
-    state.fail(refused(ErrorCode::NotLeaderOrFollower), true);
+    state.fail(rejected(ErrorCode::NotLeaderOrFollower), true);
     assert_eq!(state.phase(), Phase::Aborting);
     state.ended(IDENTITY);
     assert_eq!(state.next_step().unwrap(), Some(Step::BumpEpoch(IDENTITY)));
@@ -101,8 +101,8 @@ fn late_responses_do_not_affect_the_next_transaction() {
 #[test]
 fn after_a_fatal_error_all_calls_report_the_first_one() {
     let mut state = in_transaction();
-    state.stop(refused(ErrorCode::ProducerFenced));
-    state.stop(refused(ErrorCode::InvalidTxnState));
+    state.stop(rejected(ErrorCode::ProducerFenced));
+    state.stop(rejected(ErrorCode::InvalidTxnState));
     let outcomes = [
         state.initialize().map(drop),
         state.begin(),
@@ -136,7 +136,7 @@ fn unconfirmed_offsets_prevent_a_commit() {
 #[test]
 fn errors_fail_the_transaction_or_the_producer() {
     use ErrorCode as Code;
-    let fatal = |operation, code| errors::is_fatal(operation, &refused(code));
+    let fatal = |operation, code| errors::is_fatal(operation, &rejected(code));
     for operation in
         [Operation::Batch, Operation::Addition(1), Operation::Commit, Operation::Abort, Operation::Identity]
     {
@@ -205,7 +205,7 @@ async fn many_transactions(producer: &Producer) -> Vec<Vec<u8>> {
 fn transactions_are_atomic_despite_random_faults() {
     for seed in 0..120_u64 {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        let mut faults = |refusals: &[ErrorCode]| {
+        let mut faults = |rejections: &[ErrorCode]| {
             let mut draw = || {
                 state ^= state << 13;
                 state ^= state >> 7;
@@ -215,7 +215,7 @@ fn transactions_are_atomic_despite_random_faults() {
             let one = |number: usize| match number % 8 {
                 0 => Fault::LoseAnswer,
                 1 => Fault::LoseRequest,
-                2 | 3 => Fault::Refuse(refusals[number / 8 % refusals.len()]),
+                2 | 3 => Fault::Reject(rejections[number / 8 % rejections.len()]),
                 _ => Fault::None,
             };
             (0..100).map(|_| one(draw())).collect()
@@ -243,7 +243,7 @@ fn an_abort_waits_for_sent_batches_and_drops_the_rest() {
     sim::run(1, |env| async move {
         let mut script = Script { api_versions_max: 4, ..Script::default() };
         // The first batch needs a retry; until then the second one is not sent.
-        script.produce = [Fault::Refuse(ErrorCode::NotLeaderOrFollower)].into();
+        script.produce = [Fault::Reject(ErrorCode::NotLeaderOrFollower)].into();
         let (producer, broker) = start(env, script);
         producer.init_transactions(None).await.unwrap();
         producer.begin_transaction().unwrap();

@@ -7,7 +7,7 @@ use super::{Driver, commit_request, join_request};
 fn list(driver: &mut Driver, states: &[&str], types: &[&str]) -> Vec<String> {
     let names = |names: &[&str]| names.iter().map(|name| Name::from(*name)).collect();
     let request = ListRequest { states: names(states), types: names(types) };
-    match driver.ask(GroupRequest::List(request.into())) {
+    match driver.request(GroupRequest::List(request.into())) {
         GroupReply::List(groups) => {
             groups.iter().map(|g| format!("{} {} {}", g.group_id, g.protocol_type, g.state)).collect()
         }
@@ -52,7 +52,7 @@ fn only_empty_groups_are_deleted_with_all_their_offsets() {
     driver.commit_offset(commit_request(&ids[0], 1, 5)).expect("accepted");
     let request = GroupRequest::Delete(vec!["g".into(), "nothing".into()]);
     assert_eq!(
-        driver.ask(request.clone()),
+        driver.request(request.clone()),
         GroupReply::Delete(vec![
             ("g".into(), Err(GroupError::NonEmptyGroup)),
             ("nothing".into(), Err(GroupError::GroupIdNotFound))
@@ -62,7 +62,7 @@ fn only_empty_groups_are_deleted_with_all_their_offsets() {
     let promised = driver.join(join_request(9));
     assert_eq!(driver.joined(promised).error, Some(GroupError::MemberIdRequired));
     assert!(
-        matches!(driver.ask(request.clone()), GroupReply::Delete(results) if results[0].1.is_ok()),
+        matches!(driver.request(request.clone()), GroupReply::Delete(results) if results[0].1.is_ok()),
         "a pending member id is not a member"
     );
     assert_eq!(driver.committed(), -1);

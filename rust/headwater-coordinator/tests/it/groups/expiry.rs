@@ -64,7 +64,7 @@ fn offsets_expire_for_topics_a_group_no_longer_subscribes_to() {
     assert_eq!(driver.committed(), -1);
     let request = FetchRequest { group_id: "g".into(), topics: None, require_stable: false };
     assert!(matches!(
-        driver.ask(GroupRequest::FetchOffsets(request)),
+        driver.request(GroupRequest::FetchOffsets(request)),
         GroupReply::FetchOffsets(topics) if topics.len() == 1
     ));
 }
@@ -89,6 +89,6 @@ fn many_groups_expire_in_several_decisions() {
         driver.commit_offset(request).expect("accepted");
     }
     driver.advance(8 * DAY);
-    let listed = driver.ask(GroupRequest::List(ListRequest::default().into()));
+    let listed = driver.request(GroupRequest::List(ListRequest::default().into()));
     assert_eq!(listed, GroupReply::List(vec![]));
 }

@@ -1,6 +1,6 @@
 //! Failed writes: what is reverted, and which requests get an error.
 
-use headwater_coordinator::Refusal;
+use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::*;
 
 use super::{Driver, commit_request, join_request, rejoin};
@@ -12,14 +12,14 @@ fn a_failed_assignment_write_starts_a_rebalance() {
     driver.join(rejoin(&ids[0]));
     driver.join(rejoin(&ids[1]));
     let follower = driver.sync(&ids[1], 2, &[]);
-    driver.refuse = Some(Refusal::NotEnoughReplicas);
+    driver.reject = Some(Rejection::NotEnoughReplicas);
     let leader = driver.sync(&ids[0], 2, &[(&ids[0], "x")]);
     for token in [leader, follower] {
-        let refusal = GroupError::Refused(Refusal::NotEnoughReplicas);
-        assert_eq!(driver.synced(token).error, Some(refusal));
+        let rejection = GroupError::Rejected(Rejection::NotEnoughReplicas);
+        assert_eq!(driver.synced(token).error, Some(rejection));
     }
     assert_eq!(driver.state(), GroupState::PreparingRebalance);
-    driver.refuse = None;
+    driver.reject = None;
     let tokens = [driver.join(rejoin(&ids[0])), driver.join(rejoin(&ids[1]))];
     assert_eq!(tokens.map(|token| driver.joined(token).generation_id), [3, 3]);
 }
@@ -32,7 +32,7 @@ fn an_assignment_not_committed_in_time_starts_a_rebalance() {
     driver.hold = true;
     let leader = driver.sync(&ids[0], 2, &[]);
     driver.time_out();
-    assert_eq!(driver.synced(leader).error, Some(GroupError::Refused(Refusal::TimedOut)));
+    assert_eq!(driver.synced(leader).error, Some(GroupError::Rejected(Rejection::TimedOut)));
     assert_eq!(driver.state(), GroupState::PreparingRebalance);
 }
 
@@ -44,10 +44,10 @@ fn a_failed_write_restores_the_old_static_member() {
     driver.advance(3_000);
     let id = driver.joined(token).member_id;
     driver.finish_sync(std::slice::from_ref(&id), 1);
-    driver.refuse = Some(Refusal::Storage);
+    driver.reject = Some(Rejection::Storage);
     let token = driver.join(request(2));
     let reply = driver.joined(token);
-    assert_eq!((reply.error, &*reply.member_id), (Some(GroupError::Refused(Refusal::Storage)), ""));
+    assert_eq!((reply.error, &*reply.member_id), (Some(GroupError::Rejected(Rejection::Storage)), ""));
     assert_eq!((reply.leader, reply.generation_id), (id.clone(), 1));
     assert_eq!(driver.heartbeat(&id, 1), Ok(()));
     assert_eq!(driver.state(), GroupState::Stable);
@@ -58,7 +58,7 @@ fn a_failed_write_restores_the_old_static_member() {
 #[test]
 fn a_new_group_is_removed_when_its_write_fails() {
     let mut driver = Driver::new();
-    driver.refuse = Some(Refusal::Storage);
+    driver.reject = Some(Rejection::Storage);
     let token = driver.join(join_request(1));
     let id = driver.joined(token).member_id;
     assert_eq!(driver.describe().error, Some(GroupError::GroupIdNotFound));
@@ -70,13 +70,13 @@ fn a_new_group_is_removed_when_its_write_fails() {
 fn offsets_are_reverted_when_their_write_fails() {
     let mut driver = Driver::new();
     driver.commit_offset(commit_request("", -1, 1)).expect("accepted");
-    driver.refuse = Some(Refusal::NotEnoughReplicas);
+    driver.reject = Some(Rejection::NotEnoughReplicas);
     let token = driver.send(GroupRequest::CommitOffsets(commit_request("", -1, 2)));
-    assert_eq!(driver.outcome(token), Some(Err(Refusal::NotEnoughReplicas)));
+    assert_eq!(driver.outcome(token), Some(Err(Rejection::NotEnoughReplicas)));
     assert_eq!(driver.committed(), 1);
     let other = CommitRequest { group_id: "other".into(), ..commit_request("", -1, 2) };
     driver.send(GroupRequest::CommitOffsets(other));
-    let listed = driver.ask(GroupRequest::List(ListRequest::default().into()));
+    let listed = driver.request(GroupRequest::List(ListRequest::default().into()));
     assert!(matches!(listed, GroupReply::List(groups) if groups.len() == 1), "no group is left behind");
 }
 
@@ -86,19 +86,19 @@ fn a_failed_deletion_changes_nothing() {
     let ids = driver.stable_group(1);
     driver.commit_offset(commit_request(&ids[0], 1, 5)).expect("accepted");
     driver.advance(10_000);
-    driver.refuse = Some(Refusal::Storage);
+    driver.reject = Some(Rejection::Storage);
     let token = driver.send(GroupRequest::Delete(vec!["g".into()]));
-    assert_eq!(driver.outcome(token), Some(Err(Refusal::Storage)));
-    driver.refuse = None;
+    assert_eq!(driver.outcome(token), Some(Err(Rejection::Storage)));
+    driver.reject = None;
     assert_eq!(driver.committed(), 5);
     let group = driver.describe();
     assert_eq!((group.state, &*group.protocol_type), (GroupState::Empty, "consumer"));
 }
 
 #[test]
-fn refusals_map_to_kafka_error_codes() {
-    assert_eq!(GroupError::from(Refusal::Loading).code().code(), 14);
-    assert_eq!(GroupError::from(Refusal::TimedOut).code().code(), 15);
-    assert_eq!(GroupError::from(Refusal::Storage).code().code(), 16);
-    assert_eq!(GroupError::from(Refusal::TooLarge).code().code(), -1);
+fn rejections_map_to_kafka_error_codes() {
+    assert_eq!(GroupError::from(Rejection::Loading).code().code(), 14);
+    assert_eq!(GroupError::from(Rejection::TimedOut).code().code(), 15);
+    assert_eq!(GroupError::from(Rejection::Storage).code().code(), 16);
+    assert_eq!(GroupError::from(Rejection::TooLarge).code().code(), -1);
 }

@@ -13,7 +13,7 @@ fn leave(driver: &mut Driver, members: &[(&str, Option<&str>)]) -> Vec<Option<Gr
             group_instance_id: instance.map(Name::from),
         })
         .collect();
-    match driver.ask(GroupRequest::Leave(LeaveRequest { group_id: "g".into(), members })) {
+    match driver.request(GroupRequest::Leave(LeaveRequest { group_id: "g".into(), members })) {
         GroupReply::Leave(Ok(left)) => left.into_iter().map(|member| member.error).collect(),
         other => panic!("{other:?}"),
     }
@@ -34,7 +34,7 @@ fn heartbeats_are_checked() {
         generation_id: 1,
     };
     assert_eq!(
-        driver.ask(GroupRequest::Heartbeat(fenced)),
+        driver.request(GroupRequest::Heartbeat(fenced)),
         GroupReply::Heartbeat(Err(GroupError::InvalidGroupId))
     );
 }

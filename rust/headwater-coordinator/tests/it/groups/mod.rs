@@ -61,14 +61,14 @@ impl Driver {
             group_instance_id: None,
             generation_id: generation,
         };
-        match self.ask(GroupRequest::Heartbeat(request)) {
+        match self.request(GroupRequest::Heartbeat(request)) {
             GroupReply::Heartbeat(result) => result,
             other => panic!("{other:?}"),
         }
     }
 
     fn describe(&mut self) -> DescribedGroup {
-        match self.ask(GroupRequest::Describe(vec!["g".into()])) {
+        match self.request(GroupRequest::Describe(vec!["g".into()])) {
             GroupReply::Describe(mut groups) => groups.remove(0),
             other => panic!("{other:?}"),
         }
@@ -79,7 +79,7 @@ impl Driver {
     }
 
     fn commit_offset(&mut self, request: CommitRequest) -> Result<Vec<TopicResults>, GroupError> {
-        match self.ask(GroupRequest::CommitOffsets(request)) {
+        match self.request(GroupRequest::CommitOffsets(request)) {
             GroupReply::CommitOffsets(result) => result,
             other => panic!("{other:?}"),
         }
@@ -92,7 +92,7 @@ impl Driver {
             topics: Some(vec![("t".into(), vec![0])]),
             require_stable: false,
         };
-        match self.ask(GroupRequest::FetchOffsets(request)) {
+        match self.request(GroupRequest::FetchOffsets(request)) {
             GroupReply::FetchOffsets(topics) => topics[0].partitions[0].offset,
             other => panic!("{other:?}"),
         }

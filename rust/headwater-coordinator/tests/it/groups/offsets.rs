@@ -12,7 +12,7 @@ fn fetch(
     require_stable: bool,
 ) -> Vec<FetchedTopic> {
     let request = FetchRequest { group_id: "g".into(), topics, require_stable };
-    match driver.ask(GroupRequest::FetchOffsets(request)) {
+    match driver.request(GroupRequest::FetchOffsets(request)) {
         GroupReply::FetchOffsets(topics) => topics,
         other => panic!("{other:?}"),
     }
@@ -20,7 +20,7 @@ fn fetch(
 
 fn delete(driver: &mut Driver) -> Result<Vec<TopicResults>, GroupError> {
     let request = DeleteOffsetsRequest { group_id: "g".into(), topics: vec![("t".into(), vec![0, 1])] };
-    match driver.ask(GroupRequest::DeleteOffsets(request)) {
+    match driver.request(GroupRequest::DeleteOffsets(request)) {
         GroupReply::DeleteOffsets(result) => result,
         other => panic!("{other:?}"),
     }
@@ -207,7 +207,7 @@ fn deleting_a_topic_deletes_its_offsets() {
     driver.commit_offset(other).expect("accepted");
     let deleted =
         vec![("t".into(), Uuid::from_bytes([1; 16])), ("nothing".into(), Uuid::from_bytes([2; 16]))];
-    driver.ask(GroupRequest::TopicsDeleted(deleted));
+    driver.request(GroupRequest::TopicsDeleted(deleted));
     let left = fetch(&mut driver, None, false);
     assert_eq!(left.iter().map(|topic| &*topic.topic).collect::<Vec<_>>(), ["u"]);
 }
@@ -222,14 +222,14 @@ fn a_late_notification_keeps_the_offsets_of_a_new_topic_with_the_same_name() {
     };
     let mut driver = Driver::new();
     driver.commit_offset(of_topic(new, 5)).expect("accepted");
-    driver.ask(GroupRequest::TopicsDeleted(vec![("t".into(), old)]));
+    driver.request(GroupRequest::TopicsDeleted(vec![("t".into(), old)]));
     assert_eq!(fetch(&mut driver, None, false)[0].partitions[0].topic_id, new);
 
     // The old topic's offset is replaced in an open transaction.
     driver.commit_offset(of_topic(old, 7)).expect("accepted");
     let transaction = Some(OpenTransaction { producer: Producer { id: 7, epoch: 0 }, confirmation: 0 });
     driver.commit_offset(CommitRequest { transaction, ..of_topic(new, 9) }).expect("accepted");
-    driver.ask(GroupRequest::TopicsDeleted(vec![("t".into(), old)]));
+    driver.request(GroupRequest::TopicsDeleted(vec![("t".into(), old)]));
     let end = driver.log.len() as i64;
     driver.shard.replay_end_transaction(end, 7, EndTransaction::Commit);
     driver.shard.committed(end + 1);

@@ -2,7 +2,7 @@
 //! exactly once, and replaying the log gives the same durable state.
 
 use headwater_coordinator::groups::*;
-use headwater_coordinator::{Refusal, ReplyToken, Shard};
+use headwater_coordinator::{Rejection, ReplyToken, Shard};
 use headwater_record::Uuid;
 use proptest::prelude::*;
 
@@ -20,7 +20,7 @@ enum Event {
     DeleteGroup,
     TopicDeleted,
     Advance { ms: i64 },
-    Refuse { on: bool },
+    Reject { on: bool },
     Hold { on: bool },
     Commits,
     TimeOut,
@@ -42,7 +42,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => Just(Event::TopicDeleted),
         6 => prop_oneof![0..100i64, 2_000..12_000i64, Just(60_000), Just(8 * 86_400_000)]
             .prop_map(|ms| Event::Advance { ms }),
-        1 => proptest::bool::weighted(0.4).prop_map(|on| Event::Refuse { on }),
+        1 => proptest::bool::weighted(0.4).prop_map(|on| Event::Reject { on }),
         2 => proptest::bool::weighted(0.4).prop_map(|on| Event::Hold { on }),
         2 => Just(Event::Commits),
         1 => Just(Event::TimeOut),
@@ -145,8 +145,8 @@ fn run(driver: &mut Driver, clients: &mut Clients, step: usize, event: Event) {
         Event::DeleteGroup => (GroupRequest::Delete(vec!["g".into()]), None),
         Event::TopicDeleted => (GroupRequest::TopicsDeleted(vec![("t".into(), Uuid::ZERO)]), None),
         Event::Advance { ms } => return driver.advance(ms),
-        Event::Refuse { on } => {
-            driver.refuse = on.then_some(Refusal::NotEnoughReplicas);
+        Event::Reject { on } => {
+            driver.reject = on.then_some(Rejection::NotEnoughReplicas);
             return;
         }
         Event::Hold { on } => {
@@ -173,7 +173,7 @@ fn check(events: Vec<Event>) {
     let oldest = driver.shard.oldest_needed();
 
     // All waiting requests are answered eventually, and the group becomes empty.
-    driver.refuse = None;
+    driver.reject = None;
     driver.hold = false;
     driver.commit();
     driver.advance(600_000);

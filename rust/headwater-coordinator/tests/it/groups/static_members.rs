@@ -39,7 +39,7 @@ fn a_static_member_returns_without_a_rebalance() {
         group_instance_id: Some("j".into()),
         generation_id: 1,
     };
-    let reply = driver.ask(GroupRequest::Heartbeat(fenced));
+    let reply = driver.request(GroupRequest::Heartbeat(fenced));
     assert_eq!(reply, GroupReply::Heartbeat(Err(GroupError::FencedInstanceId)));
 }
 

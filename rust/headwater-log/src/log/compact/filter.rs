@@ -98,9 +98,9 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
         let begins_epoch = self.leader_epoch.replace(epoch) != Some(epoch);
         // The last batch stays, so that the segment still ends where the next one begins. The first batch of each
         // leader epoch stays, so that a new replica learns from the copied log where the epochs begin.
-        let must_stay = is_last || begins_epoch || self.last_of_producers.contains(&header.base_offset);
+        let keeps_header = is_last || begins_epoch || self.last_of_producers.contains(&header.base_offset);
         if header.is_control() {
-            return self.filter_marker(view, buffer, must_stay);
+            return self.filter_marker(view, buffer, keeps_header);
         }
         let filtered = match self.scope.aborted.contains(header) {
             true => Filtered::Nothing,
@@ -110,7 +110,7 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
             }
         };
         let filtered = match filtered {
-            Filtered::Nothing if must_stay => Filtered::Part(without_records(header)),
+            Filtered::Nothing if keeps_header => Filtered::Part(without_records(header)),
             filtered => filtered,
         };
         if header.is_transactional() && filtered != Filtered::Nothing {
@@ -123,12 +123,12 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
         &mut self,
         view: &BatchView<'_>,
         buffer: &mut DecompressBuffer,
-        must_stay: bool,
+        keeps_header: bool,
     ) -> Result<Filtered, Failure> {
         let header = view.header();
         let ends_something = self.in_transaction.remove(&header.producer_id);
         let is_commit = marker_of(view)?.is_some_and(|marker| marker.commit);
-        if !is_commit || ends_something || must_stay {
+        if !is_commit || ends_something || keeps_header {
             return Ok(Filtered::Whole);
         }
         if self.is_horizon_past(header) {

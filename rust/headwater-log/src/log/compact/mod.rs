@@ -20,8 +20,9 @@ mod keys;
 mod replace;
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use filter::SegmentFilter;
 use headwater_env::Env;
@@ -57,16 +58,16 @@ struct Scope<E: Env> {
     generation: u64,
 }
 
-/// The aborted transactions of each producer: first offset and offset of the marker, in order.
+/// The aborted transactions of each producer, from the first offset to the marker, in order.
 #[derive(Debug, Default)]
-struct Aborted(HashMap<i64, Vec<(i64, i64)>>);
+struct Aborted(HashMap<i64, Vec<RangeInclusive<i64>>>);
 
 impl Aborted {
     fn contains(&self, header: &BatchHeader) -> bool {
         let ranges = self.0.get(&header.producer_id).filter(|_| header.is_transactional());
         ranges.is_some_and(|ranges| {
-            let next = ranges.partition_point(|(_, marker)| *marker < header.base_offset);
-            ranges.get(next).is_some_and(|(first, _)| *first <= header.base_offset)
+            let next = ranges.partition_point(|range| *range.end() < header.base_offset);
+            ranges.get(next).is_some_and(|range| range.contains(&header.base_offset))
         })
     }
 }
@@ -79,7 +80,7 @@ impl<E: Env> Log<E> {
     /// # Errors
     /// [`StorageError`]. After a damaged batch was found, the log is not compacted again.
     pub fn compact(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
-        let mut is_damaged = self.0.compacting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_damaged = self.0.compacting.lock();
         self.check_not_closing()?;
         if *is_damaged {
             return Ok(Compacted::default());
@@ -150,13 +151,13 @@ impl<E: Env> Log<E> {
         let decided = published.progress().last_stable.min(published.synced);
         let all = self.0.segments.load();
         let next_base = |index: usize| all.get(index + 1).map(|next| next.base_offset());
-        let is_settled = |index: &usize| {
+        let is_compactable = |index: &usize| {
             let newest = all[*index].indexes().max_timestamp;
             next_base(*index).is_some_and(|next| next <= decided)
                 && (config.min_compaction_lag_ms == 0
                     || now_ms.saturating_sub(newest) >= config.min_compaction_lag_ms)
         };
-        let count = (0..all.len()).take_while(is_settled).count();
+        let count = (0..all.len()).take_while(is_compactable).count();
         let dirty_from = self.0.cleaned.load(Ordering::Relaxed).max(published.log_start);
         let is_clean = |index: &usize| next_base(*index).is_some_and(|next| next <= dirty_from);
         let (clean, dirty) = all[..count].split_at((0..count).take_while(is_clean).count());
@@ -201,7 +202,7 @@ impl<E: Env> Log<E> {
                 number += block.len();
                 for entry in block {
                     let ranges = aborted.0.entry(entry.producer_id).or_default();
-                    ranges.push((entry.first_offset, entry.last_offset));
+                    ranges.push(entry.first_offset..=entry.last_offset);
                 }
             }
         }
