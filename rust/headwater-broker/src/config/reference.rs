@@ -8,20 +8,29 @@ use super::{broker_keys, topic_keys};
 /// Returns the page as Markdown.
 pub fn reference_page() -> String {
     let mut page = String::from(
-        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.3, and its defaults unless the description says otherwise. Settings with the prefix `headwater.` only exist in Headwater. Settings marked *no effect* are accepted and listed, but Headwater does not use their values. Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater topic alter -c`. Set broker settings with `headwater start --config FILE` or `-c`.\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
+        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.3, and its defaults unless the description says otherwise. Settings with the prefix `headwater.` only exist in Headwater. Some of Kafka's settings are accepted, but [have no effect](#settings-without-effect). Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater topic alter -c`. Set broker settings with `headwater start --config FILE` or `-c`.\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
     );
     section(&mut page, "Topic settings", topic_keys());
     section(&mut page, "Broker settings", broker_keys());
+    page.push_str(
+        "\n## Settings without effect\n\nHeadwater checks and stores these settings, so that existing configuration files and tools work, but does not use their values.\n\n",
+    );
+    for (scope, keys) in [("topic", topic_keys()), ("broker", broker_keys())] {
+        for key in keys.iter().filter(|key| key.effect == Effect::Ignored) {
+            let _ = writeln!(page, "- `{}` ({scope}): {}", key.name, key.doc);
+        }
+    }
     page
 }
 
+/// Appends the table of the keys that have an effect.
 fn section(page: &mut String, title: &str, keys: &[Key]) {
     // Writing to a String cannot fail.
     let _ = writeln!(
         page,
         "\n## {title}\n\n| name | type | default | falls back to | meaning |\n|---|---|---|---|---|"
     );
-    for key in keys {
+    for key in keys.iter().filter(|key| key.effect != Effect::Ignored) {
         let default = match key.default {
             None => "none".to_owned(),
             Some("") => "empty".to_owned(),
@@ -34,9 +43,6 @@ fn section(page: &mut String, title: &str, keys: &[Key]) {
         }
         if key.update == Update::Dynamic {
             meaning.push_str(" Can change at run time.");
-        }
-        if key.effect == Effect::Ignored {
-            meaning.push_str(" *No effect.*");
         }
         let (name, kind, synonyms) = (key.name, key.kind.name(), code(&synonyms));
         let _ = writeln!(page, "| `{name}` | {kind} | {default} | {synonyms} | {meaning} |");
@@ -66,10 +72,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_has_one_line_for_each_key() {
+    fn each_key_is_in_a_table_or_in_the_list_of_settings_without_effect() {
         let page = reference_page();
-        let rows = page.lines().filter(|line| line.starts_with("| `")).count();
-        assert_eq!(rows, topic_keys().len() + broker_keys().len());
-        assert!(page.contains("`headwater.flush`"));
+        let (tables, list) = page.split_once("## Settings without effect").unwrap();
+        let count = |text: &str, prefix: &str| text.lines().filter(|line| line.starts_with(prefix)).count();
+        assert_eq!(count(tables, "| `") + count(list, "- `"), topic_keys().len() + broker_keys().len());
+        assert!(tables.contains("| `headwater.flush` |") && list.contains("- `flush.ms` (topic)"));
     }
 }
