@@ -161,10 +161,14 @@ bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with A
 	@$(PY) benches/compare_apache_kafka.py $(BENCH_ARGS)
 	@$(PY) benches/compare_apache_kafka.py --nodes 3 $(BENCH_ARGS)
 
+.PHONY: bench-load
+bench-load: .venv/tools.stamp kafka-jars ## compare one server with Apache Kafka and the disk, using a load generator, for docs/performance.md
+	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
+	@$(PY) benches/produce_load.py $(BENCH_ARGS)
+
 .PHONY: bench-minimal
 bench-minimal: .venv/tools.stamp kafka-jars ## compare Headwater and Kafka with a server that does almost nothing, to find the limits of this machine
-	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
-	@$(STEP) "minimal server" cargo build --release --locked -p headwater-protocol --example minimal_server
+	@$(STEP) "headwater and minimal server (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) benches/minimal_server.py $(BENCH_ARGS)
 
 .PHONY: bench-spark

@@ -159,4 +159,5 @@ nav:
   - Project:
       - The course: course.md
       - Contributing: contributing.md
+      - Performance notes: performance-notes.md
       - Changelog: changelog.md

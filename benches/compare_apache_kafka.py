@@ -1,13 +1,15 @@
 """Compares Headwater with Apache Kafka, using Kafka's own performance tools.
 
     make bench-kafka                                  everything; updates its section of docs/performance.md
-    make bench-kafka BENCH_ARGS="--quick"             a few minutes, noisier, writes no file
+    make bench-kafka BENCH_ARGS="--quick"             shorter, noisier, writes no file
     make bench-kafka BENCH_ARGS="--only produce"      one part, writes no file
 
-Each round runs a tool against all brokers in turn (A B C, A B C). Ratios compare runs of the same round, so other load
-on the machine affects both sides equally. The servers share the machine with the tools. Throughput and latency exclude
-a warm-up; CPU time is that of the server over the whole run of a tool. On a busy machine, CPU times and ratios are more
-reliable than rates.
+Apache Kafka first runs each workload until its rate has stopped rising (see warm_up.py). If the time of
+`--warm-up-seconds` runs out first, the report has no figures for Kafka and no ratios for this workload, and says so.
+
+Each round then runs a tool against all brokers, in random order. Ratios compare runs of the same round, so other
+load on the machine affects both sides equally. The servers share the machine with the tools. The producer's rate and
+latency exclude the first fifth of its records; CPU time is that of the server over the whole run of a tool.
 
 Apache Kafka runs from its Maven artifacts, with default settings and the JVM options of its start script. It
 acknowledges records once they are in the page cache. "Headwater" acknowledges them after an fsync; "Headwater, no
@@ -18,6 +20,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import platform
 import random
 import re
 import signal
@@ -28,25 +31,29 @@ import tempfile
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from failover import FAILURES, is_running
+from warm_up import RULE, Run, warm_up
 
 REPOSITORY = Path(__file__).parents[1]
 KAFKA_SH = REPOSITORY / "tests" / "kafka" / "kafka.sh"
 REPORT = REPOSITORY / "docs" / "performance.md"
-#: The lines around the results in the report, with the number of nodes.
-SECTION = ("<!-- begin: bench-kafka, {} -->", "<!-- end: bench-kafka, {} -->")
+#: The lines around a generated part of the report, with its name.
+SECTION = ("<!-- begin: {} -->", "<!-- end: {} -->")
 TOOLS = "org.apache.kafka.tools."
 
 PARTITIONS = 6
 #: Record size in bytes, and the number of records at `--size 1`.
 RECORDS = {1000: 1_000_000, 100: 5_000_000}
 ROUND_TRIPS = 5_000
-WARM_UP = 0.2
+#: The share of the records during which the producer itself warms up.
+PRODUCER_WARM_UP = 0.2
+WARM_UP_SECONDS_MAX = 3600
 IDLE_SECONDS = 5
 
 
@@ -70,7 +77,7 @@ class Server(ABC):
         """Stops all nodes."""
 
     def cpu_seconds(self) -> float:
-        return sum(sum(map(int, stat(pid)[11:13])) for pid in self.pids) / os.sysconf("SC_CLK_TCK")
+        return sum(cpu_seconds(pid) for pid in self.pids)
 
     def resident_mb(self) -> float:
         """Returns the resident memory of a node."""
@@ -92,20 +99,28 @@ class Server(ABC):
         return uptime - min(int(stat(pid)[19]) for pid in self.pids) / os.sysconf("SC_CLK_TCK")
 
 
-def stat(pid: int) -> list[str]:
+def stat(pid: int | str) -> list[str]:
     """Returns the fields of /proc/PID/stat after the name, which may contain spaces."""
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+
+
+def cpu_seconds(pid: int | str) -> float:
+    """Returns the CPU time of a process, or of the thread `PID/task/TID`."""
+    return sum(map(int, stat(pid)[11:13])) / os.sysconf("SC_CLK_TCK")
 
 
 class Kafka(Server):
     """Apache Kafka."""
 
     name = "Apache Kafka"
+    #: The time that all warm-ups so far have taken.
+    warm_up_seconds = 0.0
 
     def __init__(self, data: Path, nodes: int) -> None:
         self.data = data
         self.nodes = nodes
-        self.env = {**os.environ, "KAFKA_DATA": str(data)}
+        # `KAFKA_QUICK` would turn off the optimising compiler.
+        self.env = {**os.environ, "KAFKA_DATA": str(data), "KAFKA_PORT": str(free_port()), "KAFKA_QUICK": ""}
         self.start()
 
     def run(self, *arguments: str) -> str:
@@ -118,6 +133,34 @@ class Kafka(Server):
 
     def stop(self) -> None:
         self.run("stop")
+
+    def compiler_seconds(self) -> Counter[str]:
+        """Returns the CPU time of each thread of the JIT compiler. The JVM ends some of them when they are idle."""
+        seconds: Counter[str] = Counter()
+        for pid in self.pids:
+            for thread in Path(f"/proc/{pid}/task").iterdir():
+                with suppress(FileNotFoundError, ProcessLookupError):
+                    if "CompilerThre" in (thread / "comm").read_text():
+                        seconds[thread.name] = cpu_seconds(f"{pid}/task/{thread.name}")
+        assert seconds, "cannot tell whether Kafka is warm: its JVM has no compiler threads with HotSpot's names"
+        return seconds
+
+    def warm_up(self, workload: Callable[[], list[Sample]], seconds_max: float) -> bool:
+        """Repeats a workload until its rate has stopped rising. Fails once all warm-ups together take `seconds_max`."""
+
+        def run() -> Run:
+            cpu, compiler = self.cpu_seconds(), self.compiler_seconds()
+            samples = workload()
+            cpu, compiling = self.cpu_seconds() - cpu, (self.compiler_seconds() - compiler).total()
+            rates = [sample.values["rate"] for sample in samples]
+            shown = ", ".join(f"{sample.workload} {sample.values['rate']:,.0f}/s" for sample in samples)
+            print(f"  warm-up: {shown}; compiling for {compiling:.2f} of {cpu:.2f} s of CPU time", flush=True)
+            return Run(rates, cpu, compiling)
+
+        started = time.monotonic()
+        is_warm = warm_up(run, seconds_max - self.warm_up_seconds)
+        self.warm_up_seconds += time.monotonic() - started
+        return is_warm
 
 
 class Headwater(Server):
@@ -178,6 +221,25 @@ class Contestant(NamedTuple):
     topic_config: tuple[str, ...] = ()
 
 
+@contextmanager
+def data_folder() -> Iterator[Path]:
+    """Creates a temporary directory in the repository, because /tmp may be in memory, where an fsync costs nothing."""
+    with tempfile.TemporaryDirectory(prefix="bench-", dir=REPOSITORY / ".cache") as name:
+        yield Path(name)
+
+
+@contextmanager
+def running(binary: Path, folder: Path, nodes: int) -> Iterator[tuple[Kafka, list[Contestant]]]:
+    """Starts both servers. The contestants are Kafka, Headwater, and Headwater without fsync."""
+    with ExitStack() as stack:
+        kafka = Kafka(folder / "kafka", nodes)
+        stack.callback(kafka.stop)
+        headwater = Headwater(binary, folder / "headwater", nodes)
+        stack.callback(headwater.stop)
+        no_fsync = Contestant("Headwater, no fsync", headwater, ("headwater.flush=none",))
+        yield kafka, [Contestant(kafka.name, kafka), Contestant(headwater.name, headwater), no_fsync]
+
+
 # --- the measurements ------------------------------------------------------------------------------------------------
 
 
@@ -214,7 +276,12 @@ class Bench:
     def produce(self, contestant: Contestant, topic: str, record_bytes: int, records: int) -> dict[str, float]:
         """Produces with the producer's defaults: `acks=all`, idempotent, no compression."""
         arguments = ["--topic", topic, "--num-records", records, "--record-size", record_bytes, "--throughput", -1]
-        arguments += ["--warmup-records", int(records * WARM_UP), "--bootstrap-server", contestant.server.bootstrap]
+        arguments += [
+            "--warmup-records",
+            int(records * PRODUCER_WARM_UP),
+            "--bootstrap-server",
+            contestant.server.bootstrap,
+        ]
         before = contestant.server.cpu_seconds()
         output = self.run("ProducerPerformance", arguments)
         cpu = contestant.server.cpu_seconds() - before
@@ -240,7 +307,7 @@ class Bench:
         """Measures the time from `send` until a consumer has the record, one record at a time."""
         output = self.run("EndToEndLatency", [contestant.server.bootstrap, topic, records, "all", record_bytes])
         average, median, high = numbers(output, r"Avg latency: ([\d.]+)", r"50th = (\d+)", r"99th = (\d+)")
-        return {"average": average, "median": median, "99th": high}
+        return {"rate": 1000 / average, "average": average, "median": median, "99th": high}
 
     def run(self, tool: str, arguments: list[object]) -> str:
         # Otherwise the kernel writes the records of an earlier run during this one, and fsyncs wait for seconds.
@@ -254,40 +321,54 @@ def numbers(text: str, *patterns: str) -> list[float]:
     return [float(match.group(1)) for match in found if match]
 
 
-def measure(bench: Bench, contestants: list[Contestant], arguments: argparse.Namespace) -> list[Sample]:
-    samples: list[Sample] = []
-
-    def note(workload: str, contestant: Contestant, values: dict[str, float]) -> None:
-        samples.append(Sample(workload, contestant.name, values))
-        print(
-            f"  {workload:<24} {contestant.name:<22} " + "  ".join(f"{k} {v:,.1f}" for k, v in values.items()),
-            flush=True,
-        )
-
-    for round_number in range(arguments.rounds):
-        print(f"round {round_number + 1} of {arguments.rounds}", flush=True)
-        for record_bytes, full in RECORDS.items():
-            records = int(full * arguments.size)
-            topics = {contestant.name: bench.create_topic(contestant) for contestant in contestants}
-            if arguments.only in (None, "produce", "consume"):
-                for contestant in contestants:
-                    values = bench.produce(contestant, topics[contestant.name], record_bytes, records)
-                    note(f"produce {record_bytes} B", contestant, values)
-            if arguments.only in (None, "consume"):
-                for contestant in contestants:
-                    values = bench.consume(contestant, topics[contestant.name], record_bytes, records)
-                    note(f"consume {record_bytes} B", contestant, values)
-            for contestant in contestants:
-                bench.delete_topic(contestant, topics[contestant.name])
-        if arguments.only in (None, "latency"):
-            for contestant in contestants:
-                trips = max(int(ROUND_TRIPS * arguments.size), 100)
-                note(
-                    "round trip 100 B",
-                    contestant,
-                    bench.round_trip(contestant, bench.create_topic(contestant), 100, trips),
-                )
+def throughput(
+    bench: Bench, contestant: Contestant, record_bytes: int, records: int, *, consumes: bool
+) -> list[Sample]:
+    topic = bench.create_topic(contestant)
+    tools = {"produce": bench.produce, "consume": bench.consume} if consumes else {"produce": bench.produce}
+    samples = [
+        Sample(f"{name} {record_bytes} B", contestant.name, tool(contestant, topic, record_bytes, records))
+        for name, tool in tools.items()
+    ]
+    bench.delete_topic(contestant, topic)
     return samples
+
+
+def latency(bench: Bench, contestant: Contestant, trips: int) -> list[Sample]:
+    values = bench.round_trip(contestant, bench.create_topic(contestant), 100, trips)
+    return [Sample("round trip 100 B", contestant.name, values)]
+
+
+def compare(
+    kafka: Kafka,
+    contestants: list[Contestant],
+    workload: Callable[[Contestant], list[Sample]],
+    arguments: argparse.Namespace,
+) -> list[Sample]:
+    """Warms up Kafka, and then runs a workload in rounds. Leaves Kafka out if it does not become warm."""
+    reference = next(contestant for contestant in contestants if contestant.server is kafka)
+    if not kafka.warm_up(partial(workload, reference), arguments.warm_up_seconds):
+        print(f"  {kafka.name} is not warm within the time limit and is left out", flush=True)
+        contestants = [contestant for contestant in contestants if contestant is not reference]
+    samples = []
+    for round_number in range(arguments.rounds):
+        # A run can slow down the next one, for example while its files are deleted.
+        for contestant in random.sample(contestants, len(contestants)):
+            for sample in workload(contestant):
+                shown = "  ".join(f"{name} {value:,.1f}" for name, value in sample.values.items())
+                print(f"  round {round_number + 1}: {sample.workload:<18} {sample.server:<20} {shown}", flush=True)
+                samples.append(sample)
+    return samples
+
+
+def measure(bench: Bench, contestants: list[Contestant], arguments: argparse.Namespace) -> list[Sample]:
+    workloads: list[Callable[[Contestant], list[Sample]]] = []
+    if arguments.only in (None, "produce", "consume"):
+        run = partial(throughput, bench, consumes=arguments.only != "produce")
+        workloads += [partial(run, record_bytes=size, records=int(n * arguments.size)) for size, n in RECORDS.items()]
+    if arguments.only in (None, "latency"):
+        workloads.append(partial(latency, bench, trips=max(int(ROUND_TRIPS * arguments.size), 100)))
+    return [sample for workload in workloads for sample in compare(bench.tools, contestants, workload, arguments)]
 
 
 def measure_idle(server: Server) -> Sample:
@@ -313,6 +394,7 @@ def measure_failures(bench: Bench, contestants: list[Contestant], rounds: int) -
 
 # --- the report ------------------------------------------------------------------------------------------------------
 
+NOT_WARM = "not warm"
 UNITS: dict[str, tuple[str, Callable[[float], str]]] = {
     "rate": ("records/s", lambda x: f"{x:,.0f}"),
     "cpu": ("server's CPU, s/GB", lambda x: f"{x:.1f}"),
@@ -347,42 +429,59 @@ def table(samples: list[Sample]) -> str:
     for sample in samples:
         for measure_name, value in sample.values.items():
             found.setdefault((sample.workload, measure_name), {}).setdefault(sample.server, []).append(value)
-    names = list(dict.fromkeys(sample.server for sample in samples))
-    reference, others = names[0], names[1:]
+    reference = Kafka.name
+    others = sorted({sample.server for sample in samples} - {reference})
     lines = [
         "| workload | measured | " + " | ".join([reference, *(x for name in others for x in (name, "ratio"))]) + " |"
     ]
     lines.append("|---" * (3 + 2 * len(others)) + "|")
     for (workload, measure_name), values in found.items():
         unit, _ = UNITS[measure_name]
-        cells = [workload, unit, cell(measure_name, values[reference])]
+        cells = [workload, unit, cell(measure_name, values[reference]) if reference in values else NOT_WARM]
         for name in others:
             # Some values exist once per server, not per topic configuration.
             known = name in values
             cells.append(cell(measure_name, values[name]) if known else "")
-            cells.append(ratio(values[name], values[reference]) if known else "")
+            cells.append(ratio(values[name], values[reference]) if known and reference in values else "")
         lines.append("| " + " | ".join(cells) + " |")
     return "\n".join(lines)
 
 
-def report(samples: list[Sample], arguments: argparse.Namespace) -> str:
-    cpus = os.cpu_count()
+def machine(folder: Path) -> str:
+    """Describes the processor, the memory and the file system of `folder`."""
+    models = re.findall(r"^model name\s*: (.*)", Path("/proc/cpuinfo").read_text(), re.M) or [platform.machine()]
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
-    load = "" if os.getloadavg()[2] < 1.5 * (cpus or 1) else " Other programs kept the machine busy."
+    file_system = subprocess.check_output(["df", "--output=fstype", folder], text=True).split()[-1]
+    return f"{os.cpu_count()} cores ({models[0]}), {memory:.0f} GiB, {file_system}"
+
+
+def warm_up_note(samples: list[Sample], seconds_max: float) -> str:
+    """Says how Kafka was warmed up, and for which workloads that failed."""
+    workloads = dict.fromkeys(sample.workload for sample in samples)
+    warm = {sample.workload for sample in samples if sample.server == Kafka.name}
+    note = f"Kafka was only measured once {RULE}."
+    if cold := [workload for workload in workloads if workload not in warm]:
+        note += (
+            f" The warm-up reached its limit of {seconds_max:.0f} s, so there is no comparison for: {', '.join(cold)}."
+        )
+    return note
+
+
+def report(samples: list[Sample], arguments: argparse.Namespace) -> str:
     return (
-        f"Medians of {arguments.rounds} rounds, and the range of the ratios to Apache Kafka within a round; "
-        f"{PARTITIONS} partitions, one producer or consumer, {cpus} cores for servers and tool, {memory:.0f} GiB."
-        f"{load} For records/s a higher ratio is better, for everything else a lower one.\n\n{table(samples)}\n"
+        f"{machine(REPOSITORY)}. Medians of {arguments.rounds} rounds, and the range of the ratios to Apache Kafka "
+        "within a round. For records/s a higher ratio is better, for everything else a lower one. "
+        f"{warm_up_note(samples, arguments.warm_up_seconds)}\n\n{table(samples)}\n"
     )
 
 
-def write_section(text: str, nodes: int) -> None:
-    begin, end = (line.format(nodes) for line in SECTION)
-    before, _, rest = REPORT.read_text().partition(begin)
+def write_section(text: str, name: str, page: Path = REPORT) -> None:
+    begin, end = (line.format(name) for line in SECTION)
+    before, _, rest = page.read_text().partition(begin)
     _, found, after = rest.partition(end)
-    assert found, f"{REPORT} lacks the lines {begin} and {end}"
-    REPORT.write_text(f"{before}{begin}\n{text}{end}{after}")
-    print(f"wrote {REPORT.relative_to(REPOSITORY)}")
+    assert found, f"{page} lacks the lines {begin} and {end}"
+    page.write_text(f"{before}{begin}\n{text}{end}{after}")
+    print(f"wrote {page}")
 
 
 def start_times(folder: Path, arguments: argparse.Namespace) -> list[Sample]:
@@ -409,37 +508,32 @@ def main() -> None:
     parser.add_argument(
         "--nodes", type=int, default=1, help="nodes of each cluster; with more than 1, nodes are killed"
     )
+    parser.add_argument(
+        "--warm-up-seconds",
+        type=float,
+        default=WARM_UP_SECONDS_MAX,
+        help="time limit for all warm-ups of Kafka together (default %(default)s)",
+    )
     parser.add_argument("--quick", action="store_true", help="2 rounds with a fifth of the records")
     parser.add_argument("--only", choices=["produce", "consume", "latency", "failures"], help="one part")
     parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the server")
-    parser.add_argument("--write", type=bool, action=argparse.BooleanOptionalAction, help="update docs/performance.md")
+    parser.add_argument("--write", action=argparse.BooleanOptionalAction, help="update docs/performance.md")
     arguments = parser.parse_args()
     is_full_run = not arguments.quick and arguments.only is None
     if arguments.quick:
         arguments.rounds, arguments.size = 2, 0.2
-    with tempfile.TemporaryDirectory(prefix="headwater-bench-") as name:
-        folder = Path(name)
+    with data_folder() as folder:
         samples = start_times(folder, arguments)
-        kafka = Kafka(folder / "kafka", arguments.nodes)
-        headwater = Headwater(arguments.binary, folder / "headwater", arguments.nodes)
-        try:
-            contestants = [
-                Contestant("Apache Kafka", kafka),
-                Contestant("Headwater", headwater),
-                Contestant("Headwater, no fsync", headwater, ("headwater.flush=none",)),
-            ]
+        with running(arguments.binary, folder, arguments.nodes) as (kafka, contestants):
             bench = Bench(arguments.binary, kafka)
             samples += measure(bench, contestants, arguments)
-            samples += [measure_idle(server) for server in (kafka, headwater)]
+            samples += [measure_idle(contestant.server) for contestant in contestants[:2]]
             if arguments.nodes > 1 and arguments.only in (None, "failures"):
                 samples += measure_failures(bench, contestants[:2], arguments.rounds)
-        finally:
-            headwater.stop()
-            kafka.stop()
     text = report(samples, arguments)
     print(f"\n{text}")
     if is_full_run if arguments.write is None else arguments.write:
-        write_section(text, arguments.nodes)
+        write_section(text, f"bench-kafka, {arguments.nodes}")
 
 
 if __name__ == "__main__":

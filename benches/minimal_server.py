@@ -7,41 +7,42 @@ If they are not much faster than Kafka, the producer is the limit. `make bench-m
 from __future__ import annotations
 
 import argparse
-import random
 import subprocess
-import tempfile
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 from compare_apache_kafka import (
     RECORDS,
     REPOSITORY,
+    WARM_UP_SECONDS_MAX,
     Bench,
     Contestant,
-    Headwater,
-    Kafka,
     Sample,
     Server,
+    compare,
+    data_folder,
     free_port,
-    table,
+    report,
+    running,
+    throughput,
 )
-
-HEADWATER = REPOSITORY / "target/release/headwater"
-MINIMAL = REPOSITORY / "target/release/examples/minimal_server"
 
 
 class Minimal(Server):
     """The minimal server, and the broker that answers its other requests. Only the former's CPU time counts."""
 
-    def __init__(self, name: str, data: Path, *, writes: bool) -> None:
-        self.name, self.data, self.writes = name, data, writes
+    def __init__(self, binaries: Path, name: str, data: Path, *, writes: bool) -> None:
+        self.binaries, self.name, self.data, self.writes = binaries, name, data, writes
         self.bootstrap = f"127.0.0.1:{free_port()}"
         self.start()
 
     def start(self) -> None:
         address = f"127.0.0.1:{free_port()}"
-        minimal = subprocess.Popen([MINIMAL, self.bootstrap, address, *([self.data] if self.writes else [])])
-        command = [HEADWATER, "start", "--data", self.data / "broker", "--listen", address, "-a", self.bootstrap]
+        folder = [self.data] if self.writes else []
+        minimal = subprocess.Popen([self.binaries / "minimal_server", self.bootstrap, address, *folder])
+        command = [self.binaries / "headwater", "start", "--data", self.data / "broker"]
+        command += ["--listen", address, "-a", self.bootstrap]
         broker = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
         self.processes, self.pids = [minimal, broker], [minimal.pid]
         if broker.stdout is None or not broker.stdout.readline():
@@ -54,44 +55,33 @@ class Minimal(Server):
             process.wait(60)
 
 
-def measure(bench: Bench, contestant: Contestant, record_bytes: int) -> Sample:
-    topic = bench.create_topic(contestant)
-    values = bench.produce(contestant, topic, record_bytes, RECORDS[record_bytes])
-    bench.delete_topic(contestant, topic)
+def produce(bench: Bench, record_bytes: int, records: int, contestant: Contestant) -> list[Sample]:
+    [sample] = throughput(bench, contestant, record_bytes, records, consumes=False)
     if isinstance(contestant.server, Minimal):
         for file in contestant.server.data.glob("*.log"):
             file.unlink()
-    print(
-        f"  {record_bytes:>4} B {contestant.name:<20} {values['rate']:>9,.0f}/s {values['cpu']:5.1f} s/GB", flush=True
-    )
-    return Sample(f"produce {record_bytes} B", contestant.name, {name: values[name] for name in ("rate", "cpu")})
+    return [sample._replace(values={name: sample.values[name] for name in ("rate", "cpu")})]
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=7, help="how often the tool runs against each server (default 7)")
-    rounds = parser.parse_args().rounds
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=7, help="how often the tool runs against each server")
+    parser.add_argument("--size", type=float, default=1.0, help="fraction of the usual number of records")
+    parser.add_argument("--warm-up-seconds", type=float, default=WARM_UP_SECONDS_MAX, help="for all warm-ups of Kafka")
+    parser.add_argument("--binaries", type=Path, default=REPOSITORY / "target/release", help="cargo's output folder")
+    arguments = parser.parse_args()
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="headwater-bench-")))
-
-        def running(server: Server) -> Contestant:
+        folder, binary = stack.enter_context(data_folder()), arguments.binaries / "headwater"
+        kafka, contestants = stack.enter_context(running(binary, folder, 1))
+        for name, writes in (("only writes", True), ("discards", False)):
+            server = Minimal(arguments.binaries, name, folder / name, writes=writes)
             stack.callback(server.stop)
-            return Contestant(server.name, server)
-
-        kafka = Kafka(folder / "kafka", 1)
-        contestants = [running(kafka), running(Headwater(HEADWATER, folder / "headwater", 1))]
-        contestants += [
-            Contestant("Headwater, no fsync", contestants[1].server, ("headwater.flush=none",)),
-            running(Minimal("only writes", folder / "writes", writes=True)),
-            running(Minimal("discards", folder / "discards", writes=False)),
-        ]
-        bench, samples = Bench(HEADWATER, kafka), []
-        for round_number in range(rounds):
-            print(f"round {round_number + 1} of {rounds}", flush=True)
-            samples += [measure(bench, contestant, size) for size in RECORDS for contestant in contestants]
-            # A run can slow down the next one, for example while its files are deleted.
-            random.shuffle(contestants)
-    print(f"\n{table(samples)}")
+            contestants.append(Contestant(name, server))
+        bench, samples = Bench(binary, kafka), []
+        for record_bytes, records in RECORDS.items():
+            workload = partial(produce, bench, record_bytes, int(records * arguments.size))
+            samples += compare(kafka, contestants, workload, arguments)
+    print(f"\n{report(samples, arguments)}")
 
 
 if __name__ == "__main__":

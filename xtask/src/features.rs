@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn accepts_crates_that_only_the_tests_have() {
         assert!(
-            differences(&entries(&["snap v1.0 []"]), &entries(&["criterion v1", "snap v1.0 []"])).is_empty()
+            differences(&entries(&["snap v1.0 []"]), &entries(&["proptest v1", "snap v1.0 []"])).is_empty()
         );
     }
 }

@@ -26,7 +26,7 @@ const LAYERS: [(&str, u8); 11] = [
 ];
 
 /// Crates outside the layers, which are not part of the wheel.
-const DEVELOPMENT: [&str; 1] = ["xtask"];
+const DEVELOPMENT: [&str; 2] = ["headwater-bench", "xtask"];
 
 /// Prefixes of external crates, and the crates that may import them.
 const OWNERS: [(&str, &[&str]); 4] = [

@@ -1,0 +1,255 @@
+//! A load generator that sends ready-made Produce requests, so that almost all CPU time is left to the server.
+//!
+//! Each connection keeps a fixed number of requests with `acks=all` in flight. A run fails at the first response with
+//! an error, or if the offsets do not account for exactly the records that were sent. It prints its result as JSON.
+//!
+//! Deliberately absent: metadata (one broker must lead all partitions), compression, and idempotence, whose sequence
+//! numbers would need a new checksum for each request.
+
+#![expect(clippy::disallowed_methods, reason = "a standalone benchmark program")]
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::io::{BufReader, BufWriter, Read, Write};
+use std::net::TcpStream;
+use std::num::NonZero;
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use clap::Parser;
+use headwater_protocol::messages::produce::{
+    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
+};
+use headwater_protocol::{ErrorCode, frame};
+use headwater_record::{BatchBuilder, Compression};
+use rand::rngs::SmallRng;
+use rand::{RngCore, SeedableRng};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// The last version of Produce that identifies topics by name.
+const VERSION: i16 = 12;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// The limit for each response, and for a new topic to become ready.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Sends ready-made Produce requests to one broker, and prints the rate and the latencies as JSON.
+#[derive(Parser)]
+struct Options {
+    /// The broker that leads all partitions, as HOST:PORT
+    address: String,
+    /// An existing topic without other producers
+    topic: String,
+    /// Number of connections
+    #[arg(long, default_value = "4")]
+    connections: NonZero<usize>,
+    /// Requests in flight on each connection
+    #[arg(long, default_value = "5")]
+    in_flight: NonZero<u8>,
+    /// Each request has one batch for each of this many partitions
+    #[arg(long, default_value = "1")]
+    partitions: NonZero<u16>,
+    /// Records in each batch
+    #[arg(long, default_value = "16")]
+    batch_records: NonZero<u16>,
+    /// Size of each record's value
+    #[arg(long, default_value = "1000")]
+    record_bytes: NonZero<u32>,
+    /// Stop sending after this time
+    #[arg(long, default_value = "2")]
+    seconds: f64,
+    /// Stop sending after this many requests
+    #[arg(long)]
+    requests: Option<NonZero<u64>>,
+}
+
+/// An acknowledged request.
+struct Acknowledgement {
+    latency: Duration,
+    /// The offset of the batch in each partition.
+    base_offsets: Vec<i64>,
+}
+
+fn main() -> ExitCode {
+    match run(&Options::parse()) {
+        Ok(report) => {
+            println!("{report}");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(options: &Options) -> Result<serde_json::Value> {
+    let frames = encode_requests(options)?;
+    let connections = (0..options.connections.get())
+        .map(|_| Connection::open(options, &frames))
+        .collect::<Result<Vec<_>>>()?;
+
+    let (duration, started) = (Duration::try_from_secs_f64(options.seconds)?, Instant::now());
+    let (requests_max, requests) = (options.requests.map_or(u64::MAX, NonZero::get), AtomicU64::new(0));
+    let may_send = || started.elapsed() < duration && requests.fetch_add(1, Ordering::Relaxed) < requests_max;
+    let results = std::thread::scope(|scope| {
+        let threads: Vec<_> = connections
+            .into_iter()
+            .map(|connection| scope.spawn(|| connection.send_while(may_send)))
+            .collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("a connection panicked"))
+            .collect::<Result<Vec<_>>>()
+    })?;
+    let seconds = started.elapsed().as_secs_f64();
+
+    let mut acknowledgements: Vec<Acknowledgement> = results.into_iter().flatten().collect();
+    check_offsets(options, &acknowledgements)?;
+    acknowledgements.sort_unstable_by_key(|acknowledgement| acknowledgement.latency);
+    let count = acknowledgements.len();
+    let last = count.checked_sub(1).ok_or("no request was sent: increase `--seconds`")?;
+    let percentile_ms = |percent: usize| acknowledgements[last * percent / 100].latency.as_secs_f64() * 1e3;
+    Ok(serde_json::json!({
+        "requests": count,
+        "records": count * usize::from(options.partitions.get()) * usize::from(options.batch_records.get()),
+        "seconds": seconds,
+        "latency_median_ms": percentile_ms(50),
+        "latency_99th_ms": percentile_ms(99),
+    }))
+}
+
+/// Returns one frame, with its length prefix, for each request in flight. Its index is its correlation id.
+fn encode_requests(options: &Options) -> Result<Vec<Vec<u8>>> {
+    let now_ms = i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
+    let (mut random, mut value) = (SmallRng::seed_from_u64(0), vec![0; options.record_bytes.get() as usize]);
+    let mut partition_data = Vec::new();
+    for index in 0..options.partitions.get() {
+        let mut batch = BatchBuilder::new(Compression::None);
+        for _ in 0..options.batch_records.get() {
+            random.fill_bytes(&mut value);
+            batch.append(now_ms, None, Some(&value), &[])?;
+        }
+        partition_data.push(PartitionProduceData { index: index.into(), records: Some(batch.finish()?) });
+    }
+    let topic = TopicProduceData { name: (&options.topic).into(), partition_data, ..Default::default() };
+    let timeout_ms = i32::try_from(TIMEOUT.as_millis())?;
+    let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms, topic_data: vec![topic] };
+    (0..options.in_flight.get())
+        .map(|id| {
+            let body = frame::encode_request(&request, VERSION, id.into(), Some("load".into()))?.into_bytes();
+            Ok([&frame::length_prefix(body.len())?[..], &body].concat())
+        })
+        .collect()
+}
+
+/// Checks that the batches of each partition follow each other without gaps or overlaps.
+fn check_offsets(options: &Options, acknowledgements: &[Acknowledgement]) -> Result<()> {
+    let step = i64::from(options.batch_records.get());
+    for partition in 0..usize::from(options.partitions.get()) {
+        let mut offsets: Vec<i64> = acknowledgements.iter().map(|ack| ack.base_offsets[partition]).collect();
+        offsets.sort_unstable();
+        if let Some([first, second]) = offsets.windows(2).find(|pair| pair[1] - pair[0] != step) {
+            return Err(format!(
+                "partition {partition}: batches of {step} records got the offsets {first} and {second}"
+            )
+            .into());
+        }
+    }
+    Ok(())
+}
+
+struct Connection<'a> {
+    reader: BufReader<TcpStream>,
+    writer: BufWriter<TcpStream>,
+    frames: &'a [Vec<u8>],
+    partitions: u16,
+}
+
+impl<'a> Connection<'a> {
+    /// Connects, and repeats one request until it succeeds, because a new topic may not have its leaders yet.
+    fn open(options: &Options, frames: &'a [Vec<u8>]) -> Result<Connection<'a>> {
+        let stream = TcpStream::connect(&options.address)
+            .map_err(|error| format!("cannot connect to {}: {error}", options.address))?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_write_timeout(Some(TIMEOUT))?;
+        let (reader, writer) = (BufReader::new(stream.try_clone()?), BufWriter::new(stream));
+        let mut connection = Connection { reader, writer, frames, partitions: options.partitions.get() };
+        let started = Instant::now();
+        loop {
+            connection.writer.write_all(&frames[0])?;
+            let responses = connection.receive(0)?;
+            let is_retriable = |response: &PartitionProduceResponse| {
+                ErrorCode::from_wire(response.error_code).is_retriable()
+            };
+            if !responses.iter().any(is_retriable) || started.elapsed() > TIMEOUT {
+                return base_offsets(&responses).map(|_| connection);
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    /// Sends requests until `may_send` returns false, and waits for all responses.
+    fn send_while(mut self, may_send: impl Fn() -> bool) -> Result<Vec<Acknowledgement>> {
+        let (mut acknowledgements, mut in_flight, mut next_id) = (Vec::new(), VecDeque::new(), 0);
+        loop {
+            while in_flight.len() < self.frames.len() && may_send() {
+                in_flight.push_back((next_id, Instant::now()));
+                self.writer.write_all(&self.frames[next_id])?;
+                next_id = (next_id + 1) % self.frames.len();
+            }
+            let Some((id, sent)) = in_flight.pop_front() else { return Ok(acknowledgements) };
+            let base_offsets = base_offsets(&self.receive(id)?)?;
+            acknowledgements.push(Acknowledgement { latency: sent.elapsed(), base_offsets });
+        }
+    }
+
+    /// Reads the response to the request `id`, and returns its partitions in order.
+    fn receive(&mut self, id: usize) -> Result<Vec<PartitionProduceResponse>> {
+        // Small requests that replace the responses of one read are sent with one write.
+        if self.reader.buffer().is_empty() {
+            self.writer.flush()?;
+        }
+        let frame = read_frame(&mut self.reader, RESPONSE_BYTES_MAX)
+            .map_err(|error| format!("no response from the broker: {error}"))?;
+        let (correlation_id, response) = frame::decode_response::<ProduceRequest>(frame, VERSION)?;
+        if usize::try_from(correlation_id) != Ok(id) {
+            return Err(format!("expected the response to request {id}, got {correlation_id}").into());
+        }
+        let mut partitions: Vec<_> =
+            response.responses.into_iter().flat_map(|topic| topic.partition_responses).collect();
+        partitions.sort_unstable_by_key(|partition| partition.index);
+        if !partitions.iter().map(|partition| partition.index).eq(0..i32::from(self.partitions)) {
+            return Err(format!(
+                "a response does not list the {} partitions of its request",
+                self.partitions
+            )
+            .into());
+        }
+        Ok(partitions)
+    }
+}
+
+fn read_frame(reader: &mut impl Read, bytes_max: usize) -> Result<Bytes> {
+    let mut prefix = [0; frame::LENGTH_BYTES];
+    reader.read_exact(&mut prefix)?;
+    let mut frame = vec![0; frame::frame_length(prefix, bytes_max)?];
+    reader.read_exact(&mut frame)?;
+    Ok(frame.into())
+}
+
+/// Returns the offset of each batch, or the first error.
+fn base_offsets(responses: &[PartitionProduceResponse]) -> Result<Vec<i64>> {
+    responses
+        .iter()
+        .map(|response| match ErrorCode::from_wire(response.error_code) {
+            ErrorCode::None => Ok(response.base_offset),
+            error => Err(format!("partition {}: {error}", response.index).into()),
+        })
+        .collect()
+}
