@@ -171,6 +171,12 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Returns the file descriptor, for [`crate::net::sendfile`]; `None` in simulations.
     fn raw_fd(&self) -> Option<BorrowedFd<'_>>;
+
+    /// Returns whether the process was short of descriptors when it opened this file, which should therefore be closed
+    /// soon. See [`crate::descriptors`].
+    fn is_scarce(&self) -> bool {
+        self.raw_fd().is_some_and(crate::descriptors::is_scarce)
+    }
 }
 
 /// The content of a file in memory. Clones share it.

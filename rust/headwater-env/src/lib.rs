@@ -23,6 +23,7 @@ pub mod ambient;
 #[cfg(feature = "sim")]
 pub mod conformance;
 pub mod crashsafe;
+pub mod descriptors;
 mod disk;
 mod env;
 pub mod net;

@@ -2,6 +2,10 @@
 //!
 //! Active segments hold their own descriptor. Files are reference-counted, so a reader keeps its file open even after
 //! the cache evicts it or the file is deleted.
+//!
+//! While the process is short of descriptors ([`DiskFile::is_scarce`]), neither keeps a file: it is opened for each use.
+//! So the number of partitions does not depend on `ulimit -n`. A later fsync through a new descriptor still covers the
+//! earlier writes, and Linux reports their failure to it.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -10,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use headwater_env::sync::Mutex;
-use headwater_env::{Disk, Env, OpenMode, is_out_of_descriptors};
+use headwater_env::{Disk, DiskFile, Env, OpenMode, is_out_of_descriptors};
 
 use crate::types::DiskFileOf;
 
@@ -70,7 +74,9 @@ impl<E: Env> DescriptorCache<E> {
         }
         // Opened outside the lock. If two readers open the same file, the later one replaces the earlier in the cache.
         let file = Arc::new(self.open(env, &path(), OpenMode::Read)?);
-        self.insert((segment, kind), Arc::clone(&file));
+        if !file.is_scarce() {
+            self.insert((segment, kind), Arc::clone(&file));
+        }
         Ok(file)
     }
 

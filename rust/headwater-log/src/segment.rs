@@ -42,7 +42,7 @@ pub(crate) struct Segment<E: Env> {
     durable: AtomicU64,
     /// The size at the last sync of the file. Only a hint for background writes.
     synced: AtomicU64,
-    /// The open file while the segment is active or not yet synced.
+    /// The open file while the segment is active or not yet synced, unless descriptors are scarce.
     pinned: Mutex<Option<Arc<DiskFileOf<E>>>>,
     /// Whether the files were closed permanently, so that readers must not leave them in the descriptor cache.
     is_released: AtomicBool,
@@ -165,7 +165,7 @@ impl<E: Env> Segment<E> {
         folder: &Arc<Path>,
         base_offset: i64,
     ) -> Result<Segment<E>, StorageError> {
-        Segment::create_as(context, folder, base_offset, "")
+        Segment::create_as(context, folder, base_offset, "").inspect(Segment::unpin_if_scarce)
     }
 
     /// Like `create`, but the files have temporary names until [`Segment::move_into_place`], which needs neither space
@@ -285,8 +285,26 @@ impl<E: Env> Segment<E> {
         Ok(file)
     }
 
-    /// Opens the log file for writing and keeps it open.
+    /// Opens the log file for writing. It stays open unless descriptors are scarce.
+    pub(crate) fn writable_file(&self, context: &Context<E>) -> Result<Arc<DiskFileOf<E>>, StorageError> {
+        self.open_for_writing(context, |file| !file.is_scarce())
+    }
+
+    /// Opens the log file for writing and keeps it open, for a change that must not fail halfway.
     pub(crate) fn pin(&self, context: &Context<E>) -> Result<Arc<DiskFileOf<E>>, StorageError> {
+        self.open_for_writing(context, |_| true)
+    }
+
+    /// Closes the log file if descriptors are scarce. It is then opened for each use.
+    pub(crate) fn unpin_if_scarce(&self) {
+        self.pinned.lock().take_if(|file| file.is_scarce());
+    }
+
+    fn open_for_writing(
+        &self,
+        context: &Context<E>,
+        keep: impl FnOnce(&DiskFileOf<E>) -> bool,
+    ) -> Result<Arc<DiskFileOf<E>>, StorageError> {
         let mut pinned = self.pinned.lock();
         if let Some(file) = &*pinned {
             return Ok(Arc::clone(file));
@@ -294,9 +312,11 @@ impl<E: Env> Segment<E> {
         let path = self.path(FileKind::Log);
         let file = context.descriptors.open(&context.env, &path, OpenMode::ReadWrite);
         let file = Arc::new(file.map_err(|error| open_failed(&path, error))?);
-        *pinned = Some(Arc::clone(&file));
-        // Recovery and readers may have opened the file before.
-        context.descriptors.forget(self.id);
+        if keep(&file) {
+            *pinned = Some(Arc::clone(&file));
+            // Recovery and readers may have opened the file before.
+            context.descriptors.forget(self.id);
+        }
         Ok(file)
     }
 
@@ -603,7 +623,7 @@ impl<E: Env> Segment<E> {
 
     /// Syncs the log file. Calls must not overlap, because only one of them would report an error.
     pub(crate) fn sync_log(&self, context: &Context<E>) -> Result<(), StorageError> {
-        let (file, size) = (self.pin(context)?, self.size());
+        let (file, size) = (self.writable_file(context)?, self.size());
         file.sync().map_err(|error| context.fsync_failed(&self.path(FileKind::Log), error))?;
         self.synced.store(size, Ordering::Relaxed);
         Counters::add(&context.counters.fsyncs, 1);

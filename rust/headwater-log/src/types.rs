@@ -94,8 +94,8 @@ pub struct Progress {
 /// The slice keeps the file open, even if retention deletes it meanwhile. Bytes below the log end only change when the
 /// log is truncated. A read may then be too short, and its result must be discarded.
 pub struct Slice<E: Env> {
-    /// The segment's file.
-    pub file: Arc<DiskFileOf<E>>,
+    /// The segment's file; `None` if there is nothing to read.
+    pub file: Option<Arc<DiskFileOf<E>>>,
     /// Its path when it was opened, for error messages.
     pub path: PathBuf,
     /// Position of the first byte.
@@ -129,7 +129,19 @@ impl<E: Env> Slice<E> {
         // The length was computed from the segment's size, not read from untrusted data.
         buffer.clear();
         buffer.resize(usize::try_from(self.length).map_err(io::Error::other)?, 0);
-        self.file.read_exact_at(buffer, self.position)
+        self.read_start(buffer)
+    }
+
+    /// Fills `buffer` with the first bytes of the slice.
+    ///
+    /// # Errors
+    /// Errors of the disk; `UnexpectedEof` if the file has too few bytes.
+    pub fn read_start(&self, buffer: &mut [u8]) -> io::Result<()> {
+        match &self.file {
+            Some(file) => file.read_exact_at(buffer, self.position),
+            None if buffer.is_empty() => Ok(()),
+            None => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
     }
 }
 

@@ -54,8 +54,11 @@ impl<E: Env> SegmentReader<E> {
         let failed = |error: std::io::Error| {
             SourceError::Storage(StorageError::Read { path: slice.path.clone(), error: Arc::new(error) })
         };
-        let bytes = if slice.sealed && self.layout == BytesLayout::View {
-            let map = self.map(&slice.file).map_err(failed)?;
+        let bytes = if let Some(file) = &slice.file
+            && slice.sealed
+            && self.layout == BytesLayout::View
+        {
+            let map = self.map(file).map_err(failed)?;
             let start = usize::try_from(slice.position).unwrap_or(usize::MAX).min(map.len());
             let length = usize::try_from(slice.length).unwrap_or(usize::MAX).min(map.len() - start);
             map.slice(start..start + length)
@@ -84,7 +87,7 @@ impl<E: Env> SegmentReader<E> {
         let length = usize::try_from(slice.length).map_err(std::io::Error::other)?;
         let mut buffer = std::mem::take(&mut self.spare).try_into_mut().unwrap_or_else(|_| BytesMut::new());
         buffer.resize(length, 0);
-        slice.file.read_exact_at(&mut buffer, slice.position)?;
+        slice.read_start(&mut buffer)?;
         let bytes = buffer.freeze();
         self.spare = bytes.clone();
         Ok(bytes)

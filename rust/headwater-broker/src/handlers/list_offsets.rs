@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use headwater_env::{DiskFile, Env};
+use headwater_env::Env;
 use headwater_log::{Isolation, TimestampOffset};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::list_offsets::{
@@ -188,7 +188,7 @@ fn epoch_at<E: Env>(partition: &Partition<E>, offset: i64) -> i32 {
     let epoch = || {
         let slice = partition.read(offset, BATCH_OVERHEAD as u64, true, Isolation::HighWatermark).ok()?;
         let mut header = [0; BATCH_OVERHEAD];
-        slice.file.read_exact_at(&mut header, slice.position).ok()?;
+        slice.read_start(&mut header).ok()?;
         BatchHeader::parse(&header).ok().map(|header| header.partition_leader_epoch)
     };
     epoch().or_else(|| partition.log().leader_epoch()).unwrap_or(-1)

@@ -317,6 +317,12 @@ impl<E: Env> BrokerHandle<E> {
         self.metadata().topics.by_name(topic).map(|topic| topic.partitions.len())
     }
 
+    /// Returns why the log of a new partition could not be created, while that is the case. Clients only see a
+    /// partition without a leader, because the protocol has no place for the reason.
+    pub fn creation_failure(&self) -> Option<Arc<str>> {
+        self.inner.node.partitions.table().creation_failure()
+    }
+
     /// Returns the log of a partition that this broker leads, to read it directly.
     pub fn local_log(&self, topic: &str, partition: i32) -> Option<Log<E>> {
         self.inner.node.partitions.led(topic, partition).ok().map(|partition| partition.log().clone())

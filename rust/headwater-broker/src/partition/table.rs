@@ -32,8 +32,8 @@ pub(crate) enum Slot<E: Env> {
     Online(Arc<Partition<E>>),
     /// This broker should have a replica but cannot serve it. The reason was logged.
     Offline,
-    /// The log of a new replica could not be created yet. This is retried.
-    Missing,
+    /// The log of a new replica could not be created yet, for this reason. This is retried.
+    Missing(Arc<str>),
     /// Only other brokers have replicas.
     Elsewhere,
 }
@@ -43,7 +43,7 @@ impl<E: Env> Clone for Slot<E> {
         match self {
             Slot::Online(partition) => Slot::Online(partition.clone()),
             Slot::Offline => Slot::Offline,
-            Slot::Missing => Slot::Missing,
+            Slot::Missing(reason) => Slot::Missing(reason.clone()),
             Slot::Elsewhere => Slot::Elsewhere,
         }
     }
@@ -65,7 +65,7 @@ impl<E: Env> TopicEntry<E> {
             Some(Slot::Online(partition)) if partition.is_gone() => Err(Unavailable::Offline),
             Some(Slot::Online(partition)) if partition.is_leader() => Ok(partition),
             Some(Slot::Online(_) | Slot::Elsewhere) => Err(Unavailable::NotLeader),
-            Some(Slot::Offline | Slot::Missing) => Err(Unavailable::Offline),
+            Some(Slot::Offline | Slot::Missing(_)) => Err(Unavailable::Offline),
             None => Err(Unavailable::Unknown),
         }
     }
@@ -74,7 +74,7 @@ impl<E: Env> TopicEntry<E> {
     pub(crate) fn replica(&self, index: i32) -> Option<&Arc<Partition<E>>> {
         match self.slots.get(usize::try_from(index).ok()?)? {
             Slot::Online(partition) => Some(partition),
-            Slot::Offline | Slot::Missing | Slot::Elsewhere => None,
+            Slot::Offline | Slot::Missing(_) | Slot::Elsewhere => None,
         }
     }
 
@@ -82,7 +82,7 @@ impl<E: Env> TopicEntry<E> {
     pub(crate) fn online(&self) -> impl Iterator<Item = &Arc<Partition<E>>> {
         self.slots.iter().filter_map(|slot| match slot {
             Slot::Online(partition) => Some(partition),
-            Slot::Offline | Slot::Missing | Slot::Elsewhere => None,
+            Slot::Offline | Slot::Missing(_) | Slot::Elsewhere => None,
         })
     }
 }
@@ -108,6 +108,14 @@ impl<E: Env> PartitionTable<E> {
             table.by_name.insert(topic.name.clone(), topic);
         }
         table
+    }
+
+    /// Returns why the log of a new replica could not be created, for the first such replica.
+    pub(crate) fn creation_failure(&self) -> Option<Arc<str>> {
+        self.by_name.values().flat_map(|topic| &topic.slots).find_map(|slot| match slot {
+            Slot::Missing(reason) => Some(reason.clone()),
+            _ => None,
+        })
     }
 
     /// Returns the topic with this name.

@@ -324,7 +324,7 @@ impl<E: Env> Reconciler<E> {
             Some(slot @ Slot::Online(_)) => return slot,
             _ if !request.is_ours => return Slot::Elsewhere,
             Some(Slot::Offline) => return Slot::Offline,
-            Some(Slot::Missing | Slot::Elsewhere) | None => {}
+            Some(Slot::Missing(_) | Slot::Elsewhere) | None => {}
         }
         let log = match request.log {
             Some(Loaded::Log(log)) => Some(log),
@@ -336,14 +336,15 @@ impl<E: Env> Reconciler<E> {
                 None
             }
             None if !self.created.contains(topic.id, request.index) => {
-                let created = self.create_log(topic, request.index, settings).await;
-                if created.is_none() {
-                    if request.is_in_sync && request.others_have_it {
-                        self.report_lost(topic, request.index).await;
+                match self.create_log(topic, request.index, settings).await {
+                    Ok(log) => Some(log),
+                    Err(reason) => {
+                        if request.is_in_sync && request.others_have_it {
+                            self.report_lost(topic, request.index).await;
+                        }
+                        return Slot::Missing(reason);
                     }
-                    return Slot::Missing;
                 }
-                created
             }
             // Report the loss first, because the empty replica must not be elected leader.
             Some(Loaded::Damaged) | None if request.others_have_it => {
@@ -351,11 +352,10 @@ impl<E: Env> Reconciler<E> {
                     return Slot::Offline;
                 }
                 tracing::warn!(topic = %topic.name, partition = request.index, "copying the lost log from another node");
-                let created = self.create_log(topic, request.index, settings).await;
-                if created.is_none() {
-                    return Slot::Missing;
+                match self.create_log(topic, request.index, settings).await {
+                    Ok(log) => Some(log),
+                    Err(reason) => return Slot::Missing(reason),
                 }
-                created
             }
             Some(Loaded::Damaged) | None => {
                 let (topic, partition) = (&topic.name, request.index);
@@ -397,7 +397,12 @@ impl<E: Env> Reconciler<E> {
         }
     }
 
-    async fn create_log(&self, topic: &TopicImage, index: i32, settings: &TopicSettings) -> Option<Log<E>> {
+    async fn create_log(
+        &self,
+        topic: &TopicImage,
+        index: i32,
+        settings: &TopicSettings,
+    ) -> Result<Log<E>, Arc<str>> {
         let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
         let (log_dir, config) = (self.context.partitions.log_dir.clone(), settings.log.clone());
         let create = move || match log_dir.create_log(identity.clone(), config.clone()) {
@@ -409,11 +414,10 @@ impl<E: Env> Reconciler<E> {
             other => other,
         };
         let created: Result<Log<E>, OpenError> = self.context.env.blocking(create).await;
-        created
-            .inspect_err(|error| {
-                tracing::error!(topic = %topic.name, partition = index, %error, "cannot create the log");
-            })
-            .ok()
+        created.map_err(|error| {
+            tracing::error!(topic = %topic.name, partition = index, %error, "cannot create the log");
+            format!("cannot create the log of {}-{index}: {error}", topic.name).into()
+        })
     }
 
     /// Stores the list of created partitions, and replaces the partition table.
@@ -424,7 +428,7 @@ impl<E: Env> Reconciler<E> {
             .filter(|(id, index, slot)| match slot {
                 Slot::Online(_) => true,
                 Slot::Offline => self.created.contains(*id, *index),
-                Slot::Missing | Slot::Elsewhere => false,
+                Slot::Missing(_) | Slot::Elsewhere => false,
             })
             .map(|(id, index, _)| (id, index))
             .collect();
@@ -436,7 +440,7 @@ impl<E: Env> Reconciler<E> {
             Err(error) => tracing::warn!(%error, "cannot write the list of created partitions"),
         }
         let is_unlisted = |id: Uuid, (index, slot): (i32, &Slot<E>)| {
-            matches!(slot, Slot::Online(_) | Slot::Missing) && !self.created.contains(id, index)
+            matches!(slot, Slot::Online(_) | Slot::Missing(_)) && !self.created.contains(id, index)
         };
         let is_incomplete =
             |topic: &&Arc<TopicEntry<E>>| (0..).zip(&topic.slots).any(|slot| is_unlisted(topic.id, slot));

@@ -12,7 +12,7 @@ use headwater_broker::{Broker, BrokerConfig, ConfigError, Listener, StartError};
 use headwater_env::real::RealDisk;
 use headwater_env::{Disk, DiskFile, LockError, OpenMode};
 use headwater_log::{OpenDirError, StorageError};
-use rustix::process::{Resource, Signal, getrlimit, setrlimit};
+use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::arguments::{examples, key_value};
@@ -188,11 +188,7 @@ impl Server {
 /// Raises the open file limit to its maximum, as a JVM does, and handles SIGXFSZ, so that a write beyond `ulimit -f`
 /// fails instead of killing the process.
 fn prepare_process() {
-    let mut files = getrlimit(Resource::Nofile);
-    files.current = files.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, files) {
-        tracing::debug!(%error, "could not raise the open file limit");
-    }
+    headwater_env::descriptors::raise_limit();
     if let Err(error) = signal(SignalKind::from_raw(Signal::XFSZ.as_raw())) {
         tracing::debug!(%error, "could not handle SIGXFSZ");
     }

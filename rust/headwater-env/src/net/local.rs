@@ -14,10 +14,10 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::task::coop::consume_budget;
 
-use super::descriptor_reserve;
 use super::fork::ProcessOwned;
 use super::sendfile::{is_cached, read_ahead};
 use super::stream::Stream;
+use crate::descriptors;
 
 /// How much of a file is read before other tasks of the thread can run.
 const TURN_BYTES: usize = 256 * 1024;
@@ -60,7 +60,7 @@ impl LocalListener {
     /// user), or means that there are no descriptors left. The listener remains usable.
     pub async fn accept(&self) -> io::Result<LocalStream> {
         let (stream, _) = self.0.accept().await?;
-        descriptor_reserve::check(&stream)?;
+        descriptors::check_reserve(&stream)?;
         LocalStream::new(stream)
     }
 }

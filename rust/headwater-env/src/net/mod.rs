@@ -5,7 +5,6 @@
 //! ports and connections open. Deliberately absent: TLS, framing, and timeouts (use `tokio::time::timeout`).
 
 mod connection;
-mod descriptor_reserve;
 mod fork;
 mod local;
 #[cfg_attr(

@@ -13,10 +13,10 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::{ToSocketAddrs, lookup_host};
 
-use super::descriptor_reserve;
 use super::fork::ProcessOwned;
 use super::staggered::first_success;
 use super::stream::Stream;
+use crate::descriptors;
 
 /// How many connections can wait to be accepted.
 const BACKLOG: i32 = 1024;
@@ -74,7 +74,7 @@ impl TcpListener {
     /// reserved for files are left. The listener remains usable.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, peer) = self.0.accept().await?;
-        descriptor_reserve::check(&stream)?;
+        descriptors::check_reserve(&stream)?;
         Ok((TcpStream::new(stream)?, peer))
     }
 

@@ -155,7 +155,8 @@ impl<E: Env> Journal<E> {
         }
         let Some(current) = files.back_mut() else { return Ok(JournalWrite::Busy) };
         buffer.clear();
-        for Tail { log, segment, file, range, end } in tails {
+        for Tail { log, segment, range, end } in tails {
+            let file = segment.writable_file(&self.context)?;
             let partition = log.identity().topic_partition();
             let (folder, base_offset) = (partition.to_string(), segment.base_offset());
             let start = entry::begin_write(buffer, current.number, &folder, base_offset, range.start);

@@ -220,7 +220,7 @@ impl<E: Env> Log<E> {
         let position = state.active.size();
         self.preallocate(state, position..position + bytes.len() as u64)?;
         let (context, active) = (&self.0.context, &state.active);
-        let file = active.pin(context)?;
+        let file = active.writable_file(context)?;
         let Err(error) = file.write_all_at(bytes, position) else { return Ok(()) };
         let path = active.path(FileKind::Log);
         match file.set_len(position) {

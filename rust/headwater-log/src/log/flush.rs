@@ -22,7 +22,6 @@ use crate::descriptors::FileKind;
 use crate::epoch_cache;
 use crate::error::StorageError;
 use crate::segment::{Segment, snapshot_path};
-use crate::types::DiskFileOf;
 
 /// The periodic checkpoint writes a new producer snapshot after this many appended bytes. This limits how much of the
 /// log must be read after an unclean shutdown.
@@ -48,7 +47,6 @@ pub(crate) enum FlushPlan<E: Env> {
 pub(crate) struct Tail<E: Env> {
     pub(crate) log: Log<E>,
     pub(crate) segment: Arc<Segment<E>>,
-    pub(crate) file: Arc<DiskFileOf<E>>,
     /// Positions in the file.
     pub(crate) range: Range<u64>,
     /// Offset after the last record.
@@ -117,8 +115,7 @@ impl<E: Env> Log<E> {
         self.count_flushed_batches();
         let end = published.log_end;
         drop(state);
-        let file = segment.pin(&self.0.context)?;
-        Ok(FlushPlan::Tail(Tail { log: self.clone(), segment, file, range, end }))
+        Ok(FlushPlan::Tail(Tail { log: self.clone(), segment, range, end }))
     }
 
     /// Flushes as much as the configuration requires. With `headwater.flush=none`, only sealed segments are flushed,
@@ -147,7 +144,7 @@ impl<E: Env> Log<E> {
         };
         let mut bytes = vec![0; REWRITTEN_BYTES];
         for segment in segments {
-            let (path, file) = (segment.path(FileKind::Log), segment.pin(&self.0.context)?);
+            let (path, file) = (segment.path(FileKind::Log), segment.writable_file(&self.0.context)?);
             for start in (0..segment.size()).step_by(REWRITTEN_BYTES) {
                 let length = usize::try_from(segment.size() - start)
                     .map_or(REWRITTEN_BYTES, |left| left.min(REWRITTEN_BYTES));

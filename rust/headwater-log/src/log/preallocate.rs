@@ -65,7 +65,8 @@ impl<E: Env> Log<E> {
         let Some(directory) = context.directory.upgrade().filter(|_| is_busy) else { return Ok(()) };
         directory.preallocated.notify_one();
         state.preallocation.end = state.preallocation.end.max(block_start + block_bytes);
-        let written = state.active.pin(context)?.write_all_at(&ZEROS[..block_bytes as usize], block_start);
+        let written =
+            state.active.writable_file(context)?.write_all_at(&ZEROS[..block_bytes as usize], block_start);
         match written.map_err(|error| context.write_failed(&state.active.path(FileKind::Log), "write", error))
         {
             // The batch alone may still fit.
@@ -78,7 +79,7 @@ impl<E: Env> Log<E> {
     pub(super) fn trim(&self, state: &mut State<E>) -> Result<(), StorageError> {
         if state.has_zeros() {
             let (context, active) = (&self.0.context, &state.active);
-            let trimmed = active.pin(context)?.set_len(active.size());
+            let trimmed = active.writable_file(context)?.set_len(active.size());
             trimmed.map_err(|error| context.write_failed(&active.path(FileKind::Log), "truncate", error))?;
         }
         state.preallocation.end = 0;

@@ -113,10 +113,12 @@ impl<E: Env> Inner<E> {
         bound: i64,
         published: &Published,
     ) -> Result<Slice<E>, StorageError> {
-        let file = segment.log_file(&self.context)?;
+        let file = (length > 0).then(|| segment.log_file(&self.context)).transpose()?;
         let mut length = length;
-        if length > 0 && self.config.load().verify_reads {
-            length = segment.verify(&file, position, position + length)? - position;
+        if let Some(file) = &file
+            && self.config.load().verify_reads
+        {
+            length = segment.verify(file, position, position + length)? - position;
         }
         Ok(Slice {
             file,

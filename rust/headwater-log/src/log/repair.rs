@@ -74,7 +74,7 @@ pub(super) fn apply<E: Env>(context: &Context<E>, loaded: &mut LoadedLog<E>) -> 
         remove_segment_files(context, &folder, *base)?;
     }
     if !repairs.create && repairs.leftovers.contains(&folder.join(TRUNCATION_FILE)) {
-        loaded.active.pin(context)?;
+        loaded.active.writable_file(context)?;
         loaded.active.sync_log(context)?;
         context.try_sync_dir(&folder)?;
     }
@@ -82,7 +82,7 @@ pub(super) fn apply<E: Env>(context: &Context<E>, loaded: &mut LoadedLog<E>) -> 
         remove_if_there(context, path)?;
     }
     if let Some(segment) = &repairs.torn {
-        let file = segment.pin(context)?;
+        let file = segment.writable_file(context)?;
         let path = segment.path(FileKind::Log);
         file.set_len(segment.size()).map_err(|error| context.health.fail(&path, "truncate", error))?;
         segment.sync_log(context)?;
@@ -109,7 +109,7 @@ pub(super) fn apply<E: Env>(context: &Context<E>, loaded: &mut LoadedLog<E>) -> 
     for segment in loaded.segments.iter().take(loaded.segments.len() - 1) {
         segment.unpin();
     }
-    loaded.active.pin(context)?;
+    loaded.active.writable_file(context)?;
     Ok(())
 }
 

@@ -96,6 +96,7 @@ impl<E: Env> Log<E> {
             .and_then(|()| self.remove_snapshots(&outdated))
             .and_then(|()| sync_folder())
             .map_err(|error| self.fail_halfway(error))?;
+        active.unpin_if_scarce();
         remove_if_there(&self.0.context, &self.0.folder.join(TRUNCATION_FILE))?;
         state.dir_changes_synced = state.dir_changes;
         drop(guard);
@@ -150,6 +151,7 @@ impl<E: Env> Log<E> {
         }
         self.replace_files(&segment, &snapshots, ordered, sync_folder)
             .map_err(|error| self.fail_halfway(error))?;
+        segment.unpin_if_scarce();
         let segment = Arc::new(segment);
         self.0.segments.store(Arc::new(vec![Arc::clone(&segment)]));
         self.publish_truncation(&segment, 0, offset);

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use follower::Follower;
-use headwater_env::Env;
+use headwater_env::{DiskFile, Env};
 use headwater_log::{EpochEnd, Isolation, Slice};
 use headwater_protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse,
@@ -47,6 +47,9 @@ const LEADER_HINTS_SINCE: i16 = 16;
 
 /// The isolation level that hides records of open and aborted transactions.
 const READ_COMMITTED: i8 = 1;
+
+/// How many files one response opens while descriptors are scarce. The next fetch returns the other partitions.
+const SCARCE_FILES_MAX: usize = 32;
 
 /// The outcome of reading one partition.
 struct PartitionRead<E: Env> {
@@ -210,6 +213,7 @@ fn read_all<E: Env>(
     let table = partitions.table();
     let mut left = params.bytes_max;
     let mut is_first = true;
+    let mut scarce_files = 0;
     let mut found = Vec::with_capacity(requested.len());
     for requested in requested {
         let partition = match &requested.topic {
@@ -223,7 +227,8 @@ fn read_all<E: Env>(
             Err(error) => Err(error_codes::unavailable(*error).into()),
         };
         if let Ok(slice) = &outcome {
-            left = left.saturating_sub(slice.length);
+            scarce_files += usize::from(slice.file.as_deref().is_some_and(DiskFile::is_scarce));
+            left = if scarce_files < SCARCE_FILES_MAX { left.saturating_sub(slice.length) } else { 0 };
             is_first &= slice.is_empty();
         }
         found.push(PartitionRead { requested, partition: partition.ok(), outcome });
@@ -327,10 +332,11 @@ fn respond<E: Env>(
             length.map_err(|_| HandlerError::Disconnect("the fetched range does not fit into memory"))?;
         lengths.push(Some(length));
         if let Ok(slice) = outcome
+            && let Some(file) = slice.file
             && length > 0
         {
             parts.metrics.fetched_bytes.inc_by(slice.length);
-            ranges.push(FileRange { file: slice.file, position: slice.position, length });
+            ranges.push(FileRange { file, position: slice.position, length });
         }
         push(&mut response.responses, requested.topic, data);
     }
