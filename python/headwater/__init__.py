@@ -11,6 +11,7 @@
 Every `target` argument accepts a `Broker` or the address of any Kafka-compatible cluster, such as `"host:9092"`.
 """
 
+from headwater import _exit as _exit
 from headwater._cluster import Cluster
 from headwater._headwater import (
     Admin,

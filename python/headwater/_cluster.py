@@ -5,15 +5,14 @@ from __future__ import annotations
 import random
 import socket
 from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from os import PathLike
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from headwater._headwater import Broker, start_brokers
-from headwater.errors import ClosedError, ConnectionFailedError, MisuseError
+from headwater._headwater import Broker, start_brokers, stop_brokers
+from headwater.errors import ClosedError, ConnectionFailedError, MisuseError, StorageError
 
 if TYPE_CHECKING:
     # In the standard library from Python 3.11 on; the wheel does not depend on the package.
@@ -41,7 +40,8 @@ class Cluster:
         ConfigError: a setting is unknown, unsupported or has an invalid value.
         ConnectionFailedError: a port that the cluster used before is in use.
 
-    Can be used as a context manager, which stops the brokers at the end.
+    Can be used as a context manager, which stops the brokers at the end. If the cluster in `data` already runs in this
+    process, the new object shares its brokers, as described for `Broker`, and restarts those that were stopped.
     """
 
     def __init__(
@@ -54,23 +54,27 @@ class Cluster:
         if nodes < 1:
             raise MisuseError(f"nodes expects a number ≥ 1, got {nodes}")
         directory = None if data is None else Path(data)
-        ports = [] if directory is None else _known_ports(directory)
+        known = [] if directory is None else _known_ports(directory)
+        ports = list(known)
         if len(ports) > nodes:
             raise MisuseError(f"{directory} holds a cluster of {len(ports)} nodes, which cannot shrink to {nodes}")
         with ExitStack() as reserved:
             # Held until the brokers listen, so that no other program can take the ports.
             ports += [reserved.enter_context(_free_port(ports)).getsockname()[1] for _ in range(nodes - len(ports))]
-            if directory is not None:
-                directory.mkdir(parents=True, exist_ok=True)
-                (directory / _PORTS_FILE).write_text("".join(f"{port}\n" for port in ports))
+            _store_ports(directory, ports)
             addresses = [f"{_HOST}:{port}" for port in ports]
             settings = {**(config or {}), "controller.quorum.bootstrap.servers": ",".join(addresses)}
-            self._brokers = start_brokers(
-                [
-                    (directory and directory / f"node-{node}", address, {**settings, "node.id": node})
-                    for node, address in enumerate(addresses)
-                ]
-            )
+            brokers = [
+                (directory and directory / f"node-{node}", address, {**settings, "node.id": node})
+                for node, address in enumerate(addresses)
+            ]
+            try:
+                self._brokers = start_brokers(brokers)
+            except StorageError as error:
+                # The directory is in use or full, so the cluster has not grown.
+                if known and error.retriable:
+                    _store_ports(directory, known)
+                raise
         self._stopped = False
 
     @property
@@ -88,10 +92,7 @@ class Cluster:
     def stop(self) -> None:
         """Stops all brokers, flushes their data and unlocks the directories. Further calls do nothing."""
         self._stopped = True
-        # In parallel: one after another, the last broker would wait for others to take over its partitions.
-        with ThreadPoolExecutor(len(self._brokers)) as threads:
-            for stopped in [threads.submit(broker.stop) for broker in self._brokers]:
-                stopped.result()
+        stop_brokers(self._brokers, shared=True)
 
     def __enter__(self) -> Self:
         return self
@@ -100,7 +101,8 @@ class Cluster:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         try:
-            self.stop()
+            self._stopped = True
+            stop_brokers(self._brokers, shared=False)
         except Exception:
             # An error during the stop must not hide the original exception.
             if kind is None:
@@ -120,6 +122,12 @@ def _known_ports(directory: Path) -> list[int]:
         return []
     except ValueError:
         raise MisuseError(f"{file} must contain the ports of the brokers, one per line") from None
+
+
+def _store_ports(directory: Path | None, ports: list[int]) -> None:
+    if directory is not None and ports != _known_ports(directory):
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / _PORTS_FILE).write_text("".join(f"{port}\n" for port in ports))
 
 
 def _free_port(taken: list[int]) -> socket.socket:

@@ -38,6 +38,8 @@ __all__ = [
     "RecordMetadata",
     "Scan",
     "__version__",
+    "deliver_at_exit",
+    "deliver_on_sigterm",
     "error_codes",
     "infer_schema",
     "murmur2",
@@ -46,6 +48,7 @@ __all__ = [
     "run_cli",
     "scan",
     "start_brokers",
+    "stop_brokers",
 ]
 
 __version__: str
@@ -88,11 +91,18 @@ class Broker:
         config: settings by their Kafka names, such as `{"num.partitions": 3}`.
 
     Raises:
-        StorageError: the directory cannot be used, or another process uses it (the message names the process).
+        StorageError: the directory cannot be used, another process uses it (the message names the process), or a broker
+            in this process uses it with other arguments.
         ConfigError: a setting is unknown, unsupported or has an invalid value.
 
     Can be used as a context manager, which stops the broker at the end. Clients in this process connect without a
     socket.
+
+    If a broker in this process already runs on `data` with the same arguments, the new object shares it, so a notebook
+    cell can run again and existing clients keep working. `stop()` stops it for all objects. The end of a `with` block
+    and garbage collection only stop it if no other `Broker` object shares it.
+
+    Raises the soft limit of open files of the process (`ulimit -n`) to the hard limit, as the server does.
     """
     def __new__(
         cls,
@@ -116,6 +126,8 @@ class Broker:
         First waits up to 5 s for the records of producers in this process that were not flushed.
         """
     def _repr_html_(self) -> str: ...
+    def __copy__(self) -> Self: ...
+    def __deepcopy__(self, _memo: object) -> Self: ...
     def __enter__(self) -> Self: ...
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -123,6 +135,15 @@ class Broker:
 
 def start_brokers(brokers: Sequence[tuple[str | PathLike[str] | None, str, dict[str, Any]]]) -> list[Broker]:
     """Starts the brokers of a cluster together, each from a data directory, address and settings. See `Cluster`."""
+
+def stop_brokers(brokers: Sequence[Broker], *, shared: bool) -> None:
+    """Stops brokers together; those that other `Broker` objects share only if `shared` is set. See `Cluster`."""
+
+def deliver_at_exit() -> None:
+    """Waits up to 5 s for the records of open producers, and warns of lost ones. See `headwater._exit`."""
+
+def deliver_on_sigterm() -> None:
+    """Makes SIGTERM deliver records before it ends this process, unless it has a handler. See `headwater._exit`."""
 
 @final
 class Producer:
@@ -139,6 +160,7 @@ class Producer:
 
     Call `flush` or `close`, or use a `with` block, to wait for the records and to learn about failures. A producer that
     is dropped without that, or at the end of the program, still sends its records for up to 5 s and warns if it fails.
+    This includes the children of `multiprocessing`, and `os._exit(0)`, which the first producer wraps for that purpose.
 
     Raises:
         ConfigError: a setting is unknown or has an invalid value.
@@ -189,7 +211,10 @@ class Producer:
         partition: int | None = None,
         timestamp: int | datetime | None = None,
     ) -> Delivery:
-        """Like `produce`, but returns a `Delivery` to wait for with `result()` or `await`."""
+        """Like `produce`, but returns a `Delivery` to wait for with `result()` or `await`.
+
+        If you drop the `Delivery` without doing so, `flush` and `close` report the failure of the record.
+        """
     def produce_many(
         self,
         topic: str,
@@ -327,6 +352,11 @@ class Producer:
     @property
     def _is_idle(self) -> bool:
         """Whether all records have a result and no transaction is open. Internal, for `headwater.kafka`."""
+    @property
+    def _reported(self) -> int:
+        """The number of records with a callback that have a result. Internal, for `headwater.kafka`."""
+    def _run_callbacks_in_poll_only(self) -> None:
+        """From now on, no other call runs callbacks or waits for them. Internal, for `headwater.kafka`."""
     def partitions_for(self, topic: str) -> list[int]:
         """The partition numbers of a topic."""
     def __enter__(self) -> Self: ...
@@ -340,6 +370,7 @@ class Producer:
 @final
 class RecordMetadata:
     """Where a delivered record is stored. `offset` is -1 with `acks=0`; `timestamp` is in milliseconds."""
+    def __new__(cls, topic: str, partition: int, offset: int, timestamp: int) -> Self: ...
     @property
     def topic(self) -> str: ...
     @property
@@ -348,6 +379,8 @@ class RecordMetadata:
     def offset(self) -> int: ...
     @property
     def timestamp(self) -> int: ...
+    def __hash__(self) -> int: ...
+    def __eq__(self, other: object, /) -> bool: ...
     def _repr_html_(self) -> str: ...
 
 @final
@@ -372,7 +405,24 @@ class DeliveryNotifier:
 
 @final
 class Record:
-    """One consumed record. Its bytes objects are created when you read an attribute."""
+    """One consumed record. Its bytes objects are created when you read an attribute.
+
+    Records with equal attributes are equal. They can be pickled and copied, if their key and value can.
+    """
+    def __new__(
+        cls,
+        topic: str,
+        partition: int,
+        offset: int,
+        timestamp: int = -1,
+        key: Any = None,
+        value: Any = None,
+        headers: _Headers | None = None,
+        leader_epoch: int | None = None,
+        timestamp_type: int = 0,
+    ) -> Self: ...
+    def __hash__(self) -> int: ...
+    def __eq__(self, other: object, /) -> bool: ...
     @property
     def topic(self) -> str: ...
     @property
@@ -480,8 +530,11 @@ class Consumer:
         """
     def __iter__(self) -> Iterator[Record]: ...
     def __next__(self) -> Record: ...
-    def _read_ahead(self, max_records: int, timeout: float | None, convert: Callable[[Record], object]) -> None:
-        """Refills the buffer of `_take_ahead` with `convert(record)`, if it is empty. Failures work as in `poll`."""
+    def _read_ahead(self, max_records: int, timeout: float | None, convert: Callable[[Record], object]) -> bool:
+        """Refills the buffer of `_take_ahead` with `convert(record)`, if it is empty. Failures work as in `poll`.
+
+        Returns whether the buffer has records.
+        """
     def _take_ahead(self) -> Any:
         """Returns the next converted record that was read ahead; None if there is none."""
     def position(self, partition: _Partition, *, timeout: float | None = None) -> int:

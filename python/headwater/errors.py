@@ -43,10 +43,6 @@ class HeadwaterError(Exception):
         self.retriable = retriable
         self.fatal = fatal
 
-    def __reduce__(self) -> tuple[type[HeadwaterError], tuple[str, str | None, bool, bool]]:
-        # Keeps all attributes when errors are pickled between processes (multiprocessing, Spark).
-        return type(self), (str(self), self.code, self.retriable, self.fatal)
-
 
 class BrokerError(HeadwaterError):
     """The broker rejected a request; `code` is the reason."""

@@ -93,8 +93,6 @@ def test_several_brokers_in_one_process(tmp_path: Path) -> None:
 
 
 def test_a_directory_in_use_names_the_process(tmp_path: Path) -> None:
-    with headwater.Broker(tmp_path), pytest.raises(headwater.StorageError, match=str(os.getpid())):
-        headwater.Broker(tmp_path)
     with headwater.Broker(tmp_path):
         done = run("import sys, headwater; headwater.Broker(sys.argv[1])", str(tmp_path))
         assert done.returncode == 1

@@ -109,16 +109,15 @@ def test_a_forked_child_does_not_keep_the_lock(tmp_path: Path) -> None:
 
 def test_a_second_broker_in_the_same_process(tmp_path: Path) -> None:
     with headwater.Broker(tmp_path) as first:
-        with pytest.raises(
-            headwater.StorageError, match=rf"by this process itself \({os.getpid()}\); call stop\(\) on the Broker"
-        ):
-            headwater.Broker(tmp_path)
+        with pytest.raises(headwater.StorageError, match=r"call stop\(\) on that Broker"):
+            headwater.Broker(tmp_path, listen=None)
         # The same directory by another path.
         (tmp_path / "link").symlink_to(tmp_path)
         with pytest.raises(headwater.StorageError, match="this process itself"):
-            headwater.Broker(tmp_path / "link")
+            headwater.Topic("served", tmp_path / "link").count()
+        assert headwater.Broker(tmp_path / "link").bootstrap_servers == first.bootstrap_servers
         headwater.Admin(first).create_topic("served")
-        # The failed attempts did not release the lock: another process still fails.
+        # These attempts did not release the lock: another process still fails.
         done = subprocess.run(
             [sys.executable, "-W", "ignore", "-c", "import sys, headwater; headwater.Broker(sys.argv[1])", tmp_path],
             capture_output=True,

@@ -313,7 +313,7 @@ CASES: dict[str, tuple[Case, list[str]]] = {
         lambda b: scan("orders", Path(b.data)),
         ["locked by this process itself", "pass the Broker or its address instead"],
     ),
-    "directory that is in use": (lambda b: headwater.Broker(b.data), [str(os.getpid())]),
+    "directory that is in use": (lambda b: headwater.Broker(b.data, listen=None), ["this process", "call stop()"]),
     "directory that does not exist": (
         lambda _: scan("orders", Path("/nowhere/at/all")),
         ["/nowhere/at/all does not exist", "data directory of a broker"],

@@ -472,20 +472,29 @@ def test_rows_are_counted_over_batches(broker: headwater.Broker, topic: str) -> 
     assert pa.table(headwater.scan(topic, broker, columns=["offset"])).num_rows == 24_321
 
 
+class Stream:
+    """Hides everything of a reader but Arrow's C interface, which passes errors as text."""
+
+    def __init__(self, reader: pa.RecordBatchReader) -> None:
+        self.__arrow_c_stream__ = reader.__arrow_c_stream__
+
+
 @pytest.mark.parametrize(
-    ("error", "raised", "message"),
+    ("error", "wrap", "raised", "message"),
     [
+        (OSError("the disk is gone"), lambda reader: reader, OSError, "^the disk is gone"),
         (
             OSError("the disk is gone"),
+            Stream,
             headwater.MisuseError,
             r"^cannot read the data at row 10: .*the disk is gone\. \(the 10 rows before it were sent\)$",
         ),
-        (KeyboardInterrupt(), KeyboardInterrupt, "^$"),
+        (KeyboardInterrupt(), Stream, KeyboardInterrupt, "^$"),
     ],
-    ids=["error", "ctrl-c"],
+    ids=["reader", "stream", "ctrl-c"],
 )
 def test_data_that_ends_in_an_error(
-    broker: headwater.Broker, topic: str, error: BaseException, raised: type[BaseException], message: str
+    broker: headwater.Broker, topic: str, error: BaseException, *, wrap: Any, raised: type[BaseException], message: str
 ) -> None:
     table = pa.table({"v": ["x"] * 10})
 
@@ -495,7 +504,7 @@ def test_data_that_ends_in_an_error(
 
     reader = pa.RecordBatchReader.from_batches(table.schema, batches())
     with headwater.Producer(broker) as producer, pytest.raises(raised, match=message):
-        producer.send_arrow(topic, reader, value="v")
+        producer.send_arrow(topic, wrap(reader), value="v")
     assert pa.table(headwater.scan(topic, broker, columns=["offset"])).num_rows == 10
 
 

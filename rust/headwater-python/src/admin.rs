@@ -445,7 +445,7 @@ fn all_or_error<K: Ord, T>(py: Python<'_>, outcomes: ItemResults<K, T>) -> PyRes
         errors => {
             let first = &failed[0];
             let message = format!("{errors} of {count} failed; the first error: {first}");
-            let message = hints::with_hint(&message, hints::of_client(first));
+            let message = hints::with_hint(&message, hints::of_client(first).as_deref());
             let code = first.code().map(|code| code.name());
             Err(ExceptionClass::Broker.error(py, &message, code, first.retriable(), first.fatal()))
         }

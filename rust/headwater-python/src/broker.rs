@@ -1,22 +1,24 @@
 //! `Broker`: a broker embedded in the Python process.
 
-use std::future::Future;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use headwater_broker::config::{broker_keys, nearest_key, settings_without_file};
-use headwater_broker::{BrokerConfig, BrokerHandle, ConfigError, Listener, StartError};
+use headwater_broker::{BrokerConfig, ConfigError, Listener, StartError};
 use headwater_client::Bootstrap;
-use headwater_env::LockError;
 use headwater_env::net::MemoryNetwork;
 use headwater_env::real::RealEnv;
 use headwater_env::sync::Mutex;
+use headwater_env::{LockError, descriptors};
 use headwater_log::{Log, OpenDirError, StorageError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::config::pairs;
+use crate::embedded::{self, Arguments, Embedded, Handle};
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
 use crate::open_producers;
@@ -29,30 +31,27 @@ const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state",
 /// How long dropping a running broker waits for it to stop.
 const DROP_SECONDS: u64 = 10;
 
-type Handle = BrokerHandle<RealEnv>;
 /// The partitions of a topic and their logs.
 type LocalLogs = Vec<(i32, Log<RealEnv>)>;
 
 /// A broker inside this process; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Broker {
-    // None once stopped.
-    handle: Mutex<Option<Handle>>,
-    memory: MemoryNetwork,
+    inner: Arc<Embedded>,
+    /// The directory as the caller wrote it.
     data: PathBuf,
-    // None if the caller chose the directory, or after it was removed.
-    temporary: Mutex<Option<Temporary>>,
-    bootstrap_servers: Option<String>,
-    owner: OwnerProcess,
+    /// Whether this object no longer keeps the broker running.
+    is_released: AtomicBool,
 }
 
-/// A broker that is configured but not started yet.
+/// A broker that is configured but not started yet, unless this process already runs it.
 struct Prepared {
     settings: BrokerConfig,
-    memory: MemoryNetwork,
     data: PathBuf,
+    directory: PathBuf,
     temporary: Option<Temporary>,
-    host: Option<String>,
+    arguments: Arguments,
+    running: Option<Broker>,
 }
 
 impl Prepared {
@@ -61,10 +60,13 @@ impl Prepared {
         data: Option<PathBuf>,
         listen: Option<&str>,
         config: Option<&Bound<'_, PyDict>>,
-        memory: MemoryNetwork,
     ) -> PyResult<Self> {
+        descriptors::raise_limit();
         let listeners = listen.map(|listen| listener(py, listen)).transpose()?;
-        let settings = settings_without_file().into_iter().chain(pairs(config)?);
+        let config = pairs(config)?;
+        let arguments =
+            Arguments { listen: listen.map(str::to_owned), config: config.iter().cloned().collect() };
+        let settings = settings_without_file().into_iter().chain(config);
         let (data, temporary) = match data {
             Some(data) => (data, None),
             None => {
@@ -73,7 +75,8 @@ impl Prepared {
                 (made.clone(), Some(without_gil(py, || Temporary::new(made))))
             }
         };
-        let (mut settings, unknown) = BrokerConfig::from_properties(Some(data.clone()), settings)
+        let directory = std::path::absolute(&data).unwrap_or_else(|_| data.clone());
+        let (mut settings, unknown) = BrokerConfig::from_properties(Some(directory.clone()), settings)
             .map_err(|error| error.into_py_err(py))?;
         if let Some(key) = unknown.first() {
             let suggestion = match nearest_key(broker_keys(), key) {
@@ -84,64 +87,84 @@ impl Prepared {
             return Err(ExceptionClass::Config.error(py, &message, None, false, false));
         }
         settings.listen(listeners.into_iter().collect());
-        let host = listen.and_then(|listen| listen.rsplit_once(':')).map(|(host, _)| host.to_owned());
-        Ok(Self { settings, memory, data, temporary, host })
+        let running =
+            embedded::find(py, &directory, &arguments)?.map(|inner| Broker::using(inner, data.clone()));
+        Ok(Self { settings, data, directory, temporary, arguments, running })
     }
 
-    fn start(&self, env: RealEnv) -> impl Future<Output = Result<Handle, StartError>> + Send + use<> {
-        headwater_broker::Broker::start_real(env, self.settings.clone(), Some(self.memory.clone()))
-    }
-
-    fn started(mut self, handle: Handle) -> Broker {
+    fn started(mut self, py: Python<'_>, handle: Handle, memory: MemoryNetwork) -> Broker {
         self.temporary.iter_mut().for_each(Temporary::mark);
-        let address = self.host.zip(handle.local_address());
-        Broker {
-            bootstrap_servers: address.map(|(host, address)| format!("{host}:{}", address.port())),
+        let listen = self.arguments.listen.as_deref().and_then(|listen| listen.rsplit_once(':'));
+        let address = listen.zip(handle.local_address());
+        let broker = Embedded {
+            bootstrap_servers: address.map(|((host, _), address)| format!("{host}:{}", address.port())),
             handle: Mutex::new(Some(handle)),
-            memory: self.memory,
-            data: self.data,
+            memory,
+            lock_file: embedded::lock_file(&self.directory),
+            directory: self.directory,
             temporary: Mutex::new(self.temporary),
+            arguments: self.arguments,
+            users: AtomicUsize::new(0),
             owner: OwnerProcess::current(),
-        }
+        };
+        Broker::using(embedded::add(py, broker), self.data)
     }
 }
 
-/// Starts the brokers of one cluster, each from a data directory, address and settings. No broker is ready before a
-/// majority has started, so they must start together. If one fails, the others are stopped.
-#[pyfunction]
-pub(crate) fn start_brokers(
-    py: Python<'_>,
-    brokers: Vec<(Option<PathBuf>, String, Bound<'_, PyDict>)>,
-) -> PyResult<Vec<Broker>> {
+/// Starts the brokers that do not run yet. No broker of a cluster is ready before a majority has started, so they start
+/// together. If one fails, the others are stopped.
+fn start(py: Python<'_>, prepared: Vec<Prepared>) -> PyResult<Vec<Broker>> {
     // Shared, so that clients in this process can connect to all brokers through any of them.
-    let memory = MemoryNetwork::new();
-    let prepared = brokers
-        .into_iter()
-        .map(|(data, listen, config)| Prepared::new(py, data, Some(&listen), Some(&config), memory.clone()))
-        .collect::<PyResult<Vec<_>>>()?;
+    let running = prepared.iter().find_map(|broker| broker.running.as_ref());
+    let memory = running.map_or_else(MemoryNetwork::new, |broker| broker.inner.memory.clone());
     let env = env()?;
-    let running = Mutex::new(Vec::new());
-    let starting = prepared.iter().map(|broker| {
-        let start = broker.start(env.clone());
+    let started = Mutex::new(Vec::new());
+    let starting = prepared.iter().filter(|broker| broker.running.is_none()).map(|broker| {
+        let start =
+            headwater_broker::Broker::start_real(env.clone(), broker.settings.clone(), Some(memory.clone()));
         async {
             let handle = start.await?;
-            running.lock().push(handle.clone());
+            started.lock().push(handle.clone());
             Ok::<_, StartError>(handle)
         }
     });
     match wait(py, try_join_all(starting)) {
         Ok(handles) => {
-            Ok(prepared.into_iter().zip(handles).map(|(broker, handle)| broker.started(handle)).collect())
+            let mut handles = handles.into_iter();
+            let object = |mut broker: Prepared| {
+                broker.running.take().or_else(|| Some(broker.started(py, handles.next()?, memory.clone())))
+            };
+            Ok(prepared.into_iter().filter_map(object).collect())
         }
         Err(error) => {
-            let running = running.into_inner();
-            let stopped = wait(py, try_join_all(running.into_iter().map(Handle::stop_real)));
+            let stopped = wait(py, try_join_all(started.into_inner().into_iter().map(Handle::stop_real)));
             if let Err(error) = stopped {
                 tracing::warn!(%error, "could not stop broker cleanly");
             }
             Err(error)
         }
     }
+}
+
+/// Starts the brokers of one cluster, each from a data directory, address and settings.
+#[pyfunction]
+pub(crate) fn start_brokers(
+    py: Python<'_>,
+    brokers: Vec<(Option<PathBuf>, String, Bound<'_, PyDict>)>,
+) -> PyResult<Vec<Broker>> {
+    let prepared = brokers
+        .into_iter()
+        .map(|(data, listen, config)| Prepared::new(py, data, Some(&listen), Some(&config)));
+    start(py, prepared.collect::<PyResult<_>>()?)
+}
+
+/// Stops the brokers of one cluster; those that other objects share only if `shared` is set.
+#[pyfunction]
+#[pyo3(signature = (brokers, *, shared))]
+pub(crate) fn stop_brokers(py: Python<'_>, brokers: Vec<Bound<'_, Broker>>, shared: bool) -> PyResult<()> {
+    brokers.iter().try_for_each(|broker| broker.get().inner.owner.check("Broker"))?;
+    let stopping = brokers.iter().map(Bound::get).filter(|broker| broker.release() || shared);
+    embedded::stop(py, &stopping.map(|broker| &*broker.inner).collect::<Vec<_>>())
 }
 
 #[pymethods]
@@ -157,14 +180,12 @@ impl Broker {
         listen: Option<&str>,
         config: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
-        let prepared = Prepared::new(py, data, listen, config, MemoryNetwork::new())?;
-        let handle = wait(py, prepared.start(env()?))?;
-        Ok(prepared.started(handle))
+        Ok(start(py, vec![Prepared::new(py, data, listen, config)?])?.remove(0))
     }
 
     #[getter]
     fn bootstrap_servers(&self) -> Option<&str> {
-        self.bootstrap_servers.as_deref()
+        self.inner.bootstrap_servers.as_deref()
     }
 
     #[getter]
@@ -179,14 +200,17 @@ impl Broker {
         py.import("headwater._topic")?.getattr("Topics")?.call1((slf, names))
     }
 
-    fn stop(&self, py: Python<'_>) -> PyResult<()> {
-        self.owner.check("Broker")?;
-        let Some(handle) = self.take() else { return Ok(()) };
-        let producers = open_producers::pending(py, Some(&handle.cluster_id().to_string()));
-        let delivered = wait(py, open_producers::deliver(producers));
-        let stopped = wait(py, handle.stop_real());
-        drop(self.temporary.lock().take());
-        delivered.and(stopped)
+    fn stop(slf: Bound<'_, Self>) -> PyResult<()> {
+        stop_brokers(slf.py(), vec![slf], true)
+    }
+
+    /// Returns the object itself, so that settings and topics that refer to a broker can be copied.
+    fn __copy__(slf: Bound<'_, Self>) -> Bound<'_, Self> {
+        slf
+    }
+
+    fn __deepcopy__<'py>(slf: Bound<'py, Self>, _memo: &Bound<'py, PyAny>) -> Bound<'py, Self> {
+        slf
     }
 
     fn __enter__(slf: Bound<'_, Self>) -> Bound<'_, Self> {
@@ -195,14 +219,13 @@ impl Broker {
 
     #[pyo3(signature = (kind, error, traceback))]
     fn __exit__(
-        &self,
-        py: Python<'_>,
+        slf: Bound<'_, Self>,
         kind: Option<Py<PyAny>>,
         error: Option<Py<PyAny>>,
         traceback: Option<Py<PyAny>>,
     ) -> PyResult<()> {
         let _ = (error, traceback);
-        let stopped = self.stop(py);
+        let stopped = stop_brokers(slf.py(), vec![slf], false);
         // An error during the stop must not hide the original exception.
         if kind.is_some() { Ok(()) } else { stopped }
     }
@@ -212,8 +235,8 @@ impl Broker {
     }
 
     fn __repr__(&self) -> String {
-        let is_running = self.handle.lock().is_some();
-        let state = match (&self.bootstrap_servers, is_running) {
+        let is_running = self.inner.handle.lock().is_some();
+        let state = match (&self.inner.bootstrap_servers, is_running) {
             (_, false) => "stopped".to_owned(),
             (Some(address), true) => format!("serving at {address}"),
             (None, true) => "serving this process only".to_owned(),
@@ -223,10 +246,20 @@ impl Broker {
 }
 
 impl Broker {
+    fn using(inner: Arc<Embedded>, data: PathBuf) -> Self {
+        inner.users.fetch_add(1, Ordering::SeqCst);
+        Self { inner, data, is_released: AtomicBool::new(false) }
+    }
+
+    /// Ends this object's use of the broker. Returns whether it was the last user.
+    fn release(&self) -> bool {
+        !self.is_released.swap(true, Ordering::SeqCst) && self.inner.users.fetch_sub(1, Ordering::SeqCst) == 1
+    }
+
     /// Returns the bootstrap for clients in this process, which connect through memory.
     pub(crate) fn bootstrap(&self, py: Python<'_>) -> PyResult<Bootstrap> {
         self.running(py)?;
-        Ok(Bootstrap::Memory(self.memory.clone()))
+        Ok(Bootstrap::Memory(self.inner.memory.clone()))
     }
 
     /// Returns the logs of a topic's partitions, for reading them directly; `None` if other brokers lead some of them.
@@ -245,8 +278,8 @@ impl Broker {
     }
 
     fn running(&self, py: Python<'_>) -> PyResult<Handle> {
-        self.owner.check("Broker")?;
-        let handle = self.handle.lock().clone();
+        self.inner.owner.check("Broker")?;
+        let handle = self.inner.handle.lock().clone();
         let failure = handle.as_ref().and_then(Handle::failure);
         handle.filter(|_| failure.is_none()).ok_or_else(|| {
             let reason = failure.map(|failure| format!(" ({failure})")).unwrap_or_default();
@@ -254,25 +287,21 @@ impl Broker {
             ExceptionClass::Closed.error(py, &message, None, false, true)
         })
     }
-
-    fn take(&self) -> Option<Handle> {
-        self.handle.lock().take()
-    }
 }
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        let Some(handle) = self.take() else { return };
-        if !self.owner.is_current() {
-            // The broker's threads do not exist in a forked child, so the handle must not be dropped there.
-            std::mem::forget(handle);
+        if !self.inner.owner.is_current() {
+            // The broker's threads do not exist in a forked child, so its parts must not be dropped there.
+            std::mem::forget(Arc::clone(&self.inner));
             return;
         }
+        let Some(handle) = self.release().then(|| self.inner.take()).flatten() else { return };
         // A script that ends without `stop` still leaves a cleanly closed directory. Waiting with the GIL held cannot
         // deadlock, because runtime threads never need it.
         if let Ok(runtime) = runtime() {
             let cluster_id = handle.cluster_id().to_string();
-            let producers = Python::attach(|py| open_producers::pending(py, Some(&cluster_id)));
+            let producers = Python::attach(|py| open_producers::pending(py, &cluster_id));
             runtime.block_on(open_producers::deliver(producers)).ok();
             let within = Duration::from_secs(DROP_SECONDS);
             // Created inside the async block, because the timer needs the runtime's context.
@@ -281,6 +310,7 @@ impl Drop for Broker {
                 tracing::warn!(%error, "could not close data directory cleanly");
             }
         }
+        drop(self.inner.temporary.lock().take());
     }
 }
 

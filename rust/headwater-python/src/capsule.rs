@@ -75,6 +75,9 @@ pub(crate) fn array<'py>(py: Python<'py>, batch: &RecordBatch) -> PyResult<Bound
 /// on another thread, so do not hold it while reading.
 pub(crate) fn reader(data: &Bound<'_, PyAny>) -> PyResult<Box<dyn RecordBatchReader + Send>> {
     let py = data.py();
+    if data.hasattr("read_next_batch")? && data.hasattr("schema")? {
+        return batches_of(data);
+    }
     if data.hasattr("__arrow_c_stream__")? {
         let capsule = data.call_method0("__arrow_c_stream__")?;
         let pointer = capsule.cast::<PyCapsule>()?.pointer_checked(Some(STREAM))?;
@@ -84,6 +87,11 @@ pub(crate) fn reader(data: &Bound<'_, PyAny>) -> PyResult<Box<dyn RecordBatchRea
         let no_rows = |error| no_table(py, &format!("{kind} is not a stream of rows with columns ({error})"));
         return Ok(Box::new(reader.map_err(no_rows)?));
     }
+    array_reader(data)
+}
+
+fn array_reader(data: &Bound<'_, PyAny>) -> PyResult<Box<dyn RecordBatchReader + Send>> {
+    let py = data.py();
     if data.hasattr("__arrow_c_array__")? {
         let (schema, array): (Bound<'_, PyCapsule>, Bound<'_, PyCapsule>) =
             data.call_method0("__arrow_c_array__")?.extract()?;
@@ -102,6 +110,20 @@ pub(crate) fn reader(data: &Bound<'_, PyAny>) -> PyResult<Box<dyn RecordBatchRea
         return Ok(Box::new(RecordBatchIterator::new([Ok(batch)], schema)));
     }
     Err(no_table(py, &format!("{} has neither method", data.get_type().name()?)))
+}
+
+/// Reads a pyarrow `RecordBatchReader` through Python. It may run Python code, whose exceptions the C interface would
+/// turn into text; here they become an `ArrowError::ExternalError` that holds the `PyErr`.
+fn batches_of(data: &Bound<'_, PyAny>) -> PyResult<Box<dyn RecordBatchReader + Send>> {
+    let schema = SchemaRef::new(schema_of(&data.getattr("schema")?)?);
+    let batches = data.try_iter()?.unbind();
+    let next = move || {
+        Python::attach(|py| match batches.bind(py).clone().next()?.and_then(|batch| array_reader(&batch)) {
+            Ok(mut one) => one.next(),
+            Err(error) => Some(Err(ArrowError::ExternalError(Box::new(error)))),
+        })
+    };
+    Ok(Box::new(RecordBatchIterator::new(std::iter::from_fn(next), schema)))
 }
 
 fn no_table(py: Python<'_>, reason: &str) -> PyErr {
@@ -124,6 +146,13 @@ impl<R: RecordBatchReader + Send> Iterator for WithoutGil<R> {
                 std::io::Error::from(std::io::ErrorKind::Interrupted),
             )))
         })
+    }
+}
+
+impl<R> Drop for WithoutGil<R> {
+    fn drop(&mut self) {
+        // `pyarrow.table` releases the stream while its own error is on the way to the caller.
+        crate::signals::replace_library_error();
     }
 }
 

@@ -220,10 +220,15 @@ impl Consumer {
         max_records: usize,
         timeout: Option<f64>,
         convert: &Bound<'_, PyAny>,
-    ) -> PyResult<()> {
+    ) -> PyResult<bool> {
         let py = convert.py();
         self.check_open(py)?;
-        self.ahead.fill(|| self.poll_records(py, max_records, seconds(py, timeout)?, Some(convert)))
+        let mut has_records = true;
+        self.ahead.fill(|| {
+            let polled = self.poll_records(py, max_records, seconds(py, timeout)?, Some(convert));
+            polled.inspect(|records| has_records = !records.is_empty())
+        })?;
+        Ok(has_records)
     }
 
     #[pyo3(name = "_take_ahead")]

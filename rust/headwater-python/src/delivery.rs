@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
 use std::os::fd::{FromRawFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink, ReportedRecord};
+use headwater_client::{BatchReport, ClientError, DeliveryHandle, DeliverySink, Producer, ReportedRecord};
 use headwater_env::sync::{Mutex, MutexGuard};
 use pyo3::exceptions::{PyException, PyRuntimeError};
 use pyo3::prelude::*;
+use pyo3::types::PyType;
 use tokio::sync::{Notify, watch};
 
 use crate::errors::IntoPyErr;
@@ -19,7 +20,8 @@ use crate::runtime::{OwnerProcess, runtime};
 use crate::wait::{seconds, wait};
 
 /// Topic, partition, offset and timestamp of a delivered record.
-#[pyclass(frozen, get_all, module = "headwater")]
+#[pyclass(frozen, get_all, eq, hash, module = "headwater")]
+#[derive(PartialEq, Eq, Hash)]
 pub(crate) struct RecordMetadata {
     topic: String,
     partition: i32,
@@ -29,6 +31,15 @@ pub(crate) struct RecordMetadata {
 
 #[pymethods]
 impl RecordMetadata {
+    #[new]
+    fn new(topic: String, partition: i32, offset: i64, timestamp: i64) -> Self {
+        Self { topic, partition, offset, timestamp }
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> (Bound<'py, PyType>, (&str, i32, i64, i64)) {
+        (py.get_type::<Self>(), (&self.topic, self.partition, self.offset, self.timestamp))
+    }
+
     fn _repr_html_<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
         crate::display::html(slf.as_any(), "record_metadata")
     }
@@ -64,6 +75,32 @@ pub(crate) struct Reports {
     running: watch::Sender<Running>,
     /// A callback's exception that [`run_while_sending`](Self::run_while_sending) deferred.
     exception: Mutex<Option<PyErr>>,
+    /// The number of records that were ever reported.
+    total: AtomicUsize,
+    is_poll_only: AtomicBool,
+    /// The error of a report that is still in the queue.
+    unreported_error: Mutex<Option<ClientError>>,
+    abandoned: Mutex<Abandoned>,
+}
+
+/// The records whose `Delivery` was dropped without a call to `result`. The producer must report their failures.
+#[derive(Default)]
+struct Abandoned {
+    in_flight: VecDeque<DeliveryHandle>,
+    /// The number of failed records and the first error.
+    failures: Option<(u64, ClientError)>,
+}
+
+impl Abandoned {
+    /// Removes the oldest records as far as they have a result.
+    fn prune(&mut self) {
+        while let Some(result) = self.in_flight.front().and_then(DeliveryHandle::peek) {
+            self.in_flight.pop_front();
+            if let Err(error) = result {
+                self.failures.get_or_insert((0, error)).0 += 1;
+            }
+        }
+    }
 }
 
 /// The reports whose callbacks are running. They are numbered in the order in which they left the queue.
@@ -81,7 +118,13 @@ impl Running {
 
 impl DeliverySink for Reports {
     fn on_delivery(&self, report: BatchReport) {
-        self.queue.lock().push_back(report);
+        let mut queue = self.queue.lock();
+        self.total.fetch_add(report.len(), Ordering::Relaxed);
+        if let Some(error) = report.error() {
+            self.unreported_error.lock().get_or_insert_with(|| error.clone());
+        }
+        queue.push_back(report);
+        drop(queue);
         self.waiting.store(true, Ordering::Release);
         self.arrived.notify_waiters();
     }
@@ -113,6 +156,36 @@ impl Reports {
         self.queue.lock().iter().map(BatchReport::len).sum()
     }
 
+    /// Returns the number of records that were ever reported.
+    pub(crate) fn total(&self) -> usize {
+        self.total.load(Ordering::Relaxed)
+    }
+
+    /// Leaves all callbacks to the thread that calls `poll`.
+    pub(crate) fn run_in_poll_only(&self) {
+        self.is_poll_only.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_poll_only(&self) -> bool {
+        self.is_poll_only.load(Ordering::Relaxed)
+    }
+
+    /// Returns the error of a record whose callback has not run, once.
+    pub(crate) fn take_unreported_error(&self) -> Option<ClientError> {
+        self.unreported_error.lock().take()
+    }
+
+    /// Returns how many records have failed since the last call without a way for the program to notice, and the first
+    /// error.
+    pub(crate) fn take_unclaimed_failures(&self, producer: &Producer) -> Option<(u64, ClientError)> {
+        let mut abandoned = self.abandoned.lock();
+        abandoned.prune();
+        // The failure of a transaction is raised by its commit.
+        let dropped = abandoned.failures.take().filter(|_| producer.config().transactional_id.is_none());
+        let failures = producer.take_unclaimed_failures().into_iter().chain(dropped);
+        failures.reduce(|(count, error), (more, _)| (count + more, error))
+    }
+
     /// Waits until there is a report.
     pub(crate) async fn arrived(&self) {
         loop {
@@ -130,6 +203,7 @@ impl Reports {
         let report = queue.pop_front();
         if report.is_none() {
             self.waiting.store(false, Ordering::Release);
+            self.take_unreported_error();
         }
         report
     }
@@ -180,7 +254,7 @@ impl Reports {
 
     /// Runs pending callbacks, unless this thread is inside one: callbacks run one after the other.
     pub(crate) fn run_unless_nested(&self, py: Python<'_>) -> PyResult<()> {
-        if !self.waiting() || self.running.borrow().includes_current_thread() {
+        if !self.waiting() || self.is_poll_only() || self.running.borrow().includes_current_thread() {
             return Ok(());
         }
         self.run_callbacks(py)
@@ -234,12 +308,25 @@ fn run_report(py: Python<'_>, report: &BatchReport) -> PyResult<()> {
 #[pyclass(frozen, module = "headwater")]
 pub(crate) struct Delivery {
     handle: DeliveryHandle,
+    reports: Arc<Reports>,
+    /// Whether the program has asked for the result.
+    is_claimed: AtomicBool,
     owner: OwnerProcess,
 }
 
 impl Delivery {
-    pub(crate) fn new(handle: DeliveryHandle) -> Self {
-        Self { handle, owner: OwnerProcess::current() }
+    pub(crate) fn new(handle: DeliveryHandle, reports: Arc<Reports>) -> Self {
+        Self { handle, reports, is_claimed: AtomicBool::new(false), owner: OwnerProcess::current() }
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        if !*self.is_claimed.get_mut() && self.owner.is_current() {
+            let mut abandoned = self.reports.abandoned.lock();
+            abandoned.in_flight.push_back(self.handle.clone());
+            abandoned.prune();
+        }
     }
 }
 
@@ -247,6 +334,7 @@ impl Delivery {
 impl Delivery {
     #[pyo3(signature = (timeout=None))]
     fn result(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<RecordMetadata> {
+        self.is_claimed.store(true, Ordering::Relaxed);
         if let Some(result) = self.handle.peek() {
             return result.map(Into::into).map_err(|error| error.into_py_err(py));
         }

@@ -112,7 +112,7 @@ impl IntoPyErr for ClientError {
             _ => ExceptionClass::Broker,
         };
         let code = self.code().map(|code| code.name());
-        let message = hints::with_hint(&self.to_string(), hints::of_client(&self));
+        let message = hints::with_hint(&self.to_string(), hints::of_client(&self).as_deref());
         class.error(py, &message, code, self.retriable(), self.fatal())
     }
 }

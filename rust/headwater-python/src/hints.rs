@@ -3,8 +3,11 @@
 //! The client crate is independent of Python; its own messages only name Kafka's settings.
 
 use headwater_client::ClientError;
+use headwater_env::descriptors;
 use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
+
+use crate::embedded;
 
 /// Appends a hint to a message.
 pub(crate) fn with_hint(message: &str, hint: Option<&str>) -> String {
@@ -19,7 +22,34 @@ pub(crate) fn did_you_mean(py: Python<'_>, name: &str, known: &[String]) -> PyRe
 }
 
 /// Returns the hint for an error of the client.
-pub(crate) fn of_client(error: &ClientError) -> Option<&'static str> {
+pub(crate) fn of_client(error: &ClientError) -> Option<String> {
+    local_cause(error).or_else(|| general(error).map(str::to_owned))
+}
+
+/// Returns a problem in this process that can explain a missing leader, a timeout or a failed connection.
+pub(crate) fn local_cause(error: &ClientError) -> Option<String> {
+    use ErrorCode as Code;
+    let (Code::LeaderNotAvailable
+    | Code::NotLeaderOrFollower
+    | Code::CoordinatorNotAvailable
+    | Code::KafkaStorageError
+    | Code::RequestTimedOut
+    | Code::NetworkException) = error.code()?
+    else {
+        return None;
+    };
+    let of_broker = embedded::running().into_iter().find_map(|(broker, handle)| {
+        let stopped = handle.failure().map(|failure| format!("has stopped: {failure}"));
+        let problem = stopped.or_else(|| Some(handle.creation_failure()?.to_string()))?;
+        Some(format!("the broker on {} in this process {problem}", broker.directory.display()))
+    });
+    let of_process = descriptors::limit().filter(|_| descriptors::are_exhausted()).map(|limit| {
+        format!("this process has reached its limit of {limit} open files: close some, or raise `ulimit -n`")
+    });
+    of_broker.into_iter().chain(of_process).reduce(|first, second| format!("{first}; {second}"))
+}
+
+fn general(error: &ClientError) -> Option<&'static str> {
     match error {
         ClientError::Unreachable { .. } => {
             Some("is a broker running there? `headwater start` or headwater.Broker(listen=…) starts one")
@@ -40,7 +70,7 @@ pub(crate) fn of_client(error: &ClientError) -> Option<&'static str> {
         ClientError::PolledTooLate(_) => Some("poll more often, or raise max_poll_interval_ms"),
         ClientError::Closed => Some("create a new one"),
         ClientError::Rejected { code, .. } => of_code(*code),
-        ClientError::TransactionFailed(cause) | ClientError::ProducerFailed(cause) => of_client(cause),
+        ClientError::TransactionFailed(cause) | ClientError::ProducerFailed(cause) => general(cause),
         _ => None,
     }
 }

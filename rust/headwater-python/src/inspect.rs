@@ -15,7 +15,8 @@ use pyo3::types::PyString;
 
 use crate::errors::IntoPyErr;
 use crate::record::{Deserializers, Record, decode};
-use crate::sources::{self, ReadConfig, python_interrupt};
+use crate::signals::python_interrupt;
+use crate::sources::{self, ReadConfig};
 use crate::wait::without_gil;
 
 /// Bytes per read. Small, because only a few records are needed; a read always returns at least one whole batch.

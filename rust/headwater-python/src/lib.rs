@@ -18,6 +18,7 @@ mod config;
 mod consumer;
 mod delivery;
 mod display;
+mod embedded;
 mod errors;
 mod export;
 mod hints;
@@ -33,6 +34,7 @@ mod runtime;
 mod scan;
 mod send_arrow;
 mod settings;
+mod signals;
 mod sources;
 mod target;
 mod temporary;
@@ -48,7 +50,7 @@ mod _headwater {
     #[pymodule_export]
     use super::admin::Admin;
     #[pymodule_export]
-    use super::broker::{Broker, start_brokers};
+    use super::broker::{Broker, start_brokers, stop_brokers};
     #[pymodule_export]
     use super::cli::run_cli;
     #[pymodule_export]
@@ -59,6 +61,8 @@ mod _headwater {
     use super::errors::error_codes;
     #[pymodule_export]
     use super::inspect::{partition_bounds, read_records};
+    #[pymodule_export]
+    use super::open_producers::{deliver_at_exit, deliver_on_sigterm};
     #[pymodule_export]
     use super::producer::{Producer, murmur2};
     #[pymodule_export]
@@ -72,8 +76,6 @@ mod _headwater {
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         super::runtime::watch_forks()?;
-        let deliver = wrap_pyfunction!(super::open_producers::deliver_at_exit, module)?;
-        module.py().import("atexit")?.call_method1("register", (deliver,))?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))?;
         if cfg!(debug_assertions) {
             let warning = "this is a debug build of headwater and runs slowly";

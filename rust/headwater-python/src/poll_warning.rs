@@ -91,7 +91,10 @@ fn reason(consumer: &Consumer, waited: Duration) -> Option<Reason> {
         && waited >= UNREACHABLE_AFTER
         && matches!(&*error, ClientError::Unreachable { .. })
     {
-        return Some(Reason::Unreachable(hints::with_hint(&error.to_string(), hints::of_client(&error))));
+        return Some(Reason::Unreachable(hints::with_hint(
+            &error.to_string(),
+            hints::of_client(&error).as_deref(),
+        )));
     }
     let missing = consumer.missing_topics().into_iter().next();
     missing.filter(|_| waited >= MISSING_AFTER).map(Reason::MissingTopic)

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
-use std::ffi::CString;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -11,7 +10,6 @@ use headwater_arrow::send::SendColumns;
 use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, Runtime, TopicHandle};
 use headwater_env::sync::Mutex;
 use headwater_record::RecordHeader;
-use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
 
@@ -76,7 +74,7 @@ impl Producer {
         let inner = headwater_client::Producer::with_sink(runtime, bootstrap, settings, sink)
             .map_err(|error| error.into_py_err(py))?;
         let inner = Arc::new(inner);
-        open_producers::add(py, &inner);
+        open_producers::add(py, &inner, &reports)?;
         Ok(Self {
             inner,
             reports,
@@ -130,7 +128,7 @@ impl Producer {
         let borrowed = parts.borrow_headers();
         let record = parts.record(&borrowed, None);
         let handle = self.retried(py, &topic, &record, || self.inner.produce_tracked(&topic, &record))?;
-        Ok(Delivery::new(handle))
+        Ok(Delivery::new(handle, Arc::clone(&self.reports)))
     }
 
     #[pyo3(signature = (topic, values, keys=None, *, partition=None, timestamps=None))]
@@ -262,7 +260,9 @@ impl Producer {
             return Ok(());
         }
         let timeout = seconds(py, timeout)?.unwrap_or(Duration::from_secs_f64(CLOSE_SECONDS));
-        self.finish(py, Some(timeout), self.inner.close(timeout))
+        let closed = self.finish(py, Some(timeout), self.inner.close(timeout));
+        open_producers::remove(py, &self.inner);
+        closed
     }
 
     #[getter]
@@ -273,6 +273,15 @@ impl Producer {
     #[getter(_is_idle)]
     fn is_idle(&self) -> bool {
         self.inner.is_idle()
+    }
+
+    #[getter(_reported)]
+    fn reported(&self) -> usize {
+        self.reports.total()
+    }
+
+    fn _run_callbacks_in_poll_only(&self) {
+        self.reports.run_in_poll_only();
     }
 
     fn partitions_for(&self, py: Python<'_>, topic: &str) -> PyResult<Vec<i32>> {
@@ -401,6 +410,9 @@ impl Producer {
         #[expect(clippy::disallowed_methods, reason = "a deadline on the caller's own thread")]
         let started = Instant::now();
         let result = wait(py, call);
+        if self.reports.is_poll_only() {
+            return result;
+        }
         self.reports.run_callbacks(py)?;
         result?;
         let left = timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
@@ -422,40 +434,22 @@ impl Producer {
         let done = wait(py, call(seconds(py, timeout)?));
         // An exception of a callback must not look like a failed commit: the program would repeat a committed
         // transaction.
-        if let Err(error) = self.reports.run_callbacks(py) {
+        if !self.reports.is_poll_only()
+            && let Err(error) = self.reports.run_callbacks(py)
+        {
             error.write_unraisable(py, None);
         }
         done
     }
 
-    /// Warns if records were lost because the program did not call `close` or `flush`, which would have raised.
-    fn warn_of_lost_records(&self, py: Python<'_>, sent: Result<(), ClientError>) {
-        // The records of a transaction that was not committed are not expected to arrive.
-        if self.inner.config().transactional_id.is_some() {
-            return;
-        }
-        let failed = self.inner.take_unclaimed_failures().map(|(_, error)| error);
-        let Some(error) = sent.err().or(failed) else { return };
-        let message = format!(
-            "a producer was not closed, and some of its records were not delivered: {error}; call close() or flush() to \
-             wait for them"
-        );
-        let warned = CString::new(message)
-            .map_err(PyErr::from)
-            .and_then(|message| PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), &message, 1));
-        if let Err(error) = warned {
-            error.write_unraisable(py, None);
-        }
-    }
-
-    /// Reports failed records that have neither a callback nor a `Delivery`.
+    /// Reports failed records that have neither a callback nor a `Delivery` that the program has kept.
     fn raise_unclaimed_failures(&self, py: Python<'_>) -> PyResult<()> {
-        match self.inner.take_unclaimed_failures() {
+        match self.reports.take_unclaimed_failures(&self.inner) {
             None => Ok(()),
             Some((count, error)) => {
                 let code = error.code().map(|code| code.name());
                 let message = format!("{count} records were not delivered; the first error: {error}");
-                let message = hints::with_hint(&message, hints::of_client(&error));
+                let message = hints::with_hint(&message, hints::of_client(&error).as_deref());
                 Err(ExceptionClass::Broker.error(py, &message, code, error.retriable(), error.fatal()))
             }
         }
@@ -482,8 +476,9 @@ impl Drop for Producer {
         Python::attach(|py| {
             // An exception may be leaving the function that owned this producer; Python code must not run with it set.
             let raised = PyErr::take(py);
-            if !was_closed {
-                self.warn_of_lost_records(py, sent);
+            open_producers::remove(py, &self.inner);
+            if !was_closed && let Some(message) = open_producers::loss(&self.inner, &self.reports, sent) {
+                open_producers::warn(py, message);
             }
             self.reports.discard(py);
             if let Some(raised) = raised {

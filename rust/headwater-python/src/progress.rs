@@ -13,7 +13,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyBool;
 
 use crate::errors::misuse;
-use crate::sources::python_interrupt;
+use crate::signals::python_interrupt;
 
 /// Minimum time between two calls into Python.
 const CALL_INTERVAL: Duration = Duration::from_millis(100);

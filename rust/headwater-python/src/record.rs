@@ -11,10 +11,10 @@ use headwater_client::{FetchedPartition, RecordFormat};
 use headwater_record::{BatchHeader, Compression, RecordView, TopicPartition};
 use pyo3::exceptions::PyBaseException;
 use pyo3::prelude::*;
-use pyo3::types::{PyBytes, PyList, PyString};
+use pyo3::types::{PyBytes, PyList, PyString, PyTuple, PyType};
 
-use crate::display;
 use crate::errors::IntoPyErr;
+use crate::{bytes_like, display};
 
 /// The bytes of a field in its batch.
 #[derive(Clone, Copy)]
@@ -104,8 +104,78 @@ impl Field {
     }
 }
 
+impl Record {
+    /// Returns the arguments of the constructor.
+    fn fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
+        let Batch { topic, source, leader_epoch, timestamp_type, .. } = &*self.batch;
+        let (key, value, headers) = (self.key(py), self.value(py), self.headers(py)?);
+        (
+            topic,
+            source.partition,
+            self.offset,
+            self.timestamp,
+            key,
+            value,
+            headers,
+            leader_epoch,
+            timestamp_type,
+        )
+            .into_pyobject(py)
+    }
+}
+
 #[pymethods]
 impl Record {
+    #[new]
+    #[pyo3(
+        signature = (
+            topic, partition, offset, timestamp=-1, key=None, value=None, headers=None, leader_epoch=None,
+            timestamp_type=0
+        ),
+        text_signature = "(topic, partition, offset, timestamp=-1, key=None, value=None, headers=None, leader_epoch=None, \
+                          timestamp_type=0)"
+    )]
+    #[expect(clippy::too_many_arguments, reason = "the attributes of a record")]
+    fn new(
+        topic: Bound<'_, PyString>,
+        partition: i32,
+        offset: i64,
+        timestamp: i64,
+        key: Option<Py<PyAny>>,
+        value: Option<Py<PyAny>>,
+        headers: Option<&Bound<'_, PyAny>>,
+        leader_epoch: Option<i32>,
+        timestamp_type: i32,
+    ) -> PyResult<Self> {
+        let mut data = Vec::new();
+        let mut append = |bytes: &[u8]| {
+            data.extend_from_slice(bytes);
+            Span { start: (data.len() - bytes.len()) as u32, length: bytes.len() as u32 }
+        };
+        let header = |(name, value): (String, Option<Vec<u8>>)| Header {
+            name: append(name.as_bytes()),
+            value: value.map_or(NULL, |value| append(&value)),
+        };
+        let headers = Some(bytes_like::headers(headers)?.into_iter().map(header).collect());
+        let source = TopicPartition { topic: topic.to_str()?.into(), partition };
+        let batch = Batch { data: data.into(), source, topic: topic.unbind(), leader_epoch, timestamp_type };
+        let field = |object: Option<Py<PyAny>>| object.map_or(Field::Raw(NULL), Field::Deserialized);
+        Ok(Self { batch: Arc::new(batch), offset, timestamp, key: field(key), value: field(value), headers })
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyType>, Bound<'py, PyTuple>)> {
+        Ok((py.get_type::<Self>(), self.fields(py)?))
+    }
+
+    fn __eq__(&self, py: Python<'_>, other: &Self) -> PyResult<bool> {
+        self.fields(py)?.eq(other.fields(py)?)
+    }
+
+    /// Leaves out key and value, which may be unhashable after deserialization.
+    fn __hash__(&self, py: Python<'_>) -> PyResult<isize> {
+        (&self.batch.topic, self.batch.source.partition, self.offset).into_pyobject(py)?.hash()
+    }
+
     #[getter]
     fn topic(&self, py: Python<'_>) -> Py<PyString> {
         self.batch.topic.clone_ref(py)

@@ -3,6 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use arrow_array::{RecordBatch, RecordBatchIterator, RecordBatchReader};
+use arrow_ipc::reader::StreamReader;
+use arrow_ipc::writer::StreamWriter;
 use arrow_schema::{ArrowError, Schema, SchemaRef};
 use headwater_arrow::source::PartitionSource;
 use headwater_arrow::{
@@ -12,14 +14,15 @@ use headwater_arrow::{
 use headwater_client::{FetchedPartition, FirstOffsets, PollLimits};
 use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
-use pyo3::types::{PyCapsule, PyTuple};
+use pyo3::types::{PyCapsule, PyTuple, PyType};
 
 use crate::capsule;
 use crate::consumer::Consumer;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
 use crate::runtime::OwnerProcess;
-use crate::sources::{self, ReadConfig, bound, python_interrupt};
+use crate::signals::{self, python_interrupt};
+use crate::sources::{self, ReadConfig, bound};
 use crate::values::{self, InferredSchema, ValueOptions};
 use crate::wait::{seconds, without_gil};
 
@@ -228,9 +231,6 @@ impl Iterator for Stream {
             Err(error) => error,
         };
         if matches!(error, ScanError::Interrupted(_)) {
-            // Lets Python raise KeyboardInterrupt after the library that reads the stream has returned.
-            // SAFETY: needs neither the GIL nor a thread state; it only sets a flag.
-            unsafe { pyo3::ffi::PyErr_SetInterrupt() };
             return Some(Err(error.into()));
         }
         let message = message(&error);
@@ -254,7 +254,7 @@ impl IntoPyErr for ScanError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match self {
             ScanError::Source { source, .. } => source.into_py_err(py),
-            ScanError::Interrupted(_) => pyo3::exceptions::PyKeyboardInterrupt::new_err(()),
+            ScanError::Interrupted(_) => signals::interruption(),
             error @ ScanError::Decode(_) => ExceptionClass::CorruptRecord.error(
                 py,
                 &message(&error),
@@ -315,6 +315,25 @@ impl ArrowBatch {
 
     fn __arrow_c_schema__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
         capsule::schema(py, &self.schema)
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (Vec<u8>,))> {
+        let encode = || {
+            let mut writer = StreamWriter::try_new(Vec::new(), &self.schema)?;
+            self.batches.iter().try_for_each(|batch| writer.write(batch))?;
+            writer.into_inner()
+        };
+        let encoded = encode().map_err(|error| capsule::arrow_error(&error))?;
+        Ok((py.get_type::<Self>().getattr("_restore")?, (encoded,)))
+    }
+
+    #[classmethod]
+    fn _restore(_: &Bound<'_, PyType>, encoded: &[u8]) -> PyResult<Self> {
+        let decode = || {
+            let reader = StreamReader::try_new(encoded, None)?;
+            Ok(Self { schema: reader.schema(), batches: reader.collect::<Result<_, _>>()? })
+        };
+        decode().map_err(|error| capsule::arrow_error(&error))
     }
 
     fn __repr__(&self) -> String {

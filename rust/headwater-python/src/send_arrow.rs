@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use arrow_schema::ArrowError;
 use headwater_arrow::send::{RecordSink, SendColumns, SendError, ValueFormat, rows_before, send};
 use headwater_client::{ProduceError, ProduceRecord, Producer, TopicHandle};
 use headwater_env::Env;
@@ -13,6 +14,7 @@ use crate::capsule;
 use crate::delivery::Reports;
 use crate::errors::{IntoPyErr, in_context, misuse};
 use crate::runtime::env;
+use crate::signals;
 use crate::wait::{wait, without_gil};
 
 /// How often to run signal handlers and delivery callbacks.
@@ -44,7 +46,12 @@ pub(crate) fn run(
         let message = error.to_string();
         match error {
             SendError::Plan(_) | SendError::Row { .. } => misuse(py, &message),
-            SendError::Data { source, .. } => unreadable(py, &message, &source.to_string()),
+            SendError::Data { row, source } => match python_error(&source) {
+                Some(raised) => {
+                    in_context(py, raised.clone_ref(py), &format!("row {row}"), &rows_before(row))
+                }
+                None => unreadable(py, &message, &source.to_string()),
+            },
             SendError::Sink { row, source } => {
                 in_context(py, source, &format!("row {row}"), &rows_before(row))
             }
@@ -52,10 +59,15 @@ pub(crate) fn run(
     })
 }
 
+/// Returns the exception that Python code in the data source has raised.
+fn python_error(error: &ArrowError) -> Option<&PyErr> {
+    std::error::Error::source(error)?.downcast_ref()
+}
+
 /// Converts an error of the data source. Arrow's C interface passes Python exceptions as text with a traceback: removes
 /// the traceback, and turns a `KeyboardInterrupt` back into one.
 fn unreadable(py: Python<'_>, message: &str, reason: &str) -> PyErr {
-    if let Err(raised) = py.check_signals() {
+    if let Some(raised) = signals::take_raised().or_else(|| py.check_signals().err()) {
         return raised;
     }
     if reason.contains("KeyboardInterrupt") {

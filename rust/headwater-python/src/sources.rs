@@ -7,7 +7,7 @@ use std::sync::Arc;
 use headwater_arrow::source::{
     ClusterSources, Isolation, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, StoppedDirError,
 };
-use headwater_arrow::{BytesLayout, Interrupt, Interruption, ScanBound};
+use headwater_arrow::{BytesLayout, Interrupt, ScanBound};
 use headwater_client::{ConsumerConfig, IsolationLevel, Runtime};
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
@@ -21,18 +21,6 @@ use crate::offset_spec::read_time;
 use crate::runtime::{env, runtime};
 use crate::target;
 use crate::wait::without_gil;
-
-/// Returns an interrupt that stops the work when a Python signal handler raises (Ctrl-C). The caller must raise
-/// `KeyboardInterrupt`, because the exception of the handler is dropped.
-pub(crate) fn python_interrupt() -> Arc<dyn Interrupt> {
-    Arc::new(|| {
-        let raised = Python::try_attach(|py| py.check_signals().is_err());
-        if raised == Some(true) {
-            return Err(Interruption::Cancelled);
-        }
-        Ok(())
-    })
-}
 
 /// The `config` argument of a scan.
 #[derive(Clone, Debug, Default)]
@@ -123,7 +111,7 @@ impl IntoPyErr for headwater_arrow::SourceError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match self {
             Self::Client(error) => error.into_py_err(py),
-            Self::Interrupted(_) => pyo3::exceptions::PyKeyboardInterrupt::new_err(()),
+            Self::Interrupted(_) => crate::signals::interruption(),
             error @ Self::OffsetOutOfRange { .. } => ExceptionClass::Offset.error(
                 py,
                 &error.to_string(),

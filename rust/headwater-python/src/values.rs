@@ -9,7 +9,7 @@ use headwater_arrow::{
     ValueSchemaError, infer_values,
 };
 use pyo3::prelude::*;
-use pyo3::types::{PyCapsule, PyString};
+use pyo3::types::{PyCapsule, PyString, PyType};
 
 use crate::capsule;
 use crate::display::html;
@@ -198,6 +198,21 @@ impl InferredSchema {
 
     fn __arrow_c_schema__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
         capsule::schema(py, &self.schema.to_arrow())
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (String, usize, usize))> {
+        let restore = py.get_type::<Self>().getattr("_restore")?;
+        Ok((restore, (self.schema.to_string(), self.records, self.bad_records)))
+    }
+
+    #[classmethod]
+    fn _restore(
+        _: &Bound<'_, PyType>,
+        schema: &Bound<'_, PyAny>,
+        records: usize,
+        bad_records: usize,
+    ) -> PyResult<Self> {
+        Ok(Self { schema: value_schema(schema)?, records, bad_records })
     }
 
     fn __str__(&self) -> String {

@@ -1,0 +1,63 @@
+//! Carries the exception of a signal handler out of work that runs without the GIL.
+//!
+//! The work only learns that it was interrupted, and Arrow's C interface only passes errors as text. So the exception
+//! waits here until the interruption is converted to a Python error. If another library does that conversion, the
+//! interpreter raises the exception as soon as it runs Python code again.
+
+use std::cell::RefCell;
+use std::ffi::{c_int, c_void};
+use std::sync::Arc;
+
+use headwater_arrow::{Interrupt, Interruption};
+use pyo3::exceptions::PyKeyboardInterrupt;
+use pyo3::prelude::*;
+
+thread_local! {
+    /// Only set on the main thread, where Python runs signal handlers and pending calls.
+    static RAISED: RefCell<Option<PyErr>> = const { RefCell::new(None) };
+}
+
+/// Returns an interrupt that runs Python's signal handlers and stops the work if one raises.
+pub(crate) fn python_interrupt() -> Arc<dyn Interrupt> {
+    Arc::new(|| {
+        if !has_raised()
+            && let Some(Err(raised)) = Python::try_attach(|py| py.check_signals())
+        {
+            RAISED.set(Some(raised));
+            // SAFETY: needs neither the GIL nor a thread state, and `raise_pending` ignores its argument.
+            unsafe { pyo3::ffi::Py_AddPendingCall(Some(raise_pending), std::ptr::null_mut()) };
+        }
+        if has_raised() { Err(Interruption::Cancelled) } else { Ok(()) }
+    })
+}
+
+/// Returns the exception of the handler that has interrupted work on this thread, unless it was raised already.
+pub(crate) fn take_raised() -> Option<PyErr> {
+    RAISED.take()
+}
+
+/// Returns the exception for work that [`python_interrupt`] has stopped.
+pub(crate) fn interruption() -> PyErr {
+    take_raised().unwrap_or_else(|| PyKeyboardInterrupt::new_err(()))
+}
+
+/// Replaces the error that another library is raising for an interrupted stream with the exception of the handler.
+pub(crate) fn replace_library_error() {
+    if !has_raised() {
+        return;
+    }
+    Python::try_attach(|py| {
+        if PyErr::take(py).is_some() {
+            interruption().restore(py);
+        }
+    });
+}
+
+fn has_raised() -> bool {
+    RAISED.with_borrow(Option::is_some)
+}
+
+extern "C" fn raise_pending(_: *mut c_void) -> c_int {
+    let Some(raised) = take_raised() else { return 0 };
+    Python::try_attach(|py| raised.restore(py)).map_or(0, |()| -1)
+}
