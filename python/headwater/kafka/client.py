@@ -1,8 +1,10 @@
 """What `KafkaProducer`, `KafkaConsumer` and `KafkaAdminClient` share: settings and connecting."""
 
+import os
 import re
 import selectors
 import socket
+import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NoReturn, TypeAlias, TypeVar
 
@@ -66,6 +68,9 @@ _UNSUPPORTED = {
 _TEXTS = frozenset({"client_id", "client_rack", "group", "group_instance_id", "transactional_id"})
 _INT_MAX = 2**31 - 1
 
+GREENLET_POLL_SECONDS = 0.005
+"""How long a greenlet sleeps between two polls that do not wait."""
+
 
 class Client:
     """Base class of the clients: accepts kafka-python's settings and delegates to Headwater's client."""
@@ -76,6 +81,7 @@ class Client:
         """Sets `config` to the defaults, overridden by the given arguments; rejects unknown and unsupported ones."""
         if unknown := set(given) - set(self.DEFAULT_CONFIG):
             raise errors.KafkaConfigurationError(f"Unrecognized configs: {unknown}")
+        self._pid = os.getpid()
         self.config: dict[str, Any] = {**self.DEFAULT_CONFIG, **given}
         for name, default in self.DEFAULT_CONFIG.items():
             is_about_security = name.startswith(("security_", "ssl_", "sasl_"))
@@ -104,7 +110,12 @@ class Client:
 
     def close(self) -> None:
         """Closes all connections."""
-        self._admin.close()
+        if not self._is_inherited():
+            self._admin.close()
+
+    def _is_inherited(self) -> bool:
+        """Whether this is the copy in a forked child. It has no connections, so there is nothing to close."""
+        return self._pid != os.getpid()
 
     def __enter__(self: T) -> T:
         return self
@@ -140,6 +151,11 @@ class RecordClient(Client):
 
     def _count(self) -> dict[str, dict[str, float]]:
         raise NotImplementedError
+
+
+def uses_greenlets() -> bool:
+    """Whether gevent has patched the standard library. A wait in Headwater's client would stop all greenlets."""
+    return getattr(time.sleep, "__module__", "").startswith("gevent")
 
 
 def _whole(value: Any) -> Any:

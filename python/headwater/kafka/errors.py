@@ -5,7 +5,7 @@ There is one class for each of Kafka's error codes. They are created from the ta
 """
 
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from headwater import errors as _headwater
@@ -57,6 +57,9 @@ class LogTruncationError(KafkaError):
     def __init__(self, divergent_offsets: object, *args: object) -> None:
         self.divergent_offsets = divergent_offsets
         super().__init__(*(args or (f"the log was truncated below the position of {divergent_offsets}",)))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.divergent_offsets, *self.args), vars(self)
 
 
 class TransactionAbortedError(KafkaError):
@@ -177,9 +180,20 @@ _CLASSES: dict[type[_headwater.HeadwaterError], type[KafkaError]] = {
 
 
 def for_code(error_code: int) -> type[BrokerResponseError]:
-    """Returns the class for one of Kafka's error codes, or a new subclass of `UnknownError` for an unknown code."""
+    """Returns the class for one of Kafka's error codes, or a subclass of `UnknownError` for an unknown code."""
     known = kafka_errors.get(error_code)
-    return known or type("UnrecognizedBrokerError", (UnknownError,), {"errno": error_code})
+    return known or _unrecognized(error_code)
+
+
+@cache
+def _unrecognized(errno: int) -> type[BrokerResponseError]:
+    # pickle cannot find this class by its name.
+    members = {"errno": errno, "__reduce__": lambda self: (_with_code, (errno, *self.args), vars(self))}
+    return type("UnrecognizedBrokerError", (UnknownError,), members)
+
+
+def _with_code(errno: int, *args: object) -> BrokerResponseError:
+    return for_code(errno)(*args)
 
 
 def errno_of(error: _headwater.HeadwaterError) -> int:

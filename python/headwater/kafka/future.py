@@ -24,7 +24,7 @@ class Future(Generic[T]):
     Callbacks run on the thread that sets the result, or immediately if it is already there.
     """
 
-    __slots__ = ("_arrived", "_callbacks", "_lock", "exception", "is_done", "value")
+    __slots__ = ("_arrived", "_callbacks", "_lock", "_setter", "exception", "is_done", "value")
 
     error_on_callbacks = False
     """Whether an exception of a callback is raised where the result is set, in addition to being logged."""
@@ -38,6 +38,8 @@ class Future(Generic[T]):
         self._lock = threading.Lock()
         # Created by the first `wait`: a program rarely waits for each result separately.
         self._arrived: threading.Event | None = None
+        # The id of the thread that has set the result, while it runs the callbacks.
+        self._setter: int | None = None
 
     def succeeded(self) -> bool:
         """Whether there is a value."""
@@ -66,14 +68,20 @@ class Future(Generic[T]):
         with self._lock:
             self.value, self.exception, self.is_done = value, exception, True
             callbacks, self._callbacks = self._callbacks, []
-        # Callbacks run before `wait` returns, so their effects are visible to the waiting thread.
+            self._setter = threading.get_ident()
         try:
             for callback, is_errback in callbacks:
                 self._run(callback, is_errback)
         finally:
-            if self._arrived is not None:
-                self._arrived.set()
+            with self._lock:
+                self._setter, arrived = None, self._arrived
+            if arrived is not None:
+                arrived.set()
         return self
+
+    def _is_watched(self) -> bool:
+        """Whether an errback or a waiting thread would learn of a failure."""
+        return self._arrived is not None or any(is_errback for _, is_errback in self._callbacks)
 
     def _run(self, callback: Callable[..., object], is_errback: bool) -> None:
         try:
@@ -109,16 +117,19 @@ class Future(Generic[T]):
         return self.add_callback(future.success).add_errback(future.failure)
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Waits up to `timeout` seconds (None: without a limit); returns whether the future is done."""
+        """Waits up to `timeout` seconds (None: without a limit) for the result and its callbacks.
+
+        Returns whether they have arrived and run. Inside one of these callbacks, it returns True at once.
+        """
         with self._lock:
-            if self.is_done:
+            if self.is_done and self._setter in (None, threading.get_ident()):
                 return True
             self._arrived = self._arrived or threading.Event()
         return self._arrived.wait(timeout)
 
     def get(self, timeout: float | None = None) -> T:
         """Waits for the value or the exception; raises `KafkaTimeoutError` after `timeout` seconds."""
-        if not self.wait(timeout):
+        if not self.wait(timeout) and not self.is_done:
             raise KafkaTimeoutError(f"there is no result after {timeout} s")
         if self.exception is not None:
             raise self.exception
@@ -129,4 +140,4 @@ class Future(Generic[T]):
             loop, arrived = asyncio.get_running_loop(), asyncio.Event()
             self.add_both(lambda _: loop.call_soon_threadsafe(arrived.set))
             yield from arrived.wait().__await__()
-        return self.get()
+        return self.get(0)

@@ -1,9 +1,9 @@
 """Commits, in the foreground or on a background thread."""
 
+import concurrent.futures
 import time
 from collections import deque
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from headwater._headwater import Consumer
@@ -20,8 +20,8 @@ class Commits:
 
     def __init__(self, consumer: Consumer) -> None:
         self._consumer = consumer
-        # Starts its thread with the first commit.
-        self._worker = ThreadPoolExecutor(1, thread_name_prefix="headwater-commits")
+        # Created by the first commit. Even importing the class fails once the main thread has ended.
+        self._worker: concurrent.futures.Executor | None = None
         self._newest = Future[None]().success(None)
         self._completed: deque[tuple[Callback, Offsets, Any]] = deque()
 
@@ -64,7 +64,13 @@ class Commits:
             else:
                 future.success(None)
 
-        self._worker.submit(run)
+        try:
+            self._worker = self._worker or concurrent.futures.ThreadPoolExecutor(1, "headwater-commits")
+            self._worker.submit(run)
+        except RuntimeError:
+            # Executors reject work once the main thread has ended, although other threads and exit handlers go on.
+            self._newest.wait()
+            run()
         self._newest = future
         return future
 
@@ -76,5 +82,6 @@ class Commits:
 
     def close(self) -> None:
         """Waits for commits in the background."""
-        self._worker.shutdown()
+        if self._worker is not None:
+            self._worker.shutdown()
         self.run_callbacks()

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 from headwater._headwater import Consumer
 from headwater.kafka import structs
-from headwater.kafka.client import RecordClient, check_topic_name, seconds
+from headwater.kafka.client import GREENLET_POLL_SECONDS, RecordClient, check_topic_name, seconds, uses_greenlets
 from headwater.kafka.consumer.commits import Callback, Commits
 from headwater.kafka.consumer.fetcher import ConsumerRecord, deserialize
 from headwater.kafka.consumer.settings import DEFAULT_CONFIG, PASSED_ON, translate
@@ -172,7 +172,12 @@ class KafkaConsumer(RecordClient):
             return
         if self._pattern is not None and time.monotonic() >= self._next_topic_lookup:
             self._look_for_topics(self._pattern)
-        self._consumer._read_ahead(max_records, None if math.isinf(timeout) else timeout, self._deserialize)
+        if uses_greenlets():
+            deadline = time.monotonic() + timeout
+            while not self._consumer._read_ahead(max_records, 0, self._deserialize) and time.monotonic() < deadline:
+                time.sleep(GREENLET_POLL_SECONDS)
+        else:
+            self._consumer._read_ahead(max_records, None if math.isinf(timeout) else timeout, self._deserialize)
         self._listener.raise_failure()
 
     def _take(self) -> ConsumerRecord | None:
@@ -344,7 +349,7 @@ class KafkaConsumer(RecordClient):
 
         Reports all partitions to the listener as revoked. Gives up after `timeout_ms` (default: `request_timeout_ms`).
         """
-        if self._closed:
+        if self._closed or self._is_inherited():
             return
         self._closed = True
         if assigned := self.assignment():

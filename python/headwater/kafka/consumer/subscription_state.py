@@ -1,11 +1,11 @@
 """Listeners for rebalances."""
 
 import asyncio
+import concurrent.futures
 import inspect
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from headwater.kafka.errors import KafkaError
@@ -87,5 +87,5 @@ def _run(coroutine: Any) -> None:
         asyncio.run(coroutine)
         return
     # In a notebook, this thread already runs an event loop, and a second one cannot run inside it.
-    with ThreadPoolExecutor(1, thread_name_prefix="headwater-listener") as executor:
+    with concurrent.futures.ThreadPoolExecutor(1, thread_name_prefix="headwater-listener") as executor:
         executor.submit(asyncio.run, coroutine).result()

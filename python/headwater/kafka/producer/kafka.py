@@ -5,25 +5,22 @@ import itertools
 import logging
 import threading
 import time
-import weakref
 from collections.abc import Callable
 from typing import Any
 
-from headwater._headwater import Producer
+from headwater._headwater import Admin, Producer
 from headwater._types import GroupMetadata
 from headwater.errors import MisuseError
 from headwater.kafka import errors
 from headwater.kafka.client import COMMON, RecordClient, check_topic_name
 from headwater.kafka.cluster import ClusterMetadata
 from headwater.kafka.partitioner import DefaultPartitioner, Partitioner, StickyPartitioner
-from headwater.kafka.producer.future import Deliveries, FutureRecordMetadata
+from headwater.kafka.producer.future import ABANDONED_CLOSE_SECONDS, Deliveries, FutureRecordMetadata
 from headwater.kafka.serializer import converter, sizes
 from headwater.kafka.structs import ConsumerGroupMetadata, Offsets, as_text, expect_type, to_committed
 
 log = logging.getLogger(__name__)
 
-# How long a producer that was never closed may take to send its remaining records.
-_ABANDONED_CLOSE_SECONDS = 5.0
 # kafka-python waits for transactions without a limit.
 _NO_LIMIT = threading.TIMEOUT_MAX
 _BYTES = bytes | bytearray | memoryview | None
@@ -77,23 +74,34 @@ class KafkaProducer(RecordClient):
         self._value_converter = converter(self.config["value_serializer"], "serialize")
         self._producer = self._create(Producer, _PASSED_ON)
         self._connect()
-        self._metadata = ClusterMetadata(self._fetch_partitions, self.config["metadata_max_age_ms"] / 1000)
+        # Not a bound method: without a reference cycle, `__del__` runs as soon as the program drops the producer.
+        fetch = functools.partial(_fetch_partitions, self._producer, self._admin, self.config)
+        self._metadata = ClusterMetadata(fetch, self.config["metadata_max_age_ms"] / 1000)
         self._deliveries = Deliveries(self._producer)
-        # Sends the remaining records if the producer is garbage collected or the interpreter exits without `close`.
-        self._finalizer = weakref.finalize(self, self._deliveries.close, _ABANDONED_CLOSE_SECONDS)
+
+    def __del__(self) -> None:
+        """Closes a producer that the program has not closed; its remaining records have up to 5 s."""
+        deliveries = vars(self).get("_deliveries")
+        if deliveries is None or deliveries.is_closed:
+            return
+        try:
+            self.close(timeout=ABANDONED_CLOSE_SECONDS, null_logger=True)
+        except errors.KafkaTimeoutError:
+            deliveries.close(0)
+        finally:
+            deliveries.close()  # A subclass may not have called `close`.
 
     def close(self, timeout: float | None = None, null_logger: bool = False) -> None:
         """Waits up to `timeout` seconds (None: without a limit) for records in flight, then closes the producer.
 
         Raises `KafkaTimeoutError` if records are still in flight; the producer then stays open.
         """
-        if self._closed:
+        if self._closed or self._is_inherited():
             return
         if timeout is not None and not 0 <= timeout <= threading.TIMEOUT_MAX:
             raise ValueError(f"Invalid timeout: {timeout}")
         self.flush(timeout)
         self._closed = True
-        self._finalizer.detach()
         self._deliveries.close(1.0 if timeout is None else timeout)
         super().close()
 
@@ -158,7 +166,8 @@ class KafkaProducer(RecordClient):
 
     def flush(self, timeout: float | None = None) -> None:
         """Waits for all records sent before and their callbacks; raises `KafkaTimeoutError` after `timeout` seconds."""
-        self._producer.flush(timeout)
+        if not self._closed:
+            self._deliveries.flush(timeout)
 
     def init_transactions(self) -> None:
         """Takes over the `transactional_id`, within `max_block_ms`. Call it first; further calls do nothing."""
@@ -212,19 +221,6 @@ class KafkaProducer(RecordClient):
         client, transactional = self.config["client_id"], self.config["transactional_id"]
         return f"<KafkaProducer client_id={client} transactional_id={transactional}>"
 
-    def _fetch_partitions(self, topic: str) -> list[int]:
-        limit = self.config["max_block_ms"] / 1000
-        deadline = time.monotonic() + limit
-        try:
-            # Not through the producer, whose request would create the topic.
-            while not self.config["allow_auto_create_topics"] and topic not in self._admin.list_topics(internal=True):
-                if (left := deadline - time.monotonic()) <= 0:
-                    raise errors.UnknownTopicOrPartitionError(topic)
-                time.sleep(min(left, self.config["retry_backoff_ms"] / 1000))
-            return self._producer.partitions_for(topic)
-        except (errors.KafkaTimeoutError, errors.UnknownTopicOrPartitionError) as error:
-            raise errors.KafkaTimeoutError(f"topic {topic} is still unknown after {limit} s") from error.__cause__
-
     def _choose_partition(self, topic: str, key: Any, key_bytes: Any, value: Any, value_bytes: Any) -> int | None:
         partitioner, kind = self.config["partitioner"], type(self.config["partitioner"])
         # Headwater's producer makes the same choice as these two, but faster.
@@ -242,6 +238,20 @@ class KafkaProducer(RecordClient):
         if chosen is None:
             raise ValueError(f"the partitioner chose no partition of topic {topic}")
         return int(chosen)
+
+
+def _fetch_partitions(producer: Producer, admin: Admin, config: dict[str, Any], topic: str) -> list[int]:
+    limit = config["max_block_ms"] / 1000
+    deadline = time.monotonic() + limit
+    try:
+        # Not through the producer, whose request would create the topic.
+        while not config["allow_auto_create_topics"] and topic not in admin.list_topics(internal=True):
+            if (left := deadline - time.monotonic()) <= 0:
+                raise errors.UnknownTopicOrPartitionError(topic)
+            time.sleep(min(left, config["retry_backoff_ms"] / 1000))
+        return producer.partitions_for(topic)
+    except (errors.KafkaTimeoutError, errors.UnknownTopicOrPartitionError) as error:
+        raise errors.KafkaTimeoutError(f"topic {topic} is still unknown after {limit} s") from error.__cause__
 
 
 def _normalize(config: dict[str, Any], given: dict[str, Any]) -> None:
