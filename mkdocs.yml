@@ -127,6 +127,7 @@ nav:
       - Export to Parquet: guides/parquet.md
       - Test code that uses Kafka: guides/testing.md
       - Use Headwater with asyncio: guides/asyncio.md
+      - Run in several processes: guides/processes.md
       - Move from kafka-python: guides/kafka-python.md
       - Run a three-node cluster: guides/cluster.md
       - Monitor a server: guides/monitoring.md
