@@ -31,7 +31,8 @@ close_at_exit: weakref.WeakSet[_Closeable] = weakref.WeakSet()
 
 def watch() -> None:
     """Prepares the end of this process. Every new producer calls this."""
-    _wrap_os_exit()
+    if not hasattr(os._exit, "delivers_records"):
+        _wrap_os_exit()
     if getattr(_child_process(), "daemon", False):
         _headwater.deliver_on_sigterm()
 
@@ -42,7 +43,6 @@ def _child_process() -> Any:
     return process.current_process() if process and process.parent_process() else None
 
 
-@functools.cache
 def _wrap_os_exit() -> None:
     # Python has no hook for `os._exit`, and each library that forks has its own, or none.
     exit_now: Callable[[int], NoReturn] = os._exit
@@ -56,6 +56,7 @@ def _wrap_os_exit() -> None:
         finally:
             exit_now(status)
 
+    vars(deliver_and_exit)["delivers_records"] = True
     os._exit = deliver_and_exit
 
 

@@ -5,7 +5,7 @@ There is one class for each of Kafka's error codes. They are created from the ta
 """
 
 from collections.abc import Callable
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from headwater import errors as _headwater
@@ -166,6 +166,7 @@ NoBrokersAvailable = KafkaTimeoutError
 REBALANCED = (UnknownMemberIdError, IllegalGenerationError, RebalanceInProgressError)
 """The errors that a commit reports as `CommitFailedError`."""
 
+_unrecognized: dict[int, type[BrokerResponseError]] = {}
 _ERRNO_BY_NAME = {code: errno for errno, code, _, _ in _error_codes()}
 
 # kafka-python's classes for errors without a code, and for all connection failures and timeouts.
@@ -182,14 +183,11 @@ _CLASSES: dict[type[_headwater.HeadwaterError], type[KafkaError]] = {
 def for_code(error_code: int) -> type[BrokerResponseError]:
     """Returns the class for one of Kafka's error codes, or a subclass of `UnknownError` for an unknown code."""
     known = kafka_errors.get(error_code)
-    return known or _unrecognized(error_code)
-
-
-@cache
-def _unrecognized(errno: int) -> type[BrokerResponseError]:
-    # pickle cannot find this class by its name.
-    members = {"errno": errno, "__reduce__": lambda self: (_with_code, (errno, *self.args), vars(self))}
-    return type("UnrecognizedBrokerError", (UnknownError,), members)
+    if known is None and error_code not in _unrecognized:
+        # pickle cannot find this class by its name.
+        members = {"errno": error_code, "__reduce__": lambda self: (_with_code, (error_code, *self.args), vars(self))}
+        _unrecognized[error_code] = type("UnrecognizedBrokerError", (UnknownError,), members)
+    return known or _unrecognized[error_code]
 
 
 def _with_code(errno: int, *args: object) -> BrokerResponseError:
