@@ -186,6 +186,10 @@ impl Producer {
         accumulator.gate.pass()?;
         let waiting = async {
             self.known(topic).await;
+            // Counting this call as waiting for memory would make the sender cut `linger.ms` short.
+            if accumulator.has_room(record) {
+                return;
+            }
             let _waiting = CounterGuard::new(&accumulator.waiting_for_memory);
             loop {
                 let freed = accumulator.memory_freed.notified();
