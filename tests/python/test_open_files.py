@@ -44,7 +44,7 @@ def test_more_partitions_than_descriptors(limit: int, partitions: int, tmp_path:
                     found = sorted((int(r.value), r.offset) for _, r in zip(range(start * count), consumer))
                 assert found == [(partition, offset) for partition in range(count) for offset in range(start)]
                 assert len(broker.topics["wide"].head(start * count)) == start * count
-            # The program can still open files of its own.
+            # The program can still open its own files.
             files = [open(os.devnull) for _ in range(50)]
             del files
             for broker in brokers:
