@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import json
 import pickle
@@ -99,7 +100,12 @@ def test_sending_to_an_unknown_topic_waits_and_does_not_create_it(
         for call in (lambda: producer.send(unknown, b"v"), lambda: producer.partitions_for(unknown)):
             with pytest.raises(errors.KafkaTimeoutError, match=unknown):
                 call()
-        assert producer.send(topic, b"v").get(30).topic == topic
+        # The metadata of a topic that exists may also take longer than `max_block_ms`.
+        sent = None
+        while sent is None:
+            with contextlib.suppress(errors.KafkaTimeoutError):
+                sent = producer.send(topic, b"v")
+        assert sent.get(30).topic == topic
     assert unknown not in broker.topics
 
 
