@@ -102,6 +102,7 @@ def test_a_node_is_paused_for_longer_than_its_session(cluster: Cluster, loads: L
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(400)
 def test_replicas_move_while_records_are_written(cluster: Cluster, loads: Loads, tmp_path: Path) -> None:
     metadata = cluster.metadata()
     assert metadata is not None

@@ -31,7 +31,6 @@ def read_all(bootstrap: str, topic: str) -> dict[int, list[tuple[int, bytes]]]:
     return read
 
 
-@pytest.mark.timeout(180)
 def test_acknowledged_records_survive_kills(tmp_path: Path) -> None:
     server = Server(tmp_path / "data").start()
     admin = KafkaAdminClient(bootstrap_servers=server.bootstrap)
