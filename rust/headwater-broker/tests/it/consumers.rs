@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use headwater_broker::BrokerHandle;
-use headwater_client::{Admin, AdminConfig, Bootstrap, Consumer, ConsumerConfig, PollLimits, Runtime};
+use headwater_client::{
+    Admin, AdminConfig, Bootstrap, ClientError, Consumer, ConsumerConfig, PollLimits, RebalanceKind, Runtime,
+};
 use headwater_env::sim::{self, SimEnv};
 use headwater_record::TopicPartition;
 
@@ -135,4 +137,58 @@ fn closing_during_a_rebalance_commits_all_returned_records() {
         produce_ok(&mut cluster.client, "t", 0, batch(&["4"])).await;
         assert_eq!(read(&second, 1).await, ["4"]);
     });
+}
+
+#[test]
+fn a_member_that_stops_polling_leaves_and_can_rejoin() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::start(env).await;
+        create_topic(&mut cluster.client, "t", 1, &[]).await;
+        let consumer = cluster.consumer(&[("group.id", "g"), ("max.poll.interval.ms", "10000")]);
+        consumer.subscribe(&["t"]).unwrap();
+        poll_until_assigned(&consumer, "t").await;
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        assert!(consumer.group_membership().is_none());
+        assert_eq!(consumer.poll(ALL, TIMEOUT).await.unwrap().events[0].kind, RebalanceKind::Lost);
+        let error = consumer.poll(ALL, TIMEOUT).await.unwrap_err();
+        assert!(matches!(error, ClientError::PolledTooLate(_)), "{error}");
+        poll_until_assigned(&consumer, "t").await;
+    });
+}
+
+#[test]
+fn a_pending_revocation_does_not_delay_a_change_of_the_subscription() {
+    for unsubscribes in [true, false] {
+        sim::run(1, |env| async move {
+            let mut cluster = Cluster::start(env).await;
+            create_topic(&mut cluster.client, "t", 1, &[]).await;
+            create_topic(&mut cluster.client, "other", 1, &[]).await;
+            let settings = [("group.id", "g"), ("partition.assignment.strategy", "range")];
+            let (first, second) = (cluster.consumer(&settings), cluster.consumer(&settings));
+            first.subscribe(&["t"]).unwrap();
+            poll_until_assigned(&first, "t").await;
+            second.subscribe(&["t"]).unwrap();
+            // The first member learns of the rebalance, and waits for a poll to give up its partition.
+            second.poll(ALL, Duration::from_secs(10)).await.unwrap();
+            assert!(second.group_membership().is_none());
+            second.close(TIMEOUT).await.unwrap();
+            if unsubscribes {
+                tokio::time::timeout(Duration::from_secs(1), first.unsubscribe()).await.unwrap().unwrap();
+                assert!(first.group_membership().is_none() && first.assignment().is_empty());
+            } else {
+                first.subscribe(&["other"]).unwrap();
+                poll_until_assigned(&first, "other").await;
+            }
+        });
+    }
+}
+
+/// Polls until the consumer has only the first partition of `topic`.
+async fn poll_until_assigned(consumer: &Consumer, topic: &str) {
+    let polling = async {
+        while consumer.assignment() != [TopicPartition::new(topic, 0)] {
+            consumer.poll(ALL, Duration::from_millis(100)).await.unwrap();
+        }
+    };
+    tokio::time::timeout(TIMEOUT, polling).await.expect("the partition is assigned");
 }

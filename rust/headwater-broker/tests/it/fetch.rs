@@ -1,5 +1,9 @@
 //! Fetch: limits, long polls, sessions, isolation levels and `sendfile`. Also ListOffsets and OffsetForLeaderEpoch.
 
+use std::time::Duration;
+
+use headwater_env::Env;
+use headwater_env::real::RealEnv;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
 use headwater_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -12,6 +16,8 @@ use headwater_protocol::{ErrorCode, Str, Uuid};
 
 use crate::client::Client;
 use crate::support::*;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn partition(index: i32, offset: i64) -> FetchPartition {
     FetchPartition {
@@ -130,9 +136,19 @@ async fn a_minimum_above_the_maximum_does_not_delay_a_fetch() {
     create_topic(&mut client, "t", 1, &[]).await;
     produce_ok(&mut client, "t", 0, batch(&["a long value"; 100])).await;
     let mut request = fetch_request("t", 0, 0);
-    (request.min_bytes, request.max_bytes, request.max_wait_ms) = (1 << 20, 1000, 60_000);
-    let answered = tokio::time::timeout(std::time::Duration::from_secs(10), client.call(&request, FETCH));
-    assert!(answered.await.is_ok());
+    (request.min_bytes, request.max_bytes, request.max_wait_ms) = (1 << 20, 1000, i32::MAX);
+    assert!(tokio::time::timeout(TIMEOUT, client.call(&request, FETCH)).await.is_ok());
+}
+
+/// Waits until the broker has started to handle its first fetch. In a runtime with one thread, that fetch is waiting.
+async fn wait_for_the_fetch(server: &Server) {
+    let counted = format!("headwater_requests_total{{api=\"Fetch\",version=\"{FETCH}\"}} 1");
+    let waiting = async {
+        while !server.broker.metrics().encode().contains(&counted) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, waiting).await.expect("the fetch did not arrive");
 }
 
 #[tokio::test]
@@ -143,12 +159,12 @@ async fn a_long_poll_ends_with_data_or_its_timeout() {
     create_topic(&mut producer, "t", 2, &[]).await;
     let mut request = fetch_request("t", 0, 0);
     request.topics[0].partitions.push(partition(1, 0));
-    request.max_wait_ms = 20_000;
-    let answered = tokio::time::timeout(std::time::Duration::from_secs(10), async {
+    request.max_wait_ms = i32::MAX;
+    let answered = tokio::time::timeout(TIMEOUT, async {
         consumer.send(&request, FETCH).await;
         // Sent on the same connection, so answered after the poll.
         consumer.send(&all_topics(), 12).await;
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        wait_for_the_fetch(&server).await;
         produce_ok(&mut producer, "t", 1, batch(&["news"])).await;
         let (_, response) = consumer.receive::<FetchRequest>(FETCH).await;
         let data = &response.responses[0].partitions[1];
@@ -159,10 +175,9 @@ async fn a_long_poll_ends_with_data_or_its_timeout() {
 
     request.topics[0].partitions[1].fetch_offset = 1;
     request.max_wait_ms = 150;
-    let waited =
-        tokio::time::timeout(std::time::Duration::from_millis(100), consumer.call(&request, FETCH)).await;
-    assert!(waited.is_err(), "the poll ended before its timeout");
-    let (_, response) = consumer.receive::<FetchRequest>(FETCH).await;
+    let began = RealEnv::new().now();
+    let response = consumer.call(&request, FETCH).await;
+    assert!(began.elapsed() >= Duration::from_millis(150), "the poll ended before its timeout");
     assert!(
         response.responses[0]
             .partitions
@@ -180,7 +195,7 @@ async fn deleting_a_topic_ends_its_polls() {
     let mut request = fetch_request("t", 0, 0);
     request.max_wait_ms = 60_000;
     consumer.send(&request, FETCH).await;
-    tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    wait_for_the_fetch(&server).await;
     let delete = headwater_protocol::messages::delete_topics::DeleteTopicsRequest {
         topic_names: vec![Str::from("t")],
         ..Default::default()

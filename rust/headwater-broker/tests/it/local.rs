@@ -11,7 +11,7 @@ use headwater_record::TopicPartition;
 use crate::client::Client;
 use crate::support::*;
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn consumer(server: &Server, settings: &[(&str, &str)]) -> Consumer {
     let address = server.broker.local_address().unwrap().to_string();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use headwater_broker::{Broker, BrokerConfig, Listener, StartError};
 use headwater_env::net::MemoryNetwork;
 use headwater_env::real::RealEnv;
+use headwater_env::sim;
 use headwater_protocol::Str;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::messages::fetch::FetchRequest;
@@ -13,20 +14,20 @@ use headwater_protocol::messages::produce::ProduceRequest;
 use crate::client::Client;
 use crate::support::*;
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-#[tokio::test]
-async fn idle_connections_are_closed_except_during_a_long_poll() {
-    let server = Server::with(&[("connections.max.idle.ms", "150")]).await;
-    let mut waiting = server.tcp().await;
-    create_topic(&mut waiting, "t", 1, &[]).await;
-    let mut request = fetch_request("t", 0, 0);
-    request.max_wait_ms = 600;
-    waiting.send(&request, FETCH).await;
-    let mut idle = server.tcp().await;
-    assert!(tokio::time::timeout(TIMEOUT, idle.is_closed()).await.unwrap());
-    let answered = tokio::time::timeout(TIMEOUT, waiting.receive::<FetchRequest>(FETCH)).await;
-    assert!(answered.is_ok(), "a connection with a long poll is not idle");
+#[test]
+fn idle_connections_are_closed_except_during_a_long_poll() {
+    sim::run(1, |env| async move {
+        let broker = start_simulated(&env, &[("connections.max.idle.ms", "10000")]).await;
+        let mut waiting = Client::memory(&broker).await;
+        create_topic(&mut waiting, "t", 1, &[]).await;
+        waiting.send(&FetchRequest { max_wait_ms: 30_000, ..fetch_request("t", 0, 0) }, FETCH).await;
+        let mut idle = Client::memory(&broker).await;
+        assert!(tokio::time::timeout(TIMEOUT, idle.is_closed()).await.unwrap());
+        let answered = tokio::time::timeout(TIMEOUT, waiting.receive::<FetchRequest>(FETCH)).await;
+        assert!(answered.is_ok(), "a connection with a long poll is not idle");
+    });
 }
 
 #[tokio::test]
@@ -192,17 +193,17 @@ async fn several_brokers_run_in_one_process() {
     assert!(network.nodes().is_empty());
 }
 
-#[tokio::test]
-async fn a_restarted_broker_serves_quickly() {
-    let directory = tempfile::tempdir().unwrap();
-    let first = start_in(&directory, &[]).await;
-    first.stop().await.unwrap();
-    let started = tokio::time::timeout(Duration::from_secs(2), async {
-        let broker = start_in(&directory, &[]).await;
-        Client::memory(&broker).await.call(&ApiVersionsRequest::default(), 0).await;
-        broker
+#[test]
+fn a_restarted_broker_serves_quickly() {
+    sim::run(1, |env| async move {
+        start_simulated(&env, &[]).await.stop().await.unwrap();
+        let started = tokio::time::timeout(Duration::from_secs(2), async {
+            let broker = start_simulated(&env, &[]).await;
+            Client::memory(&broker).await.call(&ApiVersionsRequest::default(), 0).await;
+            broker
+        });
+        started.await.expect("the start took more than two simulated seconds").stop().await.unwrap();
     });
-    started.await.expect("the start took more than two seconds").stop().await.unwrap();
 }
 
 #[tokio::test]

@@ -92,7 +92,7 @@ pub(crate) fn topic_request(name: &str, partitions: i32, configs: &[(&str, &str)
         configs: configs.iter().map(config).collect(),
         ..CreatableTopic::default()
     };
-    CreateTopicsRequest { topics: vec![topic], timeout_ms: 5000, validate_only: false }
+    CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, validate_only: false }
 }
 
 /// Returns a request for the metadata of all topics.

@@ -1,6 +1,8 @@
 //! Transactions over several partitions and committed offsets, also after failures.
 
+use headwater_broker::BrokerHandle;
 use headwater_env::real::RealEnv;
+use headwater_env::{Env, sim};
 use headwater_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use headwater_protocol::messages::describe_transactions::DescribeTransactionsRequest;
 use headwater_protocol::messages::fetch::FetchRequest;
@@ -32,18 +34,18 @@ struct Producer {
 
 impl Producer {
     async fn new(server: &Server, transactional_id: &str) -> Producer {
-        Producer::with_timeout(server, transactional_id, 60_000).await
+        Producer::start(&RealEnv::new(), &server.broker, transactional_id, 60_000).await
     }
 
-    async fn with_timeout(server: &Server, transactional_id: &str, timeout_ms: i32) -> Producer {
-        let mut client = server.memory().await;
+    async fn start<E: Env>(
+        env: &E,
+        broker: &BrokerHandle<E>,
+        transactional_id: &str,
+        timeout_ms: i32,
+    ) -> Producer {
+        let mut client = Client::memory(broker).await;
         let found = client.call(&find(transactional_id), 3).await;
-        assert_eq!(
-            (found.error_code, found.node_id),
-            (0, server.broker.node_id()),
-            "{:?}",
-            found.error_message
-        );
+        assert_eq!((found.error_code, found.node_id), (0, broker.node_id()), "{:?}", found.error_message);
         let given = loop {
             let given = client.call(&init(transactional_id, timeout_ms), 5).await;
             // On a busy machine, the coordinator may still be loading.
@@ -54,7 +56,7 @@ impl Producer {
                 _ => break given,
             }
         };
-        Producer { client, identity: Identity::of(&RealEnv::new(), transactional_id, &given) }
+        Producer { client, identity: Identity::of(env, transactional_id, &given) }
     }
 
     async fn add(&mut self, topic: &str, partitions: &[i32]) -> ErrorCode {
@@ -211,16 +213,17 @@ async fn a_new_producer_fences_the_old_one_and_aborts_its_transaction() {
     assert_eq!(committed_values(&mut client, "t", 0).await, ["second"]);
 }
 
-#[tokio::test]
-async fn a_transaction_that_takes_too_long_is_aborted() {
-    let server = Server::start().await;
-    let mut client = server.tcp().await;
-    create_topic(&mut client, "t", 1, &[]).await;
-    // The write must fit into the timeout, also on a slow disk.
-    let mut producer = Producer::with_timeout(&server, "tx", 2000).await;
-    producer.write("t", 0, "too slow").await;
-    assert!(committed_values(&mut client, "t", 0).await.is_empty());
-    assert_eq!(producer.end(true, 4).await, ErrorCode::ProducerFenced);
+#[test]
+fn a_transaction_that_takes_too_long_is_aborted() {
+    sim::run(1, |env| async move {
+        let broker = start_simulated(&env, &[]).await;
+        let mut client = Client::memory(&broker).await;
+        create_topic(&mut client, "t", 1, &[]).await;
+        let mut producer = Producer::start(&env, &broker, "tx", 2000).await;
+        producer.write("t", 0, "too slow").await;
+        assert!(committed_values(&mut client, "t", 0).await.is_empty());
+        assert_eq!(producer.end(true, 4).await, ErrorCode::ProducerFenced);
+    });
 }
 
 #[tokio::test]

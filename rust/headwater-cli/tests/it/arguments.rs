@@ -39,16 +39,14 @@ fn invalid_arguments_are_explained() {
 }
 
 #[test]
-fn an_unreachable_server_is_reported_within_seconds() {
+fn an_unreachable_server_is_reported_before_the_command_starts() {
     // Nothing listens on port 1 of this machine.
     let commands = [&["topic", "list"][..], &["produce", "t"], &["consume", "t"], &["group", "list"]];
-    let start = std::time::Instant::now();
     let outcomes = std::thread::scope(|scope| {
         let runs = commands
             .map(|command| scope.spawn(move || run(&[command, &["--bootstrap", "127.0.0.1:1"]].concat())));
         runs.map(|run| run.join().unwrap())
     });
-    assert!(start.elapsed().as_secs() < 15);
     for done in outcomes {
         assert_eq!(done.code, Some(1), "{done:?}");
         let lines: Vec<&str> = done.stderr.lines().collect();

@@ -1,9 +1,7 @@
 //! Pipes with empty, endless and binary data, and closed pipes.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::Child;
-use std::thread::sleep;
-use std::time::Duration;
+use std::process::{Child, ChildStdin};
 
 use rustix::process::Signal;
 
@@ -91,48 +89,51 @@ fn records_are_delivered_while_the_input_is_open() {
     assert_eq!(wait(&mut consumer).code(), Some(130));
 }
 
+/// Starts a producer, and returns when it holds the record `read`, which waits for `linger.ms`.
+fn lingering_producer(server: &Server) -> (Child, ChildStdin) {
+    server.create("t", "1");
+    let mut producer =
+        server.spawn(&["produce", "t", "-X", "linger.ms=80000", "-X", "delivery.timeout.ms=120000"]);
+    let mut input = producer.stdin.take().unwrap();
+    writeln!(input, "read").unwrap();
+    // This unfinished line is longer than the pipe and the command's buffers, so the first line has left them.
+    input.write_all(&vec![b'x'; 900_000]).unwrap();
+    (producer, input)
+}
+
 #[test]
 fn an_interrupted_producer_delivers_what_it_has_read() {
     let (server, _directory) = server();
-    server.create("t", "1");
-    let mut producer = server.spawn(&["produce", "t", "-X", "linger.ms=20000"]);
-    let mut input = producer.stdin.take().unwrap();
-    writeln!(input, "read").unwrap();
-    // The signal arrives while the record still waits for `linger.ms`.
-    sleep(Duration::from_secs(3));
+    let (mut producer, _input) = lingering_producer(&server);
     signal(&producer, Signal::TERM);
     assert_eq!(wait(&mut producer).code(), Some(130));
     assert_eq!(server.run(&["consume", "t"]).ok().stdout, b"read\n");
 }
 
-/// Starts a consumer and stops reading its output, so that its writing thread blocks forever.
-fn blocked_consumer(server: &Server) -> Child {
-    server.create("t", "1");
-    let line = "x".repeat(1000) + "\n";
-    server.run_with(&["produce", "t"], line.repeat(3000).as_bytes()).ok();
-    let mut consumer = server.spawn(&["consume", "t"]);
-    // The first byte shows that the signal handlers are installed.
-    consumer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    sleep(Duration::from_millis(500));
-    consumer
-}
-
 #[test]
 fn a_consumer_with_blocked_output_handles_signals() {
     let (server, _directory) = server();
-    let mut consumer = blocked_consumer(&server);
+    server.create("t", "1");
+    server.run_with(&["produce", "t"], &vec![b'x'; 900_000]).ok();
+    let mut consumer = server.spawn(&["consume", "t"]);
+    // The consumer has begun to write a value that is larger than the pipe, so it blocks forever.
+    consumer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     signal(&consumer, Signal::INT);
     assert_eq!(wait(&mut consumer).code(), Some(130));
 }
 
 #[test]
-fn a_second_signal_ends_the_process_immediately() {
+fn a_second_signal_skips_the_clean_shutdown() {
     let (server, _directory) = server();
-    let mut consumer = blocked_consumer(&server);
-    let start = std::time::Instant::now();
-    signal(&consumer, Signal::INT);
-    sleep(Duration::from_millis(200));
-    signal(&consumer, Signal::INT);
-    assert_eq!(wait(&mut consumer).code(), Some(130));
-    assert!(start.elapsed().as_secs() < 2, "a clean shutdown would take longer");
+    let (mut producer, _input) = lingering_producer(&server);
+    // A clean shutdown would wait for the paused server, and then print a summary.
+    signal(&server.child, Signal::STOP);
+    // The producer receives both signals when it continues. Two equal signals would be merged.
+    for next in [Signal::STOP, Signal::INT, Signal::TERM, Signal::CONT] {
+        signal(&producer, next);
+    }
+    assert_eq!(wait(&mut producer).code(), Some(130));
+    let mut stderr = String::new();
+    producer.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+    assert!(!stderr.contains("produced"), "{stderr}");
 }

@@ -1,10 +1,9 @@
 //! Starts a server per test as a child process, and runs commands against it.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
+use std::net::{TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -171,16 +170,16 @@ impl Drop for Server {
     }
 }
 
-/// Returns a free port below the system's range of ephemeral ports. No other test gets the same one.
+/// Returns a free TCP port below the ephemeral range, which no other test gets while this process runs.
+///
+/// A server cannot bind a port that we hold, so the reservation is a UDP socket with the same number.
 fn free_port() -> u16 {
-    static USED: AtomicU16 = AtomicU16::new(0);
-    let first = 20_000 + std::process::id() as u16 % 10_000;
-    loop {
-        let port = first + USED.fetch_add(1, Ordering::Relaxed);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
+    let reserve = |port: &u16| {
+        let address = ("127.0.0.1", *port);
+        // Not a listener as the probe: a process that another test is starting could keep it open for a moment.
+        UdpSocket::bind(address).map(std::mem::forget).is_ok() && TcpStream::connect(address).is_err()
+    };
+    (10_000..19_000).find(reserve).expect("a free port")
 }
 
 /// Starts a server in a new temporary directory.

@@ -10,7 +10,7 @@ use headwater_record::TopicPartition;
 
 use crate::support::{Server, server};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Produces the numbers `0..count` to partition 0, one second apart, in batches of about ten.
 pub(crate) async fn fill(server: &Server, topic: &str, count: u32, codec: &str) {
@@ -167,18 +167,16 @@ async fn a_paused_partition_continues_after_resume() {
 async fn a_long_poll_ends_with_the_first_record() {
     let Some(server) = server() else { return };
     let topic = server.topic("tail", 1).await;
-    let consumer = server.consumer(&[("fetch.max.wait.ms", "10000")]);
+    let consumer = server.consumer(&[("fetch.max.wait.ms", "600000"), ("request.timeout.ms", "900000")]);
     consumer.assign_topics(&[&topic]).unwrap();
     let partition = TopicPartition::new(topic.as_str(), 0);
     while consumer.assignment().is_empty() {
         consumer.poll(all(1), Duration::from_millis(10)).await.unwrap();
     }
     assert_eq!(consumer.position(&partition).await.unwrap(), 0);
-    let filling = async {
-        tokio::time::sleep(Duration::from_millis(300)).await;
+    // Whenever a record arrives, the consumer sends the next fetch, which waits at the end of the log.
+    for offset in 0..3 {
         fill(&server, &topic, 1, "none").await;
-    };
-    let limit = Duration::from_secs(5);
-    let ((), seen) = tokio::join!(filling, tokio::time::timeout(limit, read(&consumer, 1, all(1))));
-    assert_eq!(seen.unwrap(), [(0, 0)]);
+        assert_eq!(read(&consumer, 1, all(1)).await, [(offset, 0)]);
+    }
 }

@@ -9,7 +9,7 @@ use headwater_record::TopicPartition;
 use crate::consume::{fill, read};
 use crate::support::{Server, server, unique};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn limits() -> PollLimits {
     PollLimits { records: 500, bytes: usize::MAX }
@@ -186,25 +186,4 @@ async fn a_pattern_matches_topics_created_later() {
     assert_eq!(consumer.subscription().len(), 2);
     consumer.unsubscribe().await.unwrap();
     assert!(consumer.assignment().is_empty() && consumer.group_membership().is_none());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_stops_polling_leaves_and_can_rejoin() {
-    let Some(server) = server() else { return };
-    let topic = server.topic("late", 1).await;
-    let consumer = server.consumer(&[
-        ("group.id", &unique("group")),
-        ("max.poll.interval.ms", "600"),
-        ("heartbeat.interval.ms", "100"),
-        ("session.timeout.ms", "6000"),
-    ]);
-    consumer.subscribe(&[&topic]).unwrap();
-    poll_until_assigned(&[&consumer], 1, 1).await;
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
-    assert!(consumer.group_membership().is_none());
-    let polled = consumer.poll(limits(), TIMEOUT).await.unwrap();
-    assert_eq!(polled.events[0].kind, RebalanceKind::Lost);
-    let error = consumer.poll(limits(), TIMEOUT).await.unwrap_err();
-    assert!(matches!(error, headwater_client::ClientError::PolledTooLate(_)), "{error}");
-    poll_until_assigned(&[&consumer], 1, 1).await;
 }

@@ -108,7 +108,7 @@ async fn acks_of_none_and_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_invalid_topic_name_is_rejected() {
     let Some(server) = server() else { return };
-    let producer = server.producer(&[("max.block.ms", "5000")]);
+    let producer = server.producer(&[]);
     let topic = producer.topic("no/such topic").unwrap();
     let error = producer.send(&topic, &ProduceRecord::default()).await.unwrap_err();
     assert!(matches!(error, ClientError::Rejected { .. }), "{error}");

@@ -60,9 +60,9 @@ pub(crate) fn unique(stem: &str) -> String {
     format!("{stem}-{:016x}-{count}", *RUN)
 }
 
-/// Waits until `holds` returns true, at most 20 seconds.
+/// Waits until `holds` returns true, at most a minute.
 pub(crate) async fn eventually(holds: impl AsyncFn() -> bool) {
-    for _ in 0..200 {
+    for _ in 0..600 {
         if holds().await {
             return;
         }

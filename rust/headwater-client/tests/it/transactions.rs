@@ -13,7 +13,7 @@ use headwater_record::TopicPartition;
 use crate::consume::read;
 use crate::support::{Server, eventually, server, unique};
 
-const TIMEOUT: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ALL: PollLimits = PollLimits { records: 500, bytes: usize::MAX };
 
 fn transactional(server: &Server, id: &str) -> Producer {

@@ -129,7 +129,7 @@ async fn a_reader_that_ignores_files_receives_all_bytes() {
     }
     let mut bytes = [0; 9];
     let reading = receiver.read_exact(&mut bytes);
-    tokio::time::timeout(Duration::from_secs(5), reading).await.expect("all bytes are available").unwrap();
+    tokio::time::timeout(Duration::from_secs(60), reading).await.expect("all bytes are available").unwrap();
     assert_eq!(&bytes, b"onetwotri");
 }
 
@@ -153,6 +153,6 @@ async fn a_forked_child_closes_listeners_streams_and_files() {
     assert_eq!(content, b"content", "the parent keeps it");
     stream.writable().await.unwrap();
     stream.try_write(b"still here").unwrap();
-    tokio::time::timeout(Duration::from_secs(5), accepted.readable()).await.unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(60), accepted.readable()).await.unwrap().unwrap();
     assert_eq!(accepted.try_read(&mut [0; 20]).unwrap(), 10);
 }

@@ -58,8 +58,9 @@ async fn the_real_environment_spawns_from_any_thread() {
 fn real_time_and_randomness() {
     let env = RealEnv::new();
     let system =
-        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as i64;
-    assert!((env.wall_ms() - system).abs() < 5_000);
+        || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as i64;
+    let (before, now, after) = (system(), env.wall_ms(), system());
+    assert!((before..=after).contains(&now));
     assert_ne!(env.random_u64(), env.random_u64());
 }
 

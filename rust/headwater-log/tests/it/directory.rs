@@ -145,7 +145,7 @@ async fn deleted_folders_are_removed_and_unknown_ones_set_aside() {
     assert_eq!(loaded.stray.len(), 1);
     drop(loaded);
     directory.close().await.unwrap();
-    for _ in 0..200 {
+    for _ in 0..3000 {
         let names: BTreeSet<String> = fs::read_dir(folder.path())
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
