@@ -13,6 +13,7 @@ mod follower;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use follower::Follower;
 use headwater_env::{DiskFile, Env};
 use headwater_log::{EpochEnd, Isolation, Slice};
@@ -48,7 +49,10 @@ const LEADER_HINTS_SINCE: i16 = 16;
 /// The isolation level that hides records of open and aborted transactions.
 const READ_COMMITTED: i8 = 1;
 
-/// How many files one response opens while descriptors are scarce. The next fetch returns the other partitions.
+/// While descriptors are scarce, slices up to this size are copied, so that their files can be closed at once.
+const COPIED_BYTES_MAX: u64 = 64 << 10;
+
+/// How many files one response keeps open while descriptors are scarce. The next fetch returns the other partitions.
 const SCARCE_FILES_MAX: usize = 32;
 
 /// The outcome of reading one partition.
@@ -56,6 +60,8 @@ struct PartitionRead<E: Env> {
     requested: PartitionFetch,
     partition: Option<Arc<Partition<E>>>,
     outcome: Result<Slice<E>, Rejection>,
+    /// The bytes of the slice, if it no longer has its file.
+    copied: Option<Bytes>,
 }
 
 /// Why a partition returns no records.
@@ -222,18 +228,31 @@ fn read_all<E: Env>(
                 table.find_id(*id).and_then(|topic| topic.partition(requested.partition).cloned())
             }
         };
-        let outcome = match &partition {
+        let mut outcome = match &partition {
             Ok(partition) => read(context, partition, &requested, params, left, is_first),
             Err(error) => Err(error_codes::unavailable(*error).into()),
         };
+        let copied = outcome.as_mut().ok().and_then(copy_if_scarce);
         if let Ok(slice) = &outcome {
             scarce_files += usize::from(slice.file.as_deref().is_some_and(DiskFile::is_scarce));
             left = if scarce_files < SCARCE_FILES_MAX { left.saturating_sub(slice.length) } else { 0 };
             is_first &= slice.is_empty();
         }
-        found.push(PartitionRead { requested, partition: partition.ok(), outcome });
+        found.push(PartitionRead { requested, partition: partition.ok(), outcome, copied });
     }
     found
+}
+
+/// Reads a small slice into memory and closes its file, if descriptors are scarce.
+fn copy_if_scarce<E: Env>(slice: &mut Slice<E>) -> Option<Bytes> {
+    if slice.length > COPIED_BYTES_MAX || !slice.file.as_ref()?.is_scarce() {
+        return None;
+    }
+    let mut bytes = Vec::new();
+    // After an error, the slice keeps its file, and sending it reports the error.
+    slice.read_into(&mut bytes).ok()?;
+    slice.file = None;
+    Some(bytes.into())
 }
 
 fn read<E: Env>(
@@ -318,7 +337,7 @@ fn respond<E: Env>(
     let mut lengths = Vec::with_capacity(found.len());
     let mut ranges = Vec::new();
     let mut hints = LeaderHints::new(call, parts.cluster);
-    for PartitionRead { requested, outcome, .. } in found {
+    for PartitionRead { requested, outcome, copied, .. } in found {
         let mut data = partition_data(requested.partition, &outcome, isolation);
         if call.version() >= LEADER_HINTS_SINCE
             && let TopicKey::Id(id) = requested.topic
@@ -332,11 +351,12 @@ fn respond<E: Env>(
             length.map_err(|_| HandlerError::Disconnect("the fetched range does not fit into memory"))?;
         lengths.push(Some(length));
         if let Ok(slice) = outcome
-            && let Some(file) = slice.file
             && length > 0
         {
             parts.metrics.fetched_bytes.inc_by(slice.length);
-            ranges.push(FileRange { file, position: slice.position, length });
+            let in_file =
+                slice.file.map(|file| Chunk::File(FileRange { file, position: slice.position, length }));
+            ranges.extend(copied.map(Chunk::Bytes).or(in_file));
         }
         push(&mut response.responses, requested.topic, data);
     }
@@ -348,7 +368,7 @@ fn respond<E: Env>(
     let mut ranges = ranges.into_iter();
     let chunks = writer.into_pieces().into_iter().filter_map(|piece| match piece {
         Piece::Bytes(bytes) => Some(Chunk::Bytes(bytes)),
-        Piece::Detached(_) => ranges.next().map(Chunk::File),
+        Piece::Detached(_) => ranges.next(),
     });
     Ok(Reply { chunks: Some(chunks.collect()), throttle_ms: call.throttle_ms() })
 }
