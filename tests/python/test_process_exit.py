@@ -181,3 +181,16 @@ def test_flush_reports_the_failure_of_a_dropped_delivery(broker: headwater.Broke
         producer.send(topic, os.urandom(5_000))
         with pytest.raises(headwater.BrokerError, match="1 records were not delivered"):
             producer.flush()
+
+
+def test_a_callback_can_send_while_the_process_ends(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    code = """
+        from headwater.kafka import KafkaProducer
+        def chain(producer, count):
+            if count:
+                producer.send(topic, b"v").add_callback(lambda _: chain(producer, count - 1))
+        for _ in range(2):
+            chain(KafkaProducer(bootstrap_servers=address, linger_ms=60_000), 3)
+    """
+    done = run(tmp_path, code, "KafkaProducer", broker.bootstrap_servers, topic, 1)
+    assert (done.returncode, done.stderr, broker.topics[topic].count()) == (0, "", 6)

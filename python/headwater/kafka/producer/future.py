@@ -5,6 +5,7 @@ thread in this module polls the producer while records are in flight, and sleeps
 callbacks: programs call `send` and `flush` while they hold locks that their callbacks need.
 """
 
+import contextlib
 import logging
 import os
 import queue
@@ -123,8 +124,15 @@ class Deliveries:
         """Closes the producer and ends the thread; records that are not delivered in time fail."""
         if self.is_closed or self._pid != os.getpid():
             return  # In a forked child, neither the thread nor the producer exist.
+        deadline = time.monotonic() + timeout
+        # A callback may send more records, so the producer stays open until no callback is left.
+        with contextlib.suppress(KafkaError):
+            completed = None
+            while completed != self.completed and time.monotonic() < deadline:
+                completed = self.completed
+                self.flush(max(0.0, deadline - time.monotonic()))
         try:
-            self._producer.close(timeout)
+            self._producer.close(max(0.0, deadline - time.monotonic()))
         except KafkaError as error:
             log.warning("closed the producer before all records were delivered: %s", error)
         finally:
