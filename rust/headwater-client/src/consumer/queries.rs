@@ -7,6 +7,7 @@ use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
 use super::Consumer;
+use crate::IsolationLevel;
 use crate::error::ClientError;
 use crate::metadata::{PartitionMetadata, Scope};
 use crate::offsets::{self, OffsetAndMetadata, OffsetAndTimestamp};
@@ -36,7 +37,11 @@ impl Consumer {
                 "{partition}: a timestamp cannot be negative, got {time}"
             )));
         }
-        self.list(times.iter().map(|(partition, time)| (partition.clone(), *time)).collect()).await
+        self.list(
+            times.iter().map(|(partition, time)| (partition.clone(), *time)).collect(),
+            self.config().isolation_level,
+        )
+        .await
     }
 
     /// Returns the first retained offset of each partition.
@@ -44,7 +49,7 @@ impl Consumer {
         &self,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        self.ends(partitions, offsets::EARLIEST).await
+        self.ends(partitions, offsets::EARLIEST, self.config().isolation_level).await
     }
 
     /// Returns the offset after the last visible record of each partition (with `read_committed`: the last stable
@@ -53,15 +58,26 @@ impl Consumer {
         &self,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        self.ends(partitions, offsets::LATEST).await
+        self.ends(partitions, offsets::LATEST, self.config().isolation_level).await
+    }
+
+    /// Returns the offset after the last record of each partition, including records of open transactions.
+    pub async fn high_watermarks(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+        self.ends(partitions, offsets::LATEST, IsolationLevel::ReadUncommitted).await
     }
 
     async fn ends(
         &self,
         partitions: &[TopicPartition],
         spec: i64,
+        isolation: IsolationLevel,
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        let found = self.list(partitions.iter().map(|partition| (partition.clone(), spec)).collect()).await?;
+        let found = self
+            .list(partitions.iter().map(|partition| (partition.clone(), spec)).collect(), isolation)
+            .await?;
         Ok(found
             .into_iter()
             .map(|(partition, found)| (partition, found.map_or(0, |found| found.offset)))
@@ -71,10 +87,10 @@ impl Consumer {
     async fn list(
         &self,
         specs: BTreeMap<TopicPartition, i64>,
+        isolation: IsolationLevel,
     ) -> Result<BTreeMap<TopicPartition, Option<OffsetAndTimestamp>>, ClientError> {
         self.open()?;
         let shared = self.shared();
-        let isolation = shared.config.isolation_level;
         let outcomes = offsets::list(&shared.client, &specs, isolation, self.limit()).await?;
         outcomes.into_iter().map(|(partition, outcome)| Ok((partition, outcome?))).collect()
     }
