@@ -1,6 +1,6 @@
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from datetime import datetime
+from datetime import date, datetime
 from os import PathLike
 from types import TracebackType
 from typing import Any, Literal, Protocol, TypeAlias, TypeVar, final
@@ -62,7 +62,9 @@ _Listener = Callable[[list[TopicPartition]], object]
 _OffsetSpec: TypeAlias = (
     Literal["earliest", "latest", "max_timestamp", "earliest_local", "latest_tiered"] | datetime | int
 )
-_Bound = int | datetime | Mapping[int, int]
+_Offsets: TypeAlias = int | str | Mapping[Any, int | OffsetAndMetadata]
+_Bound: TypeAlias = _Offsets | date | tuple[_Offsets | None, date | str | None]
+_Isolation: TypeAlias = Literal["read_committed", "read_uncommitted"]
 _Target: TypeAlias = "Broker | str | Sequence[str]"
 
 class _ArrowSchema(Protocol):
@@ -516,14 +518,17 @@ class Consumer:
         columns: Sequence[str] | None = None,
         value_format: Literal["json"] | None = None,
         value_schema: _ValueSchema | None = None,
-        bad_rows: Literal["fail", "column"] = "fail",
-        sample: int = 1000,
+        bad_rows: Literal["fail", "column"] | None = None,
     ) -> ArrowBatch:
         """Like `poll`, but returns Arrow data with at most 65,536 rows. Commits and groups work as with `poll`.
 
-        With `value_format="json"` values become typed columns, as in `scan`. Without a `value_schema`, the first poll
-        that returns a JSON object infers the schema from up to `sample` records and prints it to stderr; later polls
-        reuse it. Pass a schema if your program depends on the columns.
+        With `value_format="json"` values become typed columns, as in `scan`. Without a `value_schema`, the schema
+        grows with the records: a batch can have new columns and wider types than the one before, and each change is
+        printed to stderr. A field that was always null so far has Arrow's null type. Pass a schema if your program
+        depends on the columns.
+
+        Unlike a scan, a consumer also returns records of aborted transactions, unless its `isolation_level` is
+        "read_committed".
 
         Raises:
             CorruptRecordError: a value does not match and `bad_rows` is "fail"; the next poll returns the same records.
@@ -760,28 +765,39 @@ class Admin:
         to: str | PathLike[str],
         *,
         overwrite: bool = False,
+        widen_earlier: bool = False,
         partitions: Sequence[int] | None = None,
         start: _Bound | None = None,
         end: _Bound | None = None,
+        on_data_loss: Literal["fail", "warn"] = "fail",
+        isolation_level: _Isolation | None = None,
         progress: bool | Callable[[int, int], object] = True,
         columns: Sequence[str] | None = None,
         value_format: Literal["json"] | None = None,
         value_schema: _ValueSchema | None = None,
-        bad_rows: Literal["fail", "column"] = "fail",
-        sample: int = 1000,
+        bad_rows: Literal["fail", "column"] | None = None,
+        sample: int | None = None,
     ) -> ExportReport:
         """Writes retained records to Parquet files, in one folder `partition=N` per partition below `to`.
 
-        Exports the records that exist when it starts. The target is renamed into place at the end, so it is never
-        incomplete. `columns`, `value_format`, `value_schema`, `bad_rows` and `sample` work as in `scan`.
+        Exports the committed records that exist when it starts. The target is renamed into place at the end, so it is
+        never incomplete. The arguments that select records and columns work as in `scan`.
+
+        Inferred columns match those of the topic's other exports in the same parent directory; the first export infers
+        them from the whole topic. If the directories are named like `day=1` and `day=2`, earlier exports are rewritten
+        when a field is new or needs a wider type.
 
         Args:
+            widen_earlier: rewrite the earlier exports also if their directories have other names.
             progress: True shows a progress bar in notebooks and terminals. A callable is called with (done, total),
                 counted in offsets, on the calling thread, at most ten times a second and once at the end; if it raises,
                 the export stops and removes its files.
 
         Raises:
             FileExistsError: the target exists and `overwrite` is not set.
+            OffsetError: the topic does not hold an offset of `start` or `end`, and `on_data_loss` is "fail".
+            MisuseError: the inferred types do not fit an earlier export that cannot or may not be rewritten.
+            StorageError: another export is writing the target, or inferring the columns of the same table.
             CorruptRecordError: a value does not match and `bad_rows` is "fail"; no files are left behind.
         """
     def close(self) -> None:
@@ -796,38 +812,51 @@ class Admin:
 
 @final
 class Scan:
-    """A lazy Arrow stream over a topic, for `pyarrow.table`, `polars.DataFrame`, `duckdb` and others."""
+    """A lazy Arrow stream over a topic, for `pyarrow.table`, `polars.DataFrame`, `duckdb` and others.
+
+    Its first use fixes the records. Reading it again returns the same ones; create a new scan to see newer records.
+    """
+    @property
+    def end_offsets(self) -> dict[int, int]:
+        """The offset at which each partition ends. A scan with `start=end_offsets` continues where this one stops.
+
+        If `end` is a time, this is the first record that the time leaves out. A scan from there misses nothing, but it
+        returns again the late records that follow that one.
+        """
+    def count(self) -> int:
+        """Returns the number of records. Reads them, but decodes no values."""
     @property
     def columns(self) -> list[str]:
-        """The names of the columns. Reads the first records if the value schema must be inferred."""
+        """The names of the columns. Reads the records if the value schema must be inferred."""
     @property
     def value_schema(self) -> InferredSchema | None:
-        """The fields of the values, named as in the JSON objects; None without a `value_format`. Reads the first
+        """The fields of the values, named as in the JSON objects; None without a `value_format`. Reads the
         records if the schema must be inferred."""
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         """The stream. A requested schema can select microseconds for `timestamp`, and the large and view types of
         strings and bytes (`key` and `value` as views avoid a copy). Other requested types are ignored."""
     def _failure(self) -> Exception | None:
-        """The exception for the last failure of a stream. Internal, for `headwater._topic`."""
+        """The exception for the last failure of a stream. Internal, for `headwater._topic` and the Spark source."""
     def __arrow_c_schema__(self) -> object:
-        """The schema. Reads the first records if the value schema must be inferred."""
+        """The schema. Reads the records if the value schema must be inferred."""
 
 @final
 class InferredSchema:
     """Fields and types of JSON values, from `infer_schema` or `Scan.value_schema`.
 
-    Pass it as `value_schema`, or to anything that reads Arrow schemas, such as `pyarrow.schema`. `str()` returns it as
-    a DDL string, which `value_schema` also accepts.
+    Pass it as `value_schema`, or to anything that reads Arrow schemas, such as `pyarrow.schema`. As a
+    `value_schema` it remains a guess: a value that does not fit, for example because it has a new field, is bad.
+    `str()` returns it as a DDL string; pass that to read just these fields and ignore others.
     """
     @property
     def names(self) -> list[str]:
         """The names of the fields."""
     @property
     def records(self) -> int:
-        """The number of sampled records; 0 in `Scan.value_schema`."""
+        """The number of records that it was inferred from; 0 for a schema that was given."""
     @property
     def bad_records(self) -> int:
-        """The number of sampled records whose value is not a JSON object; tombstones are not counted."""
+        """The number of these whose value is not a valid JSON object; tombstones are not counted."""
     def __arrow_c_schema__(self) -> object: ...
     def _repr_html_(self) -> str: ...
     def __hash__(self) -> int: ...
@@ -851,18 +880,22 @@ def scan(
     start: _Bound | None = None,
     end: _Bound | None = None,
     partitions: Sequence[int] | None = None,
+    on_data_loss: Literal["fail", "warn"] = "fail",
+    isolation_level: _Isolation | None = None,
     columns: Sequence[str] | None = None,
     batch_size: int = 65536,
     value_format: Literal["json"] | None = None,
     value_schema: _ValueSchema | None = None,
-    bad_rows: Literal["fail", "column"] = "fail",
-    sample: int = 1000,
+    bad_rows: Literal["fail", "column"] | None = None,
+    sample: int | None = None,
     config: Mapping[str, Any] | None = None,
 ) -> Scan:
-    """Returns a topic, or a part of it, as a lazy Arrow stream. Nothing is read until you consume the stream.
+    """Returns a topic, or a part of it, as a lazy Arrow stream. Nothing is read until you use the scan.
 
-    The stream ends at the last record that exists when you begin to consume it. It raises an error if records are
-    deleted before it reads them, or if the cluster returns nothing for `default_api_timeout_ms`.
+    The scan ends at the last committed record that exists when you first use it. It raises an error if records are
+    deleted before it reads them, or if the cluster returns nothing for `default_api_timeout_ms`. It issues a
+    `RuntimeWarning` if an open transaction holds back records, and if inference finds bad values or has to keep a field
+    as text.
 
     Columns: `key` binary, `value` binary, `topic` string, `partition` int32, `offset` int64, `timestamp`
     timestamp(ms, UTC), `timestamp_type` int32, `headers` list<struct<key: string, value: binary>>.
@@ -870,35 +903,51 @@ def scan(
     Args:
         target: a `Broker` or the data directory of a stopped broker as a `Path` (both are read directly from disk), or
             the address of any Kafka-compatible cluster.
-        start, end: an offset, a datetime with a time zone, or `{partition: offset}`; `end` is exclusive.
+        start, end: an offset for all partitions, `{partition: offset}`, a datetime with a time zone, a date (midnight
+            UTC), or the text that `headwater export --start` accepts. `end` is exclusive. Times select exactly the
+            records whose timestamp lies in the range, also if timestamps are out of order. A tuple `(offsets, time)`
+            applies both.
         partitions: the partitions to read, in this order; default: all.
+        on_data_loss: what to do if an offset in `start` or `end` was deleted, or lies after the end of its partition,
+            as it does after the topic was recreated. "warn" reads the records that exist. An offset for all partitions
+            may lie after the end of the shorter ones.
+        isolation_level: "read_uncommitted" includes records of open and aborted transactions; default:
+            "read_committed", unless `config` sets it.
         columns: the columns to return, in this order; default: all.
         batch_size: maximum rows per batch, up to 65,536; a batch also ends at 8 MiB of keys, values and headers.
         value_format: "json" decodes each value, which must be a JSON object, into typed columns that replace `value`. A
-            field is renamed to `value_<name>` if its name equals (ignoring case) that of a record column, `value_error`
-            or another field. With `columns`, only the selected fields are decoded; `value` selects all fields.
+            field is renamed to `value_<name>` if its name equals (ignoring case) that of a record column or of another
+            field. With `columns`, only the selected fields are decoded; `value` selects all fields.
         value_schema: the fields: a DDL string such as `"carrier string, delay long"`, a mapping of names to types
             (Arrow or Spark SQL names), or anything with `__arrow_c_schema__`, such as a `pyarrow.Schema`. None infers
-            the schema from the first `sample` records, partition by partition, when it is first needed, and prints it
-            to stderr. Missing fields are null; fields that are not in the schema are ignored.
-        bad_rows: what to do with a value that is not a JSON object, or whose selected fields have the wrong type.
-            "fail" ends the scan with an error that names topic, partition and offset. "column" sets the bad fields to
-            null, keeps the others, and adds a string column `value_error` with the reason, which is null for good rows.
-            A record without a value (a tombstone) becomes a row of nulls, not an error.
-        sample: number of records to infer the schema from.
-        config: consumer settings by their Kafka names, with dots or underscores. They apply to clusters;
-            `isolation_level` also applies to brokers and directories.
+            the schema from all records of the scan, as `infer_schema` does, when it is first needed, and prints it to
+            stderr. Missing fields are null; fields that are not in a schema of your own are ignored.
+        bad_rows: what to do with a value that is not a JSON object, or whose selected fields do not fit the schema.
+            "fail" ends the scan with an error that names topic, partition and offset. "column" sets the fields that
+            cannot be read to null, and adds the columns `value_error` (string, the reason) and `value_raw` (binary, the
+            whole value), also to a selection of `columns`. They are null for good rows. Default: "column" if inference
+            finds bad values, otherwise "fail". A record without a value (a tombstone) is a row of nulls, not an error.
+        sample: infer the schema from only this many records, partition by partition, which saves reading the records
+            twice. A later value that would have changed the schema is bad.
+        config: consumer settings by their Kafka names, with dots or underscores. They apply to clusters.
 
     Types: `int`, `long` and other integer types accept whole numbers, also written as `11.0`. `double` also accepts
-    `NaN` and `Infinity`, as Python writes them. `timestamp` (microseconds, UTC) and `date` expect ISO 8601 text,
-    `binary` expects base64. `string` accepts any other value as its JSON text. Times without a zone are in the zone of
-    the type, such as `timestamp[us, tz=Europe/Berlin]`; times with a zone need a type with a zone. An unpaired
-    surrogate, as in text that was cut inside an emoji, becomes U+FFFD. A field that occurs twice in an object is an
-    error.
+    `NaN` and `Infinity`, as Python writes them. `binary` expects base64. `string` accepts any other value as its JSON
+    text. An unpaired surrogate, as in text that was cut inside an emoji, becomes U+FFFD. A field that occurs twice in
+    an object is an error.
+
+    Times: `timestamp` (microseconds, UTC) accepts ISO 8601 text, and seconds, milliseconds, microseconds or nanoseconds
+    since 1970 for the years 1980 to 2199, where the size of a number tells its unit. A type with a unit, such as
+    `timestamp[ms, UTC]`, reads every number in that unit. Text without a zone is in the zone of the type, such as
+    `timestamp[us, tz=Europe/Berlin]`; text with a zone needs a type with a zone. `date` accepts `YYYY-MM-DD` and days
+    since 1970.
+
+    Decimals: `decimal(10, 2)` accepts numbers, also as text, and rounds them to the scale. `decimal(10, 2)[base64]`
+    reads text as Kafka Connect and Debezium write it. Both accept Debezium's `{"scale": …, "value": …}`.
 
     Raises:
         MisuseError: an argument has an invalid value.
-        CorruptRecordError: no schema can be inferred, because no sampled record is a JSON object with fields.
+        OffsetError: on first use: the topic does not hold an offset of `start` or `end`.
     """
 
 def infer_schema(
@@ -906,23 +955,25 @@ def infer_schema(
     target: _Target | PathLike[str],
     *,
     value_format: Literal["json"] = "json",
-    sample: int = 1000,
+    sample: int | None = None,
     start: _Bound | None = None,
+    end: _Bound | None = None,
     partitions: Sequence[int] | None = None,
+    isolation_level: _Isolation | None = None,
     config: Mapping[str, Any] | None = None,
 ) -> InferredSchema:
-    """Infers the schema of JSON values from the first `sample` records, as `scan` with `value_format` does.
+    """Infers the schema of JSON values, as `scan` with `value_format` does.
 
     The same records always produce the same schema. Fields are in the order of their first appearance. Whole numbers
-    are `long`, or `decimal` if they are larger; other numbers are `double`; text, including times, is `string`; arrays
-    and objects have the types of their contents. A field is `string` if it was always null, if its types are
-    incompatible, or if its whole numbers would lose digits as `double`.
+    are `long` and other numbers `double`, or `decimal` if those types would lose digits. Text, including times, is
+    `string`; arrays and objects have the types of their contents. A field is `string` if it was always null, or if no
+    other type holds all of its values. If the bounds select no records, the topic's first records give the fields.
 
     Args:
-        target, start, partitions, config: as in `scan`.
+        target, sample, start, end, partitions, isolation_level, config: as in `scan`.
 
     Raises:
-        CorruptRecordError: no sampled record is a JSON object with fields.
+        CorruptRecordError: the values have more than 4,096 different fields.
     """
 
 def partition_bounds(topic: str, target: _Target | PathLike[str]) -> list[tuple[int, int, int]]:

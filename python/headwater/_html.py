@@ -220,9 +220,9 @@ def topic(topic: Topic) -> str:
         return table(_title("Topic", topic.name), [], [], str(error))
     count = sum(partition.length for partition in partitions)
     title = _title("Topic", topic.name, f"{_counted(len(partitions), 'partition')}, {_counted(count, 'record')}")
-    return table(
-        title, ["partition", "start", "end", "records"], [(*partition, partition.length) for partition in partitions]
-    )
+    rows = [(*partition, partition.length) for partition in partitions]
+    note = "counted by offsets; after transactions or compaction, count() has the exact number"
+    return table(title, ["partition", "start", "end", "records"], rows, note)
 
 
 def topic_description(topic: _types.TopicDescription) -> str:

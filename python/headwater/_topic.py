@@ -49,16 +49,16 @@ class Topic:
         """The partitions, each with its first offset and the offset after its last record."""
         return [PartitionOffsets(*bounds) for bounds in partition_bounds(self.name, self.target)]
 
-    def count(self) -> int:
-        """Returns the number of retained offsets: the sum of `end - start` over all partitions.
+    def count(self, **options: Any) -> int:
+        """Returns the number of committed records. Takes the options of `headwater.scan`.
 
-        This equals the number of records unless compaction or transactions have left gaps. `len(topic.to_arrow())`
-        counts the records themselves.
+        Reads the records, because compaction and transactions leave offsets without one. The `length` of the
+        `partitions` is a quick upper limit.
         """
-        return sum(partition.length for partition in self.partitions)
+        return self.scan(**options).count()
 
     def head(self, n: int = 10) -> Records:
-        """Returns the first `n` records.
+        """Returns the first `n` committed records.
 
         Merges the first records of all partitions by timestamp. Records of one partition keep their order; for equal
         timestamps the lower partition comes first. Reads at most `n` records of each partition.
@@ -68,7 +68,7 @@ class Topic:
         return Records(list(heapq.merge(*found, key=_TIMESTAMP))[:n])
 
     def tail(self, n: int = 10) -> Records:
-        """Returns the last `n` records, oldest first.
+        """Returns the last `n` committed records, oldest first.
 
         Merges the last records of all partitions by timestamp, like `head`.
         """
@@ -102,7 +102,8 @@ class Topic:
 
         Raises:
             MissingLibraryError: pyarrow is not installed.
-            CorruptRecordError: a value does not match and `bad_rows` is "fail".
+            CorruptRecordError: a value is bad, see `bad_rows`.
+            OffsetError: the topic does not hold an offset of `start` or `end`.
         """
         pa = _library("to_arrow", "pyarrow")
         table: pyarrow.Table = _converted(self.scan(**options), pa.table)
@@ -115,7 +116,8 @@ class Topic:
 
         Raises:
             MissingLibraryError: pandas or pyarrow is not installed.
-            CorruptRecordError: a value does not match and `bad_rows` is "fail".
+            CorruptRecordError: a value is bad, see `bad_rows`.
+            OffsetError: the topic does not hold an offset of `start` or `end`.
         """
         _library("to_pandas", "pandas", "pyarrow")
         return _exact_frame(self.to_arrow(**options))
@@ -125,7 +127,8 @@ class Topic:
 
         Raises:
             MissingLibraryError: polars is not installed.
-            CorruptRecordError: a value does not match and `bad_rows` is "fail".
+            CorruptRecordError: a value is bad, see `bad_rows`.
+            OffsetError: the topic does not hold an offset of `start` or `end`.
         """
         pl = _library("to_polars", "polars")
         frame: polars.DataFrame = _converted(self.scan(**options), pl.DataFrame)
@@ -232,7 +235,8 @@ def _exact_frame(table: pyarrow.Table) -> pandas.DataFrame:
         if is_integer(field.type) and column.null_count:
             nullable = pandas_dtype(str(field.type).replace("int", "Int").replace("uI", "UI"))
             exact[field.name] = column.to_pandas(types_mapper={field.type: nullable}.get)
-    frame = table.drop_columns(list(exact)).to_pandas()
+    # The option keeps the integers inside structs and lists exact.
+    frame = table.drop_columns(list(exact)).to_pandas(integer_object_nulls=True)
     for name, column in exact.items():
         frame.insert(table.column_names.index(name), name, column)
     return frame

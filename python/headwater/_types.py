@@ -273,12 +273,13 @@ class GroupLag(list[PartitionLag]):
 
 
 class ExportReport(NamedTuple):
-    """The result of an export."""
+    """The result of an export. Pass `end_offsets` as the `start` of the next one; see `Scan.end_offsets`."""
 
     records: int
     bytes_read: int
     bytes_written: int
     files: list[str]
+    end_offsets: dict[int, int]
 
     def _repr_html_(self) -> str:
         from headwater import _html

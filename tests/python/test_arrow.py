@@ -71,10 +71,7 @@ def test_ranges_partitions_and_columns(target: Target, filled: str) -> None:
     assert offsets(partitions=[2, 0], start=998) == [(2, 998), (2, 999), (0, 998), (0, 999)]
     assert offsets(start={0: 999, 1: 1_000, 2: 1_000}) == [(0, 999)]
     moment = dt.datetime.fromtimestamp(1_002.995, dt.timezone.utc)
-    assert (
-        sorted(offsets(start=moment)) == [(0, 999), (1, 999), (2, 999), (1, 998), (2, 998)]
-        or len(offsets(start=moment)) == 5
-    )
+    assert offsets(start=moment) == [(0, 999), (1, 998), (1, 999), (2, 998), (2, 999)]
     assert len(offsets(end=moment)) == 2_995
 
 
@@ -90,7 +87,7 @@ def test_partitions_are_returned_in_the_requested_order(broker: headwater.Broker
         expected = [f"{p}:{n}".encode() for p in order for n in range(counts[p])]
         scanned = pa.table(headwater.scan(topic, target, partitions=order, columns=["value"], batch_size=999))
         assert scanned["value"].to_pylist() == expected
-        bounds = {"start": {p: 3 for p in order}, "end": {p: 1_234 for p in order}}
+        bounds = {"start": {p: min(counts[p], 3) for p in order}, "end": {p: min(counts[p], 1_234) for p in order}}
         ranged = pa.table(headwater.scan(topic, target, partitions=order, columns=["value"], **bounds))
         assert ranged["value"].to_pylist() == [
             f"{p}:{n}".encode() for p in order for n in range(3, min(counts[p], 1_234))

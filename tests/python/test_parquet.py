@@ -69,6 +69,11 @@ def test_an_existing_target_is_rejected(broker: headwater.Broker, filled: str, t
         admin.export(filled, to, progress=False)
     assert admin.export(filled, to, overwrite=True, progress=False).records == COUNT
     assert sorted(p.name for p in tmp_path.iterdir()) == ["out"], "temporary files remain"
+    (to / "partition=0" / "notes.csv").write_text("precious")
+    with pytest.raises(headwater.StorageError, match=r"it contains `partition=0/notes\.csv`"):
+        admin.export(filled, to, overwrite=True, progress=False)
+    with pytest.raises(headwater.MisuseError, match="expected a local path"):
+        admin.export(filled, "s3://bucket/out", progress=False)
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "thesis.txt").write_text("precious")
     with pytest.raises((FileExistsError, headwater.HeadwaterError)):

@@ -124,7 +124,7 @@ def test_the_schema_is_inferred_and_printed_once(
     # The first record of the first partition has no delay, so the field comes last.
     assert str(schema) == ddl
     assert schema.names[-1] == "delay"
-    assert (schema.records, schema.bad_records) == (1000, 0)
+    assert (schema.records, schema.bad_records) == (COUNT, 0)
     assert schema == headwater.infer_schema(flights, target, sample=1000)
     assert re.search(">carrier</td><td[^>]*>string</td>", schema._repr_html_())
     assert "array&lt;struct" in schema._repr_html_()
@@ -136,7 +136,7 @@ def test_the_schema_is_inferred_and_printed_once(
     rows = by_time(pa.table(scan))
     assert pa.table(scan).num_rows == COUNT
     printed = capsys.readouterr().err
-    assert printed == f"headwater: value schema of {flights}, from 1000 records: {schema}\n"
+    assert printed == f"headwater: value schema of {flights}, from {COUNT} records: {schema}\n"
     assert [row["legs"] for row in rows] == [flight(n)["legs"] for n in range(COUNT)]
     for given in (schema, str(schema)):
         again = pa.table(headwater.scan(flights, target, value_format="json", value_schema=given))
@@ -320,8 +320,9 @@ def test_a_bad_field_does_not_affect_the_others(broker: headwater.Broker, target
     options: dict[str, Any] = {"value_format": "json", "value_schema": schema, "columns": ["value"]}
     bad, good = pa.table(headwater.scan(topic, target, bad_rows="column", **options)).to_pylist()
     reason = 'field `a`: expected long, got NaN; field `c.d`: expected int, got "x"'
+    assert bad.pop("value_raw").startswith(b'{"a": NaN')
     assert bad == {"a": None, "b": "kept", "c": {"d": None, "e": 2}, "value_error": reason}
-    assert good == {"a": 1, "b": "good", "c": {"d": 1, "e": None}, "value_error": None}
+    assert good == {"a": 1, "b": "good", "c": {"d": 1, "e": None}, "value_error": None, "value_raw": None}
     with pytest.raises(Exception, match="offset 0 is bad: field `a`"):
         pa.table(headwater.scan(topic, target, **options))
 
@@ -447,16 +448,14 @@ def test_a_failed_poll_returns_the_same_records_again(broker: headwater.Broker, 
         assert pa.table(batch).column("delay").to_pylist() == [1, None, 1]
 
 
-def test_polling_with_an_inferred_schema(
-    broker: headwater.Broker, target: Target, topic: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_polling_with_an_inferred_schema(broker: headwater.Broker, target: Target, topic: str) -> None:
     fill(broker, topic, [None, '{"a": 1}', '{"a": 2, "b": "x"}', '{"a": 3, "c": 1}'])
     with headwater.Consumer(target, topic) as consumer:
         first = pa.table(consumer.poll_arrow(max_records=3, timeout=30, columns=["value"], value_format="json"))
         assert first.to_pylist() == [{"a": None, "b": None}, {"a": 1, "b": None}, {"a": 2, "b": "x"}]
         rest = pa.table(consumer.poll_arrow(timeout=30, columns=["value"], value_format="json"))
-        assert rest.to_pylist() == [{"a": 3, "b": None}]
-    assert capsys.readouterr().err == f"headwater: value schema of {topic}, from 3 records: a long, b string\n"
+        assert rest.to_pylist() == [{"a": 3, "b": None, "c": 1}]
+        assert pa.table(consumer.poll_arrow(timeout=0, columns=["value"], value_format="json")).schema == rest.schema
 
 
 def test_export_and_read_back(target: Target, flights: str, tmp_path: Path) -> None:
@@ -528,11 +527,7 @@ def test_invalid_options(broker: headwater.Broker, flights: str, options: dict[s
 
 
 def test_nothing_to_infer_from(broker: headwater.Broker, target: Target, topic: str) -> None:
-    with pytest.raises(headwater.CorruptRecordError, match="none of the first 0 records has a value that is a JSON"):
-        headwater.infer_schema(topic, target)
-    fill(broker, topic, ["text", None, "[1]", "{}"])
-    with pytest.raises(headwater.CorruptRecordError, match="none of the first 4 records"):
-        pa.table(headwater.scan(topic, target, value_format="json"))
-    fill(broker, topic, ['{"a": 1}'])
+    assert headwater.infer_schema(topic, target).names == []
+    fill(broker, topic, ["text", None, "[1]", "{}", '{"a": 1}'])
     schema = headwater.infer_schema(topic, target)
     assert (str(schema), schema.records, schema.bad_records) == ("a long", 5, 2)

@@ -1,10 +1,10 @@
 //! Decodes raw Kafka batches into Arrow batches.
 //!
 //! The decoder gets a range of whole Kafka batches and fills columns until they are full or the range is used up. It
-//! can pause between any two records. It skips records outside the requested offsets, control batches, and records of
-//! aborted transactions.
+//! can pause between any two records. It skips records outside the requested offsets and times, control batches, and
+//! records of aborted transactions.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use headwater_client::FetchedPartition;
 use headwater_record::{
     AbortedFilter, BatchError, BatchHeader, BatchView, Compression, DecompressBuffer, RecordIter,
-    RecordPosition, RecordView, compression,
+    RecordPosition, RecordView, TimestampType, compression,
 };
 
 use crate::columns::{Block, Columns};
@@ -50,6 +50,7 @@ pub enum Filled {
 /// Turns raw batches into Arrow batches.
 pub struct Decoder {
     limits: BatchLimits,
+    times: RangeInclusive<i64>,
     columns: Columns,
     buffer: DecompressBuffer,
     input: Option<Input>,
@@ -91,11 +92,17 @@ impl Decoder {
         let rows = limits.rows.min(projection.rows_max()).max(1);
         Decoder {
             limits: BatchLimits { rows, ..limits },
+            times: i64::MIN..=i64::MAX,
             columns: Columns::new(projection),
             buffer: DecompressBuffer::new(),
             input: None,
             position: 0,
         }
+    }
+
+    /// Limits the decoder to records whose timestamp (in ms) lies in `times`.
+    pub fn with_times(self, times: RangeInclusive<i64>) -> Decoder {
+        Decoder { times, ..self }
     }
 
     /// Returns the columns it fills.
@@ -148,7 +155,8 @@ impl Decoder {
                 let before = self.columns.rows();
                 let context =
                     FillContext { columns: &mut self.columns, limits: self.limits, buffer: &self.buffer };
-                let filled = context.fill(&input.raw.bytes, &mut input.block, &input.range, open);
+                let filter = Filter { offsets: input.range.clone(), times: self.times.clone() };
+                let filled = context.fill(&input.raw.bytes, &mut input.block, &filter, open);
                 let rows = self.columns.rows() - before;
                 let timestamp_type = open.header.timestamp_type() as i32;
                 self.columns.note_run(&input.topic, input.partition, timestamp_type, rows);
@@ -187,7 +195,7 @@ impl Decoder {
             }
             let hidden =
                 input.aborted.hides(&batch).map_err(|error| input.corrupt(error, header.base_offset))?;
-            if passed || hidden {
+            if passed || hidden || self.is_outside_times(&header) {
                 input.at += header.size();
                 self.position = self.position.max(header.next_offset());
                 continue;
@@ -198,6 +206,15 @@ impl Decoder {
             self.reserve(&header, &records);
             input.open = Some(OpenBatch { header, records, position: None });
             return Ok(true);
+        }
+    }
+
+    /// Returns whether the header proves that no record of the batch has a requested timestamp.
+    fn is_outside_times(&self, header: &BatchHeader) -> bool {
+        match header.timestamp_type() {
+            TimestampType::LogAppendTime => !self.times.contains(&header.max_timestamp),
+            // The header has no smallest timestamp, and some producers leave the largest one at -1.
+            TimestampType::CreateTime => (0..*self.times.start()).contains(&header.max_timestamp),
         }
     }
 
@@ -258,6 +275,12 @@ impl Input {
     }
 }
 
+/// The records to decode.
+struct Filter {
+    offsets: Range<i64>,
+    times: RangeInclusive<i64>,
+}
+
 /// The state that the inner loop uses.
 struct FillContext<'a> {
     columns: &'a mut Columns,
@@ -270,7 +293,7 @@ impl FillContext<'_> {
         self,
         raw: &Bytes,
         raw_block: &mut Option<Block>,
-        range: &Range<i64>,
+        filter: &Filter,
         open: &mut OpenBatch,
     ) -> Result<Filled, BatchError> {
         let FillContext { columns, limits, buffer } = self;
@@ -286,7 +309,7 @@ impl FillContext<'_> {
         };
         let mut run = Vec::with_capacity(RUN_LENGTH.min(open.header.record_count.max(0) as usize));
         loop {
-            let taken = take_run(columns, limits, range, &mut records, &mut run)?;
+            let taken = take_run(columns, limits, filter, &mut records, &mut run)?;
             columns.append(&run, taken.size, block);
             match taken.stopped {
                 StopReason::RunFull => {}
@@ -319,7 +342,7 @@ enum StopReason {
 fn take_run<'a>(
     columns: &Columns,
     limits: BatchLimits,
-    range: &Range<i64>,
+    filter: &Filter,
     records: &mut RecordIter<'a>,
     run: &mut Vec<RecordView<'a>>,
 ) -> Result<TakenRun, BatchError> {
@@ -332,7 +355,7 @@ fn take_run<'a>(
             records.finish()?;
             return Ok(TakenRun { size, stopped: StopReason::BatchEnd });
         };
-        if record.offset < range.start || record.offset >= range.end {
+        if !filter.offsets.contains(&record.offset) || !filter.times.contains(&record.timestamp) {
             continue;
         }
         let grown = size + columns.size_of(&record);

@@ -9,7 +9,9 @@ use headwater_client::ClientError;
 use headwater_log::{OpenError, StorageError};
 use headwater_record::BatchError;
 
-use crate::Interruption;
+use crate::extent::listed;
+use crate::source::PartitionSource;
+use crate::{Gap, Interruption};
 
 /// A position in a segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,6 +117,24 @@ pub enum ScanError {
         /// Why.
         source: SourceError,
     },
+    /// The bounds name offsets that the topic does not hold: change them, or accept the loss.
+    #[error("{}", listed(gaps, "; "))]
+    DataLoss {
+        /// One gap for each affected partition.
+        gaps: Vec<Gap>,
+    },
+    /// The topic is no longer the one whose extent the plan has.
+    #[error("topic {topic} was recreated after the scan began")]
+    Recreated {
+        /// The topic.
+        topic: Arc<str>,
+    },
+    /// The start of the plan lies after its end.
+    #[error("the start is after the end")]
+    Reversed,
+    /// The error of an [`OpenSources`](crate::source::OpenSources), which its author can downcast.
+    #[error(transparent)]
+    Open(Box<dyn std::error::Error + Send + Sync>),
     /// The plan names partitions that the topic does not have.
     #[error("the topic does not have the requested partitions {partitions:?}")]
     UnknownPartitions {
@@ -127,10 +147,10 @@ pub enum ScanError {
 }
 
 impl ScanError {
-    pub(crate) fn source(topic: &Arc<str>, partition: i32, source: SourceError) -> ScanError {
+    pub(crate) fn source(of: &dyn PartitionSource, source: SourceError) -> ScanError {
         match source {
             SourceError::Interrupted(reason) => ScanError::Interrupted(reason),
-            source => ScanError::Source { topic: topic.clone(), partition, source },
+            source => ScanError::Source { topic: of.topic().clone(), partition: of.partition(), source },
         }
     }
 }

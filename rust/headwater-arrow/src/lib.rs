@@ -6,6 +6,7 @@
 //!   a stopped broker's directory
 //!   a consumer over the network
 //!
+//!  the bounds of a `ScanPlan` become an `Extent`: the offsets to read in each partition
 //!  with a `ValueSchema`, JSON values are decoded into typed columns: see `typed`
 //!
 //!  RecordBatchReader ── columns by role ──> send ── borrowed records ──> RecordSink (a producer)
@@ -18,10 +19,12 @@
 //! Deliberately absent: Python bindings (the readers fit `FFI_ArrowArrayStream` as they are) and access control for
 //! topics.
 
+mod bound;
 mod columns;
 mod decode;
 mod error;
 mod export;
+mod extent;
 mod import;
 mod interrupt;
 mod partition;
@@ -32,20 +35,21 @@ mod scan;
 mod schema;
 pub mod send;
 pub mod source;
+mod table;
 mod typed;
 
+pub use bound::{BoundError, OffsetBound, ScanBound, parse_time};
 pub use decode::{BatchLimits, Decoder, Filled, RawRange, decode_fetched};
 pub use error::{DecodeError, FilePosition, ScanError, SourceError};
 pub use export::{
     ExportError, ExportOptions, ExportProgress, ExportReport, PARTITION_COLUMN_NOTE, PartitionReport, export,
 };
+pub use extent::{Extent, Gap, PartitionExtent};
 pub use import::{ImportedStream, import_array};
 pub use interrupt::{CancelFlag, Deadline, Interrupt, Interruption, Uninterrupted};
-pub use partition::PartitionScan;
-pub use plan::{ScanBound, ScanPlan};
+pub use plan::{OnDataLoss, ScanPlan};
 pub use requested_types::{as_requested, cast_batch};
 pub use scan::Scan;
 pub use schema::{BytesLayout, Column, Projection, ProjectionError};
-pub use typed::{
-    BadRows, DdlError, InferError, Inferred, ValueSchema, ValueSchemaError, infer_fetched, infer_values,
-};
+pub use table::{FieldSource, TableOptions};
+pub use typed::{BadRows, Coverage, DdlError, InferError, Inferred, ValueSchema, ValueSchemaError};

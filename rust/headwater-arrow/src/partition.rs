@@ -9,7 +9,7 @@ use crate::source::PartitionSource;
 use crate::{DecodeError, Decoder, FilePosition, Filled, ScanError, ScanPlan, SourceError};
 
 /// Reads one partition batch by batch.
-pub struct PartitionScan {
+pub(crate) struct PartitionScan {
     source: Box<dyn PartitionSource>,
     range: Range<i64>,
     next: i64,
@@ -20,74 +20,59 @@ pub struct PartitionScan {
     reading: bool,
     read_length: usize,
     file: Option<FilePosition>,
-    finished: bool,
+    skips_deleted: bool,
 }
 
 impl PartitionScan {
-    /// Looks up the partition's bounds and determines the offsets to read.
-    ///
-    /// # Errors
-    /// [`ScanError`] when the bounds or the offset of a timestamp cannot be determined.
-    pub fn begin(mut source: Box<dyn PartitionSource>, plan: &ScanPlan) -> Result<PartitionScan, ScanError> {
-        let (topic, partition) = (source.topic().clone(), source.partition());
-        let range = plan.range(&mut *source).map_err(|error| ScanError::source(&topic, partition, error))?;
+    /// Creates a scan of the offsets in `range`.
+    pub(crate) fn new(
+        mut source: Box<dyn PartitionSource>,
+        range: Range<i64>,
+        plan: &ScanPlan,
+    ) -> PartitionScan {
         if !range.is_empty() {
             source.announce(range.clone());
         }
-        let decoder = Decoder::new(plan.projection.clone(), plan.limits);
-        Ok(PartitionScan {
+        PartitionScan {
             source,
             next: range.start,
             range,
             plan: plan.clone(),
-            decoder,
+            decoder: Decoder::new(plan.projection.clone(), plan.limits).with_times(plan.times()),
             bytes: 0,
             reading: false,
             read_length: 0,
             file: None,
-            finished: false,
-        })
+            skips_deleted: false,
+        }
     }
 
-    /// Returns the partition number.
-    pub fn partition(&self) -> i32 {
+    /// Makes the scan pass over records that are deleted while it runs, instead of failing.
+    pub(crate) fn skip_deleted(&mut self) {
+        self.skips_deleted = true;
+    }
+
+    pub(crate) fn partition(&self) -> i32 {
         self.source.partition()
     }
 
-    /// Returns the topic.
-    pub fn topic(&self) -> &str {
-        self.source.topic()
-    }
-
     /// Returns the range of offsets to read.
-    pub fn range(&self) -> Range<i64> {
+    pub(crate) fn range(&self) -> Range<i64> {
         self.range.clone()
     }
 
-    /// Returns the next offset to read.
-    pub fn position(&self) -> i64 {
-        self.next
+    /// Returns the number of offsets that were read or skipped.
+    pub(crate) fn offsets_done(&self) -> u64 {
+        self.next.min(self.range.end).abs_diff(self.range.start)
     }
 
     /// Returns the number of log bytes read so far.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Returns the next batch, `None` at the end and after an error. Blocking.
-    ///
-    /// # Errors
-    /// [`ScanError`].
-    pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, ScanError> {
-        if self.finished {
-            return Ok(None);
-        }
-        let next = self.advance();
-        self.finished = !matches!(next, Ok(Some(_)));
-        next
-    }
-
-    fn advance(&mut self) -> Result<Option<RecordBatch>, ScanError> {
+    /// Returns the next batch, `None` at the end. Blocking. Must not be called again after an error.
+    pub(crate) fn next_batch(&mut self) -> Result<Option<RecordBatch>, ScanError> {
         self.plan.interrupt.check()?;
         loop {
             if self.decoder.fill()? == Filled::Full {
@@ -123,20 +108,24 @@ impl PartitionScan {
 
     fn read(&mut self) -> Result<(), ScanError> {
         self.plan.interrupt.check()?;
-        let (topic, partition) = (self.source.topic().clone(), self.source.partition());
-        let failed = |error| ScanError::source(&topic, partition, error);
-        let raw =
-            self.source.read(self.next, self.plan.read_size(), &*self.plan.interrupt).map_err(failed)?;
+        let raw = match self.source.read(self.next, self.plan.read_size(), &*self.plan.interrupt) {
+            Err(SourceError::OffsetOutOfRange { start, .. }) if self.skips_deleted && start > self.next => {
+                self.next = start;
+                return Ok(());
+            }
+            read => read.map_err(|error| ScanError::source(&*self.source, error))?,
+        };
         if raw.bytes.is_empty() {
             let missing = SourceError::Missing { offset: self.next, end: self.range.end };
-            self.next = raw.end_offset.filter(|end| *end > self.next).ok_or_else(|| failed(missing))?;
+            let next = raw.end_offset.filter(|end| *end > self.next);
+            self.next = next.ok_or_else(|| ScanError::source(&*self.source, missing))?;
             return Ok(());
         }
         self.bytes += raw.bytes.len() as u64;
         self.reading = true;
         self.read_length = raw.bytes.len();
         self.file.clone_from(&raw.file);
-        self.decoder.begin(&topic, partition, raw, self.next..self.range.end);
+        self.decoder.begin(self.source.topic(), self.source.partition(), raw, self.next..self.range.end);
         Ok(())
     }
 }

@@ -1,24 +1,18 @@
-//! What a scan reads: partitions, offsets, columns and batch sizes.
+//! What a scan reads: partitions, offsets, times, columns and batch sizes.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::source::{Bounds, PartitionSource};
-use crate::{BatchLimits, BytesLayout, Interrupt, Projection, SourceError, Uninterrupted};
+use crate::{BatchLimits, BytesLayout, Extent, Interrupt, Projection, ScanBound, Uninterrupted};
 
-/// One end of a scan.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum ScanBound {
-    /// No bound: from the first retained record, or up to the last record visible when the scan starts.
+/// What to do if the bounds of a scan name offsets that the topic does not hold.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnDataLoss {
+    /// Fail before reading anything.
     #[default]
-    Open,
-    /// This offset, in every partition.
-    Offset(i64),
-    /// The first record whose timestamp (in ms) is not smaller, in every partition, as in Kafka's ListOffsets.
-    Timestamp(i64),
-    /// An offset for each of these partitions; the others are open.
-    Offsets(BTreeMap<i32, i64>),
+    Fail,
+    /// Read the records that exist, and add a warning to the [`Extent`].
+    Warn,
 }
 
 /// A scan: which records, as which columns, in batches of which size. Cheap to clone.
@@ -26,12 +20,16 @@ pub enum ScanBound {
 pub struct ScanPlan {
     /// The columns (default: all, `Binary`).
     pub projection: Projection,
-    /// Where to start (default: open). An offset below the first retained one starts there.
+    /// Where to start (default: at the first retained record).
     pub start: ScanBound,
-    /// Where to end, exclusive (default: open). Never later than the last record visible when the scan starts.
+    /// Where to end, exclusive (default: after the last record that is visible when the scan begins).
     pub end: ScanBound,
     /// The partitions to read, in this order (default: all sources).
     pub partitions: Option<Vec<i32>>,
+    /// What to do if `start` or `end` names offsets that the topic does not hold (default: fail).
+    pub on_data_loss: OnDataLoss,
+    /// The extent of an earlier scan with these bounds, to read the same records again (default: look it up).
+    pub extent: Option<Arc<Extent>>,
     /// Size of the Arrow batches (default: 64 Ki rows, 64 MiB).
     pub limits: BatchLimits,
     /// Bytes to read at once. 0, the default, chooses by layout: 1 MiB for `Binary`, which copies, and 8 MiB for
@@ -45,9 +43,11 @@ impl Default for ScanPlan {
     fn default() -> ScanPlan {
         ScanPlan {
             projection: Projection::all(BytesLayout::Binary),
-            start: ScanBound::Open,
-            end: ScanBound::Open,
+            start: ScanBound::default(),
+            end: ScanBound::default(),
             partitions: None,
+            on_data_loss: OnDataLoss::Fail,
+            extent: None,
             limits: BatchLimits::default(),
             read_size: 0,
             interrupt: Arc::new(Uninterrupted),
@@ -64,45 +64,15 @@ impl ScanPlan {
         }
     }
 
-    /// Returns the sources of the plan's partitions, in its order. The error contains the partitions without a source.
-    pub(crate) fn choose(
-        &self,
-        mut sources: Vec<Box<dyn PartitionSource>>,
-    ) -> Result<Vec<Box<dyn PartitionSource>>, Vec<i32>> {
-        let Some(wanted) = &self.partitions else { return Ok(sources) };
-        let mut chosen = Vec::with_capacity(wanted.len());
-        let mut missing = Vec::new();
-        for &partition in wanted {
-            match sources.iter().position(|source| source.partition() == partition) {
-                Some(index) => chosen.push(sources.swap_remove(index)),
-                None => missing.push(partition),
-            }
-        }
-        if missing.is_empty() { Ok(chosen) } else { Err(missing) }
+    /// Returns the timestamps of the records to read, in ms.
+    pub(crate) fn times(&self) -> RangeInclusive<i64> {
+        let last = self.end.time_ms.map_or(i64::MAX, |end| end.saturating_sub(1));
+        self.start.time_ms.unwrap_or(i64::MIN)..=last
     }
 
-    /// Returns the offsets to read in one partition.
-    pub(crate) fn range(&self, source: &mut dyn PartitionSource) -> Result<Range<i64>, SourceError> {
-        let Bounds { start, end } = source.bounds(&*self.interrupt)?;
-        let first = self.offset(&self.start, source, end)?.unwrap_or(start).max(start);
-        let last = self.offset(&self.end, source, end)?.unwrap_or(end).min(end);
-        Ok(first..last.max(first))
-    }
-
-    /// Returns the offset for `bound`; `None` if it is open. A timestamp after all records means `end`.
-    fn offset(
-        &self,
-        bound: &ScanBound,
-        source: &mut dyn PartitionSource,
-        end: i64,
-    ) -> Result<Option<i64>, SourceError> {
-        Ok(match bound {
-            ScanBound::Open => None,
-            ScanBound::Offset(offset) => Some(*offset),
-            ScanBound::Offsets(offsets) => offsets.get(&source.partition()).copied(),
-            ScanBound::Timestamp(timestamp) => {
-                Some(source.offset_for_timestamp(*timestamp, &*self.interrupt)?.unwrap_or(end))
-            }
-        })
+    /// Returns a plan for all records of the topic; `None` if this is one.
+    pub fn whole_topic(&self) -> Option<ScanPlan> {
+        let whole = ScanPlan { interrupt: self.interrupt.clone(), ..ScanPlan::default() };
+        (self.start != whole.start || self.end != whole.end || self.partitions.is_some()).then_some(whole)
     }
 }

@@ -16,8 +16,8 @@ use crate::retype::with_type;
 /// strings and bytes to their large and view variants. Fields are matched by name.
 pub fn as_requested(schema: &Schema, requested: &Schema) -> SchemaRef {
     let field = |field: &FieldRef| {
-        let wanted = requested.field_with_name(field.name()).ok();
-        match wanted.and_then(|wanted| cheap(field.data_type(), wanted.data_type())) {
+        let requested = requested.field_with_name(field.name()).ok();
+        match requested.and_then(|requested| cheap(field.data_type(), requested.data_type())) {
             Some(data_type) => Arc::new(field.as_ref().clone().with_data_type(data_type)),
             None => field.clone(),
         }

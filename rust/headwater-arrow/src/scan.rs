@@ -1,37 +1,53 @@
 //! A scan as a stream of Arrow batches.
 
-use std::vec;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use arrow_array::{RecordBatch, RecordBatchReader};
 use arrow_schema::{ArrowError, SchemaRef};
 
-use crate::source::PartitionSource;
-use crate::{PartitionScan, ScanError, ScanPlan};
+use crate::partition::PartitionScan;
+use crate::source::Sources;
+use crate::{Extent, ScanError, ScanPlan};
 
 /// Reads one partition after the other; each batch contains records of one partition.
 ///
-/// Lazy: the first call for a batch looks up the bounds of all partitions together, so all of them end at the same
-/// point in time. Ends after the first error. Can be passed to `FFI_ArrowArrayStream::new(Box::new(scan))`.
+/// Ends after the first error. Can be passed to `FFI_ArrowArrayStream::new(Box::new(scan))`.
 pub struct Scan {
-    plan: ScanPlan,
-    state: State,
-}
-
-enum State {
-    Planned(Vec<Box<dyn PartitionSource>>),
-    Reading(Box<PartitionScan>, vec::IntoIter<PartitionScan>),
-    Finished,
+    schema: SchemaRef,
+    extent: Arc<Extent>,
+    partitions: VecDeque<PartitionScan>,
+    // The offsets of the partitions that were read to their end.
+    offsets_done: u64,
 }
 
 impl Scan {
-    /// Creates a scan of `sources`, the partitions of one topic, according to `plan`.
+    /// Begins a scan of `sources`, the partitions of one topic, and fixes its extent. Blocking.
     ///
     /// # Errors
-    /// [`ScanError::UnknownPartitions`] when the plan contains partitions without a source.
-    pub fn new(plan: ScanPlan, sources: Vec<Box<dyn PartitionSource>>) -> Result<Scan, ScanError> {
-        let chosen =
-            plan.choose(sources).map_err(|partitions| ScanError::UnknownPartitions { partitions })?;
-        Ok(Scan { plan, state: State::Planned(chosen) })
+    /// Those of [`Extent::of`].
+    pub fn new(plan: ScanPlan, mut sources: Sources) -> Result<Scan, ScanError> {
+        let extent = match &plan.extent {
+            Some(extent) => extent.clone(),
+            None => Arc::new(Extent::of(&plan, &mut sources)?),
+        };
+        if sources.first().is_some_and(|source| source.topic_id() != extent.topic_id) {
+            return Err(ScanError::Recreated { topic: extent.topic.clone() });
+        }
+        let mut sources: BTreeMap<_, _> =
+            sources.into_iter().map(|source| (source.partition(), source)).collect();
+        let mut partitions = VecDeque::new();
+        for part in &extent.partitions {
+            let unknown = || ScanError::UnknownPartitions { partitions: vec![part.partition] };
+            let source = sources.remove(&part.partition).ok_or_else(unknown)?;
+            partitions.push_back(PartitionScan::new(source, part.range.clone(), &plan));
+        }
+        Ok(Scan { schema: plan.projection.schema().clone(), extent, partitions, offsets_done: 0 })
+    }
+
+    /// Returns the offsets that the scan reads.
+    pub fn extent(&self) -> &Arc<Extent> {
+        &self.extent
     }
 
     /// Returns the next batch, `None` at the end. Blocking.
@@ -39,40 +55,33 @@ impl Scan {
     /// # Errors
     /// [`ScanError`].
     pub fn next_batch(&mut self) -> Result<Option<RecordBatch>, ScanError> {
-        let state = std::mem::replace(&mut self.state, State::Finished);
-        let (mut current, mut rest) = match state {
-            State::Finished => return Ok(None),
-            State::Reading(current, rest) => (*current, rest),
-            State::Planned(sources) => {
-                let mut begun = begin_all(&self.plan, sources)?.into_iter();
-                let Some(first) = begun.next() else { return Ok(None) };
-                (first, begun)
+        while let Some(current) = self.partitions.front_mut() {
+            match current.next_batch() {
+                Ok(None) => self.offsets_done += current.offsets_done(),
+                Ok(batch) => return Ok(batch),
+                Err(error) => {
+                    self.partitions.clear();
+                    return Err(error);
+                }
             }
-        };
-        loop {
-            if let Some(batch) = current.next_batch()? {
-                self.state = State::Reading(Box::new(current), rest);
-                return Ok(Some(batch));
-            }
-            let Some(next) = rest.next() else { return Ok(None) };
-            current = next;
+            self.partitions.pop_front();
         }
+        Ok(None)
     }
-}
 
-/// Looks up the bounds of all partitions.
-pub(crate) fn begin_all(
-    plan: &ScanPlan,
-    mut sources: Vec<Box<dyn PartitionSource>>,
-) -> Result<Vec<PartitionScan>, ScanError> {
-    sources.iter_mut().for_each(|source| source.expect_bounds());
-    sources
-        .into_iter()
-        .map(|source| {
-            plan.interrupt.check()?;
-            PartitionScan::begin(source, plan)
-        })
-        .collect()
+    /// Returns the number of offsets that were read or skipped.
+    pub(crate) fn offsets_done(&self) -> u64 {
+        self.offsets_done + self.partitions.front().map_or(0, PartitionScan::offsets_done)
+    }
+
+    /// Makes the scan pass over records that are deleted while it runs, instead of failing.
+    pub(crate) fn skip_deleted(&mut self) {
+        self.partitions.iter_mut().for_each(PartitionScan::skip_deleted);
+    }
+
+    pub(crate) fn into_partitions(self) -> impl Iterator<Item = PartitionScan> {
+        self.partitions.into_iter()
+    }
 }
 
 impl Iterator for Scan {
@@ -85,6 +94,6 @@ impl Iterator for Scan {
 
 impl RecordBatchReader for Scan {
     fn schema(&self) -> SchemaRef {
-        self.plan.projection.schema().clone()
+        self.schema.clone()
     }
 }

@@ -7,7 +7,7 @@ use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUni
 
 use crate::requested_types::as_requested;
 use crate::retype::map_types;
-use crate::typed::{BadRows, TypedValues, VALUE_ERROR, ValueSchema, output_names, output_type};
+use crate::typed::{BadRows, TypedValues, VALUE_ERROR, VALUE_RAW, ValueSchema, output_names, output_type};
 
 /// One column of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -114,6 +114,8 @@ pub(crate) enum Slot {
     Field(usize),
     /// The errors of the fields in the row.
     ValueError,
+    /// The bytes of a value that has errors.
+    ValueRaw,
 }
 
 /// The selected columns, in order.
@@ -130,6 +132,12 @@ impl Projection {
     pub fn all(layout: BytesLayout) -> Projection {
         let slots = Column::ALL.map(|column| (Slot::Record(column), column.field(layout)));
         Projection::build(slots.to_vec(), layout, None)
+    }
+
+    /// Selects only the bytes of the values.
+    pub(crate) fn value() -> Projection {
+        let layout = BytesLayout::Binary;
+        Projection::build(vec![(Slot::Record(Column::Value), Column::Value.field(layout))], layout, None)
     }
 
     /// Selects these columns.
@@ -154,8 +162,8 @@ impl Projection {
     }
 
     /// Selects the columns with these names (default: all), with `value` replaced by one column per field of `values`
-    /// and, for [`BadRows::Column`], by `value_error` after them. Only selected fields are decoded, except that
-    /// `value_error` alone covers all fields.
+    /// and, for [`BadRows::Column`], by `value_error` and `value_raw` after them. Only selected fields are decoded,
+    /// except that those two columns alone cover all fields.
     ///
     /// # Errors
     /// [`ProjectionError`] with the column name.
@@ -179,20 +187,21 @@ impl Projection {
             }
             if bad_rows == BadRows::Column {
                 slots.push((Slot::ValueError, Field::new(VALUE_ERROR, DataType::Utf8, true)));
+                slots.push((Slot::ValueRaw, Field::new(VALUE_RAW, DataType::Binary, true)));
             }
         }
-        let typed = TypedValues { fields: values.fields().clone(), bad_rows };
+        let typed = TypedValues { fields: values.fields().clone(), bad_rows, guard: values.guard.clone() };
         let all = Projection::build(slots, layout, Some(typed));
         let Some(names) = names else { return Ok(all) };
         let mut in_place: Vec<&str> = output.iter().map(String::as_str).collect();
         if bad_rows == BadRows::Column {
-            in_place.push(VALUE_ERROR);
+            in_place.extend([VALUE_ERROR, VALUE_RAW]);
         }
         let chosen = all.choose(names.iter().copied(), |name| match Column::from_name(name) {
             Some(Column::Value) => in_place.clone(),
             _ => vec![name],
         })?;
-        Ok(chosen.without_unused_fields())
+        Ok(if names.contains(&Column::Value.name()) { chosen } else { chosen.without_unused_fields() })
     }
 
     /// Selects columns of this projection by name. `meaning` maps a name to the columns it stands for.
@@ -224,9 +233,9 @@ impl Projection {
     fn without_unused_fields(self) -> Projection {
         let Some(typed) = &self.typed else { return self };
         let shown = |slot: &Slot| matches!(slot, Slot::Field(_));
-        let only_errors = !self.slots.iter().any(shown) && self.slots.contains(&Slot::ValueError);
-        if only_errors {
-            return self;
+        let has_errors = self.slots.iter().any(|slot| matches!(slot, Slot::ValueError | Slot::ValueRaw));
+        if !self.slots.iter().any(shown) {
+            return if has_errors { self } else { Projection { typed: None, ..self } };
         }
         let mut fields: Vec<FieldRef> = Vec::new();
         let slots = self.slots.iter().zip(self.schema.fields()).map(|(slot, field)| {
@@ -240,7 +249,9 @@ impl Projection {
             (slot, field.as_ref().clone())
         });
         let slots = slots.collect();
-        let typed = TypedValues { fields: fields.into(), bad_rows: typed.bad_rows };
+        let fields = Fields::from(fields);
+        let guard = typed.guard.as_ref().map(|guard| guard.only(&fields));
+        let typed = TypedValues { fields, bad_rows: typed.bad_rows, guard };
         Projection::build(slots, self.layout, Some(typed))
     }
 
@@ -280,10 +291,10 @@ impl Projection {
         let all = self.slots.iter().zip(self.schema.fields());
         let kept = all.filter(|(slot, _)| **slot != Slot::Record(Column::Partition));
         let kept = kept.map(|(slot, column)| (*slot, field(column))).collect();
-        let typed = self.typed.as_deref().map(|typed| TypedValues {
-            fields: typed.fields.iter().map(field).collect(),
-            bad_rows: typed.bad_rows,
-        });
+        let typed = self
+            .typed
+            .as_deref()
+            .map(|typed| TypedValues { fields: typed.fields.iter().map(field).collect(), ..typed.clone() });
         Projection::build(kept, self.layout, typed).laid_out(BytesLayout::Binary)
     }
 
@@ -298,12 +309,6 @@ impl Projection {
         self.schema.fields().iter().map(|field| field.name().as_str())
     }
 
-    /// Returns the names of the columns that are value fields.
-    pub(crate) fn typed_names(&self) -> impl Iterator<Item = &str> {
-        let typed = |(slot, name)| matches!(slot, &Slot::Field(_)).then_some(name);
-        self.slots.iter().zip(self.names()).filter_map(typed)
-    }
-
     pub(crate) fn slots(&self) -> &[Slot] {
         &self.slots
     }
@@ -313,9 +318,9 @@ impl Projection {
         self.slots.contains(&Slot::Record(column))
     }
 
-    /// Returns the fields to decode, if there are any.
+    /// Returns how to decode the values, if a column needs it.
     pub(crate) fn typed(&self) -> Option<&TypedValues> {
-        self.typed.as_deref().filter(|typed| !typed.fields.is_empty())
+        self.typed.as_deref()
     }
 
     /// Returns the maximum number of rows per batch. Each typed column takes space in every row, even for nulls, so

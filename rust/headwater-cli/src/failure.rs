@@ -29,6 +29,17 @@ pub(crate) enum Failure {
     OutputClosed,
 }
 
+impl fmt::Display for Failure {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed { message, .. } | Self::Usage { message, .. } => formatter.write_str(message),
+            other => write!(formatter, "{other:?}"),
+        }
+    }
+}
+
+impl std::error::Error for Failure {}
+
 impl Failure {
     pub(crate) fn new(message: impl fmt::Display) -> Self {
         Self::Failed { message: message.to_string(), hint: None }

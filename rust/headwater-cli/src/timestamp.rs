@@ -1,22 +1,13 @@
 //! Parses and prints points in time: reads ISO 8601, prints UTC. Values are milliseconds since 1970, as in records.
 
 use jiff::SignedDuration;
-use jiff::civil::{DateTime, Time};
-use jiff::fmt::temporal::Pieces;
+use jiff::civil::DateTime;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// Parses `@MILLISECONDS`, a date, or a date with a time and an optional UTC offset (default `Z`).
 pub(crate) fn parse(text: &str) -> Option<i64> {
-    if let Some(ms) = text.strip_prefix('@') {
-        return ms.parse().ok();
-    }
-    // Not `jiff::Timestamp`, which ends before the last day of 9999.
-    let pieces = Pieces::parse(text).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
-    let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
-    let offset_seconds = pieces.to_numeric_offset().map_or(0, |offset| offset.seconds());
-    let since_epoch = local.duration_since(EPOCH) - SignedDuration::from_secs(offset_seconds.into());
-    i64::try_from(since_epoch.as_millis()).ok()
+    headwater_arrow::parse_time(text)?.as_millis().try_into().ok()
 }
 
 /// Formats a time in UTC with milliseconds, for example `2013-01-01T10:15:00.000Z`. Times outside the calendar become

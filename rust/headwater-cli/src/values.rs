@@ -1,13 +1,7 @@
 //! Options that turn the values of a topic into typed columns.
 
 use clap::{Args, ValueEnum};
-use headwater_arrow::source::PartitionSource;
-use headwater_arrow::{
-    BadRows, BytesLayout, InferError, Inferred, Projection, ScanError, ScanPlan, ValueSchema, infer_values,
-};
-
-use crate::failure::{Failure, print_to_stderr};
-use crate::table::counted;
+use headwater_arrow::{BadRows, FieldSource, TableOptions, ValueSchema};
 
 /// The encoding of the values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -28,28 +22,23 @@ pub(crate) struct ValueFlags {
     /// Parse each value as a JSON object, and write a column per field instead of `value`
     #[arg(long, value_name = "FORMAT", hide_possible_values = true)]
     value_format: Option<ValueFormat>,
-    /// Fields and types, for example `carrier string, delay long` [default: inferred from the first records]
+    /// Fields and types, for example `carrier string, delay long` [default: inferred from the records]
     #[arg(long, value_name = "FIELDS", requires = "value_format", value_parser = schema)]
     value_schema: Option<ValueSchema>,
-    /// What to do with a value that does not match the schema: `fail`, or `column` to set its bad fields to null and
-    /// describe the problem in a column `value_error`
-    #[arg(
-        long,
-        value_name = "HOW",
-        default_value = "fail",
-        hide_possible_values = true,
-        requires = "value_format"
-    )]
-    bad_rows: BadRowsMode,
-    /// Number of records to infer the fields from
+    /// What to do with a value that does not fit the schema: `fail`, or `column` to set its bad fields to null and keep
+    /// it in the column `value_raw`, with the reason in `value_error` [default: `column` if inference finds such
+    /// values, otherwise `fail`]
+    #[arg(long, value_name = "HOW", hide_possible_values = true, requires = "value_format")]
+    bad_rows: Option<BadRowsMode>,
+    /// Infer the fields from only this many records; a later value that does not fit is bad [default: all records]
     #[arg(
         long,
         value_name = "COUNT",
-        default_value_t = 1000,
         value_parser = clap::value_parser!(u32).range(1..),
-        requires = "value_format"
+        requires = "value_format",
+        conflicts_with = "value_schema"
     )]
-    sample: u32,
+    sample: Option<u32>,
 }
 
 fn schema(text: &str) -> Result<ValueSchema, String> {
@@ -57,48 +46,18 @@ fn schema(text: &str) -> Result<ValueSchema, String> {
 }
 
 impl ValueFlags {
-    /// Returns the columns to read; `None` if they must be inferred from records.
-    pub(crate) fn known(&self, columns: &[String]) -> Result<Option<Projection>, Failure> {
-        match (self.value_format, &self.value_schema) {
-            (None, _) => self.projection(columns, None).map(Some),
-            (Some(ValueFormat::Json), Some(schema)) => self.projection(columns, Some(schema)).map(Some),
-            (Some(ValueFormat::Json), None) => Ok(None),
+    /// Returns the options of a table with these `columns`, or with all if there are none.
+    pub(crate) fn table(&self, columns: &[String]) -> TableOptions {
+        let inferred = FieldSource::Records { sample: self.sample.map(|count| count as usize) };
+        TableOptions {
+            columns: (!columns.is_empty()).then(|| columns.to_vec()),
+            fields: self
+                .value_format
+                .map(|_| self.value_schema.clone().map_or(inferred, FieldSource::Chosen)),
+            bad_rows: self.bad_rows.map(|mode| match mode {
+                BadRowsMode::Fail => BadRows::Fail,
+                BadRowsMode::Column => BadRows::Column,
+            }),
         }
-    }
-
-    /// Infers the columns from the first records of `plan`. Blocks.
-    pub(crate) fn inferred(
-        &self,
-        columns: &[String],
-        plan: &ScanPlan,
-        sources: Vec<Box<dyn PartitionSource>>,
-        quiet: bool,
-    ) -> Result<Projection, Failure> {
-        let inferred = infer_values(plan, sources, self.sample as usize);
-        let Inferred { schema, records, bad } = inferred.map_err(|error| match error {
-            InferError::Scan(ScanError::Interrupted(_)) => Failure::Interrupted,
-            other => Failure::new(other).hint("set the fields with `--value-schema`"),
-        })?;
-        if !quiet {
-            let bad = if bad == 0 { String::new() } else { format!(", {bad} of them bad") };
-            print_to_stderr(&format!("value schema, from {}{bad}: {schema}", counted(records, "record")));
-        }
-        self.projection(columns, Some(&schema))
-    }
-
-    fn projection(&self, columns: &[String], schema: Option<&ValueSchema>) -> Result<Projection, Failure> {
-        let names: Vec<&str> = columns.iter().map(String::as_str).collect();
-        let names = (!names.is_empty()).then_some(names);
-        let layout = BytesLayout::Binary;
-        let bad_rows = match self.bad_rows {
-            BadRowsMode::Fail => BadRows::Fail,
-            BadRowsMode::Column => BadRows::Column,
-        };
-        let chosen = match (schema, names) {
-            (None, None) => Ok(Projection::all(layout)),
-            (None, Some(names)) => Projection::from_names(names, layout),
-            (Some(schema), names) => Projection::with_values(names.as_deref(), schema, bad_rows, layout),
-        };
-        chosen.map_err(Failure::usage)
     }
 }

@@ -1,7 +1,9 @@
 //! `Admin`: topics, settings, groups and offsets.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
+use headwater_arrow::ExportOptions;
 use headwater_client::admin::{
     ConfigChange, ConfigResource, GroupDescription, ItemResults, MemberName, NewPartitions, NewTopic,
     OffsetSpec, TopicDescription,
@@ -20,10 +22,12 @@ use crate::hints;
 use crate::offset_spec::{read_isolation, read_offset_spec};
 use crate::runtime::{OwnerProcess, env};
 use crate::settings::{config_value, read_changes};
+use crate::sources::ReadConfig;
 use crate::target;
 use crate::tuples::{self, by_partition, make, read_partition, read_partitions};
-use crate::values::ValueOptions;
+use crate::values::table_options;
 use crate::wait::{seconds, wait};
+use crate::{export, selection};
 
 /// Administers a cluster; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]
@@ -337,43 +341,44 @@ impl Admin {
 
     #[pyo3(
         signature = (
-            topic, to, *, overwrite=false, partitions=None, start=None, end=None, progress=None,
-            columns=None, value_format=None, value_schema=None, bad_rows="fail", sample=1000
+            topic, to, *, overwrite=false, widen_earlier=false, partitions=None, start=None, end=None,
+            on_data_loss="fail", isolation_level=None, progress=None, columns=None, value_format=None,
+            value_schema=None, bad_rows=None, sample=None
         ),
-        text_signature = "(self, topic, to, *, overwrite=False, partitions=None, start=None, end=None, progress=True, \
-            columns=None, value_format=None, value_schema=None, bad_rows='fail', sample=1000)"
+        text_signature = "(self, topic, to, *, overwrite=False, widen_earlier=False, partitions=None, start=None, \
+            end=None, on_data_loss='fail', isolation_level=None, progress=True, columns=None, value_format=None, \
+            value_schema=None, bad_rows=None, sample=None)"
     )]
     #[expect(clippy::too_many_arguments, reason = "the options of an export")]
     fn export<'py>(
         &self,
         py: Python<'py>,
         topic: &str,
-        to: &Bound<'py, PyAny>,
+        to: PathBuf,
         overwrite: bool,
+        widen_earlier: bool,
         partitions: Option<Vec<i32>>,
         start: Option<&Bound<'py, PyAny>>,
         end: Option<&Bound<'py, PyAny>>,
+        on_data_loss: &str,
+        isolation_level: Option<&str>,
         progress: Option<&Bound<'py, PyAny>>,
         columns: Option<Vec<String>>,
         value_format: Option<&str>,
         value_schema: Option<&Bound<'py, PyAny>>,
-        bad_rows: &str,
-        sample: usize,
+        bad_rows: Option<&str>,
+        sample: Option<usize>,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.owner.check("Admin")?;
-        let values = ValueOptions::read(py, value_format, value_schema, bad_rows, sample)?;
-        let request = crate::export::Request {
+        let table = table_options(py, columns, value_format, value_schema, bad_rows, sample)?;
+        let request = export::Request {
             topic,
-            to,
-            overwrite,
-            partitions,
-            start,
-            end,
-            progress,
-            columns,
-            values,
+            to: &to,
+            plan: selection::plan(py, topic, start, end, partitions, on_data_loss)?,
+            config: ReadConfig::read(py, None, isolation_level)?,
+            options: ExportOptions { table, overwrite, widen_earlier, ..ExportOptions::default() },
         };
-        crate::export::run(self.target.bind(py), &request)
+        export::run(py, &self.target, request, progress)
     }
 
     fn close(&self) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use headwater_arrow::ValueSchema;
+use headwater_arrow::Inferred;
 use headwater_client::{
     ClientError, ConsumerConfig, DecodeStop, FetchedPartition, GroupMetadata, PollLimits, Polled, ReadAhead,
     Runtime,
@@ -24,13 +24,13 @@ use crate::config::{pairs, take_callable};
 use crate::errors::{IntoPyErr, misuse};
 use crate::listener::Listener;
 use crate::offset_spec::read_timestamp;
+use crate::poll_arrow::{ArrowBatch, poll_arrow};
 use crate::poll_warning::{CHECK_INTERVAL, PollWarning};
 use crate::record::{Deserializers, Record, decode};
 use crate::runtime::{OwnerProcess, env, runtime};
-use crate::scan::ArrowBatch;
 use crate::target;
 use crate::tuples::{self, by_partition, read_offsets, read_partition, read_partitions};
-use crate::values::ValueOptions;
+use crate::values::table_options;
 use crate::wait::{seconds, wait};
 
 /// Default number of records per poll, as in Kafka's `max.poll.records`.
@@ -59,8 +59,8 @@ pub(crate) struct Consumer {
 struct State {
     topics: HashMap<Arc<str>, Py<PyString>>,
     listener: Listener,
-    /// The schema that `poll_arrow` inferred from earlier values.
-    value_schema: Option<ValueSchema>,
+    /// What `poll_arrow` has inferred from the values so far.
+    inferred: Inferred,
 }
 
 #[pymethods]
@@ -180,7 +180,7 @@ impl Consumer {
 
     #[pyo3(signature = (
         *, max_records=None, timeout=None, columns=None,
-        value_format=None, value_schema=None, bad_rows="fail", sample=1000
+        value_format=None, value_schema=None, bad_rows=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "the options of a poll")]
     fn poll_arrow(
@@ -191,12 +191,11 @@ impl Consumer {
         columns: Option<Vec<String>>,
         value_format: Option<&str>,
         value_schema: Option<&Bound<'_, PyAny>>,
-        bad_rows: &str,
-        sample: usize,
+        bad_rows: Option<&str>,
     ) -> PyResult<ArrowBatch> {
         self.check_open(py)?;
-        let values = ValueOptions::read(py, value_format, value_schema, bad_rows, sample)?;
-        crate::scan::poll_arrow(self, py, max_records, timeout, columns.as_deref(), values)
+        let table = table_options(py, columns, value_format, value_schema, bad_rows, None)?;
+        poll_arrow(self, py, max_records, timeout, &table)
     }
 
     fn __iter__(slf: Bound<'_, Self>) -> Bound<'_, Self> {
@@ -489,14 +488,14 @@ impl Consumer {
         self.state.lock()
     }
 
-    /// Returns the value schema that an earlier poll inferred.
-    pub(crate) fn value_schema(&self) -> Option<ValueSchema> {
-        self.state().value_schema.clone()
+    /// Returns what earlier polls have inferred about the values.
+    pub(crate) fn inferred(&self) -> Inferred {
+        self.state().inferred.clone()
     }
 
-    /// Stores the schema for later polls.
-    pub(crate) fn keep_value_schema(&self, schema: &ValueSchema) {
-        self.state().value_schema = Some(schema.clone());
+    /// Stores it for later polls.
+    pub(crate) fn keep_inferred(&self, inferred: Inferred) {
+        self.state().inferred = inferred;
     }
 
     fn subscribe_or_assign(&self, topics: &[String], grouped: bool) -> Result<(), ClientError> {

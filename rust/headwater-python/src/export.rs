@@ -1,77 +1,69 @@
 //! `Admin.export`: writes retained records to Parquet.
 
-use std::path::PathBuf;
+use std::path::Path;
 
-use headwater_arrow::{BytesLayout, ExportError, ExportOptions, ExportReport, ScanPlan, export};
+use headwater_arrow::{BytesLayout, ExportError, ExportOptions, ExportReport, ScanError, ScanPlan, export};
 use headwater_env::Env;
 use pyo3::prelude::*;
 
-use crate::errors::{ExceptionClass, IntoPyErr};
+use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::hints::with_hint;
 use crate::progress::Progress;
 use crate::runtime::env;
-use crate::sources::{self, ReadConfig, bound};
-use crate::values::{self, ValueOptions};
+use crate::sources::{self, ReadConfig};
+use crate::values;
 use crate::wait::without_gil;
 
 /// The arguments of one export.
-pub(crate) struct Request<'a, 'py> {
+pub(crate) struct Request<'a> {
     pub(crate) topic: &'a str,
-    pub(crate) to: &'a Bound<'py, PyAny>,
-    pub(crate) overwrite: bool,
-    pub(crate) partitions: Option<Vec<i32>>,
-    pub(crate) start: Option<&'a Bound<'py, PyAny>>,
-    pub(crate) end: Option<&'a Bound<'py, PyAny>>,
-    pub(crate) progress: Option<&'a Bound<'py, PyAny>>,
-    pub(crate) columns: Option<Vec<String>>,
-    pub(crate) values: Option<ValueOptions>,
+    pub(crate) to: &'a Path,
+    pub(crate) plan: ScanPlan,
+    pub(crate) config: ReadConfig,
+    pub(crate) options: ExportOptions,
 }
 
 /// Exports a topic of `target`.
 pub(crate) fn run<'py>(
-    target: &Bound<'py, PyAny>,
-    request: &Request<'_, 'py>,
+    py: Python<'py>,
+    target: &Py<PyAny>,
+    request: Request<'_>,
+    progress: Option<&Bound<'py, PyAny>>,
 ) -> PyResult<Bound<'py, PyAny>> {
-    let py = target.py();
-    let directory: PathBuf = request.to.extract()?;
-    let mut progress = Progress::new(py, request.progress, request.topic)?;
-    let interrupt = progress.interrupt();
-    let plan = ScanPlan {
-        start: bound(request.start, "start")?,
-        end: bound(request.end, "end")?,
-        partitions: request.partitions.clone(),
-        interrupt: interrupt.clone(),
-        ..ScanPlan::default()
+    let Request { topic, to, plan, config, options } = request;
+    let mut progress = Progress::new(py, progress, topic)?;
+    let plan = ScanPlan { interrupt: progress.interrupt(), ..plan };
+    let open = || {
+        let sources = Python::attach(|py| {
+            sources::open(target.bind(py), topic, BytesLayout::Binary, &config, &plan.interrupt)
+        });
+        sources.map_err(|error| ScanError::Open(Box::new(error)))
     };
-    let config = ReadConfig::default();
-    let sources = || sources::open(target, request.topic, BytesLayout::Binary, &config, &interrupt);
-    let columns = request.columns.as_deref();
-    let projection = match &request.values {
-        None => values::projection(py, columns, None)?,
-        Some(options) => {
-            let schema = options.schema(py, request.topic, &plan, sources)?;
-            values::projection(py, columns, Some((&schema, options.bad_rows)))?
-        }
-    };
-    let plan = ScanPlan { projection, ..plan };
-    let sources = sources()?;
-    let options = ExportOptions { overwrite: request.overwrite, ..ExportOptions::default() };
     let env = env()?;
     let exported = without_gil(py, || {
-        export(env.disk(), &plan, sources, &directory, &options, &mut |at| {
-            progress.show(at.offsets_done, at.offsets_total);
+        export(env.disk(), &plan, &open, to, &options, &mut |at| {
+            progress.show(at.offsets_done, at.offsets_total)
         })
     });
     let exported = progress.finish(py, exported.map_err(|error| error.into_py_err(py)))?;
-    report(py, exported)
+    if let Some(inferred) = &exported.inferred {
+        values::print_schema(py, topic, inferred, options.table.coverage())?;
+    }
+    for earlier in &exported.widened {
+        values::print_note(py, &format!("rewrote {} with the wider columns", earlier.display()))?;
+    }
+    values::warn(py, &exported.warnings)?;
+    report(py, &exported)
 }
 
-fn report(py: Python<'_>, report: ExportReport) -> PyResult<Bound<'_, PyAny>> {
+fn report<'py>(py: Python<'py>, report: &ExportReport) -> PyResult<Bound<'py, PyAny>> {
     let files: Vec<String> = report
         .partitions
         .iter()
         .map(|partition| report.target.join(&partition.file).to_string_lossy().into_owned())
         .collect();
-    let fields = (report.rows(), report.bytes_read(), report.bytes_written(), files);
+    let fields =
+        (report.rows(), report.bytes_read(), report.bytes_written(), files, report.extent.end_offsets());
     py.import("headwater._types")?.getattr("ExportReport")?.call1(fields)
 }
 
@@ -84,7 +76,17 @@ impl IntoPyErr for ExportError {
                 let hint = format!("{message}; pass overwrite=True to replace it");
                 pyo3::exceptions::PyFileExistsError::new_err(hint)
             }
-            Self::BadLevel { .. } | Self::BadTarget { .. } => crate::errors::misuse(py, &message),
+            Self::Infer(error) => error.into_py_err(py),
+            Self::Narrower { .. } => {
+                let hint =
+                    "widen_earlier=True rewrites the earlier export, and a value_schema chooses the types";
+                misuse(py, &with_hint(&message, Some(hint)))
+            }
+            Self::Incompatible { .. } => {
+                let hint = "pass it as value_schema with bad_rows=\"column\", or export into another parent directory";
+                misuse(py, &with_hint(&message, Some(hint)))
+            }
+            Self::BadLevel { .. } | Self::BadTarget { .. } | Self::Columns(_) => misuse(py, &message),
             _ => ExceptionClass::Storage.error(py, &message, None, false, false),
         }
     }

@@ -103,7 +103,10 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
 
 /// The hint for a value that does not fit its schema.
 pub(crate) const BAD_VALUE: &str =
-    "bad_rows=\"column\" keeps the other rows and reports the reason in a column";
+    "bad_rows=\"column\" keeps such a value in the column value_raw, with the reason in value_error";
+
+/// The hint for bounds that name offsets which the topic does not hold.
+pub(crate) const DATA_LOSS: &str = "on_data_loss=\"warn\" reads the records that exist";
 
 /// The hint for an unknown topic.
 pub(crate) const UNKNOWN_TOPIC: &str =

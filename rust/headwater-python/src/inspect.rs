@@ -27,7 +27,13 @@ const READ_BYTES: usize = 64 << 10;
 pub(crate) fn partition_bounds(topic: &str, target: &Bound<'_, PyAny>) -> PyResult<Vec<(i32, i64, i64)>> {
     let py = target.py();
     let interrupt = python_interrupt();
-    let sources = sources::open(target, topic, BytesLayout::Binary, &ReadConfig::default(), &interrupt)?;
+    let sources = sources::open(
+        target,
+        topic,
+        BytesLayout::Binary,
+        &ReadConfig::read(py, None, Some("read_uncommitted"))?,
+        &interrupt,
+    )?;
     let bounds = without_gil(py, || {
         let read_bounds = |mut source: Box<dyn PartitionSource>| {
             let bounds = source.bounds(&*interrupt)?;
@@ -38,7 +44,7 @@ pub(crate) fn partition_bounds(topic: &str, target: &Bound<'_, PyAny>) -> PyResu
     bounds.map_err(|error| error.into_py_err(py))
 }
 
-/// Returns the first `limit` records between two offsets of each partition, in order.
+/// Returns the first `limit` committed records between two offsets of each partition, in order.
 #[pyfunction]
 pub(crate) fn read_records(
     topic: &str,
@@ -47,11 +53,15 @@ pub(crate) fn read_records(
     limit: usize,
 ) -> PyResult<BTreeMap<i32, Vec<Py<Record>>>> {
     let interrupt = python_interrupt();
-    let sources = sources::open(target, topic, BytesLayout::Binary, &ReadConfig::default(), &interrupt)?;
+    let py = target.py();
+    let sources =
+        sources::open(target, topic, BytesLayout::Binary, &ReadConfig::read(py, None, None)?, &interrupt)?;
     let mut found = BTreeMap::new();
     for mut source in sources {
         if let Some((start, end)) = ranges.get(&source.partition()) {
-            let records = read(target.py(), &mut *source, *start, *end, limit, &*interrupt)?;
+            let bounds =
+                without_gil(py, || source.bounds(&*interrupt)).map_err(|error| error.into_py_err(py))?;
+            let records = read(py, &mut *source, *start, bounds.end.min(*end), limit, &*interrupt)?;
             found.insert(source.partition(), records);
         }
     }
@@ -81,7 +91,8 @@ fn read(
         let room = i64::try_from(limit - records.len()).unwrap_or(i64::MAX);
         let until = after.min(end).min(next.saturating_add(room));
         let bytes = raw.bytes.slice(..whole);
-        let fetched = FetchedPartition::from_batches(Arc::clone(&topic), partition, bytes, next, until);
+        let mut fetched = FetchedPartition::from_batches(Arc::clone(&topic), partition, bytes, next, until);
+        fetched.aborted = raw.aborted;
         decode(py, &fetched, &name, &Deserializers::default(), None, &mut records)?;
         next = until;
     }

@@ -26,12 +26,14 @@ mod inspect;
 mod listener;
 mod offset_spec;
 mod open_producers;
+mod poll_arrow;
 mod poll_warning;
 mod producer;
 mod progress;
 mod record;
 mod runtime;
 mod scan;
+mod selection;
 mod send_arrow;
 mod settings;
 mod signals;
@@ -64,11 +66,13 @@ mod _headwater {
     #[pymodule_export]
     use super::open_producers::{deliver_at_exit, deliver_on_sigterm};
     #[pymodule_export]
+    use super::poll_arrow::ArrowBatch;
+    #[pymodule_export]
     use super::producer::{Producer, murmur2};
     #[pymodule_export]
     use super::record::Record;
     #[pymodule_export]
-    use super::scan::{ArrowBatch, Scan, infer_schema, scan};
+    use super::scan::{Scan, infer_schema, scan};
     #[pymodule_export]
     use super::values::InferredSchema;
     use super::*;

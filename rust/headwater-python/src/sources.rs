@@ -1,14 +1,14 @@
 //! Opens the sources of scans and exports: an embedded broker, a stopped broker's directory, or any cluster.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_arrow::source::{
-    ClusterSources, Isolation, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, StoppedDirError,
+    ClusterSources, Isolation, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources,
+    StoppedDirError,
 };
-use headwater_arrow::{BytesLayout, Interrupt, ScanBound};
-use headwater_client::{ConsumerConfig, IsolationLevel, Runtime};
+use headwater_arrow::{BytesLayout, Interrupt};
+use headwater_client::{ConsumerConfig, Runtime};
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
@@ -17,38 +17,43 @@ use crate::broker::Broker;
 use crate::config::pairs;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
-use crate::offset_spec::read_time;
+use crate::offset_spec::read_isolation;
 use crate::runtime::{env, runtime};
 use crate::target;
 use crate::wait::without_gil;
 
-/// The `config` argument of a scan.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ReadConfig {
-    pairs: Vec<(String, String)>,
-    isolation: Isolation,
-}
+/// The arguments `config` and `isolation_level` of a scan.
+#[derive(Clone, Debug)]
+pub(crate) struct ReadConfig(ConsumerConfig);
 
 impl ReadConfig {
     /// Reads a mapping of Kafka's consumer settings, names with dots or underscores.
-    pub(crate) fn read(config: Option<&Bound<'_, PyAny>>) -> PyResult<ReadConfig> {
-        let Some(config) = config else { return Ok(ReadConfig::default()) };
-        let py = config.py();
-        let Ok(settings) = py.get_type::<PyDict>().call1((config,)) else {
-            let kind = config.get_type().name()?;
-            return Err(misuse(py, &format!("config expects a mapping of consumer settings, got {kind}")));
-        };
-        let pairs = pairs(Some(settings.cast::<PyDict>()?))?;
-        if pairs.iter().any(|(key, _)| matches!(key.as_str(), "group.id" | "group_id")) {
+    pub(crate) fn read(
+        py: Python<'_>,
+        config: Option<&Bound<'_, PyAny>>,
+        isolation_level: Option<&str>,
+    ) -> PyResult<ReadConfig> {
+        let mut given = Vec::new();
+        if let Some(config) = config {
+            let Ok(settings) = py.get_type::<PyDict>().call1((config,)) else {
+                let kind = config.get_type().name()?;
+                return Err(misuse(
+                    py,
+                    &format!("config expects a mapping of consumer settings, got {kind}"),
+                ));
+            };
+            given = pairs(Some(settings.cast::<PyDict>()?))?;
+        }
+        if given.iter().any(|(key, _)| matches!(key.as_str(), "group.id" | "group_id")) {
             return Err(misuse(py, "config has group.id, but a scan does not use a group; remove it"));
         }
-        let read = ConsumerConfig::from_pairs(pairs.iter().map(|(key, value)| (key, value)))
-            .map_err(|error| error.into_py_err(py))?;
-        let isolation = match read.isolation_level {
-            IsolationLevel::ReadCommitted => Isolation::ReadCommitted,
-            IsolationLevel::ReadUncommitted => Isolation::ReadUncommitted,
-        };
-        Ok(ReadConfig { pairs, isolation })
+        let given = given.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let settings = ConsumerConfig::from_pairs(SCAN_SETTINGS.into_iter().chain(given));
+        let mut settings = settings.map_err(|error| error.into_py_err(py))?;
+        if let Some(level) = isolation_level {
+            settings.isolation_level = read_isolation(py, level)?;
+        }
+        Ok(ReadConfig(settings))
     }
 }
 
@@ -59,9 +64,9 @@ pub(crate) fn open(
     layout: BytesLayout,
     config: &ReadConfig,
     interrupt: &Arc<dyn Interrupt>,
-) -> PyResult<Vec<Box<dyn PartitionSource>>> {
+) -> PyResult<Sources> {
     let py = target.py();
-    let isolation = config.isolation;
+    let isolation = Isolation::from(config.0.isolation_level);
     if let Ok(broker) = target.cast::<Broker>()
         && let Some(logs) = broker.get().local_logs(py, topic)?
     {
@@ -87,11 +92,9 @@ fn of_cluster(
     topic: &str,
     config: &ReadConfig,
     interrupt: &Arc<dyn Interrupt>,
-) -> PyResult<Vec<Box<dyn PartitionSource>>> {
+) -> PyResult<Sources> {
     let py = target.py();
-    let given = config.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-    let settings = ConsumerConfig::from_pairs(SCAN_SETTINGS.into_iter().chain(given))
-        .map_err(|error| error.into_py_err(py))?;
+    let settings = config.0.clone();
     let consumer = ClusterSources::consumer(Runtime::new(env()?), target::bootstrap(target)?, settings)
         .map_err(|error| error.into_py_err(py))?;
     let sources = ClusterSources::new(consumer, runtime()?.handle().clone());
@@ -145,23 +148,4 @@ impl IntoPyErr for StoppedDirError {
         };
         ExceptionClass::Storage.error(py, &hints::with_hint(&self.to_string(), hint), code, false, false)
     }
-}
-
-/// Reads a bound of a scan: an offset, a datetime, `{partition: offset}` or `None`.
-pub(crate) fn bound(value: Option<&Bound<'_, PyAny>>, what: &str) -> PyResult<ScanBound> {
-    let Some(value) = value else { return Ok(ScanBound::Open) };
-    let py = value.py();
-    if let Ok(offset) = value.extract::<i64>() {
-        return Ok(ScanBound::Offset(offset));
-    }
-    if let Ok(offsets) = value.cast::<PyDict>() {
-        let offsets = offsets.iter().map(|(partition, offset)| Ok((partition.extract()?, offset.extract()?)));
-        return Ok(ScanBound::Offsets(offsets.collect::<PyResult<BTreeMap<i32, i64>>>()?));
-    }
-    if let Some(time_ms) = read_time(what, value)? {
-        return Ok(ScanBound::Timestamp(time_ms));
-    }
-    let kind = value.get_type().name()?;
-    let expected = "expects an offset (int), a datetime, or {partition: offset}";
-    Err(misuse(py, &format!("{what} {expected}, got {kind}")))
 }

@@ -95,7 +95,8 @@ pub(crate) fn read_offsets(
     values.iter().map(|(key, value)| Ok((read_partition(&key)?, read_offset(&value)?))).collect()
 }
 
-fn read_offset(value: &Bound<'_, PyAny>) -> PyResult<OffsetAndMetadata> {
+/// Reads an offset or an `OffsetAndMetadata`.
+pub(crate) fn read_offset(value: &Bound<'_, PyAny>) -> PyResult<OffsetAndMetadata> {
     if let Ok(offset) = value.extract::<i64>() {
         return Ok(OffsetAndMetadata { offset, leader_epoch: None, metadata: String::new() });
     }

@@ -1,118 +1,85 @@
-//! Decoding of values into typed columns: `value_format`, `value_schema`, `bad_rows` and `sample`.
+//! Reads the arguments that choose the columns of a table, and shows inferred schemas.
 
 use std::collections::hash_map::DefaultHasher;
+use std::ffi::CString;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
-use headwater_arrow::source::PartitionSource;
+use arrow_schema::Field;
 use headwater_arrow::{
-    BadRows, BytesLayout, InferError, Inferred, Projection, ProjectionError, ScanPlan, ValueSchema,
-    ValueSchemaError, infer_values,
+    BadRows, Coverage, FieldSource, InferError, Inferred, ProjectionError, TableOptions, ValueSchema,
+    ValueSchemaError,
 };
+use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString, PyType};
 
 use crate::capsule;
 use crate::display::html;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
-use crate::wait::without_gil;
 
-/// How to decode values.
-#[derive(Clone, Debug)]
-pub(crate) struct ValueOptions {
-    /// `None` if it must be inferred.
-    pub(crate) schema: Option<ValueSchema>,
-    pub(crate) bad_rows: BadRows,
-    pub(crate) sample: usize,
-}
-
-impl ValueOptions {
-    /// Reads the four arguments. Returns `None` without a format; values then stay bytes.
-    pub(crate) fn read(
-        py: Python<'_>,
-        format: Option<&str>,
-        schema: Option<&Bound<'_, PyAny>>,
-        bad_rows: &str,
-        sample: usize,
-    ) -> PyResult<Option<ValueOptions>> {
-        let bad_rows = match bad_rows {
-            "fail" => BadRows::Fail,
-            "column" => BadRows::Column,
-            other => {
-                let message = format!("bad_rows expects \"fail\" or \"column\", got {other:?}");
-                return Err(misuse(py, &message));
-            }
-        };
-        if sample == 0 {
-            return Err(misuse(py, "sample expects a number of records ≥ 1, got 0"));
-        }
-        match format {
-            None if schema.is_some() => Err(misuse(py, "value_schema needs value_format=\"json\"")),
-            None if bad_rows == BadRows::Column => Err(misuse(py, "bad_rows needs value_format=\"json\"")),
-            None => Ok(None),
-            Some("json") => {
-                let schema = schema.map(value_schema).transpose()?;
-                Ok(Some(ValueOptions { schema, bad_rows, sample }))
-            }
-            Some(other) => Err(misuse(py, &format!("value_format expects \"json\" or None, got {other:?}"))),
-        }
-    }
-
-    /// Returns the given schema, or infers it from the first records of `plan` and prints it to stderr.
-    pub(crate) fn schema(
-        &self,
-        py: Python<'_>,
-        topic: &str,
-        plan: &ScanPlan,
-        sources: impl FnOnce() -> PyResult<Vec<Box<dyn PartitionSource>>>,
-    ) -> PyResult<ValueSchema> {
-        if let Some(schema) = &self.schema {
-            return Ok(schema.clone());
-        }
-        let inferred = infer(py, plan, sources()?, self.sample)?;
-        print_schema(py, topic, &inferred)?;
-        Ok(inferred.schema)
-    }
-}
-
-/// Returns the selected columns, with typed values if `typed` contains their schema.
-pub(crate) fn projection(
+/// Reads `columns`, `value_format`, `value_schema`, `bad_rows` and `sample`.
+pub(crate) fn table_options(
     py: Python<'_>,
-    columns: Option<&[String]>,
-    typed: Option<(&ValueSchema, BadRows)>,
-) -> PyResult<Projection> {
-    let layout = BytesLayout::Binary;
-    let names: Option<Vec<&str>> = columns.map(|columns| columns.iter().map(String::as_str).collect());
-    let chosen = match (typed, names) {
-        (None, None) => Ok(Projection::all(layout)),
-        (None, Some(names)) => Projection::from_names(names, layout),
-        (Some((schema, bad_rows)), names) => {
-            Projection::with_values(names.as_deref(), schema, bad_rows, layout)
+    columns: Option<Vec<String>>,
+    format: Option<&str>,
+    schema: Option<&Bound<'_, PyAny>>,
+    bad_rows: Option<&str>,
+    sample: Option<usize>,
+) -> PyResult<TableOptions> {
+    let bad_rows = match bad_rows {
+        None => None,
+        Some("fail") => Some(BadRows::Fail),
+        Some("column") => Some(BadRows::Column),
+        Some(other) => {
+            return Err(misuse(py, &format!("bad_rows expects \"fail\" or \"column\", got {other:?}")));
         }
     };
-    chosen.map_err(|error| error.into_py_err(py))
+    let needs_format = |argument| Err(misuse(py, &format!("{argument} needs value_format=\"json\"")));
+    let fields = match (format, schema, sample) {
+        (_, _, Some(0)) => return Err(misuse(py, "sample expects a number of records ≥ 1, got 0")),
+        (None, Some(_), _) => return needs_format("value_schema"),
+        (None, _, Some(_)) => return needs_format("sample"),
+        (None, ..) if bad_rows == Some(BadRows::Column) => return needs_format("bad_rows"),
+        (None, ..) => None,
+        (Some("json"), None, sample) => Some(FieldSource::Records { sample }),
+        (Some("json"), Some(_), Some(_)) => {
+            return Err(misuse(py, "sample has no effect with a value_schema"));
+        }
+        (Some("json"), Some(schema), None) => Some(match schema.cast::<InferredSchema>() {
+            Ok(known) => known.get().source(),
+            Err(_) => FieldSource::Chosen(value_schema(schema)?),
+        }),
+        (Some(other), ..) => {
+            return Err(misuse(py, &format!("value_format expects \"json\" or None, got {other:?}")));
+        }
+    };
+    Ok(TableOptions { columns, fields, bad_rows })
 }
 
-/// Infers the schema from the first records.
-pub(crate) fn infer(
-    py: Python<'_>,
-    plan: &ScanPlan,
-    sources: Vec<Box<dyn PartitionSource>>,
-    sample: usize,
-) -> PyResult<Inferred> {
-    without_gil(py, || infer_values(plan, sources, sample)).map_err(|error| error.into_py_err(py))
-}
-
-/// Prints an inferred schema to Python's stderr.
-pub(crate) fn print_schema(py: Python<'_>, topic: &str, inferred: &Inferred) -> PyResult<()> {
-    let Inferred { schema, records, bad } = inferred;
-    let bad = if *bad == 0 { String::new() } else { format!(", {bad} of them bad") };
-    let line = format!("headwater: value schema of {topic}, from {records} records{bad}: {schema}\n");
-    // Notebooks only show Python's `sys.stderr`, not the stderr of the process.
+/// Writes a line to Python's stderr. Notebooks do not show the stderr of the process.
+pub(crate) fn print_note(py: Python<'_>, note: &str) -> PyResult<()> {
     let stderr = py.import("sys")?.getattr("stderr")?;
     if !stderr.is_none() {
-        stderr.call_method1("write", (line,))?;
+        stderr.call_method1("write", (format!("headwater: {note}\n"),))?;
     }
     Ok(())
+}
+
+/// Prints an inferred schema.
+pub(crate) fn print_schema(
+    py: Python<'_>,
+    topic: &str,
+    inferred: &Inferred,
+    coverage: Coverage,
+) -> PyResult<()> {
+    print_note(py, &format!("value schema of {topic}, {}", inferred.summary(coverage)))
+}
+
+/// Issues a `RuntimeWarning` for each sentence.
+pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
+    let category = py.get_type::<PyRuntimeWarning>();
+    warnings.iter().try_for_each(|text| PyErr::warn(py, &category, &CString::new(text.as_str())?, 1))
 }
 
 /// Reads a schema: a DDL string, a mapping of names to types, or any object with an Arrow schema.
@@ -129,8 +96,7 @@ fn value_schema(given: &Bound<'_, PyAny>) -> PyResult<ValueSchema> {
             let Ok(name) = name.extract::<String>() else {
                 return Err(misuse(py, &format!("value_schema expects names as str, got {name}")));
             };
-            let data_type = type_of(&name, &data_type)?;
-            fields.push(arrow_schema::Field::new(name, data_type, true));
+            fields.push(field(&name, &data_type)?);
         }
         ValueSchema::new(&fields.into())
     } else {
@@ -142,52 +108,63 @@ fn value_schema(given: &Bound<'_, PyAny>) -> PyResult<ValueSchema> {
     schema.map_err(|error| error.into_py_err(py))
 }
 
-fn type_of(name: &str, given: &Bound<'_, PyAny>) -> PyResult<arrow_schema::DataType> {
+fn field(name: &str, given: &Bound<'_, PyAny>) -> PyResult<Field> {
     let py = given.py();
     if let Ok(text) = given.cast::<PyString>() {
-        let read = ValueSchema::parse_type(text.to_str()?);
+        let read = ValueSchema::parse_field(name, text.to_str()?);
         return read.map_err(|error| misuse(py, &format!("value_schema, field {name:?}: {error}")));
     }
     if given.hasattr("__arrow_c_schema__")? {
-        return capsule::data_type_of(given);
+        return Ok(Field::new(name, capsule::data_type_of(given)?, true));
     }
     let kind = given.get_type().name()?;
     Err(misuse(py, &format!("value_schema, field {name:?}: expects the name of a type as str, got {kind}")))
 }
 
-/// An inferred schema of values. Can be passed as `value_schema` or to anything that reads Arrow schemas.
+/// The schema of values. Can be passed as `value_schema` or to anything that reads Arrow schemas.
 #[pyclass(frozen, module = "headwater", eq)]
-#[derive(PartialEq)]
 pub(crate) struct InferredSchema {
     schema: ValueSchema,
-    records: usize,
-    bad_records: usize,
+    /// `None` if the user has chosen the schema.
+    inferred: Option<Arc<Inferred>>,
 }
 
-impl From<Inferred> for InferredSchema {
-    fn from(inferred: Inferred) -> Self {
-        Self { schema: inferred.schema, records: inferred.records, bad_records: inferred.bad }
+impl PartialEq for InferredSchema {
+    fn eq(&self, other: &Self) -> bool {
+        self.schema.fields() == other.schema.fields()
+    }
+}
+
+impl From<Arc<Inferred>> for InferredSchema {
+    fn from(inferred: Arc<Inferred>) -> Self {
+        Self { schema: inferred.schema(Coverage::All), inferred: Some(inferred) }
     }
 }
 
 impl From<ValueSchema> for InferredSchema {
     fn from(schema: ValueSchema) -> Self {
-        Self { schema, records: 0, bad_records: 0 }
+        Self { schema, inferred: None }
+    }
+}
+
+impl InferredSchema {
+    fn source(&self) -> FieldSource {
+        self.inferred.clone().map_or_else(|| FieldSource::Chosen(self.schema.clone()), FieldSource::Inferred)
     }
 }
 
 #[pymethods]
 impl InferredSchema {
-    /// The number of sampled records.
+    /// The number of records that it was inferred from.
     #[getter]
-    fn records(&self) -> usize {
-        self.records
+    fn records(&self) -> u64 {
+        self.inferred.as_ref().map_or(0, |inferred| inferred.records)
     }
 
-    /// The number of sampled records whose value is not a JSON object.
+    /// The number of these whose value is not a valid JSON object.
     #[getter]
-    fn bad_records(&self) -> usize {
-        self.bad_records
+    fn bad_records(&self) -> u64 {
+        self.inferred.as_ref().map_or(0, |inferred| inferred.bad)
     }
 
     /// The names of the fields.
@@ -200,19 +177,18 @@ impl InferredSchema {
         capsule::schema(py, &self.schema.to_arrow())
     }
 
-    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (String, usize, usize))> {
-        let restore = py.get_type::<Self>().getattr("_restore")?;
-        Ok((restore, (self.schema.to_string(), self.records, self.bad_records)))
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (String,))> {
+        let text =
+            self.inferred.as_ref().map_or_else(|| self.schema.to_string(), |inferred| inferred.to_json());
+        Ok((py.get_type::<Self>().getattr("_restore")?, (text,)))
     }
 
     #[classmethod]
-    fn _restore(
-        _: &Bound<'_, PyType>,
-        schema: &Bound<'_, PyAny>,
-        records: usize,
-        bad_records: usize,
-    ) -> PyResult<Self> {
-        Ok(Self { schema: value_schema(schema)?, records, bad_records })
+    fn _restore(class: &Bound<'_, PyType>, text: &str) -> PyResult<Self> {
+        match Inferred::from_json(text) {
+            Some(inferred) => Ok(Arc::new(inferred).into()),
+            None => ValueSchema::parse(text).map(Self::from).map_err(|error| error.into_py_err(class.py())),
+        }
     }
 
     fn __str__(&self) -> String {
@@ -251,10 +227,9 @@ impl IntoPyErr for InferError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         match self {
             Self::Scan(error) => error.into_py_err(py),
-            error @ (Self::Nothing { .. } | Self::TooMany) => {
+            error @ Self::TooMany => {
                 ExceptionClass::CorruptRecord.error(py, &error.to_string(), None, false, false)
             }
-            Self::Schema(error) => error.into_py_err(py),
         }
     }
 }

@@ -64,18 +64,18 @@ fn cached<T: PartialEq>(
     build: impl Fn(&[Run]) -> ArrayRef,
 ) -> ArrayRef {
     let Some((first, rest)) = runs.split_first() else { return build(runs) };
-    let wanted = value(first);
-    if rest.iter().any(|run| value(run) != wanted) {
+    let constant = value(first);
+    if rest.iter().any(|run| value(run) != constant) {
         return build(runs);
     }
     if let Some((known, array)) = cache
-        && *known == wanted
+        && *known == constant
         && array.len() >= rows
     {
         return array.slice(0, rows);
     }
     let (topic, partition, timestamp_type) = (first.topic.clone(), first.partition, first.timestamp_type);
     let array = build(&[Run { topic, partition, timestamp_type, rows }]);
-    *cache = Some((wanted, array.clone()));
+    *cache = Some((constant, array.clone()));
     array
 }

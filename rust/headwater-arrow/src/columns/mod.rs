@@ -49,17 +49,17 @@ pub(crate) struct Columns {
 impl Columns {
     pub(crate) fn new(projection: Projection) -> Columns {
         let layout = projection.layout();
-        let wanted = |column| projection.contains(column);
+        let is_selected = |column| projection.contains(column);
         let typed = projection.typed().map(ValueDecoder::new);
         Columns {
             rows: 0,
             bytes: 0,
-            key: wanted(Column::Key).then(|| BinaryColumn::new(layout)),
-            value: (wanted(Column::Value) || typed.is_some()).then(|| BinaryColumn::new(layout)),
-            offsets: (wanted(Column::Offset) || typed.is_some()).then(Vec::new),
+            key: is_selected(Column::Key).then(|| BinaryColumn::new(layout)),
+            value: (is_selected(Column::Value) || typed.is_some()).then(|| BinaryColumn::new(layout)),
+            offsets: (is_selected(Column::Offset) || typed.is_some()).then(Vec::new),
             typed,
-            timestamps: wanted(Column::Timestamp).then(Vec::new),
-            headers: wanted(Column::Headers).then(HeadersColumn::default),
+            timestamps: is_selected(Column::Timestamp).then(Vec::new),
+            headers: is_selected(Column::Headers).then(HeadersColumn::default),
             runs: Vec::new(),
             blocks: Vec::new(),
             constants: Constants::default(),
@@ -197,6 +197,7 @@ impl Columns {
                 Slot::ValueError => {
                     decoded.as_ref().map(|decoded| decoded.errors.clone()).ok_or_else(absent)?
                 }
+                Slot::ValueRaw => decoded.as_ref().map(|decoded| decoded.raw.clone()).ok_or_else(absent)?,
             });
         }
         for (array, field) in arrays.iter_mut().zip(self.projection.schema().fields()) {

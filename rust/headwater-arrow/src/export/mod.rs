@@ -10,23 +10,32 @@
 //! well, pyarrow would reject the two types, and the other readers would hide one of the columns.
 //!
 //! Files are written to a staging directory next to the target, synced, and renamed at the end: see [`staging`].
+//! Inferred columns match those of the exports next to the target: see [`earlier`].
 
+mod earlier;
+mod error;
 mod file;
+mod layout;
 mod properties;
 mod publish;
 mod staging;
+mod widen;
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use earlier::Earlier;
+pub use error::ExportError;
 use file::PartitionFile;
-use headwater_env::{Disk, LockError, LockHolder};
-use parquet::errors::ParquetError;
+use headwater_env::Disk;
+use layout::{FILE_NAME, STAGED_FILE_NAME, key_of, partition_folder};
+use properties::{Inference, Origin, writer_properties};
 use staging::Staging;
+use widen::Target;
 
-use crate::scan::begin_all;
-use crate::source::PartitionSource;
-use crate::{PartitionScan, ScanError, ScanPlan};
+use crate::partition::PartitionScan;
+use crate::source::OpenSources;
+use crate::{BadRows, Column, Extent, Inferred, Projection, Scan, ScanPlan, TableOptions};
 
 /// A note for users about the `partition` column of exported files.
 pub const PARTITION_COLUMN_NOTE: &str = "The partition is in the folder names (`partition=0/`), not in the files; hive-aware readers show it as a column.";
@@ -34,8 +43,13 @@ pub const PARTITION_COLUMN_NOTE: &str = "The partition is in the folder names (`
 /// Options of an export.
 #[derive(Clone, Debug)]
 pub struct ExportOptions {
+    /// The columns (default: those of the records).
+    pub table: TableOptions,
     /// Replace an existing export (default: fail).
     pub overwrite: bool,
+    /// Rewrite earlier exports next to the target if the inferred columns have grown (default: only if the directories
+    /// are parts of one table, such as `day=1` and `day=2`).
+    pub widen_earlier: bool,
     /// zstd level of the pages (default: 1).
     pub zstd_level: i32,
     /// Maximum number of rows in a row group (default: 1 Mi).
@@ -46,18 +60,21 @@ pub struct ExportOptions {
 
 impl Default for ExportOptions {
     fn default() -> ExportOptions {
-        ExportOptions { overwrite: false, zstd_level: 1, row_group_rows: 1 << 20, row_group_bytes: 128 << 20 }
+        ExportOptions {
+            table: TableOptions::default(),
+            overwrite: false,
+            widen_earlier: false,
+            zstd_level: 1,
+            row_group_rows: 1 << 20,
+            row_group_bytes: 128 << 20,
+        }
     }
 }
 
 /// The progress of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExportProgress {
-    /// The partition being written.
-    pub partition: i32,
-    /// Rows written, over all partitions.
-    pub rows: u64,
-    /// Offsets processed, over all partitions.
+    /// Offsets processed, over all partitions. Inference reads them once more.
     pub offsets_done: u64,
     /// Offsets to process, over all partitions. There are fewer rows than offsets if compaction or markers left gaps.
     pub offsets_total: u64,
@@ -70,6 +87,14 @@ pub struct ExportReport {
     pub target: PathBuf,
     /// The result for each partition.
     pub partitions: Vec<PartitionReport>,
+    /// The offsets that were read, and where a next export continues.
+    pub extent: Arc<Extent>,
+    /// The fields of the values, if they were inferred.
+    pub inferred: Option<Inferred>,
+    /// The earlier exports that were rewritten with the columns of this one.
+    pub widened: Vec<PathBuf>,
+    /// What the user must know, as sentences.
+    pub warnings: Vec<String>,
 }
 
 impl ExportReport {
@@ -96,7 +121,7 @@ pub struct PartitionReport {
     pub partition: i32,
     /// First offset of the exported range.
     pub start: i64,
-    /// Offset after the exported range: the high watermark at the start of the export, unless the plan ends earlier.
+    /// Offset after the exported range.
     pub end: i64,
     /// Number of rows.
     pub rows: u64,
@@ -108,179 +133,171 @@ pub struct PartitionReport {
     pub file: PathBuf,
 }
 
-/// Why an export failed. The target is unchanged then.
-#[derive(Debug, thiserror::Error)]
-pub enum ExportError {
-    /// The target exists: choose another one, or set `overwrite`.
-    #[error("{} already exists", target.display())]
-    Exists {
-        /// The target.
-        target: PathBuf,
-    },
-    /// The target exists but is not an export. Such a directory is never overwritten.
-    #[error("{} is not an export: it contains `{found}`", target.display())]
-    NotAnExport {
-        /// The target.
-        target: PathBuf,
-        /// The entry that is not part of an export.
-        found: String,
-    },
-    /// Another export to the same target is running: wait for it.
-    #[error("another export to {} is running ({holder})", target.display())]
-    Busy {
-        /// The target.
-        target: PathBuf,
-        /// The process.
-        holder: LockHolder,
-    },
-    /// The target is not a valid directory name.
-    #[error("invalid export target {}: the path must end with a directory name", target.display())]
-    BadTarget {
-        /// The target.
-        target: PathBuf,
-    },
-    /// The zstd level is invalid.
-    #[error("invalid zstd level {level}")]
-    BadLevel {
-        /// The level.
-        level: i32,
-    },
-    /// The topic could not be read.
-    #[error(transparent)]
-    Scan(#[from] ScanError),
-    /// A file or directory could not be written.
-    #[error("cannot write {}: {source}", path.display())]
-    Write {
-        /// The file or directory.
-        path: PathBuf,
-        /// The I/O error.
-        source: io::Error,
-    },
-    /// The Parquet writer failed.
-    #[error("cannot write {}: {source}", path.display())]
-    Parquet {
-        /// The file.
-        path: PathBuf,
-        /// Why.
-        source: ParquetError,
-    },
-}
-
-impl ExportError {
-    fn write(path: &Path, source: io::Error) -> ExportError {
-        ExportError::Write { path: path.to_owned(), source }
-    }
-
-    fn lock(target: &Path, error: LockError) -> ExportError {
-        match error {
-            LockError::Held { holder, .. } => ExportError::Busy { target: target.to_owned(), holder },
-            LockError::Io { path, source } => ExportError::Write { path, source },
-        }
-    }
-}
-
-/// Writes the partitions that `plan` selects from `sources` to the directory `target` on `disk`. Blocking.
+/// Writes the records that `plan` selects to the directory `target` on `disk`. Blocking.
 ///
-/// Writes the plan's columns in order, except `partition`; the layout does not matter. Timestamps in seconds become
-/// milliseconds. If the process is killed, the target is unchanged, and the next export to the same target removes the
-/// staging directory.
+/// Writes the columns of `options.table` in order, except `partition`; the plan's projection is not used. Timestamps in
+/// seconds become milliseconds. If the process is killed, the target is unchanged, and the next export to the same
+/// target removes the staging directory.
 ///
 /// # Errors
 /// [`ExportError`].
 pub fn export<D: Disk>(
     disk: &D,
     plan: &ScanPlan,
-    sources: Vec<Box<dyn PartitionSource>>,
+    open: OpenSources<'_>,
     target: &Path,
     options: &ExportOptions,
     progress: &mut dyn FnMut(ExportProgress),
 ) -> Result<ExportReport, ExportError> {
-    let plan = ScanPlan { projection: plan.projection.for_parquet(), ..plan.clone() };
-    let chosen = plan.choose(sources).map_err(|partitions| ScanError::UnknownPartitions { partitions })?;
+    let known = options.table.known()?;
+    let extent = Arc::new(Extent::of(plan, &mut open()?)?);
     let staging = Staging::begin(disk, target, options.overwrite)?;
+    let report = ExportReport {
+        target: target.to_owned(),
+        partitions: Vec::new(),
+        inferred: None,
+        widened: Vec::new(),
+        warnings: extent.warnings.clone(),
+        extent: extent.clone(),
+    };
+    let plan = ScanPlan { extent: Some(extent), ..plan.clone() };
+    let mut job = Job { disk, plan, open, staging, options, progress, offsets_done: 0, report };
     // A failed export removes its staging directory; that of a killed one is removed by the next export.
-    match write_partitions(disk, &plan, chosen, &staging, options, progress) {
-        Ok(partitions) => {
-            staging.publish(options.overwrite)?;
-            Ok(ExportReport { target: target.to_owned(), partitions })
-        }
+    match job.run(known) {
+        Ok(()) => job.staging.publish(options.overwrite).map(|()| job.report),
         Err(error) => {
-            staging.abandon();
+            job.staging.abandon();
             Err(error)
         }
     }
 }
 
-fn write_partitions<D: Disk>(
-    disk: &D,
-    plan: &ScanPlan,
-    sources: Vec<Box<dyn PartitionSource>>,
-    staging: &Staging<'_, D>,
-    options: &ExportOptions,
-    progress: &mut dyn FnMut(ExportProgress),
-) -> Result<Vec<PartitionReport>, ExportError> {
-    let scans = begin_all(plan, sources)?;
-    let length = |scan: &PartitionScan| (scan.range().end - scan.range().start) as u64;
-    let mut reporter =
-        ProgressReporter { rows: 0, before: 0, total: scans.iter().map(length).sum(), progress };
-    let mut reports = Vec::with_capacity(scans.len());
-    for scan in scans {
-        let passed = length(&scan);
-        reports.push(write_partition(disk, plan, scan, staging, options, &mut reporter)?);
-        reporter.before += passed;
-    }
-    Ok(reports)
-}
-
-struct ProgressReporter<'a> {
-    rows: u64,
-    before: u64,
-    total: u64,
+/// An export that fills its staging directory.
+struct Job<'a, D: Disk> {
+    disk: &'a D,
+    plan: ScanPlan,
+    open: OpenSources<'a>,
+    staging: Staging<'a, D>,
+    options: &'a ExportOptions,
     progress: &'a mut dyn FnMut(ExportProgress),
+    /// The offsets that were read so far, also by inference.
+    offsets_done: u64,
+    report: ExportReport,
 }
 
-impl ProgressReporter<'_> {
-    fn report(&mut self, scan: &PartitionScan) {
-        let here = (scan.position() - scan.range().start) as u64;
-        (self.progress)(ExportProgress {
+impl<D: Disk> Job<'_, D> {
+    fn run(&mut self, known: Option<Projection>) -> Result<(), ExportError> {
+        let target = &self.report.target;
+        let target = std::path::absolute(target).map_err(|error| ExportError::write(target, error))?;
+        if known.is_none() && (self.options.widen_earlier || key_of(&target).is_some()) {
+            self.staging.claim(&self.report.extent.topic, &target)?;
+        }
+        let mut earlier = Earlier::find(self.disk, &target, &self.report.extent);
+        match known {
+            Some(projection) => self.write(projection.for_parquet(), None)?,
+            None => self.infer_and_write(&mut earlier)?,
+        }
+        let projection = &self.plan.projection;
+        self.report.warnings.extend(earlier.warnings(projection.schema(), self.report.inferred.is_some()));
+        for name in projection.names().filter(|name| Column::from_name(name).is_none()) {
+            if target.ancestors().filter_map(key_of).any(|key| key.eq_ignore_ascii_case(name)) {
+                self.report.warnings.push(format!(
+                    "a directory `{name}=…` hides the column `{name}` from readers with hive partitioning; give the \
+                     directory another name"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn infer_and_write(&mut self, earlier: &mut Earlier) -> Result<(), ExportError> {
+        let inferred = self.infer(earlier.inferred())?;
+        let mut table = self.options.table.clone();
+        self.report.warnings.extend(table.warnings(&inferred));
+        if earlier.has_error_column() {
+            table.bad_rows.get_or_insert(BadRows::Column);
+        }
+        let projection = table.inferred(&inferred, table.coverage())?.for_parquet();
+        let inference = Inference { inferred, columns: table.columns };
+        let target = Target { inference: &inference, projection: &projection };
+        let rewrite = earlier.take_narrower(target, self.options.widen_earlier)?;
+        self.write(projection.clone(), Some(&inference))?;
+        self.report.widened = rewrite.apply(self.disk, &self.staging, self.options, &*self.plan.interrupt)?;
+        self.report.inferred = Some(inference.inferred);
+        Ok(())
+    }
+
+    /// Adds the fields of the records to the `earlier` ones. The first export looks at the whole topic, so that exports
+    /// of its other parts will fit.
+    fn infer(&mut self, earlier: Option<Inferred>) -> Result<Inferred, ExportError> {
+        let sample = self.options.table.sample();
+        let to_write = self.report.extent.offsets();
+        let whole =
+            self.plan.whole_topic().filter(|_| earlier.is_none() && (sample.is_none() || to_write == 0));
+        let mut inferred = earlier.unwrap_or_default();
+        inferred.add_scan(
+            whole.as_ref().unwrap_or(&self.plan),
+            (self.open)()?,
+            sample,
+            &mut |done, total| {
+                if sample.is_none() {
+                    self.offsets_done = total;
+                    (self.progress)(ExportProgress { offsets_done: done, offsets_total: total + to_write });
+                }
+            },
+        )?;
+        Ok(inferred)
+    }
+
+    fn write(&mut self, projection: Projection, inference: Option<&Inference>) -> Result<(), ExportError> {
+        self.plan.projection = projection;
+        let offsets_total = self.offsets_done + self.report.extent.offsets();
+        for mut scan in Scan::new(self.plan.clone(), (self.open)()?)?.into_partitions() {
+            let report = self.write_partition(&mut scan, inference, offsets_total)?;
+            self.report.partitions.push(report);
+            self.offsets_done += scan.offsets_done();
+            (self.progress)(ExportProgress { offsets_done: self.offsets_done, offsets_total });
+        }
+        Ok(())
+    }
+
+    fn write_partition(
+        &mut self,
+        scan: &mut PartitionScan,
+        inference: Option<&Inference>,
+        offsets_total: u64,
+    ) -> Result<PartitionReport, ExportError> {
+        let Extent { topic, topic_id, .. } = &*self.report.extent;
+        let origin = Origin {
+            topic: topic.clone(),
+            topic_id: topic_id.to_string(),
             partition: scan.partition(),
-            rows: self.rows,
-            offsets_done: self.before + here,
-            offsets_total: self.total,
-        });
+            range: scan.range(),
+        };
+        let folder = partition_folder(origin.partition);
+        let directory = self.staging.create_folder(&folder)?;
+        let schema = self.plan.projection.schema();
+        let properties = writer_properties(&origin, inference, schema, self.options)?;
+        let mut file =
+            PartitionFile::create(self.disk, &directory.join(STAGED_FILE_NAME), schema, properties)?;
+        let mut rows = 0;
+        while let Some(batch) = scan.next_batch()? {
+            file.write(&batch)?;
+            rows += batch.num_rows() as u64;
+            (self.progress)(ExportProgress {
+                offsets_done: self.offsets_done + scan.offsets_done(),
+                offsets_total,
+            });
+        }
+        let bytes_written = file.finish()?;
+        Ok(PartitionReport {
+            partition: origin.partition,
+            start: origin.range.start,
+            end: origin.range.end,
+            rows,
+            bytes_read: scan.bytes(),
+            bytes_written,
+            file: folder.join(FILE_NAME),
+        })
     }
-}
-
-fn write_partition<D: Disk>(
-    disk: &D,
-    plan: &ScanPlan,
-    mut scan: PartitionScan,
-    staging: &Staging<'_, D>,
-    options: &ExportOptions,
-    reporter: &mut ProgressReporter<'_>,
-) -> Result<PartitionReport, ExportError> {
-    let folder = PathBuf::from(format!("partition={}", scan.partition()));
-    let directory = staging.create_folder(&folder)?;
-    let relative = folder.join("part-00000.parquet");
-    let path = staging.path().join(&relative);
-    let properties = properties::writer_properties(&scan, &plan.projection, options)?;
-    let mut file = PartitionFile::create(disk, &path, plan.projection.schema(), properties)?;
-    let rows_before = reporter.rows;
-    while let Some(batch) = scan.next_batch()? {
-        file.write(&batch)?;
-        reporter.rows += batch.num_rows() as u64;
-        reporter.report(&scan);
-    }
-    let bytes_written = file.finish()?;
-    disk.sync_dir(&directory).map_err(|error| ExportError::write(&directory, error))?;
-    reporter.report(&scan);
-    Ok(PartitionReport {
-        partition: scan.partition(),
-        start: scan.range().start,
-        end: scan.range().end,
-        rows: reporter.rows - rows_before,
-        bytes_read: scan.bytes(),
-        bytes_written,
-        file: relative,
-    })
 }

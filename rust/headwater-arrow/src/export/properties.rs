@@ -1,15 +1,69 @@
-//! The encoding of the Parquet files.
+//! The encoding and the metadata of the Parquet files.
 
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow_schema::Schema;
 use parquet::basic::{Compression, Encoding, ZstdLevel};
-use parquet::file::metadata::KeyValue;
+use parquet::file::metadata::{FileMetaData, KeyValue};
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
+use serde::{Deserialize, Serialize};
 
 use super::{ExportError, ExportOptions};
-use crate::{Column, PartitionScan, Projection};
+use crate::typed::VALUE_RAW;
+use crate::{Column, Inferred};
 
 /// Version of the file's key-value metadata; increased when its meaning changes.
 const METADATA_VERSION: &str = "1";
+
+/// Where the rows of a file come from.
+pub(super) struct Origin {
+    pub(super) topic: Arc<str>,
+    pub(super) topic_id: String,
+    pub(super) partition: i32,
+    pub(super) range: Range<i64>,
+}
+
+/// How the columns of a file were inferred.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Inference {
+    pub(super) inferred: Inferred,
+    /// The columns that the user has selected.
+    pub(super) columns: Option<Vec<String>>,
+}
+
+impl Origin {
+    /// Reads the metadata of a file; `None` unless an export has written it.
+    pub(super) fn read(file: &FileMetaData) -> Option<(Origin, Option<Inference>)> {
+        let entries = file.key_value_metadata()?;
+        let get = |key: &str| {
+            entries.iter().find(|entry| entry.key.strip_prefix("headwater.") == Some(key))?.value.as_deref()
+        };
+        get("version").filter(|version| *version == METADATA_VERSION)?;
+        let origin = Origin {
+            topic: get("topic")?.into(),
+            topic_id: get("topic.id").unwrap_or_default().to_owned(),
+            partition: get("partition")?.parse().ok()?,
+            range: get("offset.start")?.parse().ok()?..get("offset.end")?.parse().ok()?,
+        };
+        Some((origin, get("inference").and_then(|text| serde_json::from_str(text).ok())))
+    }
+
+    fn metadata(&self, inference: Option<&Inference>) -> Vec<KeyValue> {
+        let entries = [
+            ("version", METADATA_VERSION.to_owned()),
+            ("topic", self.topic.to_string()),
+            ("topic.id", self.topic_id.clone()),
+            ("partition", self.partition.to_string()),
+            ("offset.start", self.range.start.to_string()),
+            ("offset.end", self.range.end.to_string()),
+        ];
+        let inference = inference.and_then(|inference| serde_json::to_string(inference).ok());
+        let entries = entries.into_iter().chain(inference.map(|text| ("inference", text)));
+        entries.map(|(key, value)| KeyValue::new(format!("headwater.{key}"), value)).collect()
+    }
+}
 
 /// Returns the properties of one partition's file.
 ///
@@ -17,8 +71,9 @@ const METADATA_VERSION: &str = "1";
 /// increase almost steadily, so they are stored as deltas. Values rarely repeat, so they have no dictionary. Everything
 /// else uses the writer's defaults, for compatibility with older readers.
 pub(super) fn writer_properties(
-    scan: &PartitionScan,
-    projection: &Projection,
+    origin: &Origin,
+    inference: Option<&Inference>,
+    schema: &Schema,
     options: &ExportOptions,
 ) -> Result<WriterProperties, ExportError> {
     let level = options.zstd_level;
@@ -29,7 +84,7 @@ pub(super) fn writer_properties(
         .set_max_row_group_row_count(Some(options.row_group_rows.max(1)))
         .set_max_row_group_bytes(Some(options.row_group_bytes.max(1)))
         .set_statistics_enabled(EnabledStatistics::None)
-        .set_key_value_metadata(Some(metadata(scan)));
+        .set_key_value_metadata(Some(origin.metadata(inference)));
     for column in [Column::Offset, Column::Timestamp] {
         let path = ColumnPath::from(column.name());
         builder = builder
@@ -37,23 +92,10 @@ pub(super) fn writer_properties(
             .set_column_dictionary_enabled(path.clone(), false)
             .set_column_encoding(path, Encoding::DELTA_BINARY_PACKED);
     }
-    for name in projection.typed_names() {
+    let names = schema.fields().iter().map(|field| field.name().as_str());
+    for name in names.filter(|name| Column::from_name(name).is_none() && *name != VALUE_RAW) {
         builder = builder.set_column_statistics_enabled(ColumnPath::from(name), EnabledStatistics::Chunk);
     }
     let value = ColumnPath::from(Column::Value.name());
     Ok(builder.set_column_dictionary_enabled(value, false).build())
-}
-
-fn metadata(scan: &PartitionScan) -> Vec<KeyValue> {
-    let range = scan.range();
-    [
-        ("headwater.version", METADATA_VERSION.to_owned()),
-        ("headwater.topic", scan.topic().to_owned()),
-        ("headwater.partition", scan.partition().to_string()),
-        ("headwater.offset.start", range.start.to_string()),
-        ("headwater.offset.end", range.end.to_string()),
-    ]
-    .into_iter()
-    .map(|(key, value)| KeyValue::new(key.to_owned(), value))
-    .collect()
 }

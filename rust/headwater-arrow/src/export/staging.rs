@@ -11,11 +11,13 @@
 
 use std::path::{Path, PathBuf};
 
-use headwater_env::{DirLock, Disk, crashsafe};
+use headwater_env::{DirLock, Disk, LockError, crashsafe};
 
+use super::layout::{FILE_NAME, STAGED_FILE_NAME, is_partition_folder, neighbours};
 use super::{ExportError, publish};
 
 const LOCK_NAME: &str = ".lock";
+const SUFFIX: &str = ".headwater-export";
 
 /// A locked staging directory.
 pub(super) struct Staging<'a, D: Disk> {
@@ -23,24 +25,26 @@ pub(super) struct Staging<'a, D: Disk> {
     target: PathBuf,
     path: PathBuf,
     lock: DirLock,
+    /// See [`Staging::claim`].
+    claim: Option<DirLock>,
 }
 
 impl<'a, D: Disk> Staging<'a, D> {
     /// Checks the target and creates an empty staging directory for it.
     pub(super) fn begin(disk: &'a D, target: &Path, overwrite: bool) -> Result<Staging<'a, D>, ExportError> {
-        let Some(name) = target.file_name() else {
+        let Some(name) = target.file_name().filter(|_| !target.to_string_lossy().contains("://")) else {
             return Err(ExportError::BadTarget { target: target.to_owned() });
         };
         let parent = crashsafe::parent(target);
         let mut staging_name = std::ffi::OsString::from(".");
         staging_name.push(name);
-        staging_name.push(".headwater-export");
+        staging_name.push(SUFFIX);
         let path = parent.join(staging_name);
         // Check before creating anything, so that a rejected export leaves no files.
         check_target(disk, target, overwrite)?;
         crashsafe::create_dir_all(disk, &path).map_err(|error| ExportError::write(&path, error))?;
         let lock = disk.lock(&path.join(LOCK_NAME)).map_err(|error| ExportError::lock(target, error))?;
-        let staging = Staging { disk, target: target.to_owned(), path, lock };
+        let staging = Staging { disk, target: target.to_owned(), path, lock, claim: None };
         match staging.clean_up(overwrite) {
             Ok(()) => Ok(staging),
             Err(error) => {
@@ -53,6 +57,27 @@ impl<'a, D: Disk> Staging<'a, D> {
     /// Returns its path.
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Makes this the only running export of `topic` among its neighbours that may rewrite the others. `target` is
+    /// absolute. Each takes its own lock before it tries the others, so of two that start together at least one fails.
+    pub(super) fn claim(&mut self, topic: &str, target: &Path) -> Result<(), ExportError> {
+        let name = format!("{LOCK_NAME}-{topic}");
+        self.claim =
+            Some(self.disk.lock(&self.path.join(&name)).map_err(|error| ExportError::lock(target, error))?);
+        let is_other_staging = |path: &PathBuf| {
+            let is_own = path.parent() == target.parent() && path.file_name() == self.path.file_name();
+            !is_own && path.as_os_str().as_encoded_bytes().ends_with(SUFFIX.as_bytes())
+        };
+        for other in neighbours(self.disk, target).into_iter().filter(is_other_staging) {
+            let claim = other.join(&name);
+            if self.disk.exists(&claim).unwrap_or(false)
+                && let Err(LockError::Held { holder, .. }) = self.disk.lock(&claim)
+            {
+                return Err(ExportError::Busy { target: crashsafe::parent(&other).to_owned(), holder });
+            }
+        }
+        Ok(())
     }
 
     /// Creates a folder in the staging directory and returns its path.
@@ -93,6 +118,11 @@ impl<'a, D: Disk> Staging<'a, D> {
 
     fn try_publish(&self, overwrite: bool) -> Result<(), ExportError> {
         let failed = |error| ExportError::write(&self.target, error);
+        for folder in self.disk.read_dir(&self.path).map_err(failed)?.iter().filter(|entry| entry.is_dir) {
+            let folder = self.path.join(&folder.name);
+            crashsafe::rename(self.disk, &folder.join(STAGED_FILE_NAME), &folder.join(FILE_NAME))
+                .map_err(failed)?;
+        }
         self.disk.sync_dir(&self.path).map_err(failed)?;
         // The target may have been created while the export was running.
         let exists = check_target(self.disk, &self.target, overwrite)?;
@@ -102,7 +132,9 @@ impl<'a, D: Disk> Staging<'a, D> {
             crashsafe::rename(self.disk, &self.path, &self.target).map_err(failed)?;
         }
         // The export is complete; errors from here on do not matter.
-        self.disk.remove_file(&self.target.join(LOCK_NAME)).ok();
+        for lock in [&self.lock].into_iter().chain(&self.claim) {
+            self.disk.remove_file(&self.target.join(lock.path().file_name().unwrap_or_default())).ok();
+        }
         Ok(())
     }
 
@@ -124,15 +156,16 @@ fn check_target<D: Disk>(disk: &D, target: &Path, overwrite: bool) -> Result<boo
     // Never delete data that is not an export, even with `--overwrite`.
     let foreign = |found: String| ExportError::NotAnExport { target: target.to_owned(), found };
     let entries = disk.read_dir(target).map_err(|error| foreign(error.to_string()))?;
-    match entries.into_iter().find(|entry| !belongs(&entry.name, entry.is_dir)) {
-        Some(entry) => Err(foreign(entry.name)),
-        None => Ok(true),
+    for entry in entries {
+        let path = target.join(&entry.name);
+        if entry.is_dir && is_partition_folder(&path) {
+            let inside = disk.read_dir(&path).map_err(|error| foreign(error.to_string()))?;
+            if let Some(other) = inside.iter().find(|file| file.name != FILE_NAME) {
+                return Err(foreign(format!("{}/{}", entry.name, other.name)));
+            }
+        } else if entry.is_dir || !entry.name.starts_with(LOCK_NAME) {
+            return Err(foreign(entry.name));
+        }
     }
-}
-
-fn belongs(name: &str, is_dir: bool) -> bool {
-    match name.strip_prefix("partition=") {
-        Some(number) => is_dir && number.parse::<i32>().is_ok(),
-        None => !is_dir && name == LOCK_NAME,
-    }
+    Ok(true)
 }

@@ -13,14 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_client::{
-    AutoOffsetReset, Bootstrap, ClientError, Consumer, ConsumerConfig, FetchedPartition, PollLimits, Runtime,
+    AutoOffsetReset, Bootstrap, ClientError, Consumer, ConsumerConfig, FetchedPartition, IsolationLevel,
+    PollLimits, Runtime,
 };
 use headwater_env::sync::MutexGuard;
-use headwater_record::TopicPartition;
+use headwater_record::{TopicPartition, Uuid};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use super::{Bounds, PartitionSource, RawBatches};
+use super::{Bounds, PartitionSource, RawBatches, Sources};
 use crate::{Interrupt, SourceError};
 
 /// The interval at which the interrupt is checked while waiting for the cluster.
@@ -32,7 +33,8 @@ const FETCHED_AT_ONCE: usize = 2;
 
 /// Default consumer settings for scans. They limit prefetching, so that the fetched data stays in the CPU caches and
 /// buffers are reused.
-pub const SCAN_SETTINGS: [(&str, &str); 4] = [
+pub const SCAN_SETTINGS: [(&str, &str); 5] = [
+    ("isolation.level", "read_committed"),
     ("allow.auto.create.topics", "false"),
     // A fetch at the end of a partition must return quickly, because the next partition waits for it.
     ("fetch.max.wait.ms", "10"),
@@ -105,19 +107,21 @@ impl ClusterSources {
     ///
     /// # Errors
     /// [`SourceError`].
-    pub fn of_topic(
-        &self,
-        topic: &str,
-        interrupt: &dyn Interrupt,
-    ) -> Result<Option<Vec<Box<dyn PartitionSource>>>, SourceError> {
+    pub fn of_topic(&self, topic: &str, interrupt: &dyn Interrupt) -> Result<Option<Sources>, SourceError> {
         let found = self.shared.wait(interrupt, self.shared.consumer.partitions_for(topic))?;
         let Some(found) = found else { return Ok(None) };
         let mut numbers: Vec<i32> = found.iter().map(|partition| partition.partition).collect();
         numbers.sort_unstable();
+        let metadata = self.shared.consumer.client().metadata();
+        let topic_id = metadata
+            .topics
+            .get(topic)
+            .and_then(|topic| topic.as_ref().ok())
+            .map_or(Uuid::ZERO, |topic| topic.id);
         let topic: Arc<str> = topic.into();
         let source = |number| -> Box<dyn PartitionSource> {
             let partition = TopicPartition::new(topic.clone(), number);
-            Box::new(ClusterSource { shared: self.shared.clone(), partition })
+            Box::new(ClusterSource { shared: self.shared.clone(), topic_id, partition })
         };
         Ok(Some(numbers.into_iter().map(source).collect()))
     }
@@ -146,13 +150,19 @@ impl Shared {
         &self,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, Bounds>, ClientError> {
-        let (starts, ends) = tokio::try_join!(
+        let (starts, high_watermarks) = tokio::try_join!(
             self.consumer.beginning_offsets(partitions),
-            self.consumer.end_offsets(partitions)
+            self.consumer.high_watermarks(partitions)
         )?;
+        // Requested afterwards, so that only an open transaction, and no new record, leaves an end below them.
+        let ends = match self.consumer.config().isolation_level {
+            IsolationLevel::ReadCommitted => self.consumer.end_offsets(partitions).await?,
+            IsolationLevel::ReadUncommitted => high_watermarks.clone(),
+        };
         let bounds = starts.into_iter().filter_map(|(partition, start)| {
-            let end = *ends.get(&partition)?;
-            Some((partition, Bounds { start, end: end.max(start) }))
+            let end = start.max(*ends.get(&partition)?);
+            let high_watermark = end.max(*high_watermarks.get(&partition)?);
+            Some((partition, Bounds { start, end, high_watermark }))
         });
         Ok(bounds.collect())
     }
@@ -177,10 +187,10 @@ impl Shared {
     /// Assigns the partition and its successors to the consumer. Those with a matching position keep their prefetched
     /// data.
     fn assign_from(&self, partition: &TopicPartition, offset: i64) -> Result<(), ClientError> {
-        let wanted = self.from(partition, offset);
-        let names: Vec<TopicPartition> = wanted.iter().map(|(name, _)| name.clone()).collect();
+        let requested = self.from(partition, offset);
+        let names: Vec<TopicPartition> = requested.iter().map(|(name, _)| name.clone()).collect();
         self.consumer.assign(&names)?;
-        for (name, range) in wanted {
+        for (name, range) in requested {
             if self.consumer.known_position(&name) != Some(range.start) {
                 self.consumer.seek_within(&name, range)?;
             }
@@ -193,9 +203,9 @@ impl Shared {
         let announced = self.announced.lock();
         let index = announced.iter().position(|(name, range)| name == partition && range.contains(&offset));
         let Some(index) = index else { return vec![(partition.clone(), offset..i64::MAX)] };
-        let mut wanted: Vec<_> = announced[index..].iter().take(FETCHED_AT_ONCE).cloned().collect();
-        wanted[0].1.start = offset;
-        wanted
+        let mut requested: Vec<_> = announced[index..].iter().take(FETCHED_AT_ONCE).cloned().collect();
+        requested[0].1.start = offset;
+        requested
     }
 
     /// Returns the next piece of `partition`, which starts at `offset`; without bytes if the log now ends before it.
@@ -217,7 +227,7 @@ impl Shared {
                 Ok(arrived) => return arrived,
             }
             match self.look_up(std::slice::from_ref(partition)).await?.remove(partition) {
-                Some(Bounds { start, end }) if offset < start => {
+                Some(Bounds { start, end, .. }) if offset < start => {
                     return Err(SourceError::OffsetOutOfRange { offset, start, end });
                 }
                 Some(Bounds { end, .. }) if offset >= end => return Ok(RawBatches::default()),
@@ -292,12 +302,17 @@ fn is_about_another(error: &ClientError, read: &TopicPartition) -> bool {
 
 struct ClusterSource {
     shared: Arc<Shared>,
+    topic_id: Uuid,
     partition: TopicPartition,
 }
 
 impl PartitionSource for ClusterSource {
     fn topic(&self) -> &Arc<str> {
         &self.partition.topic
+    }
+
+    fn topic_id(&self) -> Uuid {
+        self.topic_id
     }
 
     fn partition(&self) -> i32 {
@@ -335,7 +350,8 @@ impl PartitionSource for ClusterSource {
                 Some(bounds) => Ok(bounds),
                 // The client returns every requested partition; otherwise this call returns the partition's error.
                 None => {
-                    shared.consumer.position(&self.partition).await.map(|at| Bounds { start: at, end: at })
+                    let position = shared.consumer.position(&self.partition).await;
+                    position.map(|at| Bounds { start: at, end: at, high_watermark: at })
                 }
             }
         })
@@ -346,8 +362,8 @@ impl PartitionSource for ClusterSource {
         timestamp: i64,
         interrupt: &dyn Interrupt,
     ) -> Result<Option<i64>, SourceError> {
-        let wanted = HashMap::from([(self.partition.clone(), timestamp)]);
-        let mut found = self.shared.wait(interrupt, self.shared.consumer.offsets_for_times(&wanted))?;
+        let requested = HashMap::from([(self.partition.clone(), timestamp)]);
+        let mut found = self.shared.wait(interrupt, self.shared.consumer.offsets_for_times(&requested))?;
         Ok(found.remove(&self.partition).flatten().map(|found| found.offset))
     }
 

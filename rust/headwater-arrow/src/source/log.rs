@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use headwater_env::{DiskFile, Env, FileMap};
 use headwater_log::{DiskFileOf, Isolation as LogIsolation, Log, ReadError, Slice, StorageError};
+use headwater_record::Uuid;
 
 use super::{Bounds, Isolation, PartitionSource, RawBatches};
 use crate::{BytesLayout, FilePosition, Interrupt, SourceError};
@@ -121,6 +122,10 @@ impl<E: Env> PartitionSource for LogSource<E> {
         &self.topic
     }
 
+    fn topic_id(&self) -> Uuid {
+        self.log.identity().topic_id
+    }
+
     fn partition(&self) -> i32 {
         self.partition
     }
@@ -148,5 +153,6 @@ pub(super) fn bounds_of(progress: headwater_log::Progress, isolation: Isolation)
         Isolation::ReadUncommitted => progress.high_watermark,
         Isolation::ReadCommitted => progress.last_stable,
     };
-    Bounds { start: progress.log_start, end: end.max(progress.log_start) }
+    let start = progress.log_start;
+    Bounds { start, end: end.max(start), high_watermark: progress.high_watermark.max(start) }
 }

@@ -54,9 +54,9 @@ impl PartitionSource for MemorySource {
 
     fn bounds(&mut self, _: &dyn Interrupt) -> Result<Bounds, SourceError> {
         let mut headers = batches(&self.bytes).flatten().map(|batch| *batch.header());
-        let Some(first) = headers.next() else { return Ok(Bounds { start: 0, end: 0 }) };
-        let last = headers.last().unwrap_or(first);
-        Ok(Bounds { start: first.base_offset, end: last.next_offset() })
+        let Some(first) = headers.next() else { return Ok(Bounds { start: 0, end: 0, high_watermark: 0 }) };
+        let end = headers.last().unwrap_or(first).next_offset();
+        Ok(Bounds { start: first.base_offset, end, high_watermark: end })
     }
 
     fn offset_for_timestamp(

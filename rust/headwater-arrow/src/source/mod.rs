@@ -10,22 +10,38 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 pub use cluster::{ClusterSources, SCAN_SETTINGS};
-use headwater_client::FetchedPartition;
+use headwater_client::{FetchedPartition, IsolationLevel};
 pub use headwater_record::AbortedTransaction;
+use headwater_record::Uuid;
 pub use log::{LogSource, SegmentReader};
 pub use memory::MemorySource;
 pub use read_only::{ReadOnlySources, StoppedDirError};
 
-use crate::{FilePosition, Interrupt, SourceError};
+use crate::{FilePosition, Interrupt, ScanError, SourceError};
+
+/// The partitions of one topic. They serve one pass over the records.
+pub type Sources = Vec<Box<dyn PartitionSource>>;
+
+/// Opens the sources of a topic for another pass. It is only called after those of the previous pass are dropped.
+pub type OpenSources<'a> = &'a dyn Fn() -> Result<Sources, ScanError>;
 
 /// Which transactional records are visible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// All records up to the high watermark: Kafka's default.
-    #[default]
+    /// All records up to the high watermark: the default of Kafka's consumers.
     ReadUncommitted,
-    /// Only records of committed transactions, up to the last stable offset.
+    /// Only records of committed transactions, up to the last stable offset: the default of tables.
+    #[default]
     ReadCommitted,
+}
+
+impl From<IsolationLevel> for Isolation {
+    fn from(level: IsolationLevel) -> Isolation {
+        match level {
+            IsolationLevel::ReadUncommitted => Isolation::ReadUncommitted,
+            IsolationLevel::ReadCommitted => Isolation::ReadCommitted,
+        }
+    }
 }
 
 /// The range of offsets that can be read in a partition.
@@ -35,6 +51,8 @@ pub struct Bounds {
     pub start: i64,
     /// The offset after the last visible record: the high watermark or the last stable offset.
     pub end: i64,
+    /// The offset after the last record. It lies after `end` only if an open transaction hides records.
+    pub high_watermark: i64,
 }
 
 /// Consecutive batches as in the log; the last one may be incomplete.
@@ -75,6 +93,11 @@ impl RawBatches {
 pub trait PartitionSource: Send {
     /// The topic.
     fn topic(&self) -> &Arc<str>;
+
+    /// The id of the topic, which changes if it is recreated; zero if it is unknown.
+    fn topic_id(&self) -> Uuid {
+        Uuid::ZERO
+    }
 
     /// The partition.
     fn partition(&self) -> i32;

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use headwater_env::Env;
-use headwater_log::{OpenDirError, ReadOnlyDir, ReadOnlyLog};
-use headwater_record::TopicPartition;
+use headwater_log::{FoundLog, OpenDirError, ReadOnlyDir, ReadOnlyLog};
+use headwater_record::{TopicPartition, Uuid};
 
 use super::log::{SegmentReader, bounds_of};
-use super::{Bounds, Isolation, PartitionSource, RawBatches};
+use super::{Bounds, Isolation, PartitionSource, RawBatches, Sources};
 use crate::{BytesLayout, Interrupt, SourceError};
 
 /// The topics of a stopped broker. The directory stays locked as long as this, or a source created from it, exists.
@@ -66,24 +66,21 @@ impl<E: Env> ReadOnlySources<E> {
         topic: &str,
         isolation: Isolation,
         layout: BytesLayout,
-    ) -> Result<Vec<Box<dyn PartitionSource>>, StoppedDirError> {
-        let found = self.directory.partitions()?;
-        let mut partitions: Vec<_> = found
-            .iter()
-            .map(|found| found.topic_partition.clone())
-            .filter(|found| &*found.topic == topic)
-            .collect();
-        partitions.sort_unstable();
+    ) -> Result<Sources, StoppedDirError> {
+        let mut partitions = self.directory.partitions()?;
+        partitions.retain(|found| &*found.topic_partition.topic == topic);
+        partitions.sort_unstable_by_key(|found| found.topic_partition.partition);
         if partitions.is_empty() {
             return Err(StoppedDirError::UnknownTopic {
                 topic: topic.to_owned(),
                 directory: self.path.clone(),
             });
         }
-        let source = |partition| -> Box<dyn PartitionSource> {
+        let source = |found: FoundLog| -> Box<dyn PartitionSource> {
             Box::new(ReadOnlySource {
                 directory: self.directory.clone(),
-                partition,
+                topic_id: found.topic_id.unwrap_or(Uuid::ZERO),
+                partition: found.topic_partition,
                 log: None,
                 isolation,
                 reader: SegmentReader::new(layout),
@@ -95,6 +92,7 @@ impl<E: Env> ReadOnlySources<E> {
 
 struct ReadOnlySource<E: Env> {
     directory: Arc<ReadOnlyDir<E>>,
+    topic_id: Uuid,
     partition: TopicPartition,
     log: Option<ReadOnlyLog<E>>,
     isolation: Isolation,
@@ -113,6 +111,10 @@ impl<E: Env> ReadOnlySource<E> {
 impl<E: Env> PartitionSource for ReadOnlySource<E> {
     fn topic(&self) -> &Arc<str> {
         &self.partition.topic
+    }
+
+    fn topic_id(&self) -> Uuid {
+        self.topic_id
     }
 
     fn partition(&self) -> i32 {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use arrow_array::{ArrayRef, OffsetSizeTrait};
 use arrow_buffer::{NullBuffer, NullBufferBuilder, OffsetBuffer, ScalarBuffer};
-use arrow_schema::{ArrowError, DataType};
+use arrow_schema::{ArrowError, DataType, Field};
 
 use super::json::{Json, Value};
 use super::nested::{Lists, Maps, Structs};
@@ -94,14 +94,14 @@ impl<V: Values> Column for Nullable<V> {
     }
 }
 
-/// Creates an empty column of this type.
-pub(super) fn column_of(data_type: &DataType) -> Result<Box<dyn Column>, ArrowError> {
-    Ok(match data_type {
+/// Creates an empty column for a field.
+pub(super) fn column_of(field: &Field) -> Result<Box<dyn Column>, ArrowError> {
+    Ok(match field.data_type() {
         DataType::List(item) => nullable(Lists::<i32>::new(item)?),
         DataType::LargeList(item) => nullable(Lists::<i64>::new(item)?),
         DataType::Struct(fields) => nullable(Structs::new(fields)?),
         DataType::Map(entries, _) => nullable(Maps::new(entries)?),
-        other => leaf(other)?,
+        _ => leaf(field)?,
     })
 }
 

@@ -11,11 +11,13 @@
 //! ```
 //!
 //! Type names are those of Spark SQL and Arrow, in any case. `timestamp` has Spark's meaning: microseconds in UTC.
+//! `timestamp[us]` and `decimal(10, 2)[base64]` also declare the [`encoding`] of the values.
 
 use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Fields, TimeUnit};
 
+use super::encoding;
 use super::schema::DEPTH_MAX;
 
 /// A syntax error in the text of a schema.
@@ -34,9 +36,9 @@ pub(super) fn schema(text: &str) -> Result<Fields, DdlError> {
     let mut reader = Reader { text, at: 0 };
     if reader.word().is_some_and(|word| word.eq_ignore_ascii_case("struct"))
         && reader.peek() == Some('<')
-        && let DataType::Struct(fields) = data_type(text)?
+        && let DataType::Struct(fields) = field("", text)?.data_type()
     {
-        return Ok(fields);
+        return Ok(fields.clone());
     }
     reader.at = 0;
     let fields = reader.fields(0, None)?;
@@ -44,12 +46,12 @@ pub(super) fn schema(text: &str) -> Result<Fields, DdlError> {
     Ok(fields)
 }
 
-/// Parses one type.
-pub(super) fn data_type(text: &str) -> Result<DataType, DdlError> {
+/// Parses the type of one field.
+pub(super) fn field(name: &str, text: &str) -> Result<Field, DdlError> {
     let mut reader = Reader { text, at: 0 };
-    let data_type = reader.data_type(0)?;
+    let field = reader.field(name, 0)?;
     reader.end()?;
-    Ok(data_type)
+    Ok(field)
 }
 
 struct Reader<'a> {
@@ -72,17 +74,17 @@ impl<'a> Reader<'a> {
         self.rest().chars().next()
     }
 
-    /// Skips `wanted` if it comes next, and returns whether it did.
-    fn take(&mut self, wanted: char) -> bool {
-        let found = self.peek() == Some(wanted);
+    /// Skips `expected` if it comes next, and returns whether it did.
+    fn take(&mut self, expected: char) -> bool {
+        let found = self.peek() == Some(expected);
         if found {
-            self.at += wanted.len_utf8();
+            self.at += expected.len_utf8();
         }
         found
     }
 
-    fn expect(&mut self, wanted: char) -> Result<(), DdlError> {
-        if self.take(wanted) { Ok(()) } else { Err(self.error(&format!("expected `{wanted}`"))) }
+    fn expect(&mut self, expected: char) -> Result<(), DdlError> {
+        if self.take(expected) { Ok(()) } else { Err(self.error(&format!("expected `{expected}`"))) }
     }
 
     fn end(&mut self) -> Result<(), DdlError> {
@@ -132,9 +134,8 @@ impl<'a> Reader<'a> {
         while self.peek() != closing {
             let name = self.name()?;
             self.take(':');
-            let data_type = self.data_type(depth)?;
+            fields.push(Arc::new(self.field(&name, depth)?));
             self.skip_not_null();
-            fields.push(Arc::new(Field::new(name, data_type, true)));
             if !self.take(',') {
                 break;
             }
@@ -152,6 +153,23 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Parses a type with its encoding.
+    fn field(&mut self, name: &str, depth: usize) -> Result<Field, DdlError> {
+        let field = Field::new(name, self.data_type(depth)?, true);
+        let encoding = match field.data_type() {
+            DataType::Timestamp(unit, _) if self.text[..self.at].ends_with(']') => encoding::unit_name(*unit),
+            decimal if decimal.is_decimal() && self.take('[') => {
+                if self.word() != Some(encoding::BASE64) {
+                    return Err(self.error("expected `base64`"));
+                }
+                self.expect(']')?;
+                encoding::BASE64
+            }
+            _ => return Ok(field),
+        };
+        Ok(encoding::declare(field, encoding))
+    }
+
     fn data_type(&mut self, depth: usize) -> Result<DataType, DdlError> {
         if depth > DEPTH_MAX {
             return Err(self.error(&format!("types are nested deeper than {DEPTH_MAX} levels")));
@@ -163,7 +181,7 @@ impl<'a> Reader<'a> {
         match word.as_str() {
             "array" | "list" | "large_list" => {
                 self.expect('<')?;
-                let item = Arc::new(Field::new("element", self.item(depth + 1)?, true));
+                let item = Arc::new(self.item(depth + 1)?);
                 self.expect('>')?;
                 Ok(if word == "large_list" { DataType::LargeList(item) } else { DataType::List(item) })
             }
@@ -177,7 +195,7 @@ impl<'a> Reader<'a> {
                 self.expect('<')?;
                 let key = self.data_type(depth + 1)?;
                 self.expect(',')?;
-                let value = self.data_type(depth + 1)?;
+                let value = self.field("value", depth + 1)?;
                 self.expect('>')?;
                 Ok(map_of(key, value))
             }
@@ -201,12 +219,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Parses the type of a list's elements, which may have a name as in Arrow: `list<item: int64>`.
-    fn item(&mut self, depth: usize) -> Result<DataType, DdlError> {
+    fn item(&mut self, depth: usize) -> Result<Field, DdlError> {
         let before = self.at;
         if self.name().is_err() || !self.take(':') {
             self.at = before;
         }
-        let item = self.data_type(depth)?;
+        let item = self.field("element", depth)?;
         self.skip_not_null();
         Ok(item)
     }
@@ -263,8 +281,8 @@ impl<'a> Reader<'a> {
 }
 
 /// Returns a map type with the field names that Arrow and Spark use.
-fn map_of(key: DataType, value: DataType) -> DataType {
-    let pair = vec![Field::new("key", key, false), Field::new("value", value, true)];
+fn map_of(key: DataType, value: Field) -> DataType {
+    let pair = vec![Field::new("key", key, false), value];
     DataType::Map(Arc::new(Field::new("entries", DataType::Struct(pair.into()), false)), false)
 }
 

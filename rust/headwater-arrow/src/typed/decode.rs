@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use arrow_array::builder::StringBuilder;
+use arrow_array::builder::{BinaryBuilder, StringBuilder};
 use arrow_array::{Array, ArrayRef, BinaryArray, BinaryViewArray};
 use arrow_schema::ArrowError;
 
 use super::json::{Json, Malformed};
 use super::row::{Problems, Row};
+use super::shape::Comparison;
 use super::{BadRows, TypedValues};
 
 /// Maximum length of an error reason in characters: field names can be long, and a row can have many errors.
@@ -26,6 +27,8 @@ pub(crate) struct Decoded {
     pub(crate) columns: Vec<ArrayRef>,
     /// The errors of each row; null if the row is valid.
     pub(crate) errors: ArrayRef,
+    /// The value of each row that has errors.
+    pub(crate) raw: ArrayRef,
 }
 
 /// Decodes values of one schema.
@@ -73,42 +76,54 @@ impl ValueDecoder {
             None => Row::new(&self.typed.fields).map_err(|error| failed(0, &error))?,
         };
         let mut errors = StringBuilder::with_capacity(values.count(), 0);
-        let mut problems = Problems::default();
+        let mut raw = BinaryBuilder::with_capacity(values.count(), 0);
+        let (mut problems, mut comparison) = (Problems::default(), Comparison::default());
         for row in 0..values.count() {
-            let Some(value) = values.get(row) else {
-                columns.null();
-                errors.append_null();
-                continue;
-            };
-            let reason = match read_value(&mut columns, value, &mut problems) {
-                Ok(()) if problems.is_empty() => {
-                    errors.append_null();
-                    continue;
+            let value = values.get(row);
+            let reason =
+                match value.map(|value| self.read(&mut columns, value, &mut problems, &mut comparison)) {
+                    Some(Ok(())) => (!problems.is_empty()).then(|| problems.to_string()),
+                    Some(Err(malformed)) => {
+                        columns.null();
+                        Some(format!("not a JSON object: {malformed}"))
+                    }
+                    None => {
+                        columns.null();
+                        None
+                    }
+                };
+            match reason.map(shortened) {
+                Some(reason) if self.typed.bad_rows == BadRows::Fail => return Err(BadValue { row, reason }),
+                reason => {
+                    raw.append_option(value.filter(|_| reason.is_some()));
+                    errors.append_option(reason);
                 }
-                Ok(()) => problems.to_string(),
-                Err(malformed) => {
-                    columns.null();
-                    format!("not a JSON object: {malformed}")
-                }
-            };
-            problems.clear();
-            let reason = shortened(reason);
-            if self.typed.bad_rows == BadRows::Fail {
-                return Err(BadValue { row, reason });
             }
-            errors.append_value(reason);
         }
         let arrays = columns.finish().map_err(|error| failed(0, &error))?;
         self.row = Some(columns);
-        Ok(Decoded { columns: arrays, errors: Arc::new(errors.finish()) })
+        Ok(Decoded { columns: arrays, errors: Arc::new(errors.finish()), raw: Arc::new(raw.finish()) })
     }
-}
 
-fn read_value(columns: &mut Row, value: &[u8], problems: &mut Problems) -> Result<(), Malformed> {
-    let mut json = Json::new(value);
-    let rows = columns.rows();
-    columns.read(&mut json, problems)?;
-    json.end().inspect_err(|_| columns.truncate(rows))
+    /// Adds a row for `value`, and replaces `problems` with those of its fields.
+    fn read(
+        &self,
+        columns: &mut Row,
+        value: &[u8],
+        problems: &mut Problems,
+        comparison: &mut Comparison,
+    ) -> Result<(), Malformed> {
+        problems.clear();
+        let mut json = Json::new(value);
+        let rows = columns.rows();
+        columns.read(&mut json, problems)?;
+        json.end().inspect_err(|_| columns.truncate(rows))?;
+        if let Some(guard) = &self.typed.guard {
+            guard.compare(value, comparison);
+            problems.add_others(&mut comparison.problems);
+        }
+        Ok(())
+    }
 }
 
 /// Converts an Arrow error, which would be a bug in this crate.

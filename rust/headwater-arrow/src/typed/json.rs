@@ -89,10 +89,10 @@ impl<'a> Json<'a> {
         None
     }
 
-    /// Skips `wanted` if it comes next, and returns whether it did.
+    /// Skips `expected` if it comes next, and returns whether it did.
     #[inline]
-    fn take(&mut self, wanted: u8) -> bool {
-        let found = self.peek() == Some(wanted);
+    fn take(&mut self, expected: u8) -> bool {
+        let found = self.peek() == Some(expected);
         self.at += usize::from(found);
         found
     }

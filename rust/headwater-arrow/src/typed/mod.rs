@@ -3,8 +3,8 @@
 //! ```text
 //!  "carrier string, delay long" ──┐
 //!  an Arrow schema ───────────────┼─> ValueSchema ── chosen fields ──> TypedValues ──> ValueDecoder
-//!  the first records (infer) ─────┘                                                     value bytes ─> columns
-//!                                                                                                   └> value_error
+//!  the records (infer) ───────────┘                                                     value bytes ─> columns
+//!                                                                                                   └> value_error, value_raw
 //! ```
 //!
 //! Each value is read once, from [`json`] text into a [`row`] of [`columns`]. The reader can find the end of any value,
@@ -17,6 +17,7 @@
 mod columns;
 mod ddl;
 mod decode;
+mod encoding;
 mod infer;
 mod json;
 mod names;
@@ -25,15 +26,17 @@ mod numbers;
 mod primitives;
 mod row;
 mod schema;
+mod shape;
 mod time_zone;
 mod type_names;
 
 use arrow_schema::Fields;
 pub use ddl::DdlError;
 pub(crate) use decode::{BadValue, Decoded, ValueDecoder};
-pub use infer::{InferError, Inferred, infer_fetched, infer_values};
-pub(crate) use names::{VALUE_ERROR, output_names, output_type};
+pub use infer::{Coverage, InferError, Inferred};
+pub(crate) use names::{VALUE_ERROR, VALUE_RAW, output_names, output_type};
 pub use schema::{ValueSchema, ValueSchemaError};
+pub(crate) use shape::{Guard, Objects, Shape};
 
 /// How to handle a value that is not a JSON object, or has fields that do not match their types.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,15 +44,16 @@ pub enum BadRows {
     /// The scan fails with an error that contains topic, partition and offset.
     #[default]
     Fail,
-    /// Fields that do not match are null, or all fields if the value is not a JSON object. A string column
-    /// `value_error` contains the reason; it is null for valid rows.
+    /// Fields that do not match are null, or all fields if the value is not a JSON object. The column `value_error`
+    /// contains the reason, and `value_raw` the bytes of the value; both are null for valid rows.
     Column,
 }
 
-/// The fields of the values to decode. Empty if no typed column is selected.
+/// The fields of the values to decode.
 #[derive(Clone, Debug)]
 pub(crate) struct TypedValues {
     /// The fields, named as in the JSON objects.
     pub(crate) fields: Fields,
     pub(crate) bad_rows: BadRows,
+    pub(crate) guard: Option<Guard>,
 }

@@ -12,12 +12,14 @@ use crate::retype::map_types;
 
 /// The column with the errors of each value.
 pub(crate) const VALUE_ERROR: &str = "value_error";
+/// The column with the bytes of each value that has errors.
+pub(crate) const VALUE_RAW: &str = "value_raw";
 
 /// Returns one column name per field: the field's own name, with the prefix `value_` if a record column or an earlier
 /// field has the same name.
 pub(crate) fn output_names(fields: &Fields) -> Vec<String> {
     let record = Column::ALL.iter().map(|column| column.name());
-    unique_names(fields, record.chain([VALUE_ERROR]).map(str::to_owned).collect())
+    unique_names(fields, record.chain([VALUE_ERROR, VALUE_RAW]).map(str::to_owned).collect())
 }
 
 /// Returns the type of a column for `data_type`: fields of nested structs get unique names in the same way.

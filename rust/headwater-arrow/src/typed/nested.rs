@@ -21,7 +21,7 @@ pub(super) struct Lists<O> {
 
 impl<O: OffsetSizeTrait> Lists<O> {
     pub(super) fn new(item: &FieldRef) -> Result<Lists<O>, ArrowError> {
-        Ok(Lists { item: item.clone(), elements: column_of(item.data_type())?, offsets: Offsets::new() })
+        Ok(Lists { item: item.clone(), elements: column_of(item)?, offsets: Offsets::new() })
     }
 }
 
@@ -101,7 +101,7 @@ impl Maps {
             entries: entries.clone(),
             pair: pair.clone(),
             keys: Strings::new(key.data_type()),
-            values: column_of(value.data_type())?,
+            values: column_of(value)?,
             offsets: Offsets::new(),
         })
     }

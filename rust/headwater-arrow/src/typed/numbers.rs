@@ -5,6 +5,7 @@ use std::str::from_utf8;
 use arrow_array::types::Decimal128Type;
 use arrow_cast::parse::parse_decimal;
 use arrow_schema::DataType;
+use serde::{Deserialize, Serialize};
 
 /// Returns whether `word` is a valid JSON number.
 pub(super) fn is_number(word: &[u8]) -> bool {
@@ -58,22 +59,56 @@ fn small_integer(word: &[u8]) -> Option<i64> {
 
 /// Returns whether a number has no fraction, in any notation: `1.50e2` has none.
 pub(super) fn is_whole(number: &[u8]) -> bool {
-    let at = number.iter().position(|byte| matches!(byte, b'e' | b'E')).unwrap_or(number.len());
-    let (mantissa, exponent) = number.split_at(at);
-    let point = mantissa.iter().position(|byte| *byte == b'.').unwrap_or(mantissa.len());
-    let is_digit = |byte: &u8| (b'1'..=b'9').contains(byte);
-    let Some(last) = mantissa.iter().rposition(is_digit) else { return true };
-    // The power of ten of the last nonzero digit: 0 for ones, 1 for tens, -1 for tenths.
-    let place = if last < point { (point - last - 1) as i64 } else { -((last - point) as i64) };
-    let exponent = match exponent.get(1..) {
-        None => 0,
-        // An exponent out of range belongs to a very large or very small number.
-        Some(text) => from_utf8(text)
-            .ok()
-            .and_then(|text| text.parse().ok())
-            .unwrap_or_else(|| if text.starts_with(b"-") { i64::MIN } else { i64::MAX }),
-    };
-    place.saturating_add(exponent) >= 0
+    Digits::of(number).last_place >= 0
+}
+
+/// The digits of a number from the first to the last that is not zero.
+#[derive(Default)]
+struct Digits<'a> {
+    /// May contain the decimal point.
+    text: &'a [u8],
+    /// The power of ten of the first digit: 0 for ones, 1 for tens, -1 for tenths.
+    first_place: i64,
+    last_place: i64,
+}
+
+impl Digits<'_> {
+    fn of(number: &[u8]) -> Digits<'_> {
+        let at = number.iter().position(|byte| matches!(byte, b'e' | b'E')).unwrap_or(number.len());
+        let (mantissa, exponent) = number.split_at(at);
+        let point = mantissa.iter().position(|byte| *byte == b'.').unwrap_or(mantissa.len());
+        let is_digit = |byte: &u8| (b'1'..=b'9').contains(byte);
+        let Some((first, last)) = mantissa.iter().position(is_digit).zip(mantissa.iter().rposition(is_digit))
+        else {
+            return Digits::default();
+        };
+        let exponent = exponent.get(1..).map_or(0, |text| {
+            // An exponent out of range belongs to a very large or very small number.
+            let extreme = if text.starts_with(b"-") { i32::MIN } else { i32::MAX };
+            from_utf8(text).ok().and_then(|text| text.parse().ok()).unwrap_or(extreme)
+        });
+        let place = |at: usize| point as i64 - at as i64 - i64::from(at < point) + i64::from(exponent);
+        Digits { text: &mantissa[first..=last], first_place: place(first), last_place: place(last) }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &u8> {
+        self.text.iter().filter(|byte| byte.is_ascii_digit())
+    }
+
+    /// Returns whether `number`, which has these digits, prints with them again after it was read as a `double`.
+    fn survive_double(&self, number: &[u8]) -> bool {
+        const ALWAYS_EXACT: i64 = f64::DIGITS as i64;
+        let count = self.first_place - self.last_place + 1;
+        if count <= ALWAYS_EXACT && self.first_place.abs() < 300 {
+            return true;
+        }
+        let Some(double) = from_utf8(number).ok().and_then(|text| text.parse::<f64>().ok()) else {
+            return false;
+        };
+        let is_same = |printed: String| Digits::of(printed.as_bytes()).iter().eq(self.iter());
+        // Most writers print the fewest digits that identify the double; C's `%.17g` prints a fixed number.
+        is_same(format!("{double:e}")) || count < 800 && is_same(format!("{double:.*e}", count as usize - 1))
+    }
 }
 
 /// Parses the non-finite numbers as Python writes them.
@@ -87,72 +122,68 @@ pub(super) fn not_finite(word: &[u8]) -> Option<f64> {
 }
 
 /// The properties of a field's numbers that determine its type.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Numbers {
-    size: Size,
-    /// Some have a fraction or an exponent, or are not finite.
-    fractions: bool,
-    /// A `double` can represent all integers among them exactly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Numbers {
+    /// All are written without a fraction or an exponent.
+    integers: bool,
+    /// All are integers of 64 bits.
+    longs: bool,
+    /// All keep their digits as a `double`.
     doubles: bool,
-}
-
-/// The type that the largest integer needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Size {
-    Long,
-    /// Up to 20 digits, like an unsigned 64-bit integer.
-    Decimal20,
-    Decimal38,
-    Larger,
+    /// The largest number of digits before the point, up to 255.
+    whole_digits: u8,
+    /// The largest number of digits after the point, up to 255.
+    scale: u8,
 }
 
 impl Numbers {
+    /// `NaN` and the infinities, which only a `double` holds.
+    pub(super) const NOT_FINITE: Numbers =
+        Numbers { integers: false, longs: false, doubles: true, whole_digits: u8::MAX, scale: 0 };
+
     /// Returns the properties of one number; `None` if the word is not a number.
     pub(super) fn of(word: &[u8]) -> Option<Numbers> {
+        if word.len() <= f64::DIGITS as usize
+            && let Some(number) = small_integer(word)
+        {
+            let whole_digits = number.unsigned_abs().checked_ilog10().unwrap_or(0) as u8 + 1;
+            return Some(Numbers { integers: true, longs: true, doubles: true, whole_digits, scale: 0 });
+        }
         if !is_number(word) {
-            let fractions = not_finite(word).is_some();
-            return fractions.then_some(Numbers { size: Size::Long, fractions, doubles: true });
+            return not_finite(word).map(|_| Numbers::NOT_FINITE);
         }
-        if word.iter().any(|byte| matches!(byte, b'.' | b'e' | b'E')) {
-            return Some(Numbers { size: Size::Long, fractions: true, doubles: true });
-        }
-        let size = match word.strip_prefix(b"-").unwrap_or(word).len() {
-            _ if integer::<i64>(word).is_some() => Size::Long,
-            0..=20 => Size::Decimal20,
-            21..=38 => Size::Decimal38,
-            _ => Size::Larger,
-        };
-        Some(Numbers { size, fractions: false, doubles: is_double(word) })
+        let digits = Digits::of(word);
+        let integers = !word.iter().any(|byte| matches!(byte, b'.' | b'e' | b'E'));
+        let count = |places: i64| places.clamp(0, u8::MAX.into()) as u8;
+        Some(Numbers {
+            integers,
+            longs: integers && integer::<i64>(word).is_some(),
+            doubles: digits.survive_double(word),
+            whole_digits: count(digits.first_place + 1),
+            scale: count(-digits.last_place),
+        })
     }
 
     /// Combines the properties of two sets of numbers.
     pub(super) fn and(self, other: Numbers) -> Numbers {
         Numbers {
-            size: self.size.max(other.size),
-            fractions: self.fractions || other.fractions,
+            integers: self.integers && other.integers,
+            longs: self.longs && other.longs,
             doubles: self.doubles && other.doubles,
+            whole_digits: self.whole_digits.max(other.whole_digits),
+            scale: self.scale.max(other.scale),
         }
     }
 
-    /// Returns the type that can represent all the numbers.
+    /// Returns a type that keeps all digits of the numbers. If there is no other, they stay text.
     pub(super) fn data_type(self) -> DataType {
-        match self.size {
-            _ if self.fractions => self.double(),
-            Size::Long => DataType::Int64,
-            Size::Decimal20 => DataType::Decimal128(20, 0),
-            Size::Decimal38 => DataType::Decimal128(38, 0),
-            Size::Larger => self.double(),
+        match self.whole_digits.saturating_add(self.scale) {
+            _ if self.longs => DataType::Int64,
+            // Like Spark's type for unsigned integers of 64 bits.
+            0..=20 if self.integers => DataType::Decimal128(20, 0),
+            0..=38 if self.integers || !self.doubles => DataType::Decimal128(38, self.scale as i8),
+            _ if self.doubles => DataType::Float64,
+            _ => DataType::Utf8,
         }
     }
-
-    fn double(self) -> DataType {
-        if self.doubles { DataType::Float64 } else { DataType::Utf8 }
-    }
-}
-
-/// Returns whether a `double` represents this integer with the same digits.
-fn is_double(whole: &[u8]) -> bool {
-    const EXACT_DIGITS: usize = 15;
-    let text = from_utf8(whole).unwrap_or_default();
-    whole.len() <= EXACT_DIGITS || text.parse::<f64>().is_ok_and(|double| double.to_string() == text)
 }

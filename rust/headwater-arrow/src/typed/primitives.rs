@@ -4,12 +4,12 @@
 //! |---|---|
 //! | integers | numbers in range without a fraction, also `11.0` and `1.1e1` |
 //! | `float`, `double` | numbers, `NaN`, `Infinity` and `-Infinity`; the last three also as strings, like Spark |
-//! | `decimal` | numbers and strings with numbers, rounded to the scale; with scale 0, only integers |
+//! | `decimal` | numbers and strings with numbers, rounded to the scale; with scale 0, only integers; the forms of [`encoding`] |
 //! | `boolean` | `true`, `false` |
 //! | `string` | strings; anything else as its JSON text, like Spark |
 //! | `binary` | base64 strings, like Spark |
-//! | `timestamp` | ISO-8601 strings, also without seconds; without a time zone, in the column's; with one, only if the column has one, like Spark |
-//! | `date` | `YYYY-MM-DD` |
+//! | `timestamp` | ISO-8601 strings, also without seconds; without a time zone, in the column's; with one, only if the column has one, like Spark; numbers, see [`encoding`] |
+//! | `date` | `YYYY-MM-DD`; days since 1970 |
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ use arrow_array::types::{
     TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
     UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
-use arrow_array::{ArrayRef, BinaryArray, BooleanArray, PrimitiveArray, StringArray};
+use arrow_array::{ArrayRef, BinaryArray, BooleanArray, NullArray, PrimitiveArray, StringArray};
 use arrow_buffer::{BooleanBufferBuilder, Buffer, NullBuffer, ScalarBuffer};
 use arrow_cast::cast;
 use arrow_cast::parse::{Parser, parse_decimal};
-use arrow_schema::{ArrowError, DataType, TimeUnit};
+use arrow_schema::{ArrowError, DataType, Field, TimeUnit};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -32,7 +32,7 @@ use super::json::{Json, Text, Value};
 use super::numbers::{integer, is_number, is_whole, not_finite};
 use super::row::Problems;
 use super::time_zone::Zone;
-use super::type_names;
+use super::{encoding, type_names};
 
 /// The supported types, for error messages.
 pub(super) const EXPECTED: &str = "expected boolean, integers, floats, decimal, string, binary, date, timestamp \
@@ -70,8 +70,10 @@ pub(super) fn reads(data_type: &DataType) -> bool {
 }
 
 /// Creates the column for a type without nested fields.
-pub(super) fn leaf(data_type: &DataType) -> Result<Box<dyn Column>, ArrowError> {
+pub(super) fn leaf(field: &Field) -> Result<Box<dyn Column>, ArrowError> {
+    let data_type = field.data_type();
     Ok(match data_type {
+        DataType::Null => nullable(Nulls(0)),
         DataType::Boolean => nullable(Booleans(BooleanBufferBuilder::new(0))),
         DataType::Int8 => whole::<Int8Type>(data_type),
         DataType::Int16 => whole::<Int16Type>(data_type),
@@ -85,23 +87,24 @@ pub(super) fn leaf(data_type: &DataType) -> Result<Box<dyn Column>, ArrowError> 
             primitive::<Float32Type>(data_type, |value| float(value, |double| double as f32))
         }
         DataType::Float64 => primitive::<Float64Type>(data_type, |value| float(value, |double| double)),
-        DataType::Decimal32(precision, scale) => decimal::<Decimal32Type>(data_type, *precision, *scale),
-        DataType::Decimal64(precision, scale) => decimal::<Decimal64Type>(data_type, *precision, *scale),
-        DataType::Decimal128(precision, scale) => decimal::<Decimal128Type>(data_type, *precision, *scale),
-        DataType::Decimal256(precision, scale) => decimal::<Decimal256Type>(data_type, *precision, *scale),
+        DataType::Decimal32(precision, scale) => decimal::<Decimal32Type>(field, *precision, *scale),
+        DataType::Decimal64(precision, scale) => decimal::<Decimal64Type>(field, *precision, *scale),
+        DataType::Decimal128(precision, scale) => decimal::<Decimal128Type>(field, *precision, *scale),
+        DataType::Decimal256(precision, scale) => decimal::<Decimal256Type>(field, *precision, *scale),
         DataType::Date32 => primitive::<Date32Type>(data_type, |value| match value {
             Value::Text(text) => {
                 text.resolve().ok().filter(|text| is_date(text)).and_then(|text| Date32Type::parse(&text))
             }
-            _ => None,
+            Value::Word(word) => encoding::date(word),
+            Value::Nested(_) => None,
         }),
         DataType::Timestamp(unit, zone) => {
             let zone = Zone::parse(zone.as_deref())?;
             match unit {
-                TimeUnit::Second => time::<TimestampSecondType>(data_type, zone),
-                TimeUnit::Millisecond => time::<TimestampMillisecondType>(data_type, zone),
-                TimeUnit::Microsecond => time::<TimestampMicrosecondType>(data_type, zone),
-                TimeUnit::Nanosecond => time::<TimestampNanosecondType>(data_type, zone),
+                TimeUnit::Second => time::<TimestampSecondType>(field, zone),
+                TimeUnit::Millisecond => time::<TimestampMillisecondType>(field, zone),
+                TimeUnit::Microsecond => time::<TimestampMicrosecondType>(field, zone),
+                TimeUnit::Nanosecond => time::<TimestampNanosecondType>(field, zone),
             }
         }
         DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => nullable(Strings::new(data_type)),
@@ -114,6 +117,8 @@ pub(super) fn leaf(data_type: &DataType) -> Result<Box<dyn Column>, ArrowError> 
 struct Primitive<P: ArrowPrimitiveType, F> {
     data_type: DataType,
     read: F,
+    /// Returns how to declare a type that accepts a rejected value, if one might.
+    advice: fn(&Value<'_>) -> Option<&'static str>,
     values: Vec<P::Native>,
 }
 
@@ -121,7 +126,7 @@ fn primitive<P: ArrowPrimitiveType>(
     data_type: &DataType,
     read: impl Fn(&Value<'_>) -> Option<P::Native> + Send + 'static,
 ) -> Box<dyn Column> {
-    nullable(Primitive::<P, _> { data_type: data_type.clone(), read, values: Vec::new() })
+    nullable(Primitive::<P, _> { data_type: data_type.clone(), read, advice: |_| None, values: Vec::new() })
 }
 
 fn whole<P: ArrowPrimitiveType<Native: TryFrom<i128>>>(data_type: &DataType) -> Box<dyn Column> {
@@ -140,29 +145,58 @@ fn float<T: std::str::FromStr>(value: &Value<'_>, narrowed: fn(f64) -> T) -> Opt
     }
 }
 
-fn decimal<P: DecimalType>(data_type: &DataType, precision: u8, scale: i8) -> Box<dyn Column> {
-    primitive::<P>(data_type, move |value| {
+fn decimal<P: DecimalType>(field: &Field, precision: u8, scale: i8) -> Box<dyn Column> {
+    // `1234` is valid base64 too, so the text alone cannot tell the encoding.
+    let is_base64 = encoding::of(field) == Some(encoding::BASE64);
+    let read = move |value: &Value<'_>| {
         let text = match value {
-            Value::Word(word) if is_number(word) => std::str::from_utf8(word).ok()?.into(),
+            Value::Word(word) => str::from_utf8(word).ok().filter(|_| is_number(word))?.into(),
+            Value::Text(text) if is_base64 => encoding::decimal(&text.resolve().ok()?, scale.into())?.into(),
             Value::Text(text) => text.resolve().ok()?,
-            _ => return None,
+            Value::Nested(object) => encoding::scaled_decimal(object)?.into(),
         };
         let number = parse_decimal::<P>(&text, precision, scale).ok()?;
         (scale > 0 || is_whole(text.trim_ascii().as_bytes())).then_some(number)
-    })
+    };
+    let advice = |value: &Value<'_>| {
+        let is_padded = matches!(value, Value::Text(text) if text.plain()?.ends_with(b"="));
+        is_padded.then_some(" (for the decimals of Kafka Connect, add `[base64]` to the type)")
+    };
+    nullable(Primitive::<P, _> { data_type: field.data_type().clone(), read, advice, values: Vec::new() })
 }
 
-fn time<P: ArrowTimestampType>(data_type: &DataType, zone: Zone) -> Box<dyn Column> {
-    primitive::<P>(data_type, move |value| {
-        let Value::Text(text) = value else { return None };
-        let time = zone.time(&text.resolve().ok()?)?;
+fn time<P: ArrowTimestampType>(field: &Field, zone: Zone) -> Box<dyn Column> {
+    /// Shorter strings of digits are more likely a year or a date than a time since 1970.
+    const DIGITS_MIN: usize = "YYYYMMDD".len() + 1;
+    let number_unit = encoding::of(field).and_then(encoding::unit_nanos);
+    let column_unit = encoding::unit_nanos(encoding::unit_name(P::UNIT));
+    let read = move |value: &Value<'_>| {
+        let text = match value {
+            Value::Word(number) => {
+                return encoding::time(number, number_unit)?.div_euclid(column_unit?).try_into().ok();
+            }
+            Value::Text(text) => text.resolve().ok()?,
+            Value::Nested(_) => return None,
+        };
+        let Some(time) = zone.time(&text) else {
+            let nanos = encoding::time(text.as_bytes(), number_unit).filter(|_| text.len() >= DIGITS_MIN)?;
+            return nanos.div_euclid(column_unit?).try_into().ok();
+        };
         match P::UNIT {
             TimeUnit::Second => Some(time.timestamp()),
             TimeUnit::Millisecond => Some(time.timestamp_millis()),
             TimeUnit::Microsecond => Some(time.timestamp_micros()),
             TimeUnit::Nanosecond => time.timestamp_nanos_opt(),
         }
-    })
+    };
+    let advice: fn(&Value<'_>) -> _ = match number_unit {
+        Some(_) => |_| None,
+        None => |value| {
+            matches!(value, Value::Word(word) if is_number(word))
+                .then_some(" (name the unit of the number in the type, as in `timestamp[ms, UTC]`)")
+        },
+    };
+    nullable(Primitive::<P, _> { data_type: field.data_type().clone(), read, advice, values: Vec::new() })
 }
 
 fn is_date(text: &str) -> bool {
@@ -179,7 +213,10 @@ where
         let value = json.value()?;
         match (self.read)(&value) {
             Some(value) => self.values.push(value),
-            None => return Err(mismatch(&type_names::data_type(&self.data_type), &value)),
+            None => {
+                let advice = (self.advice)(&value).unwrap_or_default();
+                return Err(mismatch(&type_names::data_type(&self.data_type), &value) + advice);
+            }
         }
         Ok(())
     }
@@ -203,6 +240,27 @@ where
 fn take<T>(values: &mut Vec<T>) -> Vec<T> {
     let next = Vec::with_capacity(values.len());
     std::mem::replace(values, next)
+}
+
+/// The number of rows of a field that was always null.
+struct Nulls(usize);
+
+impl Values for Nulls {
+    fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
+        Err(mismatch("null", &json.value()?))
+    }
+
+    fn skip(&mut self) {
+        self.0 += 1;
+    }
+
+    fn truncate(&mut self, len: usize) {
+        self.0 = self.0.min(len);
+    }
+
+    fn finish(&mut self, _: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
+        Ok(Arc::new(NullArray::new(std::mem::take(&mut self.0))))
+    }
 }
 
 struct Booleans(BooleanBufferBuilder);

@@ -28,14 +28,27 @@ impl Problems {
         self.found.is_empty()
     }
 
-    fn add(&mut self, name: &str, reason: String) {
+    pub(super) fn len(&self) -> usize {
+        self.found.len()
+    }
+
+    /// Adds the problems of `other` about fields that have none yet.
+    pub(super) fn add_others(&mut self, other: &mut Problems) {
+        for (path, reason) in other.found.drain(..) {
+            if self.found.iter().all(|(known, _)| *known != path) {
+                self.add(&path, reason);
+            }
+        }
+    }
+
+    pub(super) fn add(&mut self, name: &str, reason: String) {
         if self.found.len() < PROBLEMS_MAX {
             self.found.push((name.to_owned(), reason));
         }
     }
 
     /// Adds the name of the enclosing field to the path of the problems from `start` on.
-    fn add_parent(&mut self, start: usize, name: &str) {
+    pub(super) fn add_parent(&mut self, start: usize, name: &str) {
         for (path, _) in self.found.iter_mut().skip(start) {
             path.insert(0, '.');
             path.insert_str(0, name);
@@ -62,7 +75,7 @@ pub(super) struct Row {
 
 impl Row {
     pub(super) fn new(fields: &Fields) -> Result<Row, ArrowError> {
-        let columns = fields.iter().map(|field| column_of(field.data_type())).collect::<Result<_, _>>()?;
+        let columns = fields.iter().map(|field| column_of(field)).collect::<Result<_, _>>()?;
         Ok(Row { names: Names::new(fields), columns, rows: 0 })
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
 
-use super::{DdlError, ddl, primitives, type_names};
+use super::{DdlError, Guard, ddl, encoding, primitives, type_names};
 
 /// The maximum nesting depth of lists, structs and maps.
 pub(super) const DEPTH_MAX: usize = 64;
@@ -16,6 +16,8 @@ pub(super) const DEPTH_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueSchema {
     fields: Fields,
+    /// Only for inferred fields.
+    pub(crate) guard: Option<Guard>,
 }
 
 /// Why a schema is not valid for JSON values.
@@ -58,12 +60,12 @@ impl ValueSchema {
         ValueSchema::new(&ddl::schema(text)?)
     }
 
-    /// Parses the name of one type, as in Arrow or Spark SQL.
+    /// Creates a field from the name of its type, as in Arrow or Spark SQL.
     ///
     /// # Errors
     /// [`DdlError`].
-    pub fn parse_type(text: &str) -> Result<DataType, DdlError> {
-        ddl::data_type(text)
+    pub fn parse_field(name: &str, type_name: &str) -> Result<Field, DdlError> {
+        ddl::field(name, type_name)
     }
 
     /// Creates a schema from Arrow fields, which become nullable.
@@ -74,7 +76,11 @@ impl ValueSchema {
         if fields.is_empty() {
             return Err(ValueSchemaError::Empty);
         }
-        Ok(ValueSchema { fields: nullable_fields(fields, "", 0)? })
+        Ok(ValueSchema { fields: nullable_fields(fields, "", 0)?, guard: None })
+    }
+
+    pub(super) fn inferred(fields: Fields, guard: Option<Guard>) -> ValueSchema {
+        ValueSchema { fields, guard }
     }
 
     /// Returns the fields.
@@ -84,7 +90,7 @@ impl ValueSchema {
 
     /// Returns the name and the type name of each field.
     pub fn type_names(&self) -> impl Iterator<Item = (&str, String)> {
-        self.fields.iter().map(|field| (field.name().as_str(), type_names::data_type(field.data_type())))
+        self.fields.iter().map(|field| (field.name().as_str(), type_names::of_field(field)))
     }
 
     /// Returns the fields as an Arrow schema.
@@ -144,5 +150,6 @@ fn nullable(field: &Field, name: &str, depth: usize) -> Result<FieldRef, ValueSc
         other if primitives::reads(other) => other.clone(),
         _ => return Err(rejected()),
     };
-    Ok(Arc::new(Field::new(field.name(), data_type, true).with_metadata(field.metadata().clone())))
+    let field = Field::new(field.name(), data_type, true).with_metadata(field.metadata().clone());
+    Ok(Arc::new(encoding::with_unit(field)))
 }

@@ -2,7 +2,9 @@
 
 use std::fmt::Write;
 
-use arrow_schema::{DataType, Fields, TimeUnit};
+use arrow_schema::{DataType, Field, Fields, TimeUnit};
+
+use super::encoding::{self, unit_name};
 
 /// Returns a list of fields, such as `a long, b array<string>`.
 pub(super) fn fields(fields: &Fields) -> String {
@@ -15,7 +17,7 @@ fn joined(fields: &Fields, between: &str) -> String {
         if !out.is_empty() {
             out.push_str(", ");
         }
-        let _ = write!(out, "{}{between}{}", name(field.name()), data_type(field.data_type()));
+        let _ = write!(out, "{}{between}{}", name(field.name()), of_field(field));
     }
     out
 }
@@ -28,9 +30,19 @@ fn name(name: &str) -> String {
     if plain { name.to_owned() } else { format!("`{}`", name.replace('`', "``")) }
 }
 
+/// Returns the name of a field's type, with its encoding.
+pub(super) fn of_field(field: &Field) -> String {
+    match (field.data_type(), encoding::of(field)) {
+        (DataType::Timestamp(unit, zone), Some(_)) => timestamp(*unit, zone.as_deref()),
+        (other, Some(encoding)) => format!("{}[{encoding}]", data_type(other)),
+        (other, None) => data_type(other),
+    }
+}
+
 /// Returns the name of a type.
 pub(super) fn data_type(data_type: &DataType) -> String {
     match data_type {
+        DataType::Null => "void".to_owned(),
         DataType::Boolean => "boolean".to_owned(),
         DataType::Int8 => "byte".to_owned(),
         DataType::Int16 => "short".to_owned(),
@@ -51,18 +63,17 @@ pub(super) fn data_type(data_type: &DataType) -> String {
         DataType::Date32 => "date".to_owned(),
         DataType::Timestamp(TimeUnit::Microsecond, Some(zone)) if &**zone == "UTC" => "timestamp".to_owned(),
         DataType::Timestamp(TimeUnit::Microsecond, None) => "timestamp_ntz".to_owned(),
-        DataType::Timestamp(unit, None) => format!("timestamp[{}]", unit_name(*unit)),
-        DataType::Timestamp(unit, Some(zone)) => format!("timestamp[{}, tz={zone}]", unit_name(*unit)),
+        DataType::Timestamp(unit, zone) => timestamp(*unit, zone.as_deref()),
         DataType::Decimal32(precision, scale) => format!("decimal32({precision}, {scale})"),
         DataType::Decimal64(precision, scale) => format!("decimal64({precision}, {scale})"),
         DataType::Decimal128(precision, scale) => format!("decimal({precision}, {scale})"),
         DataType::Decimal256(precision, scale) => format!("decimal256({precision}, {scale})"),
-        DataType::List(item) => format!("array<{}>", self::data_type(item.data_type())),
-        DataType::LargeList(item) => format!("large_list<{}>", self::data_type(item.data_type())),
+        DataType::List(item) => format!("array<{}>", of_field(item)),
+        DataType::LargeList(item) => format!("large_list<{}>", of_field(item)),
         DataType::Struct(fields) => format!("struct<{}>", joined(fields, ": ")),
         DataType::Map(entries, _) => match entries.data_type() {
             DataType::Struct(pair) if pair.len() == 2 => {
-                let [key, value] = [&pair[0], &pair[1]].map(|field| self::data_type(field.data_type()));
+                let [key, value] = [&pair[0], &pair[1]].map(|field| of_field(field));
                 format!("map<{key}, {value}>")
             }
             other => other.to_string(),
@@ -71,11 +82,7 @@ pub(super) fn data_type(data_type: &DataType) -> String {
     }
 }
 
-fn unit_name(unit: TimeUnit) -> &'static str {
-    match unit {
-        TimeUnit::Second => "s",
-        TimeUnit::Millisecond => "ms",
-        TimeUnit::Microsecond => "us",
-        TimeUnit::Nanosecond => "ns",
-    }
+fn timestamp(unit: TimeUnit, zone: Option<&str>) -> String {
+    let zone = zone.map(|zone| format!(", tz={zone}")).unwrap_or_default();
+    format!("timestamp[{}{zone}]", unit_name(unit))
 }

@@ -56,7 +56,12 @@ fn read_back<D: Disk>(disk: &D, target: &Path) -> Option<Vec<Row>> {
 
 fn run<D: Disk>(disk: &D, value: &str, target: &Path, overwrite: bool) -> Result<ExportReport, ExportError> {
     let options = ExportOptions { overwrite, ..ExportOptions::default() };
-    export(disk, &ScanPlan::default(), sources(value).0, target, &options, &mut |_| {})
+    export(disk, &ScanPlan::default(), &|| Ok(sources(value).0), target, &options, &mut |_| {})
+}
+
+fn with_columns(columns: &[&str], fields: Option<FieldSource>) -> ExportOptions {
+    let columns = Some(columns.iter().map(ToString::to_string).collect());
+    ExportOptions { table: TableOptions { columns, fields, bad_rows: None }, ..ExportOptions::default() }
 }
 
 fn names(directory: &Path) -> Vec<String> {
@@ -67,17 +72,19 @@ fn names(directory: &Path) -> Vec<String> {
 fn files_hold_every_row_with_statistics() {
     let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
     let target = folder.path().join("deep/er/t.parquet");
-    let (made, expected) = sources("v");
+    let expected = sources("v").1;
     let options = ExportOptions { row_group_rows: 30, ..ExportOptions::default() };
     let mut seen = Vec::new();
     let report =
-        export(&disk, &ScanPlan::default(), made, &target, &options, &mut |progress| seen.push(progress))
-            .unwrap();
+        export(&disk, &ScanPlan::default(), &|| Ok(sources("v").0), &target, &options, &mut |progress| {
+            seen.push(progress)
+        })
+        .unwrap();
     assert_eq!(read_back(&disk, &target).unwrap(), expected);
     assert_eq!((report.rows(), report.partitions.len()), (130, 2));
     assert_eq!((report.partitions[1].start, report.partitions[1].end), (7, 72));
     let last = seen.last().unwrap();
-    assert_eq!((last.rows, last.offsets_done, last.offsets_total), (130, 130, 130));
+    assert_eq!((last.offsets_done, last.offsets_total), (130, 130));
 
     let path = target.join(&report.partitions[0].file);
     assert_eq!(bytes_of(&disk, &path).len() as u64, report.partitions[0].bytes_written);
@@ -85,8 +92,8 @@ fn files_hold_every_row_with_statistics() {
     let metadata = file.metadata();
     assert_eq!(metadata.num_row_groups(), 3, "65 rows in groups of 30");
     for column in metadata.row_group(0).columns() {
-        let wanted = ["offset", "timestamp"].contains(&column.column_path().string().as_str());
-        assert_eq!(column.statistics().is_some(), wanted, "{}", column.column_path());
+        let expected = ["offset", "timestamp"].contains(&column.column_path().string().as_str());
+        assert_eq!(column.statistics().is_some(), expected, "{}", column.column_path());
     }
     let about = metadata.file_metadata().key_value_metadata().unwrap();
     let value = |key: &str| about.iter().find(|entry| entry.key == key).and_then(|entry| entry.value.clone());
@@ -100,13 +107,13 @@ fn chosen_columns_and_ranges() {
     let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
     let plan = ScanPlan {
-        projection: Projection::from_names(["offset", "partition", "value"], BytesLayout::View).unwrap(),
-        start: ScanBound::Offset(10),
-        end: ScanBound::Offset(12),
+        start: ScanBound::offset(10).unwrap(),
+        end: ScanBound::offset(12).unwrap(),
         partitions: Some(vec![1]),
         ..ScanPlan::default()
     };
-    export(&disk, &plan, sources("v").0, &target, &ExportOptions::default(), &mut |_| {}).unwrap();
+    let options = with_columns(&["offset", "partition", "value"], None);
+    export(&disk, &plan, &|| Ok(sources("v").0), &target, &options, &mut |_| {}).unwrap();
     let rows = read_back(&disk, &target).unwrap();
     assert_eq!(rows.len(), 2);
     let expected =
@@ -119,11 +126,10 @@ fn seconds_become_milliseconds() {
     let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
     let values = ValueSchema::parse("a timestamp[s], b array<struct<c: timestamp[s]>>").unwrap();
-    let projection = Projection::with_values(Some(&["value"]), &values, BadRows::Fail, BytesLayout::Binary);
-    let plan = ScanPlan { projection: projection.unwrap(), ..ScanPlan::default() };
-    let value = br#"{"a":"1970-01-01T00:00:05","b":[{"c":"1970-01-01T00:00:06"}]}"#;
-    let sources = sources_of(&[Some(value.to_vec())], Compression::None);
-    let report = export(&disk, &plan, sources, &target, &ExportOptions::default(), &mut |_| {}).unwrap();
+    let options = with_columns(&["value"], Some(FieldSource::Chosen(values)));
+    let value = br#"{"a":"1970-01-01T00:00:05","b":[{"c":6}]}"#;
+    let open = || Ok(sources_of(&[Some(value.to_vec())], Compression::None));
+    let report = export(&disk, &ScanPlan::default(), &open, &target, &options, &mut |_| {}).unwrap();
     let file = bytes_of(&disk, &target.join(&report.partitions[0].file));
     let mut reader = ParquetRecordBatchReaderBuilder::try_new(file).unwrap().build().unwrap();
     let batch = reader.next().unwrap().unwrap();
@@ -137,8 +143,8 @@ fn seconds_become_milliseconds() {
 fn empty_topics_are_readable() {
     let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
-    let empty = vec![source("t", 0, &bytes::Bytes::new())];
-    export(&disk, &ScanPlan::default(), empty, &target, &ExportOptions::default(), &mut |_| {}).unwrap();
+    let empty = || Ok(vec![source("t", 0, &bytes::Bytes::new())]);
+    export(&disk, &ScanPlan::default(), &empty, &target, &ExportOptions::default(), &mut |_| {}).unwrap();
     assert_eq!(read_back(&disk, &target), Some(vec![]));
     assert_eq!(names(&target), ["partition=0"]);
 }
@@ -190,8 +196,15 @@ fn concurrent_exports_are_rejected() {
     let mut progress = |_| {
         inner.get_or_insert_with(|| run(&disk, "other", &target, false).map(drop));
     };
-    export(&disk, &ScanPlan::default(), sources("v").0, &target, &ExportOptions::default(), &mut progress)
-        .unwrap();
+    export(
+        &disk,
+        &ScanPlan::default(),
+        &|| Ok(sources("v").0),
+        &target,
+        &ExportOptions::default(),
+        &mut progress,
+    )
+    .unwrap();
     assert!(matches!(inner, Some(Err(ExportError::Busy { holder, .. })) if holder.pid == std::process::id()));
     assert_eq!(read_back(&disk, &target).unwrap(), sources("v").1);
 }
@@ -204,17 +217,18 @@ fn a_failed_export_leaves_no_files() {
     let plan = ScanPlan { interrupt: std::sync::Arc::new(flag.clone()), ..ScanPlan::default() };
     let mut progress = |_| flag.cancel();
     let error =
-        export(&disk, &plan, sources("v").0, &target, &ExportOptions::default(), &mut progress).unwrap_err();
+        export(&disk, &plan, &|| Ok(sources("v").0), &target, &ExportOptions::default(), &mut progress)
+            .unwrap_err();
     assert!(matches!(error, ExportError::Scan(ScanError::Interrupted(_))), "{error}");
     assert_eq!(names(folder.path()), [] as [&str; 0]);
     let options = ExportOptions { zstd_level: 99, ..ExportOptions::default() };
-    let error =
-        export(&disk, &ScanPlan::default(), sources("v").0, &target, &options, &mut |_| {}).unwrap_err();
+    let error = export(&disk, &ScanPlan::default(), &|| Ok(sources("v").0), &target, &options, &mut |_| {})
+        .unwrap_err();
     assert!(matches!(error, ExportError::BadLevel { level: 99 }), "{error}");
 }
 
 /// Runs `work` with a power cut at every call that changes the disk, and passes each resulting disk to `check`.
-fn at_every_cut(before: &SimDisk, work: impl Fn(&SimDisk), check: impl Fn(&SimDisk, bool)) {
+pub(crate) fn at_every_cut(before: &SimDisk, work: impl Fn(&SimDisk), check: impl Fn(&SimDisk, bool)) {
     let mut cut = 1;
     loop {
         let disk = before.snapshot(cut);

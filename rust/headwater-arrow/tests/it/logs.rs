@@ -60,7 +60,8 @@ fn a_log_is_read_across_segments() {
     assert!(log.segment_count() > 3);
     for layout in [BytesLayout::Binary, BytesLayout::View] {
         assert_eq!(rows(plan(layout), own(&log, layout)), expected);
-        let part = ScanPlan { start: ScanBound::Offset(15), end: ScanBound::Timestamp(2000), ..plan(layout) };
+        let part =
+            ScanPlan { start: ScanBound::offset(15).unwrap(), end: ScanBound::time(2000), ..plan(layout) };
         assert_eq!(rows(part, own(&log, layout)), expected[15..200]);
     }
 }

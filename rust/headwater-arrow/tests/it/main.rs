@@ -3,6 +3,7 @@
 mod decode;
 mod export;
 mod hostile;
+mod inference;
 mod logs;
 mod model;
 mod scan;

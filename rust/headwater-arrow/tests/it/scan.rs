@@ -1,6 +1,5 @@
 //! Scans over several partitions: bounds, order, interruption, and the C stream.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::ffi_stream::{FFI_ArrowArrayStream, RecordBatchStreamReader};
@@ -10,6 +9,9 @@ use bytes::Bytes;
 use headwater_arrow::source::{Bounds, MemorySource, PartitionSource, RawBatches};
 use headwater_arrow::*;
 use headwater_record::Compression;
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
 
 use crate::model::*;
 
@@ -52,23 +54,56 @@ fn everything_by_default() {
 
 #[test]
 fn bounds_by_offset_and_time() {
-    let plan = |start, end| ScanPlan { start, end, partitions: Some(vec![2, 0]), ..ScanPlan::default() };
-    use ScanBound::{Offset, Offsets, Open, Timestamp};
-    assert_eq!(found(plan(Offset(5), Offset(25))), expected(&[2, 0], 5..25));
-    assert_eq!(found(plan(Offset(-7), Offset(1000))), expected(&[2, 0], 0..30));
-    assert_eq!(found(plan(Offset(20), Offset(10))), []);
-    assert_eq!(found(plan(Timestamp(95), Timestamp(200))), expected(&[2, 0], 10..20));
-    assert_eq!(found(plan(Timestamp(10_000), Open)), []);
-    assert_eq!(found(plan(Open, Timestamp(10_000))), expected(&[2, 0], 0..30));
-    let offsets = Offsets(BTreeMap::from([(0, 28)]));
-    assert_eq!(found(plan(offsets, Open)), [expected(&[2], 0..30), expected(&[0], 28..30)].concat());
+    let bound = |text: &str| if text.is_empty() { ScanBound::default() } else { text.parse().unwrap() };
+    let plan = |start, end| ScanPlan {
+        start: bound(start),
+        end: bound(end),
+        partitions: Some(vec![2, 0]),
+        ..ScanPlan::default()
+    };
+    assert_eq!(found(plan("5", "25")), expected(&[2, 0], 5..25));
+    assert_eq!(found(plan("0", "1000")), expected(&[2, 0], 0..30));
+    assert_eq!(found(plan("@95", "@200")), expected(&[2, 0], 10..20));
+    assert_eq!(found(plan("@10000", "")), []);
+    assert_eq!(found(plan("@-5", "@10000")), expected(&[2, 0], 0..30));
+    assert_eq!(found(plan("0:28", "")), [expected(&[2], 0..30), expected(&[0], 28..30)].concat());
+    assert!(matches!(Scan::new(plan("20", "10"), sources()), Err(ScanError::Reversed)));
+    assert!(matches!(Scan::new(plan("0:31", ""), sources()), Err(ScanError::DataLoss { .. })));
+}
+
+proptest! {
+    #[test]
+    fn a_time_range_has_exactly_its_records(
+        times in vec(vec(0i64..50, 1..6), 1..12),
+        append_time in option::of(0i64..50),
+        (start, length) in (0i64..50, 0i64..30),
+        rows in 1usize..8,
+    ) {
+        let batch = |(index, times): (usize, &Vec<i64>)| Batch {
+            codec: Compression::ALL[index % 3],
+            append_time: append_time.filter(|_| index == 1),
+            gap: 0,
+            records: times.iter().map(|time| (*time, None, None, vec![])).collect(),
+        };
+        let (bytes, mut expected) = partition("t", 0, 0, &times.iter().enumerate().map(batch).collect::<Vec<_>>());
+        expected.retain(|row| (start..start + length).contains(&row.timestamp.unwrap()));
+        let plan = ScanPlan {
+            start: ScanBound::time(start),
+            end: ScanBound::time(start + length),
+            limits: BatchLimits { rows, ..BatchLimits::default() },
+            read_size: 200,
+            ..ScanPlan::default()
+        };
+        let scan = Scan::new(plan, vec![source("t", 0, &bytes)]).unwrap();
+        prop_assert_eq!(scan.flat_map(|batch| rows_of(&batch.unwrap())).collect::<Vec<_>>(), expected);
+    }
 }
 
 #[test]
 fn unknown_partitions_are_reported() {
     let plan = ScanPlan { partitions: Some(vec![1, 9, 7]), ..ScanPlan::default() };
     let Err(error) = Scan::new(plan, sources()) else { panic!("partitions 9 and 7 do not exist") };
-    assert_eq!(error.to_string(), "the topic does not have the requested partitions [9, 7]");
+    assert_eq!(error.to_string(), "the topic does not have the requested partitions [7, 9]");
 }
 
 #[test]
@@ -82,13 +117,13 @@ fn nothing_is_read_before_the_first_batch() {
             0
         }
         fn bounds(&mut self, _: &dyn Interrupt) -> Result<Bounds, SourceError> {
-            Err(SourceError::OffsetOutOfRange { offset: 1, start: 2, end: 3 })
+            Ok(Bounds { start: 1, end: 3, high_watermark: 3 })
         }
         fn offset_for_timestamp(&mut self, _: i64, _: &dyn Interrupt) -> Result<Option<i64>, SourceError> {
             Ok(None)
         }
         fn read(&mut self, _: i64, _: usize, _: &dyn Interrupt) -> Result<RawBatches, SourceError> {
-            Ok(RawBatches::default())
+            Err(SourceError::OffsetOutOfRange { offset: 1, start: 2, end: 3 })
         }
     }
     let mut scan = Scan::new(ScanPlan::default(), vec![Box::new(Untouchable("t".into()))]).unwrap();

@@ -54,6 +54,18 @@ pub(crate) fn read(
     std::iter::from_fn(|| scan.next_batch().transpose()).collect()
 }
 
+/// Infers the schema of the first `sample` values.
+pub(crate) fn infer(values: &[Option<Vec<u8>>], sample: usize) -> Result<Inferred, InferError> {
+    let mut inferred = Inferred::default();
+    inferred.add_scan(
+        &ScanPlan::default(),
+        sources_of(values, Compression::Zstd),
+        Some(sample),
+        &mut |_, _| {},
+    )?;
+    Ok(inferred)
+}
+
 /// Returns a cell as JSON.
 pub(crate) fn cell(array: &dyn Array, row: usize) -> Value {
     if array.is_null(row) {
@@ -390,9 +402,9 @@ fn every_type_rejects_values_that_it_cannot_represent() {
         ("boolean", "1"),
         ("date", "\"yesterday\""),
         ("date", "\"2013-02-30\""),
-        ("date", "15000"),
+        ("date", "20130701"),
         ("timestamp", "\"2013-07-01T25:00:00\""),
-        ("timestamp", "1372636800000"),
+        ("timestamp", "137263680"),
         ("timestamp", "\"\""),
         ("timestamp[ns]", "\"3000-01-01T00:00:00\""),
         ("binary", "\"§§\""),
@@ -522,7 +534,7 @@ fn columns_are_chosen_by_name() {
             .map(|projection| projection.names().map(str::to_owned).collect::<Vec<_>>())
     };
     assert_eq!(names(&["g", "offset", "a"], BadRows::Fail).unwrap(), ["g", "offset", "a"]);
-    let all = ["key", "a", "b", "c", "d", "e", "f", "g", "value_error"];
+    let all = ["key", "a", "b", "c", "d", "e", "f", "g", "value_error", "value_raw"];
     assert_eq!(names(&["key", "value"], BadRows::Column).unwrap(), all);
     assert_eq!(names(&["a", "value"], BadRows::Fail).unwrap_err().to_string(), "column `a` is named twice");
     assert!(
@@ -550,9 +562,7 @@ fn unused_fields_are_not_decoded() {
 
 #[test]
 fn schemas_are_inferred_in_order_of_appearance() {
-    let infer = |texts: &[&str], sample| {
-        infer_values(&ScanPlan::default(), sources_of(&values(texts), Compression::Zstd), sample)
-    };
+    let infer = |texts: &[&str], sample| infer(&values(texts), sample);
     let texts = [
         r#"{"z": 1, "a": null, "n": [], "when": "2013-07-01T00:00:00Z"}"#,
         "junk",
@@ -563,21 +573,21 @@ fn schemas_are_inferred_in_order_of_appearance() {
     ];
     let inferred = infer(&texts, 5).unwrap();
     assert_eq!(
-        inferred.schema.to_string(),
+        inferred.schema(Coverage::All).to_string(),
         "z double, a string, n array<string>, when string, b boolean, o struct<x: decimal(20, 0), y: array<string>>, \
          mixed string, e string, `odd name` boolean, late long"
     );
     assert_eq!((inferred.records, inferred.bad), (5, 1));
     assert_eq!(
-        infer(&texts, 1).unwrap().schema.to_string(),
+        infer(&texts, 1).unwrap().schema(Coverage::All).to_string(),
         "z long, a string, n array<string>, when string"
     );
-    assert!(matches!(infer(&["{}", "[]", "1"], 1000), Err(InferError::Nothing { records: 3 })));
+    assert_eq!(infer(&["{}", "[]", "1"], 1000).unwrap().summary(Coverage::All), "from 3 records: no fields");
 
     let wide: String = (0..5000).map(|index| format!("\"f{index}\": 0, ")).collect();
     assert!(matches!(infer(&[&format!("{{{wide}\"last\": 0}}")], 10), Err(InferError::TooMany)));
     let deep = format!("{{\"a\": {}{}}}", "[".repeat(100), "]".repeat(100));
-    let text = infer(&[&deep], 10).unwrap().schema.to_string();
+    let text = infer(&[&deep], 10).unwrap().schema(Coverage::All).to_string();
     assert_eq!(text, format!("a {}string{}", "array<".repeat(32), ">".repeat(32)));
 }
 
@@ -620,11 +630,11 @@ fn requested_types_are_used_if_the_conversion_is_cheap() {
 #[test]
 fn microseconds_are_used_if_requested() {
     use arrow_array::types::TimestampMicrosecondType;
-    let wanted = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
+    let expected = DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()));
     let plain = Projection::from_names(["timestamp", "key"], BytesLayout::Binary).unwrap();
-    let wish = arrow_schema::Schema::new(vec![Field::new("timestamp", wanted.clone(), true)]);
+    let wish = arrow_schema::Schema::new(vec![Field::new("timestamp", expected.clone(), true)]);
     let projection = plain.with_requested(&wish);
-    assert_eq!(projection.schema().field(0).data_type(), &wanted);
+    assert_eq!(projection.schema().field(0).data_type(), &expected);
     let times = [-1, 0, 1_372_636_800_123, i64::MAX, i64::MIN / 2];
     let records = times.map(|time| (time, None, None, vec![])).to_vec();
     let bytes =

@@ -4,13 +4,13 @@
 use arrow_array::Array;
 use arrow_array::cast::AsArray;
 use arrow_array::types::{Decimal128Type, Float64Type};
-use headwater_arrow::{BadRows, BytesLayout, Projection, Scan, ScanPlan, ValueSchema, infer_values};
+use headwater_arrow::{BadRows, BytesLayout, Coverage, Projection, Scan, ScanPlan, ValueSchema};
 use headwater_record::Compression;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use crate::typed::{cell, fields_of, read, sources_of, values};
+use crate::typed::{cell, fields_of, infer, read, sources_of, values};
 
 /// Returns the fields that are not null, and the error.
 fn row(text: &[u8]) -> (Value, String) {
@@ -158,7 +158,7 @@ proptest! {
             }
         }
         // Inference uses the value or counts it as bad.
-        infer_values(&ScanPlan::default(), sources_of(&texts, Compression::None), 100).unwrap();
+        infer(&texts, 100).unwrap();
     }
 }
 
@@ -168,14 +168,13 @@ const ORDINARY: &str = r#"{"a": 12, "b": -0.5, "c": "t\u00fcxt", "d": true, "e":
 fn inferred(numbers: &[&str]) -> String {
     let texts: Vec<String> = numbers.iter().map(|number| format!("{{\"a\": {number}}}")).collect();
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
-    let inferred = infer_values(&ScanPlan::default(), sources_of(&values(&texts), Compression::None), 100);
-    inferred.unwrap().schema.to_string()
+    infer(&values(&texts), 100).unwrap().schema(Coverage::All).to_string()
 }
 
 #[test]
-fn integers_keep_every_digit() {
+fn numbers_keep_every_digit() {
     let large = "9".repeat(39);
-    let cases: [(&[&str], &str); 19] = [
+    let cases: [(&[&str], &str); 24] = [
         (&["1", "9223372036854775807", "-9223372036854775808", "-0"], "long"),
         (&["18446744073709551615"], "decimal(20, 0)"),
         (&["1", "-9223372036854775809"], "decimal(20, 0)"),
@@ -189,11 +188,19 @@ fn integers_keep_every_digit() {
         (&["\"NaN\"", "\"Infinity\"", "\"Ann\""], "string"),
         (&["\"NaN\"", "9007199254740993"], "string"),
         (&["1e3"], "double"),
-        (&["1e400", "-Infinity"], "double"),
+        (&["1e400", "-Infinity"], "string"),
+        (&["1e-400"], "string"),
+        (
+            &["1e300", "5e-324", "0.30000000000000004", "0.10000000000000001", "1.500000000000000000000"],
+            "double",
+        ),
+        (&["12345678901234567.89", "1"], "decimal(38, 2)"),
+        (&["0.1234567890123456789"], "decimal(38, 19)"),
+        (&["0.1234567890123456789", "1e30"], "string"),
         // These are doubles as JavaScript writes them.
         (&["18446744073709552000", "1.5"], "double"),
-        (&["18446744073709551615", "1.5"], "string"),
-        (&["0.5", "9007199254740993"], "string"),
+        (&["18446744073709551615", "1.5"], "decimal(38, 1)"),
+        (&["0.5", "9007199254740993"], "decimal(38, 1)"),
         (&["18446744073709551615", "\"x\""], "string"),
         (&["nul", "1"], "long"),
     ];

@@ -3,17 +3,18 @@
 //! The exporter runs on a blocking thread. A signal sets its cancel flag, and the command waits until it has cleaned
 //! up.
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::Args;
-use headwater_arrow::source::{ClusterSources, Isolation, PartitionSource, ReadOnlySources, SCAN_SETTINGS};
+use clap::{Args, ValueEnum};
+use headwater_arrow::source::{ClusterSources, Isolation, ReadOnlySources, SCAN_SETTINGS, Sources};
 use headwater_arrow::{
-    BytesLayout, CancelFlag, DecodeError, ExportError, ExportOptions, ExportProgress, ExportReport,
-    Interruption, Projection, ScanBound, ScanError, ScanPlan, SourceError, export,
+    BytesLayout, CancelFlag, Coverage, DecodeError, ExportError, ExportOptions, ExportProgress, ExportReport,
+    Interruption, OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError, export,
 };
-use headwater_client::Consumer;
+use headwater_client::{Bootstrap, ClientError, Consumer, ConsumerConfig, Runtime};
 use headwater_env::Env;
 use headwater_env::real::{RealDisk, RealEnv};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -25,7 +26,6 @@ use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 use crate::table::{self, counted};
-use crate::timestamp;
 use crate::values::ValueFlags;
 
 /// Write a topic to Parquet files
@@ -35,13 +35,17 @@ use crate::values::ValueFlags;
 /// target and derive a `partition` column from the directory names. With `--value-format json` each field of the
 /// values becomes its own column.
 ///
-/// Exports the records that exist when the command starts. Files are written next to the target and renamed at the
-/// end, so the target is never incomplete. With `--data` no server is needed: the data directory of a stopped one is
-/// read and not changed.
+/// Exports the committed records that exist when the command starts, and prints the `--start` with which a next export
+/// continues, unless `--end` is a time. Files are written next to the target and renamed at the end, so the target is
+/// never incomplete. With `--data` no server is needed: the data directory of a stopped one is read and not changed.
+///
+/// Inferred columns match those of the topic's other exports in the same parent directory. If the directories are named
+/// like `day=1` and `day=2`, earlier exports are rewritten when a field is new or needs a wider type.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater export flights --to flights.parquet",
     "headwater export flights --to july.parquet --start 2013-07-01 --end 2013-08-01",
+    "headwater export flights --to flights/run=2 --start 0:1200,1:1180",
     "headwater export flights --to flights.parquet --value-format json --value-schema 'carrier string, delay long'",
     "headwater export flights --to flights.parquet --data ./data --overwrite",
 ))]
@@ -54,6 +58,9 @@ pub(crate) struct Export {
     /// Replace an existing export
     #[arg(long)]
     overwrite: bool,
+    /// Rewrite the topic's other exports in the same parent directory if the inferred columns have grown
+    #[arg(long)]
+    widen_earlier: bool,
     /// Partitions to export [default: all]
     #[arg(
         short,
@@ -67,15 +74,22 @@ pub(crate) struct Export {
     /// Columns to write, in this order; `value` selects all fields of typed values [default: all]
     #[arg(long, value_name = "NAME[,NAME…]", value_delimiter = ',')]
     columns: Vec<String>,
-    /// Where to start: an offset, a date and time, or `@MILLISECONDS` [default: the first retained record]
-    #[arg(long, value_name = "WHERE", value_parser = bound)]
-    start: Option<ScanBound>,
-    /// Where to stop (exclusive) [default: after the last record]
-    #[arg(long, value_name = "WHERE", value_parser = bound)]
-    end: Option<ScanBound>,
-    /// Skip records of open and aborted transactions
-    #[arg(long)]
-    read_committed: bool,
+    /// Where to start: an offset, offsets by partition (`0:17,1:4`, or the `end_offsets` of `--json`), a date and time
+    /// (UTC by default), or `@MILLISECONDS`; give it twice for both offsets and a time [default: the first retained
+    /// record]
+    #[arg(long, value_name = "WHERE")]
+    start: Vec<ScanBound>,
+    /// Where to stop (exclusive), in the same forms [default: after the last record]
+    #[arg(long, value_name = "WHERE")]
+    end: Vec<ScanBound>,
+    /// What to do if `--start` or `--end` names offsets that the topic does not hold: `fail`, or `warn` and export the
+    /// records that exist
+    #[arg(long, value_name = "HOW", default_value = "fail", hide_possible_values = true)]
+    on_data_loss: DataLossMode,
+    /// `read_committed`, or `read_uncommitted` to include records of open and aborted transactions [default:
+    /// read_committed]
+    #[arg(long, value_name = "LEVEL", value_parser = ["read_committed", "read_uncommitted"], hide_possible_values = true)]
+    isolation_level: Option<String>,
     /// zstd compression level
     #[arg(long, value_name = "LEVEL", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=22))]
     zstd_level: i32,
@@ -94,13 +108,10 @@ pub(crate) struct Export {
     connect: Connect,
 }
 
-fn bound(text: &str) -> Result<ScanBound, String> {
-    if let Some(offset) = text.parse().ok().filter(|offset| *offset >= 0) {
-        return Ok(ScanBound::Offset(offset));
-    }
-    timestamp::parse(text)
-        .map(ScanBound::Timestamp)
-        .ok_or_else(|| "expected an offset, a time like 2013-07-01T00:00:00Z, or @MILLISECONDS".to_owned())
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum DataLossMode {
+    Fail,
+    Warn,
 }
 
 #[derive(Serialize)]
@@ -110,6 +121,9 @@ struct Report {
     bytes_read: u64,
     bytes_written: u64,
     partitions: Vec<PartitionRow>,
+    end_offsets: BTreeMap<i32, i64>,
+    widened: Vec<PathBuf>,
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -123,25 +137,18 @@ struct PartitionRow {
 
 impl Export {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let projection = self.values.known(&self.columns)?;
-        let origin = match &self.data {
-            Some(data) => Origin::Directory(data.clone()),
-            None => Origin::Cluster(session.unless_interrupted(self.consumer(session)).await?),
-        };
+        let table = self.values.table(&self.columns);
+        table.known().map_err(Failure::usage)?;
         let cancel = CancelFlag::new();
         let job = Job {
             topic: self.topic.clone(),
-            origin,
-            plan: self.plan(&cancel),
-            projection,
-            columns: self.columns.clone(),
-            values: self.values.clone(),
-            quiet: self.quiet,
-            read_committed: self.read_committed,
-            cancel: cancel.clone(),
+            plan: self.plan(&cancel)?,
+            origin: session.unless_interrupted(self.origin(session)).await?,
             target: self.target.clone(),
             options: ExportOptions {
+                table,
                 overwrite: self.overwrite,
+                widen_earlier: self.widen_earlier,
                 zstd_level: self.zstd_level,
                 ..ExportOptions::default()
             },
@@ -161,23 +168,34 @@ impl Export {
         self.print_summary(session, &outcome?).await
     }
 
-    async fn consumer(&self, session: &Session) -> Result<Consumer, Failure> {
-        let isolation = if self.read_committed { "read_committed" } else { "read_uncommitted" };
-        let settings: Vec<_> = SCAN_SETTINGS.into_iter().chain([("isolation.level", isolation)]).collect();
+    async fn origin(&self, session: &Session) -> Result<Origin, Failure> {
+        let isolation = self.isolation_level.as_deref().map(|level| ("isolation.level", level));
+        let settings: Vec<_> = SCAN_SETTINGS.into_iter().chain(isolation).collect();
         let config = self.connect.consumer_config(&settings)?;
-        let consumer = ClusterSources::consumer(session.runtime(), self.connect.servers()?, config)?;
-        self.connect.check_reachable(consumer.client()).await?;
-        Ok(consumer)
+        if let Some(data) = &self.data {
+            return Ok(Origin::Directory(data.clone(), config.isolation_level.into()));
+        }
+        let cluster = Cluster { runtime: session.runtime(), servers: self.connect.servers()?, config };
+        self.connect.check_reachable(cluster.consumer()?.client()).await?;
+        Ok(Origin::Cluster(Box::new(cluster)))
     }
 
-    fn plan(&self, cancel: &CancelFlag) -> ScanPlan {
-        ScanPlan {
-            start: self.start.clone().unwrap_or_default(),
-            end: self.end.clone().unwrap_or_default(),
+    fn plan(&self, cancel: &CancelFlag) -> Result<ScanPlan, Failure> {
+        let combined = |flag: &str, bounds: &[ScanBound]| {
+            let bound = bounds.iter().cloned().try_fold(ScanBound::default(), ScanBound::and);
+            bound.map_err(|error| Failure::usage(format!("`{flag}` is given more than once: {error}")))
+        };
+        Ok(ScanPlan {
+            start: combined("--start", &self.start)?,
+            end: combined("--end", &self.end)?,
             partitions: (!self.partitions.is_empty()).then(|| self.partitions.clone()),
+            on_data_loss: match self.on_data_loss {
+                DataLossMode::Fail => OnDataLoss::Fail,
+                DataLossMode::Warn => OnDataLoss::Warn,
+            },
             interrupt: Arc::new(cancel.clone()),
             ..ScanPlan::default()
-        }
+        })
     }
 
     fn progress(&self) -> ProgressBar {
@@ -191,17 +209,30 @@ impl Export {
     }
 
     async fn print_summary(&self, session: &Session, report: &ExportReport) -> Result<(), Failure> {
+        report.warnings.iter().for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
+        if !self.quiet {
+            if let Some(inferred) = &report.inferred {
+                print_to_stderr(&format!("value schema, {}", inferred.summary(Coverage::All)));
+            }
+            for earlier in &report.widened {
+                print_to_stderr(&format!("rewrote `{}` with the wider columns", earlier.display()));
+            }
+        }
         if self.json {
             return session.print(table::json(&Report::from(report))).await;
         }
         if !self.quiet {
-            let (rows, megabytes) = (report.rows(), report.bytes_written() as f64 / 1e6);
-            let records = counted(rows, "record");
-            print_to_stderr(&format!(
-                "exported {records} of `{}` to `{}`, {megabytes:.1} MB",
-                self.topic,
-                self.target.display()
-            ));
+            let (records, megabytes) =
+                (counted(report.rows(), "record"), report.bytes_written() as f64 / 1e6);
+            let (topic, target) = (&self.topic, self.target.display());
+            print_to_stderr(&format!("exported {records} of `{topic}` to `{target}`, {megabytes:.1} MB"));
+            // After an end time, late records would be exported twice.
+            if self.end.iter().all(|end| end.time_ms.is_none()) {
+                let ends = report.extent.end_offsets().into_iter();
+                let ends: Vec<String> =
+                    ends.map(|(partition, offset)| format!("{partition}:{offset}")).collect();
+                print_to_stderr(&format!("continue with `--start {}`", ends.join(",")));
+            }
         }
         Ok(())
     }
@@ -222,14 +253,30 @@ impl From<&ExportReport> for Report {
             bytes_read: report.bytes_read(),
             bytes_written: report.bytes_written(),
             partitions: rows.collect(),
+            end_offsets: report.extent.end_offsets(),
+            widened: report.widened.clone(),
+            warnings: report.warnings.clone(),
         }
     }
 }
 
 /// Where the records come from.
 enum Origin {
-    Directory(PathBuf),
-    Cluster(Consumer),
+    Directory(PathBuf, Isolation),
+    Cluster(Box<Cluster>),
+}
+
+/// What a consumer is made from. Each pass over the records has its own.
+struct Cluster {
+    runtime: Runtime,
+    servers: Bootstrap,
+    config: ConsumerConfig,
+}
+
+impl Cluster {
+    fn consumer(&self) -> Result<Consumer, ClientError> {
+        ClusterSources::consumer(self.runtime.clone(), self.servers.clone(), self.config.clone())
+    }
 }
 
 /// An export, ready to run on the blocking thread.
@@ -237,13 +284,6 @@ struct Job {
     topic: String,
     origin: Origin,
     plan: ScanPlan,
-    /// `None` if the fields of the values must be inferred first.
-    projection: Option<Projection>,
-    columns: Vec<String>,
-    values: ValueFlags,
-    quiet: bool,
-    read_committed: bool,
-    cancel: CancelFlag,
     target: PathBuf,
     options: ExportOptions,
     progress: ProgressBar,
@@ -252,32 +292,28 @@ struct Job {
 
 impl Job {
     fn run(self) -> Result<ExportReport, Failure> {
-        let projection = match &self.projection {
-            Some(known) => known.clone(),
-            None => self.values.inferred(&self.columns, &self.plan, self.sources()?, self.quiet)?,
-        };
-        let plan = ScanPlan { projection, ..self.plan.clone() };
-        let sources = self.sources()?;
         let bar = &self.progress;
         let mut show = |progress: ExportProgress| {
             bar.set_length(progress.offsets_total);
             bar.set_position(progress.offsets_done);
         };
-        let outcome = export(&RealDisk, &plan, sources, &self.target, &self.options, &mut show);
+        let open = || self.sources().map_err(|failure| ScanError::Open(Box::new(failure)));
+        let outcome = export(&RealDisk, &self.plan, &open, &self.target, &self.options, &mut show);
         bar.finish_and_clear();
         outcome.map_err(export_failure)
     }
 
-    fn sources(&self) -> Result<Vec<Box<dyn PartitionSource>>, Failure> {
+    fn sources(&self) -> Result<Sources, Failure> {
         match &self.origin {
-            Origin::Directory(directory) => self.directory_sources(directory),
-            Origin::Cluster(consumer) => {
-                let cluster = ClusterSources::new(consumer.clone(), Handle::current());
-                let sources = cluster.of_topic(&self.topic, &self.cancel).map_err(|error| match error {
-                    SourceError::Client(error) => error.into(),
-                    SourceError::Interrupted(_) => Failure::Interrupted,
-                    other => Failure::new(other),
-                })?;
+            Origin::Directory(directory, isolation) => self.directory_sources(directory, *isolation),
+            Origin::Cluster(cluster) => {
+                let cluster = ClusterSources::new(cluster.consumer()?, Handle::current());
+                let sources =
+                    cluster.of_topic(&self.topic, &*self.plan.interrupt).map_err(|error| match error {
+                        SourceError::Client(error) => error.into(),
+                        SourceError::Interrupted(_) => Failure::Interrupted,
+                        other => Failure::new(other),
+                    })?;
                 sources.ok_or_else(|| {
                     Failure::new(format!("there is no topic `{}`", self.topic))
                         .hint("`headwater topic list` shows the topics")
@@ -286,9 +322,7 @@ impl Job {
         }
     }
 
-    fn directory_sources(&self, directory: &Path) -> Result<Vec<Box<dyn PartitionSource>>, Failure> {
-        let isolation =
-            if self.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
+    fn directory_sources(&self, directory: &Path, isolation: Isolation) -> Result<Sources, Failure> {
         let sources = ReadOnlySources::open(self.env.clone(), directory)
             .and_then(|sources| sources.of_topic(&self.topic, isolation, BytesLayout::Binary));
         sources.map_err(|error| {
@@ -300,29 +334,30 @@ impl Job {
 }
 
 fn export_failure(error: ExportError) -> Failure {
-    match error {
-        ExportError::Exists { .. } => Failure::new(error).hint("`--overwrite` replaces it"),
-        ExportError::Scan(ScanError::Interrupted(Interruption::Cancelled)) => Failure::Interrupted,
+    let hint = match error {
+        ExportError::Scan(ScanError::Open(error)) => {
+            return error.downcast().map_or_else(Failure::new, |own| *own);
+        }
+        ExportError::Scan(ScanError::Interrupted(Interruption::Cancelled)) => return Failure::Interrupted,
+        ExportError::Scan(ScanError::Reversed) | ExportError::Columns(_) => return Failure::usage(error),
+        ExportError::Exists { .. } => "`--overwrite` replaces it",
         ExportError::Scan(ScanError::UnknownPartitions { .. }) => {
-            Failure::new(error).hint("`headwater topic describe` shows the partitions")
+            "`headwater topic describe` shows the partitions"
+        }
+        ExportError::Scan(ScanError::DataLoss { .. }) => {
+            "`--on-data-loss warn` exports the records that exist"
         }
         ExportError::Scan(ScanError::Decode(DecodeError::BadValue { .. })) => {
-            Failure::new(error).hint("`--bad-rows column` continues and reports bad values in a column")
+            "`--bad-rows column` keeps such a value in the column `value_raw`, with the reason in `value_error`"
         }
-        other => Failure::new(other),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bounds_are_offsets_or_times() {
-        assert_eq!(bound("17"), Ok(ScanBound::Offset(17)));
-        assert_eq!(bound("@17"), Ok(ScanBound::Timestamp(17)));
-        assert_eq!(bound("1970-01-02"), Ok(ScanBound::Timestamp(86_400_000)));
-        assert!(bound("-1").is_err());
-        assert!(bound("later").is_err());
-    }
+        ExportError::Infer(_) => "set the fields with `--value-schema`",
+        ExportError::Narrower { .. } => {
+            "`--widen-earlier` rewrites the earlier export, and `--value-schema` chooses the types"
+        }
+        ExportError::Incompatible { .. } => {
+            "pass it as `--value-schema` with `--bad-rows column`, or export into another parent directory"
+        }
+        other => return Failure::new(other),
+    };
+    Failure::new(error).hint(hint)
 }

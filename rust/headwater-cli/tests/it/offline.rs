@@ -114,7 +114,7 @@ fn typed_values_are_exported_as_columns() {
     assert!(!target.exists());
 
     export(&[&typed[..], &["--bad-rows", "column", "--columns", "offset,value"]].concat()).ok();
-    assert_eq!(columns_of(&target), ["offset", "carrier", "delay", "value_error"]);
+    assert_eq!(columns_of(&target), ["offset", "carrier", "delay", "value_error", "value_raw"]);
 
     let stderr = export(&["--value-format", "json", "--sample", "2", "--end", "2"]).ok().stderr;
     assert!(

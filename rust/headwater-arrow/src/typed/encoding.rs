@@ -1,0 +1,101 @@
+//! Times, dates and decimals that JSON values contain in another form than the usual text.
+//!
+//! A number in a timestamp column counts from 1970. Its unit is that of the type, as in `timestamp[ms]`. A plain
+//! `timestamp` names no unit, and writers use all four, so there the size of the number decides. That only works in a
+//! range of years; other numbers are rejected instead of being read as the wrong time.
+
+use std::collections::HashMap;
+use std::ops::{Range, RangeInclusive};
+
+use arrow_array::types::Decimal128Type;
+use arrow_buffer::i256;
+use arrow_cast::parse::parse_decimal;
+use arrow_schema::{DataType, Field, TimeUnit};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use super::numbers::{integer, is_number};
+
+/// The key in the metadata of a field: `s`, `ms`, `us` or `ns` for a timestamp, or [`BASE64`] for a decimal.
+const KEY: &str = "headwater.encoding";
+/// Kafka Connect's encoding of decimals: the unscaled value in big-endian two's complement, as base64.
+pub(super) const BASE64: &str = "base64";
+
+/// The names of the units, and their length in nanoseconds.
+const UNITS: [(&str, i128); 4] = [("s", SECOND), ("ms", 1_000_000), ("us", 1_000), ("ns", 1)];
+const SECOND: i128 = 1_000_000_000;
+const DAY: i128 = 86_400 * SECOND;
+/// The years 1980 to 2199. No number lies in this range in two units, and 9999-12-31, the usual stand-in for "never",
+/// lies in it in none.
+const UNAMBIGUOUS: Range<i128> = 315_532_800 * SECOND..7_258_118_400 * SECOND;
+/// The years 1 to 9999, in days since 1970.
+const DAYS: RangeInclusive<i128> = -719_162..=2_932_896;
+
+/// Returns the encoding that a field declares.
+pub(super) fn of(field: &Field) -> Option<&str> {
+    field.metadata().get(KEY).map(String::as_str)
+}
+
+/// Returns the field with this encoding.
+pub(super) fn declare(field: Field, encoding: &str) -> Field {
+    field.with_metadata(HashMap::from([(KEY.to_owned(), encoding.to_owned())]))
+}
+
+/// Returns the name of a unit.
+pub(super) fn unit_name(unit: TimeUnit) -> &'static str {
+    match unit {
+        TimeUnit::Second => "s",
+        TimeUnit::Millisecond => "ms",
+        TimeUnit::Microsecond => "us",
+        TimeUnit::Nanosecond => "ns",
+    }
+}
+
+/// Returns the length of a unit in nanoseconds.
+pub(super) fn unit_nanos(name: &str) -> Option<i128> {
+    UNITS.iter().find(|(unit, _)| *unit == name).map(|(_, nanos)| *nanos)
+}
+
+/// Declares the unit of a timestamp field, so that it stays if the type changes. Microseconds are the unit of a plain
+/// `timestamp`, so they declare nothing.
+pub(super) fn with_unit(field: Field) -> Field {
+    match (field.data_type(), of(&field)) {
+        (DataType::Timestamp(unit, _), None) if *unit != TimeUnit::Microsecond => {
+            let unit = unit_name(*unit);
+            declare(field, unit)
+        }
+        _ => field,
+    }
+}
+
+/// Returns the nanoseconds since 1970 that a number stands for, in a unit of `unit_nanos` or by its size.
+pub(super) fn time(number: &[u8], unit_nanos: Option<i128>) -> Option<i128> {
+    let text = str::from_utf8(number).ok().filter(|_| is_number(number))?;
+    let billionths = parse_decimal::<Decimal128Type>(text, 29, 9).ok()?;
+    let in_unit = |nanos: i128| billionths.checked_mul(nanos).map(|product| product.div_euclid(SECOND));
+    match unit_nanos {
+        Some(nanos) => in_unit(nanos).filter(|time| DAYS.contains(&time.div_euclid(DAY))),
+        None if billionths == 0 => Some(0),
+        None => UNITS.iter().filter_map(|(_, nanos)| in_unit(*nanos)).find(|time| UNAMBIGUOUS.contains(time)),
+    }
+}
+
+/// Returns the days since 1970 that a number stands for: itself, or the day of a time at midnight UTC.
+pub(super) fn date(number: &[u8]) -> Option<i32> {
+    let midnight = || time(number, None).filter(|time| time % DAY == 0).map(|time| time / DAY);
+    integer(number).filter(|days| DAYS.contains(days)).or_else(midnight)?.try_into().ok()
+}
+
+/// Returns a [`BASE64`] decimal as the text of a number.
+pub(super) fn decimal(encoded: &str, scale: i64) -> Option<String> {
+    let bytes = STANDARD.decode(encoded).ok()?;
+    let mut wide = [if *bytes.first()? < 0x80 { 0 } else { 0xff }; 32];
+    wide[32usize.checked_sub(bytes.len())?..].copy_from_slice(&bytes);
+    Some(format!("{}e{}", i256::from_be_bytes(wide), scale.checked_neg()?))
+}
+
+/// Returns Debezium's decimal of variable scale, `{"scale": 2, "value": "BNI="}`, as the text of a number.
+pub(super) fn scaled_decimal(object: &[u8]) -> Option<String> {
+    let object: serde_json::Value = serde_json::from_slice(object).ok()?;
+    decimal(object.get("value")?.as_str()?, object.get("scale")?.as_i64()?)
+}

@@ -1,0 +1,321 @@
+//! Shapes: what is known about the JSON values of a field, which determines its type.
+//!
+//! | values of a field | type |
+//! |---|---|
+//! | numbers | the first of `long`, `double` and `decimal` that keeps all digits, see [`Numbers`] |
+//! | `true`, `false` | `boolean` |
+//! | strings | `string` |
+//! | arrays, objects | `array`, `struct` with inferred element and field types |
+//! | values of different types, or only empty objects | `string` with the JSON text |
+//!
+//! Shapes only grow, and the order of merging changes nothing but the order of the fields. Times stay strings, as in
+//! Spark. Exports store shapes in their files, so the serialized form is a file format.
+
+use std::sync::Arc;
+
+use arrow_schema::{DataType, Field, Fields};
+use indexmap::IndexMap;
+use serde::{Deserialize, Serialize};
+
+use super::columns::mismatch;
+use super::json::{Json, Malformed, Text, Value};
+use super::numbers::{Numbers, not_finite};
+use super::row::Problems;
+use super::type_names;
+
+/// Values nested more deeply than this stay JSON text.
+const DEPTH_MAX: usize = 32;
+
+/// The type of the values seen for a field.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Shape {
+    Null,
+    Boolean,
+    Number(Numbers),
+    Text,
+    /// `"NaN"` or the like: either a non-finite number in standard JSON, or just a string.
+    NotFinite,
+    /// Values that have no common type.
+    Mixed,
+    List(Box<Shape>),
+    Object(Objects),
+}
+
+/// The fields of objects, in the order in which they first appear.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<(String, Shape)>", into = "Vec<(String, Shape)>")]
+pub(crate) struct Objects(pub(crate) IndexMap<String, Shape>);
+
+impl From<Vec<(String, Shape)>> for Objects {
+    fn from(fields: Vec<(String, Shape)>) -> Objects {
+        Objects(fields.into_iter().collect())
+    }
+}
+
+impl From<Objects> for Vec<(String, Shape)> {
+    fn from(objects: Objects) -> Vec<(String, Shape)> {
+        objects.0.into_iter().collect()
+    }
+}
+
+/// The comparison of values with a shape. It allocates nothing for a value that adds nothing to the shape.
+#[derive(Default)]
+pub(super) struct Comparison {
+    /// Whether the value is invalid, or merging it would change the shape.
+    pub(super) is_new: bool,
+    /// The fields that the types of the shape cannot hold.
+    pub(super) problems: Problems,
+    // The indexes of the fields found so far in each enclosing object.
+    found: Vec<usize>,
+    scratch: String,
+}
+
+impl Objects {
+    /// Reads the shape of an object. Leaves out invalid fields, and sets `is_bad` if there are any.
+    pub(super) fn read(json: &mut Json<'_>, depth: usize, is_bad: &mut bool) -> Result<Objects, Malformed> {
+        let mut fields = Objects::default();
+        let mut more = json.open_object().ok_or_else(|| json.malformed("expected a JSON object"))?;
+        while more {
+            // Arrow's C interface cannot pass a name with a NUL character.
+            let name = json.name()?.resolve().ok().filter(|name| !name.contains('\0'));
+            let start = json.position();
+            let shape = Shape::read(json, depth + 1, is_bad).or_else(|_| {
+                *is_bad = true;
+                json.rewind(start);
+                json.value().map(|_| Shape::Null)
+            })?;
+            *is_bad |= name.as_ref().is_none_or(|name| fields.0.contains_key(&**name));
+            if let Some(name) = name {
+                fields.add(name.into_owned(), shape);
+            }
+            more = json.more_fields()?;
+        }
+        Ok(fields)
+    }
+
+    fn add(&mut self, name: String, shape: Shape) {
+        let known = self.0.entry(name).or_insert(Shape::Null);
+        *known = std::mem::replace(known, Shape::Null).merge(shape);
+    }
+
+    pub(super) fn merge(&mut self, other: Objects) {
+        other.0.into_iter().for_each(|(name, shape)| self.add(name, shape));
+    }
+
+    /// Compares a value with the shape. With `is_partial`, fields that the shape does not have are no problem.
+    pub(super) fn compare_value(&self, value: &[u8], is_partial: bool, result: &mut Comparison) {
+        result.is_new = false;
+        result.problems.clear();
+        result.found.clear();
+        let mut json = Json::new(value);
+        result.is_new |= self.compare(&mut json, is_partial, result).and_then(|()| json.end()).is_err();
+    }
+
+    fn compare(
+        &self,
+        json: &mut Json<'_>,
+        is_partial: bool,
+        result: &mut Comparison,
+    ) -> Result<(), Malformed> {
+        let mut more = json.open_object().ok_or_else(|| json.malformed("expected a JSON object"))?;
+        let enclosing = result.found.len();
+        let mut guess = 0;
+        while more {
+            let name = json.name()?;
+            if let Some((index, name, shape)) = self.find(name, guess) {
+                guess = index + 1;
+                result.found.push(index);
+                let known = result.problems.len();
+                let misfit = shape.compare(json, result)?;
+                result.problems.add_parent(known, name);
+                misfit.into_iter().for_each(|reason| result.problems.add(name, format!(": {reason}")));
+            } else {
+                result.is_new = true;
+                if !matches!(json.value()?, Value::Word(b"null")) && !is_partial {
+                    let name = name.resolve().unwrap_or("\u{fffd}".into()).replace('\0', "\\0");
+                    result.problems.add(&name, " is not in the inferred schema".to_owned());
+                }
+            }
+            more = json.more_fields()?;
+        }
+        let found = &mut result.found[enclosing..];
+        found.sort_unstable();
+        result.is_new |= found.windows(2).any(|pair| pair[0] == pair[1]);
+        result.found.truncate(enclosing);
+        Ok(())
+    }
+
+    /// Looks up a field. Most objects have the same field order, so `guess` is usually its index.
+    fn find(&self, name: Text<'_>, guess: usize) -> Option<(usize, &String, &Shape)> {
+        match self.0.get_index(guess) {
+            Some((known, shape)) if name.plain() == Some(known.as_bytes()) => Some((guess, known, shape)),
+            _ => self.0.get_full(&*name.resolve().ok()?),
+        }
+    }
+
+    /// Returns the number of fields, including nested ones.
+    pub(super) fn count(&self) -> usize {
+        self.0.values().map(|shape| 1 + shape.inner().map_or(0, Objects::count)).sum()
+    }
+
+    /// Appends the path of every field whose values are kept as text because no other type holds all of them.
+    pub(super) fn find_mixed(&self, prefix: &str, paths: &mut Vec<String>) {
+        for (name, shape) in &self.0 {
+            match shape.element() {
+                Shape::Object(fields) => fields.find_mixed(&format!("{prefix}{name}."), paths),
+                Shape::Number(numbers) if numbers.data_type() != DataType::Utf8 => {}
+                Shape::Mixed | Shape::Number(_) => paths.push(format!("`{prefix}{name}`")),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the fields. Those that were always null get the type `null`.
+    pub(crate) fn fields(&self, null: &DataType) -> Fields {
+        self.0.iter().map(|(name, shape)| Field::new(name, shape.data_type(null), true)).collect()
+    }
+}
+
+impl Shape {
+    /// Reads the shape of the next value.
+    fn read(json: &mut Json<'_>, depth: usize, is_bad: &mut bool) -> Result<Shape, Malformed> {
+        if depth > DEPTH_MAX {
+            return json.copy_to(&mut String::new()).map(|()| Shape::Mixed);
+        }
+        if json.at_object() {
+            return Objects::read(json, depth, is_bad).map(Shape::Object);
+        }
+        if let Some(mut more) = json.open_array() {
+            let mut item = Shape::Null;
+            while more {
+                item = item.merge(Shape::read(json, depth + 1, is_bad)?);
+                more = json.more_elements()?;
+            }
+            return Ok(Shape::List(Box::new(item)));
+        }
+        let value = json.value()?;
+        Shape::of_leaf(value).ok_or_else(|| json.malformed("expected a value"))
+    }
+
+    /// Returns the shape of a value without looking into it; `None` if it is invalid.
+    fn of_leaf(value: Value<'_>) -> Option<Shape> {
+        Some(match value {
+            Value::Word(b"null") => Shape::Null,
+            Value::Word(b"true" | b"false") => Shape::Boolean,
+            Value::Word(word) => Shape::Number(Numbers::of(word)?),
+            Value::Text(text) if text.plain().and_then(not_finite).is_some() => Shape::NotFinite,
+            Value::Text(text) => text.resolve().map(|_| Shape::Text).ok()?,
+            Value::Nested(_) => Shape::Mixed,
+        })
+    }
+
+    fn merge(self, other: Shape) -> Shape {
+        match (self, other) {
+            (Shape::Null, shape) | (shape, Shape::Null) => shape,
+            (Shape::Boolean, Shape::Boolean) => Shape::Boolean,
+            (Shape::NotFinite, Shape::NotFinite) => Shape::NotFinite,
+            (Shape::Number(one), Shape::Number(other)) => Shape::Number(one.and(other)),
+            (Shape::Number(numbers), Shape::NotFinite) | (Shape::NotFinite, Shape::Number(numbers)) => {
+                Shape::Number(numbers.and(Numbers::NOT_FINITE))
+            }
+            (Shape::Text | Shape::NotFinite, Shape::Text | Shape::NotFinite) => Shape::Text,
+            (Shape::List(one), Shape::List(other)) => Shape::List(Box::new(one.merge(*other))),
+            (Shape::Object(mut one), Shape::Object(other)) => {
+                one.merge(other);
+                Shape::Object(one)
+            }
+            _ => Shape::Mixed,
+        }
+    }
+
+    /// Compares the next value with the shape. Returns the reason if the shape's type cannot hold it.
+    fn compare(&self, json: &mut Json<'_>, result: &mut Comparison) -> Result<Option<String>, Malformed> {
+        match self {
+            Shape::Mixed => {
+                result.scratch.clear();
+                return json.copy_to(&mut result.scratch).map(|()| None);
+            }
+            Shape::Object(fields) if json.at_object() => {
+                return fields.compare(json, false, result).map(|()| None);
+            }
+            Shape::List(item) if let Some(mut more) = json.open_array() => {
+                let mut misfit = None;
+                while more {
+                    misfit = misfit.or(item.compare(json, result)?);
+                    more = json.more_elements()?;
+                }
+                return Ok(misfit);
+            }
+            _ => {}
+        }
+        let value = json.value()?;
+        let merged = match (self, Shape::of_leaf(value)) {
+            (_, Some(Shape::Null)) => return Ok(None),
+            (_, None) | (Shape::List(_) | Shape::Object(_), _) => Shape::Mixed,
+            (_, Some(leaf)) => self.clone().merge(leaf),
+        };
+        if merged == *self {
+            return Ok(None);
+        }
+        result.is_new = true;
+        let known = self.data_type(&DataType::Null);
+        // A `long` column accepts `11.0`, and rejects every number that it cannot hold by itself.
+        let fits = merged != Shape::Mixed
+            && (known == DataType::Int64 || known == merged.data_type(&DataType::Null));
+        let expected =
+            || if *self == Shape::Null { "null".to_owned() } else { type_names::data_type(&known) };
+        Ok((!fits).then(|| mismatch(&expected(), &value)))
+    }
+
+    /// Returns the shape itself, or that of the innermost elements of lists.
+    fn element(&self) -> &Shape {
+        match self {
+            Shape::List(item) => item.element(),
+            other => other,
+        }
+    }
+
+    fn inner(&self) -> Option<&Objects> {
+        match self.element() {
+            Shape::Object(fields) => Some(fields),
+            _ => None,
+        }
+    }
+
+    fn data_type(&self, null: &DataType) -> DataType {
+        match self {
+            Shape::Null => null.clone(),
+            Shape::Boolean => DataType::Boolean,
+            Shape::Number(numbers) => numbers.data_type(),
+            Shape::List(item) => DataType::List(Arc::new(Field::new("element", item.data_type(null), true))),
+            Shape::Object(fields) if !fields.0.is_empty() => DataType::Struct(fields.fields(null)),
+            _ => DataType::Utf8,
+        }
+    }
+}
+
+/// The check that an inferred schema holds a value that the inference has not seen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Guard {
+    fields: Arc<Objects>,
+    /// Whether the user has selected some fields, so that the others do not matter.
+    is_partial: bool,
+}
+
+impl Guard {
+    pub(super) fn new(fields: Objects) -> Guard {
+        Guard { fields: Arc::new(fields), is_partial: false }
+    }
+
+    /// Returns a guard that only checks `selected`.
+    pub(crate) fn only(&self, selected: &Fields) -> Guard {
+        let mut fields = Objects::clone(&self.fields);
+        fields.0.retain(|name, _| selected.find(name).is_some());
+        Guard { fields: Arc::new(fields), is_partial: true }
+    }
+
+    pub(super) fn compare(&self, value: &[u8], result: &mut Comparison) {
+        self.fields.compare_value(value, self.is_partial, result);
+    }
+}
