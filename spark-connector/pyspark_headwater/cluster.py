@@ -58,7 +58,7 @@ class Cluster:
             raise
         return sorted(partition.partition for partition in described.partitions)
 
-    def subscribed(self, wanted: Subscription, *, gone: Collection[str] | None = ()) -> list[TopicPartition]:
+    def subscribed(self, subscription: Subscription, *, gone: Collection[str] | None = ()) -> list[TopicPartition]:
         """Returns the partitions that currently match a subscription, sorted.
 
         Args:
@@ -67,25 +67,25 @@ class Cluster:
         Raises:
             OptionError: a topic or partition does not exist.
         """
-        if isinstance(wanted, Assigned):
-            return self._assigned(wanted, gone)
-        if isinstance(wanted, Pattern):
-            topics = [name for name in self._admin.list_topics() if wanted.regex.search(name)]
+        if isinstance(subscription, Assigned):
+            return self._assigned(subscription, gone)
+        if isinstance(subscription, Pattern):
+            topics = [name for name in self._admin.list_topics() if subscription.regex.search(name)]
         else:
-            topics = list(wanted.names)
+            topics = list(subscription.names)
         found = []
         for topic in topics:
             numbers = self.partitions_of(topic)
             # A topic that matched the pattern may have been deleted since.
-            if numbers is None and isinstance(wanted, Topics) and gone is not None and topic not in gone:
+            if numbers is None and isinstance(subscription, Topics) and gone is not None and topic not in gone:
                 raise OptionError(f"option subscribe: topic {topic} does not exist on {self.bootstrap}")
             found += [(topic, number) for number in numbers or ()]
         return sorted(found)
 
-    def _assigned(self, wanted: Assigned, gone: Collection[str] | None) -> list[TopicPartition]:
-        existing = {topic: self.partitions_of(topic) for topic, _ in wanted.partitions}
+    def _assigned(self, subscription: Assigned, gone: Collection[str] | None) -> list[TopicPartition]:
+        existing = {topic: self.partitions_of(topic) for topic, _ in subscription.partitions}
         found = []
-        for topic, number in wanted.partitions:
+        for topic, number in subscription.partitions:
             numbers = existing[topic]
             if numbers is not None and number in numbers:
                 found.append((topic, number))

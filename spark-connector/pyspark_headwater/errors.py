@@ -16,6 +16,22 @@ from types import ModuleType
 
 __all__ = ["DataLossError", "MissingWheelError", "OptionError", "SourceError", "import_headwater", "without_traceback"]
 
+#: The hints in errors of `headwater` speak of its Python API. These are their equivalents in Spark.
+_HINTS = {
+    'bad_rows="column" keeps': "the option badRows=column keeps",
+    "specify a value schema": "set the option valueSchema",
+    " or headwater.Broker(listen=…)": "",
+    "Admin.list_topics() lists the topics, Admin.create_topic() creates one": (
+        "`headwater topic list` lists the topics, `headwater topic create` creates one"
+    ),
+    "leave partition out to choose one automatically, or add some with Admin.create_partitions()": (
+        "set the column partition to null to choose one automatically"
+    ),
+    "max_request_size of the Producer": "the option kafka.max.request.size",
+    'on_data_loss="warn"': "failOnDataLoss=false",
+    "seek() past it, or run": "run",
+}
+
 
 class SourceError(Exception):
     """An error that the user can fix; the message is one sentence."""
@@ -68,7 +84,10 @@ def without_traceback(operation: str) -> Iterator[None]:
         if not _is_headwater_error(error):
             raise
         _hide_traceback()
-        raise SourceError(f"{operation}: {str(error).removeprefix('External error: ')}") from None
+        message = str(error).removeprefix("External error: ")
+        for python, spark in _HINTS.items():
+            message = message.replace(python, spark)
+        raise SourceError(f"{operation}: {message}") from None
 
 
 def _is_headwater_error(error: Exception) -> bool:

@@ -30,6 +30,7 @@ __all__ = [
     "named",
     "partition_numbers",
     "resolve",
+    "time_of",
     "to_checkpoint",
 ]
 
@@ -155,6 +156,13 @@ def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Broke
             "time, or set startingOffsetsByTimestampStrategy=latest to start at the end of such partitions"
         )
     return {**brokers.end(late), **{partition: offset for partition, offset in found.items() if offset is not None}}
+
+
+def time_of(bound: Bound, partition: TopicPartition) -> int | None:
+    """Returns the time of a bound in a partition, in ms; None if the bound is not a time."""
+    if isinstance(bound, AtTime):
+        return bound.ms
+    return bound.times[partition] if isinstance(bound, AtTimes) else None
 
 
 def _resolve_special(offsets: Mapping[TopicPartition, int], brokers: Brokers) -> Offsets:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum, Flag, auto
 
 from pyspark_headwater.errors import OptionError
@@ -104,19 +104,20 @@ OPTIONS = (
         "startingTimestamp",
         Use.READ,
         "none",
-        "Start each partition at its first record with this timestamp or a later one, in milliseconds since 1970. "
-        "Overrides `startingOffsetsByTimestamp` and `startingOffsets`.",
+        "A batch reads the records with this timestamp or a later one, in milliseconds since 1970. A stream starts "
+        "each partition at the first such record, and reads all records after it. Overrides "
+        "`startingOffsetsByTimestamp` and `startingOffsets`.",
         Relation.DIFFERENT,
-        _NEGATIVE_TIME,
+        f"In a batch, spark-sql-kafka also returns older records that follow the first match. {_NEGATIVE_TIME}",
     ),
     Option(
         "endingTimestamp",
         Use.BATCH,
         "none",
-        "Stop each partition before its first record with this timestamp or a later one, or at its end if there is "
-        "none. Overrides `endingOffsetsByTimestamp` and `endingOffsets`.",
+        "Read the records with an earlier timestamp. Overrides `endingOffsetsByTimestamp` and `endingOffsets`.",
         Relation.DIFFERENT,
-        _NEGATIVE_TIME,
+        "Reads each partition to its end; spark-sql-kafka stops at the first newer record, and so misses late ones. "
+        f"{_NEGATIVE_TIME}",
     ),
     Option(
         "startingOffsetsByTimestamp",
@@ -292,15 +293,23 @@ OPTIONS = (
         Use.READ,
         "inferred",
         "The fields of the values, such as `carrier string, delay long`. Without it and without `.schema(…)`, they are "
-        "inferred from the first records of the topic whenever a query is created.",
+        "inferred from the records of the topic whenever a DataFrame is created. A value that arrives later and does "
+        "not fit the inferred fields, for example because it has a new one, is bad.",
+        Relation.ADDED,
+    ),
+    Option(
+        "valueSample",
+        Use.READ,
+        "all records",
+        "The number of records to infer the fields from.",
         Relation.ADDED,
     ),
     Option(
         "badRows",
         Use.READ,
-        "`fail`",
-        "What to do with values that do not match the schema: `fail` reports topic, partition and offset; `column` "
-        "sets the bad fields to null and describes the problem in a column `value_error`.",
+        "`column` if inference finds bad values or the schema has one of its columns, otherwise `fail`",
+        "What to do with values that do not fit the schema: `fail` reports topic, partition and offset; `column` sets "
+        "the bad fields to null, and keeps the value in a column `value_raw`, with the reason in `value_error`.",
         Relation.ADDED,
     ),
 )
@@ -328,7 +337,13 @@ class ReadOptions:
     max_trigger_delay_ms: int
     value_format: str | None
     value_schema: str | None
-    bad_rows: str = field(default="fail")
+    value_sample: int | None
+    bad_rows: str | None
+
+    @property
+    def scan_settings(self) -> dict[str, str]:
+        """The settings for `headwater.scan`, with the isolation level of spark-sql-kafka as the default."""
+        return {"isolation_level": "read_uncommitted", **self.settings}
 
     @classmethod
     def parse(cls, options: Mapping[str, str], use: Use) -> ReadOptions:
@@ -359,7 +374,8 @@ class ReadOptions:
             max_trigger_delay_ms=_duration_ms(options, "maxTriggerDelay", "15m"),
             value_format=_one_of(options, "valueFormat", ("json",)),
             value_schema=options.get("valueSchema"),
-            bad_rows=_one_of(options, "badRows", ("fail", "column")) or "fail",
+            value_sample=_count(options, "valueSample"),
+            bad_rows=_one_of(options, "badRows", ("fail", "column")),
         )
         read._validate(options, use)
         return read
@@ -370,9 +386,11 @@ class ReadOptions:
             raise OptionError(
                 f"option minOffsetsPerTrigger ({minimum}) must not exceed maxOffsetsPerTrigger ({maximum})"
             )
-        for name in ("valueSchema", "badRows"):
+        for name in ("valueSchema", "valueSample", "badRows"):
             if self.value_format is None and name in options:
                 raise OptionError(f"option {name} needs valueFormat=json")
+        if self.value_schema is not None and self.value_sample is not None:
+            raise OptionError("option valueSample has no effect with valueSchema")
         if use == Use.BATCH:
             self._validate_batch()
 

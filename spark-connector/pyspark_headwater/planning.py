@@ -44,6 +44,9 @@ class Task(InputPartition):
     """The ranges that one task reads, in this order. Each is from a different partition."""
 
     ranges: tuple[OffsetRange, ...]
+    #: Only records with timestamps from `since_ms` up to but not including `until_ms` are read; None means no limit.
+    since_ms: int | None = None
+    until_ms: int | None = None
 
 
 def ranges(start: Offsets, end: Offsets) -> list[OffsetRange]:

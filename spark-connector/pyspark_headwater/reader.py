@@ -10,7 +10,7 @@ from pyspark.sql.datasource import DataSourceReader, InputPartition
 from pyspark_headwater.batches import LOSS_HINT, read_task
 from pyspark_headwater.cluster import Cluster
 from pyspark_headwater.errors import DataLossError, OptionError, without_traceback
-from pyspark_headwater.offsets import AtOffsets, Offsets, named, resolve
+from pyspark_headwater.offsets import AtOffsets, AtTime, AtTimes, Offsets, named, resolve, time_of
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.planning import Task, ranges, tasks
@@ -42,7 +42,14 @@ class BatchReader(SentToWorkers, DataSourceReader):
             if self.pushed is not None:
                 start, end = self.pushed.narrow(start, end, cluster)
             offset_ranges = ranges(start, end)
-        return list(tasks(offset_ranges, count_min=read.min_partitions, size_max=read.max_records_per_partition))
+        planned = tasks(offset_ranges, count_min=read.min_partitions, size_max=read.max_records_per_partition)
+        return [self._with_times(task) for task in planned]
+
+    def _with_times(self, task: Task) -> Task:
+        (part,) = task.ranges
+        since_ms = time_of(self.read_options.start, (part.topic, part.partition))
+        until_ms = time_of(self.read_options.end, (part.topic, part.partition))
+        return Task(task.ranges, since_ms, None if until_ms is None else max(until_ms, since_ms or 0))
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
         """Reads the records of one task. Spark passes another kind of partition if there are no tasks."""
@@ -61,6 +68,9 @@ class BatchReader(SentToWorkers, DataSourceReader):
                         f"at {end[partition]}"
                     )
         begins, ends = cluster.beginning(partitions), cluster.end(partitions)
+        if isinstance(read.end, (AtTime, AtTimes)):
+            # A record from before that time can follow anywhere, so the tasks compare the timestamps.
+            end = ends
         if read.fail_on_data_loss:
             for bound, offsets in ((read.start, start), (read.end, end)):
                 if isinstance(bound, AtOffsets):

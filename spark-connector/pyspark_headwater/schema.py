@@ -48,8 +48,10 @@ _RECORD: dict[str, tuple[str, DataType]] = {
     "timestampType": ("timestamp_type", IntegerType()),
     "headers": ("headers", HEADERS),
 }
+#: The columns that report bad values.
+_BAD_ROWS: dict[str, DataType] = {"value_error": StringType(), "value_raw": BinaryType()}
 #: Column names of `headwater.scan`. It adds the prefix `value_` to fields of the value with one of these names.
-_RESERVED = {name for name, _ in _RECORD.values()} | {"value_error"}
+_RESERVED = {name for name, _ in _RECORD.values()} | _BAD_ROWS.keys()
 #: Key in the metadata of a column, or of a field inside it: its name in the JSON objects, if that does not follow from
 #: the column name. This way the inferred schema of one query can be passed to another.
 _JSON_NAME = "headwater.json.name"
@@ -62,24 +64,24 @@ def fixed_schema(*, headers: bool) -> StructType:
     return StructType([StructField(name, kind) for name, (_, kind) in _RECORD.items() if headers or name != "headers"])
 
 
-def typed_schema(values: pa.Schema, fields: pa.Schema, read: ReadOptions) -> StructType:
+def typed_schema(values: pa.Schema, fields: Any, read: ReadOptions) -> StructType:
     """Returns the columns of a read with `valueFormat` and without a schema from the user.
 
     Args:
         values: the columns that `headwater.scan` creates from the values.
-        fields: the same columns, named as in the JSON objects.
+        fields: the `headwater.InferredSchema` of the same columns, named as in the JSON objects.
     """
     found = []
     for record_column in fixed_schema(headers=read.include_headers):
         if record_column.name == "value":
             columns = _spark(values)
-            for column, field in zip(columns, _spark(fields), strict=True):
+            for column, field in zip(columns, _spark(pa.schema(fields)), strict=True):
                 name = _rename_timestamp_type(column.name, columns.names)
                 found.append(_with_json_names(StructField(name, column.dataType), field, _default_json_name(name)))
         else:
             found.append(record_column)
-    if read.bad_rows == "column":
-        found.append(StructField("value_error", StringType()))
+    if read.bad_rows == "column" or (read.bad_rows is None and fields.bad_records):
+        found += [StructField(name, kind) for name, kind in _BAD_ROWS.items()]
     return StructType(found)
 
 
@@ -131,12 +133,21 @@ class Layout:
     sources: tuple[str | int, ...]
     #: The fields of the values, named as in the JSON objects; None if the values are not decoded.
     values: pa.Schema | None
+    #: How `headwater.scan` treats bad values.
+    bad_rows: str = "fail"
+    #: Whether `values` comes from Spark's types, and not from the option `valueSchema` or from inference.
+    has_spark_types: bool = True
+    #: The `headwater.InferredSchema` of inferred fields, with which a scan reports values that do not fit them.
+    inferred: Any = None
     #: The session's time zone, unless it is configured.
     default_zone: str = field(default_factory=driver_zone)
 
     @classmethod
-    def of(cls, schema: StructType, read: ReadOptions) -> Layout:
+    def of(cls, schema: StructType, read: ReadOptions, known: Any = None) -> Layout:
         """Returns the layout of a DataFrame.
+
+        Args:
+            known: the `headwater.InferredSchema` that `schema` was made from, if any.
 
         Raises:
             OptionError: the user's schema has columns that do not exist.
@@ -153,26 +164,31 @@ class Layout:
         for column in schema:
             if column.name.lower() in _BY_LOWER_NAME:
                 sources.append(_record_column(column))
-            elif column.name.lower() == "value_error" and read.bad_rows == "column":
-                sources.append("value_error")
+            elif column.name.lower() in _BAD_ROWS and read.bad_rows != "fail":
+                sources.append(column.name.lower())
             else:
                 sources.append(len(fields))
                 fields.append(_json_field(column, _default_json_name(column.name)))
-        values = _arrow(StructType(fields)) if fields or "value_error" in sources else None
-        return cls(_arrow(schema), tuple(sources), values)
+        has_reports = any(name in sources for name in _BAD_ROWS)
+        bad_rows = read.bad_rows or ("column" if has_reports else "fail")
+        if known is not None:
+            inferred = known if read.value_schema is None else None
+            return cls(_arrow(schema), tuple(sources), pa.schema(known), bad_rows, False, inferred)
+        values = _arrow(StructType(fields)) if fields or has_reports else None
+        return cls(_arrow(schema), tuple(sources), values, bad_rows)
 
     @property
     def columns(self) -> list[str]:
-        """The columns to request from `headwater.scan`. Always includes partition and offset, to detect gaps."""
-        names = [name for name in self.sources if isinstance(name, str) and name != "value_error"]
+        """The columns to request from `headwater.scan`. Includes partition and offset, to continue after a gap."""
+        names = [name for name in self.sources if isinstance(name, str) and name not in _BAD_ROWS]
         names += [name for name in ("partition", "offset") if name not in names]
-        # `value` selects all fields in order, followed by value_error if there is one.
+        # `value` selects all fields in order, followed by the columns for bad values.
         return names if self.values is None else [*names, "value"]
 
-    def value_schema(self) -> pa.Schema | None:
+    def value_schema(self) -> Any:
         """Returns the fields to decode, with timestamps in the session's time zone. For use in tasks."""
-        if self.values is None:
-            return None
+        if self.inferred is not None or self.values is None:
+            return self.inferred
         zone = session_zone(self.default_zone)
         return pa.schema([field.with_type(in_zone(field.type, zone)) for field in self.values])
 
@@ -182,8 +198,9 @@ class Layout:
         arrays = []
         for column, kind in zip(self.sources, self.arrow.types, strict=True):
             if isinstance(column, int):
-                # The types only differ in names of nested fields and in time zones, which do not change the data.
-                arrays.append(batch.column(first_field + column).view(kind))
+                array = batch.column(first_field + column)
+                # Spark's own types only differ in names of nested fields and in time zones, so the data stays.
+                arrays.append(array.view(kind) if self.has_spark_types else _cast(array, kind))
             elif column == "headers":
                 arrays.append(_headers(batch.column(column), kind))
             else:
@@ -217,7 +234,7 @@ def _record_column(field: StructField) -> str:
 
 
 def _cast(array: pa.Array, kind: pa.DataType) -> pa.Array:
-    return array if array.type == kind else pc.cast(array, kind)
+    return array if array.type == kind else pc.cast(array, options=pc.CastOptions(kind, allow_time_truncate=True))
 
 
 def _headers(array: pa.ListArray, kind: pa.ListType) -> pa.Array:

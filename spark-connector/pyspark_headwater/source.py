@@ -30,6 +30,10 @@ _PUSHDOWN = "pyspark.sql.worker.data_source_pushdown_filters"
 class DefaultSource(SentToWorkers, DataSource):
     """Reads and writes topics of any Kafka-compatible cluster. Spark requires the name `DefaultSource`."""
 
+    #: The `headwater.InferredSchema` behind the result of `schema`, which Spark's types cannot fully express. Spark
+    #: pickles the source after that call. None if the user gave a schema.
+    _fields: Any = None
+
     @classmethod
     def name(cls) -> str:
         """Returns the name for `format(…)`."""
@@ -44,7 +48,8 @@ class DefaultSource(SentToWorkers, DataSource):
             read = ReadOptions.parse(self.options, Use.READ)
             if read.value_format is None:
                 return fixed_schema(headers=read.include_headers)
-            return typed_schema(*_value_columns(read), read)
+            columns, self._fields = _value_columns(read)
+            return typed_schema(columns, self._fields, read)
 
     def reader(self, schema: StructType) -> DataSourceReader:
         """Creates the reader of a batch."""
@@ -54,7 +59,7 @@ class DefaultSource(SentToWorkers, DataSource):
         with without_traceback("planning the read"):
             import_headwater()
             read = ReadOptions.parse(self.options, Use.BATCH)
-            layout = Layout.of(schema, read)
+            layout = Layout.of(schema, read, self._fields)
             return FilteringReader(layout, read) if _filters_are_pushed() else BatchReader(layout, read)
 
     def streamReader(self, schema: StructType) -> DataSourceStreamReader:
@@ -65,7 +70,9 @@ class DefaultSource(SentToWorkers, DataSource):
         try:
             import_headwater()
             read = ReadOptions.parse(self.options, Use.STREAM)
-            return new_stream_reader(Layout.of(schema, read), read)
+            if self._fields is not None and not self._fields.names:
+                raise OptionError("the topic has no JSON objects to infer the fields from: set the option valueSchema")
+            return new_stream_reader(Layout.of(schema, read, self._fields), read)
         except SourceError as reason:
             return FailingStreamReader(reason)
 
@@ -88,7 +95,7 @@ class DefaultSource(SentToWorkers, DataSource):
             return new_stream_writer(schema, WriteOptions.parse(self.options))
 
 
-def _value_columns(read: ReadOptions) -> tuple[pa.Schema, pa.Schema]:
+def _value_columns(read: ReadOptions) -> tuple[pa.Schema, Any]:
     """Returns the typed columns of the values and the fields they come from, as configured or inferred from records."""
     import pyarrow as pa
 
@@ -104,10 +111,12 @@ def _value_columns(read: ReadOptions) -> tuple[pa.Schema, pa.Schema]:
                 f"the schema can only be inferred from a single topic, got {found}: set the option valueSchema"
             )
         topic = topics[0]
-        fields = headwater.infer_schema(topic, read.bootstrap, config=dict(read.settings))
+        fields = headwater.infer_schema(topic, read.bootstrap, sample=read.value_sample, config=read.scan_settings)
     # Reads no records, since the fields are known; the topic is only a required argument.
-    scan = headwater.scan(topic, read.bootstrap, columns=["value"], value_format="json", value_schema=fields)
-    return pa.schema(scan), pa.schema(scan.value_schema)
+    scan = headwater.scan(
+        topic, read.bootstrap, columns=["value"], value_format="json", value_schema=fields, bad_rows="fail"
+    )
+    return pa.schema(scan), scan.value_schema
 
 
 def _filters_are_pushed() -> bool:

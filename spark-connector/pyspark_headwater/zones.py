@@ -75,17 +75,17 @@ def arrow_zone_name(zone: str) -> str:
 
 
 def in_zone(kind: pa.DataType, zone: str) -> pa.DataType:
-    """Replaces the time zone of every timestamp type in `kind` that has one."""
+    """Replaces UTC, the time zone of Spark's `timestamp`, in every timestamp type in `kind`."""
 
     def inside(field: pa.Field) -> pa.Field:
         return field.with_type(in_zone(field.type, zone))
 
-    if pa.types.is_timestamp(kind) and kind.tz is not None:
+    if pa.types.is_timestamp(kind) and kind.tz == "UTC":
         return pa.timestamp(kind.unit, zone)
     if pa.types.is_struct(kind):
         return pa.struct([inside(field) for field in kind])
     if pa.types.is_map(kind):
-        return pa.map_(kind.key_type, in_zone(kind.item_type, zone))
+        return pa.map_(kind.key_type, inside(kind.item_field))
     if pa.types.is_list(kind):
         return pa.list_(inside(kind.value_field))
     return kind

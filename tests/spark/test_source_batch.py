@@ -177,3 +177,19 @@ def test_filter_pushdown(spark: SparkSession, read: Read, topic: str, events: li
         assert "Filter" not in plan.replace("RuntimeFilters", "")
     finally:
         spark.conf.unset(setting)
+
+
+def test_a_time_range_has_exactly_its_records(read: Read, bootstrap: str, topic: str) -> None:
+    times = [30, 10, 20, 5, 15, 40, 19]
+    with headwater.Producer(bootstrap) as producer:
+        for partition in range(3):
+            for time in times:
+                producer.produce(topic, "v", partition=partition, timestamp=time)
+
+    def found(**options: str) -> list[int]:
+        frame = read(subscribe=topic, **options).orderBy("partition", "offset")
+        return [row[0] for row in frame.selectExpr("unix_millis(timestamp)").collect()]
+
+    assert found(startingTimestamp="10", endingTimestamp="20") == [10, 15, 19] * 3
+    starts, ends = by_partition(topic, 20, 0, 30), by_partition(topic, 31, 6, 20)
+    assert found(startingOffsetsByTimestamp=starts, endingOffsetsByTimestamp=ends) == [30, 20, 5]

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from pathlib import Path
 
 import headwater
+import pyarrow as pa
 import pytest
 from pyspark.errors import AnalysisException, PythonException, StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
+from pyspark_headwater.batches import read_task
+from pyspark_headwater.errors import DataLossError
+from pyspark_headwater.options import ReadOptions, Use
+from pyspark_headwater.planning import OffsetRange, Task
+from pyspark_headwater.schema import Layout, fixed_schema
 from spark_rows import write_events
 from streams import Stream
 
@@ -104,3 +111,24 @@ def test_offsets_out_of_range(spark: SparkSession, bootstrap: str, topic: str, a
         assert f"option {side}: {topic}-2 has no offset {offset}, it holds 4 to 10" in str(error.value)
         expected = {"startingOffsets": 5 + 5 + 6, "endingOffsets": 5 + 5 + 6}[side]
         assert batch(spark, bootstrap, topic, **options, failOnDataLoss="false").count() == expected
+
+
+def test_records_deleted_while_a_task_reads(bootstrap: str, topic: str, admin: headwater.Admin) -> None:
+    with headwater.Producer(bootstrap) as producer:
+        for partition in range(3):
+            producer.produce_many(topic, ["v"] * 10, partition=partition)
+
+    def begin(fail: str) -> Iterator[pa.RecordBatch]:
+        options = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "failOnDataLoss": fail}
+        read = ReadOptions.parse(options, Use.BATCH)
+        task = Task(tuple(OffsetRange(topic, partition, 0, 10) for partition in range(3)))
+        batches = read_task(task, Layout.of(fixed_schema(headers=False), read), read)
+        assert next(batches).num_rows == 10
+        return batches
+
+    strict, lenient = begin("true"), begin("false")
+    # The records of partition 0 are read already, so only those of partition 2 are lost.
+    admin.delete_records({(topic, 0): 10, (topic, 2): 6})
+    with pytest.raises(DataLossError, match=f"{topic}-2 now begins at offset 6, the records from offset 0 were"):
+        list(strict)
+    assert [batch["offset"].to_pylist() for batch in lenient] == [list(range(10)), [6, 7, 8, 9]]

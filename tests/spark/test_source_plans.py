@@ -10,12 +10,11 @@ from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
 
 import headwater
-import pyarrow as pa
 import pytest
 from pyspark import TaskContext
 from pyspark_headwater import cluster
-from pyspark_headwater.batches import LossDetector, _named
-from pyspark_headwater.errors import DataLossError, OptionError
+from pyspark_headwater.batches import _named
+from pyspark_headwater.errors import OptionError
 from pyspark_headwater.options import ReadOptions, Use, WriteOptions
 from pyspark_headwater.planning import SHARED_TASK_RECORDS, OffsetRange, prorate, ranges, split, tasks
 from pyspark_headwater.quick_ack import send_delayed_acks
@@ -231,49 +230,6 @@ def test_filters() -> None:
     start = {(topic, partition): 0 for topic in "tuv" for partition in range(2)}
     end = dict.fromkeys(start, 100)
     assert pushed.narrow(start, end, Brokers()) == ({("t", 1): 8, ("u", 1): 10}, {("t", 1): 10, ("u", 1): 10})
-
-
-@pytest.mark.parametrize(
-    ("batches", "begins", "lost_from"),
-    [
-        ([[10, 11, 12], [13, 14]], 0, None),
-        # Gaps left by compaction and transaction markers, after the beginning of the log.
-        ([[11, 14], [17]], 10, None),
-        ([], 10, None),
-        # Records deleted by retention: before a batch, inside a batch, at the end.
-        ([[13, 14]], 13, 10),
-        ([[10, 11, 16, 17]], 16, 12),
-        ([[10, 11], [16, 17]], 16, 12),
-        ([[10, 11]], 18, 12),
-        ([], 18, 10),
-        # Retention deleted the records after they were read.
-        ([[10, 11, 12], [13, 14], [15, 16, 17]], 16, None),
-    ],
-)
-def test_gaps_are_losses_only_before_the_beginning_of_the_log(
-    batches: list[list[int]], begins: int, lost_from: int | None
-) -> None:
-    class Brokers:
-        def beginning(self, partitions: list[tuple[str, int]]) -> dict[tuple[str, int], int]:
-            return dict.fromkeys(partitions, begins)
-
-        def end(self, partitions: list[tuple[str, int]]) -> dict[tuple[str, int], int]:
-            return dict.fromkeys(partitions, 18)
-
-    detector = LossDetector(OffsetRange("t", 0, 10, 18), Brokers())
-
-    def check() -> None:
-        for offsets in batches:
-            detector.check_batch(pa.array(offsets, pa.int64()))
-        detector.check_end()
-
-    if lost_from is None:
-        check()
-    else:
-        with pytest.raises(
-            DataLossError, match=f"t-0 now begins at offset {begins}, the records from offset {lost_from} "
-        ):
-            check()
 
 
 def test_json_in_messages_is_readable() -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import headwater
 import pytest
-from pyspark.errors import AnalysisException, PythonException
+from pyspark.errors import AnalysisException, PythonException, StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.streaming.readwriter import DataStreamReader
 from pyspark.sql.types import StructType
@@ -188,6 +188,7 @@ def test_bad_rows_fail_or_are_reported_in_a_column(read: Read, bootstrap: str, t
     assert f"{topic}-1" in str(error.value)
     assert "offset 9" in str(error.value)
     assert "Traceback" not in str(error.value)
+    assert "the option badRows=column keeps" in str(error.value)
     rows = (
         read("offset long, delay long, value_error string", badRows="column")
         .where("offset >= 8")
@@ -270,3 +271,41 @@ def test_a_stream_of_typed_columns(
     )
     assert rows == sorted((value["carrier"], value["delay"], None) for value in VALUES)
     assert last == ("z", None, 1_767_236_400)
+
+
+@pytest.mark.every_spark
+def test_inference_matches_read_json(spark: SparkSession, read: Read, bootstrap: str, topic: str) -> None:
+    late = [{"amount": 20, "score": None}] * 1_100 + [{"amount": 20.5, "score": 2, "coupon": "A"}, {"score": 10}]
+    texts = [json.dumps(value) for value in late]
+    produce(bootstrap, topic, [*texts, "42"])
+    totals = ["sum(amount)", "max(score)", "max(coupon)"]
+    frame = read()
+    theirs = spark.read.json(spark.sparkContext.parallelize(texts, 1))
+    assert frame.selectExpr(*totals, "max(string(value_raw))").first() == (*theirs.selectExpr(*totals).first(), "42")
+
+
+@pytest.mark.every_spark
+def test_a_stream_reports_what_its_inferred_schema_cannot_hold(
+    spark: SparkSession, bootstrap: str, topic: str, tmp_path: Path
+) -> None:
+    class Inferring(Stream):
+        def source(self, **options: str) -> DataFrame:
+            frame = self.spark.readStream.format("headwater").options(**self.options, **options).load()
+            produce(bootstrap, topic, [json.dumps({f"new_{len(options)}": 1})])
+            return frame
+
+    options = {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "startingOffsets": "earliest"}
+    stream = Inferring(spark, tmp_path, options | {"valueFormat": "json"})
+    with pytest.raises(StreamingQueryException, match="offset 9 is bad: field `new_0` is not in the inferred schema"):
+        stream.run()
+    stream.run(badRows="column", valueSample="9")
+    kept = stream.rows().where("value_error is not null").selectExpr("string(value_raw)").collect()
+    assert sorted(row[0] for row in kept) == ['{"new_0": 1}', '{"new_2": 1}']
+
+
+def test_the_option_declares_units_and_encodings(read: Read, bootstrap: str, topic: str) -> None:
+    produce(bootstrap, topic, ['{"at": 1767323045678, "born": [-1000], "day": 20487, "price": "BNI="}'])
+    schema = "at timestamp, born array<timestamp[ms, UTC]>, day date, price decimal(10, 2)[base64]"
+    frame = read(valueSchema=schema).where("offset = 9")
+    found = frame.selectExpr("unix_millis(at)", "unix_millis(born[0])", "string(day)", "string(price)").first()
+    assert found == (1767323045678, -1000, "2026-02-03", "12.34")
