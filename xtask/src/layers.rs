@@ -36,8 +36,8 @@ const OWNERS: [(&str, &[&str]); 4] = [
     ("parquet", &["headwater-arrow"]),
 ];
 
-/// Crates that the Python extension module needs to exchange Arrow data over the C interface.
-const PYTHON_ARROW: [&str; 2] = ["arrow-array", "arrow-schema"];
+/// Crates that the Python extension module needs to exchange Arrow data over the C interface, and to pickle it.
+const PYTHON_ARROW: [&str; 3] = ["arrow-array", "arrow-schema", "arrow-ipc"];
 
 /// Checks the dependencies that `cargo metadata` reports.
 pub fn run(root: &Path) -> Result<(), String> {

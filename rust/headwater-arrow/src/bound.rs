@@ -88,7 +88,7 @@ impl ScanBound {
         }
     }
 
-    /// Returns the partitions that have an offset of their own.
+    /// Returns the partitions that the bound names.
     pub(crate) fn partitions(&self) -> Vec<i32> {
         match &self.offsets {
             Some(OffsetBound::Each(offsets)) => offsets.keys().copied().collect(),
