@@ -9,10 +9,18 @@
 //! Why a task and not a lock: requests that arrive during an append are batched, timers and the high watermark need a
 //! task anyway, and requests never see each other's partial changes. An idle task sleeps until the shard's next
 //! deadline.
+//!
+//! The task waits only in [`Actor::next_event`]. Each event starts a synchronous turn, which follows three rules:
+//!
+//! * A turn is bounded. It handles a limited number of messages and timers, so no shard can occupy the thread.
+//! * A turn handles all messages that it has received. They arrive together in the event.
+//! * A decision is applied as soon as it is made ([`Actor::decide`]), and never stored. So it depends only on records
+//!   that were staged before it was made, and only their failure can drop its effects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, OptionFuture};
 use headwater_coordinator::{
     Decision, OpenTransaction, Record, RecordPosition, Rejection, ReplyToken, Shard,
 };
@@ -25,13 +33,19 @@ use tokio_util::sync::CancellationToken;
 
 use super::batch::{OnCommit, OpenBatch, Write, record_bytes};
 use super::clock::Clock;
-use super::log::{CoordinatorLog, LogGone};
+use super::log::{CoordinatorLog, LogFailure, LogGone};
 use super::marker::Marker;
 use super::rewrite::{PIECE_BYTES, Rewrite};
 use crate::metrics::{CoordinatorMetrics, GaugeShare};
 
 /// Requests handled before the open batch is appended.
 const MESSAGES_PER_TURN: usize = 256;
+/// Timers that fire in one turn.
+const TIMERS_PER_TURN: usize = 1_024;
+/// The shortest wait for a timer. Timers that are left over from a turn then take turns with messages and other tasks.
+const TIMER_WAIT_MIN: Duration = Duration::from_millis(1);
+/// The longest wait for a timer: a deadline may be too far away to fit into an `Instant`.
+const TIMER_WAIT_MAX: Duration = Duration::from_secs(86_400);
 /// Writes that may wait for the high watermark; beyond that, requests stay in their queue.
 const WRITES_IN_FLIGHT_MAX: usize = 4_096;
 /// Requests that may wait inside the shard (joins, syncs); more are rejected.
@@ -52,24 +66,32 @@ pub(super) enum Message<S: Shard> {
 pub(super) struct Links<S: Shard> {
     /// Incoming messages.
     pub(super) messages: mpsc::Receiver<Message<S>>,
-    /// Carries out the shard's [effects](Shard::Effect).
-    pub(super) carry_out: Box<dyn Fn(S::Effect) + Send + Sync>,
+    /// Starts an [effect](Shard::Effect) of the shard, which must end when the token is cancelled.
+    pub(super) run_effect: Box<dyn Fn(S::Effect, CancellationToken) + Send + Sync>,
     /// Cancelled when leadership is lost or the broker stops.
     pub(super) stop: CancellationToken,
 }
 
 /// Everything that can wake the task.
 enum Event<S: Shard> {
-    /// The broker stops, or leadership was lost.
+    /// The broker stops, leadership was lost, or the log will not commit any more.
     Stop,
     /// The high watermark has reached the end of the oldest write.
     Committed,
-    /// The log will not commit any more.
-    LogGone,
+    /// The log was trimmed after a rewrite.
+    Trimmed(Result<(), LogFailure>),
     /// A deadline of the shard, or the timeout of a write.
     Time,
-    /// A request or a marker.
-    Message(Message<S>),
+    /// Requests and markers, at most [`MESSAGES_PER_TURN`].
+    Messages(Vec<Message<S>>),
+}
+
+/// Why the actor has ended.
+pub(super) enum Exit<S: Shard> {
+    /// The broker stops, or no longer leads the partition.
+    Unloaded,
+    /// The shard no longer matches its log, and must be loaded again.
+    Broken(Links<S>),
 }
 
 /// The state of the task.
@@ -82,17 +104,21 @@ pub(super) struct Actor<E: Env, S: Shard, L> {
     clock: Clock<E>,
     now_ms: i64,
     links: Links<S>,
+    /// Ends the effects of this shard. The next one repeats those that are not finished.
+    effects_stop: CancellationToken,
     waiting: BTreeMap<ReplyToken, ReplyTo<S>>,
     next_token: u64,
     batch: OpenBatch<S>,
     /// Appended writes, oldest first, with ascending `end`.
     in_flight: VecDeque<Write<S>>,
-    /// Decisions caused by other decisions. They are applied before the next event.
-    follow_up: VecDeque<Decision<S>>,
+    /// Continuations of writes that have failed. The shard resumes them before it decides anything else.
+    failed: VecDeque<(S::Then, Rejection)>,
     rewrite: Rewrite,
+    /// The last step of a rewrite, while it runs on the blocking pool.
+    trimming: Option<BoxFuture<'static, Result<(), LogFailure>>>,
     live: GaugeShare,
     pending_appends: GaugeShare,
-    /// Set after a bug or a foreign write: the shard no longer matches its log, so the task must stop.
+    /// Set after a bug or a foreign write: the shard no longer matches its log, so the actor must end.
     is_broken: bool,
 }
 
@@ -114,68 +140,64 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             commit_timeout,
             clock,
             now_ms,
+            effects_stop: links.stop.child_token(),
             links,
             waiting: BTreeMap::new(),
             next_token: 0,
             batch: OpenBatch::new(),
             in_flight: VecDeque::new(),
-            follow_up: VecDeque::new(),
+            failed: VecDeque::new(),
             rewrite: Rewrite::NotBefore(0),
+            trimming: None,
             live: GaugeShare::of(&metrics.live),
             pending_appends: GaugeShare::of(&metrics.pending_appends),
             is_broken: false,
         }
     }
 
-    /// Runs until leadership is lost or the broker stops. Pending requests then fail with
+    /// Runs until leadership is lost, the broker stops or the shard is broken. Pending requests then fail with
     /// [`Rejection::NotCoordinator`].
-    pub(super) async fn run(mut self) {
-        let first = self.shard.loaded(self.now_ms);
-        self.follow_up.push_back(first);
+    pub(super) async fn run(mut self) -> Exit<S> {
+        let _end_effects = self.effects_stop.clone().drop_guard();
         // The log may end with records that are not committed yet. Reads see them once they are.
         self.in_flight.push_back(Write::up_to(self.log.end()));
-        loop {
+        self.decide(S::loaded);
+        self.finish_turn();
+        while !self.is_broken {
+            let event = self.next_event().await;
             self.read_clock();
-            self.run_timers();
-            self.write_out();
-            self.start_rewrite_if_due();
-            self.live.set(self.shard.live());
-            self.pending_appends.set(self.in_flight.len());
-            if self.is_broken {
-                break;
-            }
-            match self.next_event().await {
-                Event::Stop | Event::LogGone => break,
-                Event::Committed => self.complete_writes().await,
+            match event {
+                Event::Stop => break,
+                Event::Committed => self.complete_writes(),
+                Event::Trimmed(outcome) => self.finish_rewrite(outcome),
                 Event::Time => self.time_out_late_writes(),
-                Event::Message(first) => self.take_messages(first),
+                Event::Messages(messages) => messages.into_iter().for_each(|message| self.handle(message)),
             }
+            self.finish_turn();
         }
         // Dropping the reply channels fails all pending requests.
         let inside = self.shard.unload();
         tracing::debug!(waiting = self.waiting.len(), inside = inside.len(), "coordinator unloaded");
+        if self.is_broken { Exit::Broken(self.links) } else { Exit::Unloaded }
     }
 
     async fn next_event(&mut self) -> Event<S> {
-        let oldest = self.in_flight.front().map(|write| write.end);
         let wake_at = self.wake_at();
         let has_room = self.in_flight.len() < WRITES_IN_FLIGHT_MAX;
-        let log = &self.log;
-        let committed = async {
-            match oldest {
-                Some(end) => log.committed(end).await,
-                None => std::future::pending().await,
-            }
-        };
-        let time = sleep_until_some(wake_at);
+        let committed = OptionFuture::from(self.in_flight.front().map(|write| self.log.committed(write.end)));
+        let mut messages = Vec::new();
         tokio::select! { biased;
             () = self.links.stop.cancelled() => Event::Stop,
-            outcome = committed => match outcome {
+            Some(outcome) = committed => match outcome {
                 Ok(()) => Event::Committed,
-                Err(LogGone) => Event::LogGone,
+                Err(LogGone) => Event::Stop,
             },
-            () = time => Event::Time,
-            message = self.links.messages.recv(), if has_room => message.map_or(Event::Stop, Event::Message),
+            Some(outcome) = OptionFuture::from(self.trimming.as_mut()) => Event::Trimmed(outcome),
+            () = sleep_until_some(wake_at) => Event::Time,
+            count = self.links.messages.recv_many(&mut messages, MESSAGES_PER_TURN), if has_room => match count {
+                0 => Event::Stop,
+                _ => Event::Messages(messages),
+            },
         }
     }
 
@@ -183,11 +205,38 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
     fn wake_at(&self) -> Option<Instant> {
         let timer = self.shard.next_deadline().map(|deadline_ms| {
             let delay_ms = u64::try_from(deadline_ms.saturating_sub(self.now_ms)).unwrap_or(0);
-            // Wake at least once a day: the delay may be too large to add to an `Instant`.
-            self.env.now() + Duration::from_millis(delay_ms.min(86_400_000))
+            self.env.now() + Duration::from_millis(delay_ms).clamp(TIMER_WAIT_MIN, TIMER_WAIT_MAX)
         });
         let late = self.in_flight.iter().find_map(|write| write.deadline);
         timer.into_iter().chain(late).min()
+    }
+
+    /// Runs the timers that are due, and appends everything that was decided in this turn.
+    fn finish_turn(&mut self) {
+        for _ in 0..TIMERS_PER_TURN {
+            if self.shard.next_deadline().is_none_or(|deadline_ms| deadline_ms > self.now_ms) {
+                break;
+            }
+            self.decide(S::on_time);
+        }
+        self.write_out();
+        self.start_rewrite_if_due();
+        self.live.set(self.shard.live());
+        self.pending_appends.set(self.in_flight.len());
+    }
+
+    /// Lets the shard make a decision at the current time, and applies it.
+    fn decide(&mut self, decide: impl FnOnce(&mut S, i64) -> Decision<S>) {
+        self.resume_failed();
+        let decision = decide(&mut self.shard, self.now_ms);
+        self.apply(decision);
+    }
+
+    fn resume_failed(&mut self) {
+        while let Some((then, rejection)) = self.failed.pop_front() {
+            let decision = self.shard.resume(self.now_ms, then, Err(rejection));
+            self.apply(decision);
+        }
     }
 
     fn read_clock(&mut self) {
@@ -199,27 +248,14 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         }
     }
 
-    fn run_timers(&mut self) {
-        while self.shard.next_deadline().is_some_and(|deadline_ms| deadline_ms <= self.now_ms) {
-            let decision = self.shard.on_time(self.now_ms);
-            self.apply(decision);
+    fn handle(&mut self, message: Message<S>) {
+        match message {
+            Message::Request(request, reply) => self.handle_request(request, reply),
+            Message::Marker(marker, reply) => self.append_marker(marker, reply),
         }
     }
 
-    fn take_messages(&mut self, first: Message<S>) {
-        self.read_clock();
-        let mut next = Some(first);
-        for _ in 0..MESSAGES_PER_TURN {
-            match next {
-                Some(Message::Request(request, reply)) => self.handle(request, reply),
-                Some(Message::Marker(marker, reply)) => self.append_marker(marker, reply),
-                None => break,
-            }
-            next = self.links.messages.try_recv().ok();
-        }
-    }
-
-    fn handle(&mut self, request: S::Request, reply: ReplyTo<S>) {
+    fn handle_request(&mut self, request: S::Request, reply: ReplyTo<S>) {
         if self.waiting.len() >= REQUESTS_WAITING_MAX {
             // The client may have disconnected.
             let _ = reply.send(Err(Rejection::NotAvailable));
@@ -228,8 +264,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         let token = ReplyToken(self.next_token);
         self.next_token += 1;
         self.waiting.insert(token, reply);
-        let decision = self.shard.handle(self.now_ms, token, request);
-        self.apply(decision);
+        self.decide(|shard, now_ms| shard.handle(now_ms, token, request));
     }
 
     /// Writes a transaction marker to this log.
@@ -311,7 +346,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
     }
 
     fn broken(&mut self, error: &dyn std::error::Error) -> Rejection {
-        tracing::error!(%error, "stopping coordinator: cannot write or replay its own record");
+        tracing::error!(%error, "reloading coordinator: cannot write or replay its own record");
         self.is_broken = true;
         Rejection::NotCoordinator
     }
@@ -341,7 +376,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         let first = self.log.append(batch, origin, self.now_ms)?;
         if first != base {
             // Something else wrote to this log, so the offsets assumed by the shard are wrong from here on.
-            tracing::error!(first, base, "stopping coordinator: something else wrote to its log");
+            tracing::error!(first, base, "reloading coordinator: something else wrote to its log");
             self.is_broken = true;
             return Err(Rejection::NotCoordinator);
         }
@@ -354,10 +389,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             self.answer(token, Err(rejection));
         }
         match write.on_commit {
-            OnCommit::Resume(then) => {
-                let decision = self.shard.resume(self.now_ms, then, Err(rejection));
-                self.follow_up.push_back(decision);
-            }
+            OnCommit::Resume(then) => self.failed.push_back((then, rejection)),
             OnCommit::ConfirmMarker(reply) => drop(reply.send(Err(rejection))),
             OnCommit::ContinueRewrite(_) | OnCommit::Trim(_) => {
                 tracing::warn!(%rejection, "cannot rewrite coordinator log, retrying later");
@@ -370,19 +402,16 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
     /// Appends everything decided so far, including the decisions that follow from it.
     fn write_out(&mut self) {
         loop {
-            while let Some(decision) = self.follow_up.pop_front() {
-                self.apply(decision);
-            }
+            self.resume_failed();
             // If the append fails, the affected requests have already been answered.
             let _ = self.append_batch();
-            if self.follow_up.is_empty() || self.is_broken {
+            if self.failed.is_empty() || self.is_broken {
                 return;
             }
         }
     }
 
-    async fn complete_writes(&mut self) {
-        self.read_clock();
+    fn complete_writes(&mut self) {
         let high_watermark = self.log.high_watermark();
         self.shard.committed(high_watermark);
         while self.in_flight.front().is_some_and(|write| write.end <= high_watermark) {
@@ -390,24 +419,22 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             for (token, reply) in write.parked {
                 self.answer(token, Ok(reply));
             }
-            write.effects.into_iter().for_each(|effect| (self.links.carry_out)(effect));
+            for effect in write.effects {
+                (self.links.run_effect)(effect, self.effects_stop.clone());
+            }
             match write.on_commit {
                 OnCommit::Nothing => {}
                 OnCommit::ConfirmMarker(reply) => drop(reply.send(Ok(()))),
-                OnCommit::Resume(then) => {
-                    let decision = self.shard.resume(self.now_ms, then, Ok(()));
-                    self.follow_up.push_back(decision);
-                }
+                OnCommit::Resume(then) => self.decide(|shard, now_ms| shard.resume(now_ms, then, Ok(()))),
                 OnCommit::ContinueRewrite(Some(cursor)) => self.rewrite_piece(Some(cursor)),
                 OnCommit::ContinueRewrite(None) => self.prepare_trim(),
-                OnCommit::Trim(start) => self.trim(start).await,
+                OnCommit::Trim(start) => self.start_trim(start),
             }
         }
     }
 
     /// Fails writes that were not committed in time. Their records stay in the log and may still be committed.
     fn time_out_late_writes(&mut self) {
-        self.read_clock();
         let now = self.env.now();
         let mut late = Vec::new();
         for write in &mut self.in_flight {
@@ -456,11 +483,16 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         self.batch.writes.push_back(Write { on_commit: OnCommit::Trim(start), ..Write::up_to(end) });
     }
 
-    async fn trim(&mut self, start: i64) {
+    fn start_trim(&mut self, start: i64) {
         let log = self.log.clone();
-        if let Err(error) = self.env.blocking(move || log.delete_before(start)).await {
-            tracing::warn!(%error, start, "cannot trim coordinator log after rewrite");
+        self.trimming = Some(Box::pin(self.env.blocking(move || log.delete_before(start))));
+    }
+
+    fn finish_rewrite(&mut self, trimmed: Result<(), LogFailure>) {
+        if let Err(error) = trimmed {
+            tracing::warn!(%error, "cannot trim coordinator log after rewrite");
         }
+        self.trimming = None;
         self.rewrite = Rewrite::idle_after(self.log.end());
     }
 }

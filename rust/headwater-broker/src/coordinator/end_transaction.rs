@@ -200,12 +200,10 @@ pub(super) async fn end<E: Env>(
     let written = async {
         join_all(ending.partitions.iter().map(|partition| marker.write_with_retries(&groups, partition)))
             .await;
-        loop {
-            let ended = TransactionRequest::Ended { id: ending.id.clone(), revision: ending.revision };
-            match transactions.request_partition(partition, ended, &Order::default()).await {
-                Ok(_) | Err(Rejection::NotCoordinator) => return,
-                Err(_) => tokio::time::sleep(REPORT_PAUSE).await,
-            }
+        // Retry after every error: nothing else completes the transaction while this coordinator is loaded.
+        let ended = || TransactionRequest::Ended { id: ending.id.clone(), revision: ending.revision };
+        while transactions.request_partition(partition, ended(), &Order::default()).await.is_err() {
+            tokio::time::sleep(REPORT_PAUSE).await;
         }
     };
     tokio::select! { biased;

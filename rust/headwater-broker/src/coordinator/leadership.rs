@@ -76,11 +76,11 @@ impl<E: Env> Leadership<E> {
 }
 
 /// Loads the partitions of the coordinator's topic that this broker leads, and unloads all others; an isolated broker
-/// unloads all. `carry_out` creates the function that carries out the effects of one term.
+/// unloads all. `effect_runner` creates the function that starts the effects of one term.
 fn load_led_partitions<E: Env, S: Shard, C>(
     coordinator: &Coordinator<E, S>,
     is_isolated: bool,
-    carry_out: impl Fn(i32, Term) -> C,
+    effect_runner: impl Fn(i32, Term) -> C,
 ) where
     C: Fn(S::Effect, CancellationToken) + Send + Sync + 'static,
 {
@@ -94,7 +94,7 @@ fn load_led_partitions<E: Env, S: Shard, C>(
         if present.remove(&index) != Some(term) {
             let empty = coordinator.empty.clone();
             let log = LedLog { partition: partition.clone(), epoch: term.leader_epoch };
-            coordinator.runtime.load(index, term, log, move || empty(), carry_out(index, term));
+            coordinator.runtime.load(index, term, log, move || empty(), effect_runner(index, term));
         }
     }
     for index in present.into_keys() {

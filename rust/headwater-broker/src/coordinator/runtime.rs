@@ -27,7 +27,7 @@ use headwater_record::Uuid;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::actor::{Actor, Links, Message};
+use super::actor::{Actor, Exit, Links, Message};
 use super::load;
 use super::log::CoordinatorLog;
 use super::marker::Marker;
@@ -41,6 +41,8 @@ const QUEUE_MAX: usize = 1_024;
 const LOADS_AT_ONCE: usize = 4;
 /// The pauses between attempts to load.
 const LOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
+/// The pause before a broken coordinator is loaded again.
+const RELOAD_PAUSE: Duration = Duration::from_secs(1);
 
 /// Settings shared by all partitions of a runtime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +69,7 @@ enum Phase {
     /// The log could not be read; loading is retried.
     Failing,
     Active,
-    /// Unloaded, or the task has stopped because of an error.
+    /// Unloaded, or the log is gone.
     Ended,
 }
 
@@ -110,15 +112,15 @@ impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
     }
 
     /// Starts to coordinate `partition`. Its log is replayed in the background into the shard created by `empty`.
-    /// `term` identifies the term of leadership. `carry_out` carries out the shard's effects and must not block; the
-    /// token is cancelled when the partition is unloaded.
+    /// `term` identifies the term of leadership. `run_effect` starts an effect of the shard and must not block; its
+    /// token is cancelled when that shard is unloaded.
     pub(crate) fn load<L: CoordinatorLog>(
         &self,
         partition: i32,
         term: Term,
         log: L,
         empty: impl Fn() -> S + Send + Sync + 'static,
-        carry_out: impl Fn(S::Effect, CancellationToken) + Send + Sync + 'static,
+        run_effect: impl Fn(S::Effect, CancellationToken) + Send + Sync + 'static,
     ) {
         self.unload(partition);
         let (messages, queue) = mpsc::channel(QUEUE_MAX);
@@ -128,9 +130,7 @@ impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
             (self.tasks.env().clone(), self.settings.clone(), self.metrics.clone());
         let loads = self.loads.clone();
         let task = PartitionTask { env, partition, log, settings, metrics, loads, phase };
-        let unloaded = stop.clone();
-        let carry_out = Box::new(move |effect| carry_out(effect, unloaded.clone()));
-        let links = Links { messages: queue, carry_out, stop: stop.clone() };
+        let links = Links { messages: queue, run_effect: Box::new(run_effect), stop: stop.clone() };
         let task = task.run(empty, links);
         // Register the partition first: an effect of the new task may send a request back to it at once.
         self.replace(partition, Some(Arc::new(Loaded { term, messages, phase: phase_seen, stop })));
@@ -261,7 +261,7 @@ impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
     }
 }
 
-/// The task of one partition: loads the shard, then runs the actor.
+/// The task of one partition: loads the shard, then runs the actor. Both are repeated if the shard breaks.
 struct PartitionTask<E: Env, L> {
     env: E,
     partition: i32,
@@ -273,17 +273,24 @@ struct PartitionTask<E: Env, L> {
 }
 
 impl<E: Env, L: CoordinatorLog> PartitionTask<E, L> {
-    async fn run<S: Shard>(self, empty: impl Fn() -> S, links: Links<S>) {
-        let loaded = tokio::select! { biased;
-            () = links.stop.cancelled() => None,
-            shard = self.load(empty) => Some(shard),
-        };
-        if let Some(shard) = loaded {
+    async fn run<S: Shard>(self, empty: impl Fn() -> S + Sync, mut links: Links<S>) {
+        let stop = links.stop.clone();
+        loop {
+            let shard = tokio::select! { biased;
+                () = stop.cancelled() => break,
+                shard = self.load(&empty) => shard,
+            };
             tracing::debug!(self.partition, records = shard.live_records(), "coordinator loaded");
             self.phase.send_replace(Phase::Active);
-            Actor::new(self.env, shard, self.log, self.settings.commit_timeout, &self.metrics, links)
-                .run()
-                .await;
+            let (env, log, timeout) = (self.env.clone(), self.log.clone(), self.settings.commit_timeout);
+            match Actor::new(env, shard, log, timeout, &self.metrics, links).run().await {
+                Exit::Unloaded => break,
+                Exit::Broken(returned) => links = returned,
+            }
+            self.phase.send_replace(Phase::Loading);
+            // Dropping the queued requests fails them. They must not wait for a log that may be unreadable.
+            let fail_queued = async { while links.messages.recv().await.is_some() {} };
+            let _ = stop.run_until_cancelled(tokio::time::timeout(RELOAD_PAUSE, fail_queued)).await;
         }
         self.phase.send_replace(Phase::Ended);
     }

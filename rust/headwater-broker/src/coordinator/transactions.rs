@@ -61,8 +61,8 @@ impl<E: Env> TransactionCoordinator<E> {
                 Ok(TransactionReply::Changed(Err(TransactionError::NeedsProducerId)))
                     if fresh_id.is_none() =>
                 {
-                    // Hold back the connection's next request: it must not overtake the second attempt.
-                    let _hold = order.hold();
+                    // Later requests of the connection may overtake the second attempt. None can depend on it,
+                    // because the client does not know its new producer id yet.
                     fresh_id = Some(self.context.producer_ids.next().await?);
                 }
                 Ok(TransactionReply::Changed(changed)) => return changed.map_err(TransactionError::code),

@@ -15,6 +15,10 @@ use super::{GroupShard, Timer, records};
 use crate::shard::{Decision, Record, ReplyToken};
 use crate::timers::TimerQueue;
 
+/// The shortest extension of a join phase that waits for static members. It repeats, and clients choose the rebalance
+/// timeout, so a timeout of 0 would otherwise cause an endless loop.
+const STATIC_WAIT_MS_MIN: i32 = 1_000;
+
 /// One group with everything needed to change it, and the decision so far.
 pub(super) struct Step<'a> {
     pub(super) group: &'a mut Group,
@@ -148,13 +152,9 @@ impl Step<'_> {
         } else if self.group.has_all_members_joined() {
             self.complete_join();
         } else {
-            self.give_time_to_join();
+            let deadline = self.after(self.group.rebalance_timeout_ms());
+            self.timers.schedule(self.join_timer(), deadline);
         }
-    }
-
-    fn give_time_to_join(&mut self) {
-        let deadline = self.after(self.group.rebalance_timeout_ms());
-        self.timers.schedule(self.join_timer(), deadline);
     }
 
     /// The join phase or the initial delay has timed out.
@@ -198,7 +198,8 @@ impl Step<'_> {
         }
         if self.group.size() > 0 && !self.group.elect_joined_leader() {
             // Only static members are left and none has joined: wait until one joins or their sessions expire.
-            self.give_time_to_join();
+            let deadline = self.after(self.group.rebalance_timeout_ms().max(STATIC_WAIT_MS_MIN));
+            self.timers.schedule(self.join_timer(), deadline);
             return;
         }
         self.group.start_generation(self.now_ms);

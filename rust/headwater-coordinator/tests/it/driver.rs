@@ -160,7 +160,10 @@ impl<S: TestShard> Driver<S> {
     /// Advances the clock and runs timers when they are due.
     pub(crate) fn advance(&mut self, ms: i64) {
         let end = self.now + ms;
+        let mut at_once = 0;
         while let Some(deadline) = self.shard.next_deadline().filter(|deadline| *deadline <= end) {
+            at_once = if deadline > self.now { 0 } else { at_once + 1 };
+            assert!(at_once < 10_000, "timers keep firing although no time passes");
             self.now = self.now.max(deadline);
             let decision = self.shard.on_time(self.now);
             self.apply(decision);

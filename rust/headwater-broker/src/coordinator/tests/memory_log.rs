@@ -26,6 +26,7 @@ struct State {
     appends: usize,
     hold: bool,
     fail_with: Option<Rejection>,
+    misreports: bool,
     gone: bool,
     reads_fail: bool,
     reads: usize,
@@ -52,6 +53,11 @@ impl MemoryLog {
     /// Makes appends fail with this error.
     pub(super) fn fail_appends(&self, rejection: Option<Rejection>) {
         self.state().fail_with = rejection;
+    }
+
+    /// Makes the next append return a wrong offset, as if something else had written to the log.
+    pub(super) fn misreport_next_append(&self) {
+        self.state().misreports = true;
     }
 
     /// Simulates the loss of leadership.
@@ -122,7 +128,7 @@ impl CoordinatorLog for MemoryLog {
             if !state.hold {
                 state.high_watermark = state.end;
             }
-            base
+            base + i64::from(std::mem::take(&mut state.misreports))
         };
         self.moved.notify_waiters();
         Ok(base)

@@ -4,15 +4,16 @@ mod disk;
 mod memory_log;
 mod rewrite;
 mod runtime;
+mod transactions;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{
     CommitPartition, CommitRequest, CommitTopic, FetchRequest, GroupConfig, GroupReply, GroupRequest,
     GroupShard, Name,
 };
+use headwater_coordinator::{Rejection, Shard};
 use headwater_env::Env;
 use headwater_record::Uuid;
 
@@ -26,7 +27,7 @@ type Runtime<E> = CoordinatorRuntime<E, GroupShard>;
 
 const TERM: Term = Term { topic_id: Uuid::ZERO, leader_epoch: 0 };
 
-fn runtime<E: Env>(env: E) -> Runtime<E> {
+fn runtime<E: Env, S: Shard>(env: E) -> CoordinatorRuntime<E, S> {
     let settings = RuntimeSettings { commit_timeout: Duration::from_secs(5), load_buffer_bytes: 64 << 10 };
     let metrics = CoordinatorMetrics::default();
     CoordinatorRuntime::new(Arc::new(Tasks::new(env)), settings, metrics)

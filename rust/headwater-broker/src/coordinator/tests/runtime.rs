@@ -25,6 +25,48 @@ fn concurrent_commits_share_an_append() {
 }
 
 #[test]
+fn every_request_of_a_burst_is_answered() {
+    sim::run(16, |env| async move {
+        let runtime = loaded(env, MemoryLog::default()).await;
+        // More than one turn handles, and more than the queue holds.
+        let commits = (0..3_000).map(|partition| try_commit(&runtime, "g", partition, 7));
+        let failed = join_all(commits).await.into_iter().filter(Result::is_err).count();
+        assert_eq!(failed, 0);
+    });
+}
+
+#[test]
+fn a_coordinator_that_no_longer_matches_its_log_is_loaded_again() {
+    sim::run(17, |env| async move {
+        let log = MemoryLog::default();
+        let runtime = loaded(env, log.clone()).await;
+        log.misreport_next_append();
+        assert_eq!(try_commit(&runtime, "g", 0, 1).await, Err(Rejection::NotCoordinator));
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(committed(&runtime, "g", 0).await, Ok(1), "the record is in the log");
+        assert_eq!(try_commit(&runtime, "g", 0, 2).await, Ok(()));
+    });
+}
+
+#[test]
+fn a_timer_that_is_always_due_does_not_stop_requests() {
+    sim::run(18, |env| async move {
+        let runtime = runtime(env);
+        let config = || GroupConfig { offsets_retention_check_interval_ms: 0, ..GroupConfig::default() };
+        runtime.load(
+            0,
+            TERM,
+            MemoryLog::default(),
+            move || GroupShard::new(config()),
+            |nothing, _| match nothing {},
+        );
+        runtime.wait_until_loaded(0).await;
+        run_ready_tasks().await;
+        assert_eq!(try_commit(&runtime, "g", 0, 1).await, Ok(()));
+    });
+}
+
+#[test]
 fn replies_wait_for_the_high_watermark() {
     sim::run(2, |env| async move {
         let log = MemoryLog::default();

@@ -10,8 +10,8 @@ use super::{Driver, commit_request, join_request, subscription, sync_request};
 
 #[derive(Debug, Clone)]
 enum Event {
-    JoinNew { instance: Option<u8>, old_client: bool, protocol: u8 },
-    JoinAgain { member: usize, protocol: u8 },
+    JoinNew { instance: Option<u8>, old_client: bool, protocol: u8, timeout_ms: i32 },
+    JoinAgain { member: usize, protocol: u8, timeout_ms: i32 },
     Sync { member: usize, stale: bool },
     Heartbeat { member: usize },
     Leave { member: usize },
@@ -27,11 +27,17 @@ enum Event {
     Restart,
 }
 
+fn rebalance_timeout_ms() -> impl Strategy<Value = i32> {
+    prop_oneof![4 => Just(8_000), 2 => -1..2, 1 => Just(i32::MIN), 1 => 0..60_000]
+}
+
 fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        4 => (proptest::option::of(0..3u8), any::<bool>(), 0..3u8)
-            .prop_map(|(instance, old_client, protocol)| Event::JoinNew { instance, old_client, protocol }),
-        8 => (0..8usize, 0..3u8).prop_map(|(member, protocol)| Event::JoinAgain { member, protocol }),
+        4 => (proptest::option::of(0..3u8), any::<bool>(), 0..3u8, rebalance_timeout_ms()).prop_map(
+            |(instance, old_client, protocol, timeout_ms)| Event::JoinNew { instance, old_client, protocol, timeout_ms }
+        ),
+        8 => (0..8usize, 0..3u8, rebalance_timeout_ms())
+            .prop_map(|(member, protocol, timeout_ms)| Event::JoinAgain { member, protocol, timeout_ms }),
         8 => (0..8usize, proptest::bool::weighted(0.1)).prop_map(|(member, stale)| Event::Sync { member, stale }),
         3 => (0..8usize).prop_map(|member| Event::Heartbeat { member }),
         2 => (0..8usize).prop_map(|member| Event::Leave { member }),
@@ -89,26 +95,26 @@ fn protocols(choice: u8) -> Vec<(Name, bytes::Bytes)> {
 }
 
 fn run(driver: &mut Driver, clients: &mut Clients, step: usize, event: Event) {
-    let base = || JoinRequest { rebalance_timeout_ms: 8_000, ..join_request(step as u128) };
+    let base = |rebalance_timeout_ms| JoinRequest { rebalance_timeout_ms, ..join_request(step as u128) };
     let (request, instance) = match event {
-        Event::JoinNew { instance, old_client, protocol } => {
+        Event::JoinNew { instance, old_client, protocol, timeout_ms } => {
             let instance = instance.map(|i| Name::from(format!("i{i}")));
             let request = JoinRequest {
                 group_instance_id: instance.clone(),
                 requires_known_member_id: !old_client,
                 supports_skipping_assignment: !old_client,
                 protocols: protocols(protocol),
-                ..base()
+                ..base(timeout_ms)
             };
             (GroupRequest::Join(request), instance)
         }
-        Event::JoinAgain { member, protocol } => {
+        Event::JoinAgain { member, protocol, timeout_ms } => {
             let Some((id, instance, _)) = clients.pick(member) else { return };
             let request = JoinRequest {
                 member_id: id,
                 group_instance_id: instance.clone(),
                 protocols: protocols(protocol),
-                ..base()
+                ..base(timeout_ms)
             };
             (GroupRequest::Join(request), instance)
         }

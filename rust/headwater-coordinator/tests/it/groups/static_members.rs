@@ -121,3 +121,25 @@ fn static_members_stay_in_the_group_when_they_miss_a_rebalance() {
     driver.advance(60_000);
     assert_eq!(driver.joined(token).members.len(), 2, "the one that did not join is still there");
 }
+
+#[test]
+fn a_static_member_without_a_rebalance_timeout_stays_until_its_session_expires() {
+    for rebalance_timeout_ms in [0, -1, 1, i32::MIN] {
+        let mut driver = Driver::new();
+        let impatient =
+            JoinRequest { rebalance_timeout_ms, session_timeout_ms: 60_000, ..static_join("i", 1) };
+        let dynamic = JoinRequest { requires_known_member_id: false, ..join_request(2) };
+        let tokens = [driver.join(impatient), driver.join(dynamic)];
+        driver.advance(6_000);
+        let ids = tokens.map(|token| driver.joined(token).member_id);
+        driver.finish_sync(&ids, 1);
+        // The next coordinator finds both members in the log.
+        for _ in 0..2 {
+            driver.advance(20_000);
+            assert_eq!(driver.state(), GroupState::PreparingRebalance, "the dynamic member has expired");
+            driver.restart();
+        }
+        driver.advance(60_000);
+        assert_eq!(driver.state(), GroupState::Empty);
+    }
+}
