@@ -8,7 +8,7 @@ use std::time::Duration;
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryConnection, MemoryListener};
 
-use super::connection::Connection;
+use super::connection;
 use super::local::LocalTransport;
 use super::memory::MemoryTransport;
 use super::tcp::TcpTransport;
@@ -120,22 +120,21 @@ fn serve<E: Env, T: Transport<E> + 'static>(
         return;
     }
     let peer = context.peer;
-    let ended = context.clone();
+
     let stop = match peer {
         PeerAddress::Tcp(_) => server.tcp_clients.stop_token(),
         PeerAddress::Local | PeerAddress::Memory => server.tasks.stop.clone(),
     };
-    let connection = Connection::new(server.clone(), context, transport, stop);
-    let server_at_end = server.clone();
-    server.tasks.spawn("connection", async move {
-        if let Err(error) = connection.run().await {
-            log_connection_error(&server_at_end.metrics, peer, &error);
+    let (tasks, server) = (&server.tasks, server.clone());
+    tasks.spawn("connection", async move {
+        if let Err(error) = connection::run(&server, &context, transport, stop).await {
+            log_connection_error(&server.metrics, peer, &error);
         }
-        server_at_end.metrics.connections.dec();
-        if let Some((node_id, incarnation)) = ended.peer_node.get() {
+        server.metrics.connections.dec();
+        if let Some((node_id, incarnation)) = context.peer_node.get() {
             // The other node may be down: let the controller check.
-            server_at_end.cluster.controller.connection_lost(*node_id, *incarnation);
-            server_at_end.failed_brokers.connection_lost(*node_id);
+            server.cluster.controller.connection_lost(*node_id, *incarnation);
+            server.failed_brokers.connection_lost(*node_id);
         }
     });
 }

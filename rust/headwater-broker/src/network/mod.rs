@@ -19,6 +19,7 @@ mod frame;
 mod listener;
 mod local;
 mod memory;
+mod requests;
 mod stream;
 mod tcp;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use headwater_protocol::{ApiKey, Str};
@@ -106,64 +106,56 @@ impl RequestContext {
     }
 }
 
-/// Decides whether the connection's next request may start while this one is waiting.
+/// Decides whether a connection may start its next request. All requests of the connection share it.
 ///
-/// By default, the next request starts as soon as this handler first waits, so a handler must do all order-dependent
-/// work before that. A handler that has to wait before this work is done takes a [`Hold`].
+/// By default, the next request starts as soon as a handler first waits, so a handler must do all order-dependent work
+/// before that. A handler that has to wait before this work is done takes a [`Hold`]. A hold never pauses requests that
+/// have already started, so it is safe to wait for something that one of them has.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Order {
-    /// Whether this request holds back the next one.
-    held: Arc<AtomicBool>,
-    /// The number of active [`ReaderHold`]s, shared by all requests of the connection.
-    reader_holds: Arc<AtomicUsize>,
+    /// The number of holds on all requests.
+    all: Arc<AtomicUsize>,
+    /// The number of holds on all requests except Produce.
+    readers: Arc<AtomicUsize>,
 }
 
-/// Prevents the connection's next request from starting until it is dropped.
+/// Prevents requests of the connection from starting until it is dropped. It must be dropped on the connection's task,
+/// because nothing is woken.
 #[derive(Debug)]
-pub(crate) struct Hold(Order);
-
-/// Prevents later requests of the connection, except Produce, from starting until it is dropped.
-#[derive(Debug)]
-pub(crate) struct ReaderHold(Order);
+pub(crate) struct Hold<'a>(&'a AtomicUsize);
 
 impl Order {
-    /// Returns the `Order` of the connection's next request.
-    pub(crate) fn next(&self) -> Order {
-        Order { held: Arc::default(), reader_holds: self.reader_holds.clone() }
-    }
-
     /// Prevents the next request from starting.
-    pub(crate) fn hold(&self) -> Hold {
-        self.held.store(true, Ordering::Relaxed);
-        Hold(self.clone())
+    pub(crate) fn hold(&self) -> Hold<'_> {
+        Hold::new(&self.all)
     }
 
     /// Returns whether the next request must wait.
     pub(crate) fn is_held(&self) -> bool {
-        self.held.load(Ordering::Relaxed)
+        self.all.load(Ordering::Relaxed) > 0
     }
 
     /// Prevents requests that may read records from starting. Used for writes with acks=0: they have no response, so
     /// the client cannot know when its records become readable.
-    pub(crate) fn hold_readers(&self) -> ReaderHold {
-        self.reader_holds.fetch_add(1, Ordering::Relaxed);
-        ReaderHold(self.clone())
+    pub(crate) fn hold_readers(&self) -> Hold<'_> {
+        Hold::new(&self.readers)
     }
 
     /// Returns whether only Produce requests may start.
     pub(crate) fn holds_readers(&self) -> bool {
-        self.reader_holds.load(Ordering::Relaxed) > 0
+        self.readers.load(Ordering::Relaxed) > 0
     }
 }
 
-impl Drop for Hold {
-    fn drop(&mut self) {
-        self.0.held.store(false, Ordering::Relaxed);
+impl<'a> Hold<'a> {
+    fn new(count: &'a AtomicUsize) -> Self {
+        count.fetch_add(1, Ordering::Relaxed);
+        Hold(count)
     }
 }
 
-impl Drop for ReaderHold {
+impl Drop for Hold<'_> {
     fn drop(&mut self) {
-        self.0.reader_holds.fetch_sub(1, Ordering::Relaxed);
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -50,6 +50,12 @@ impl Client {
         self.next_id
     }
 
+    /// Sends encoded requests in one write, so that the broker receives them together; TCP only.
+    pub(crate) async fn send_together(&mut self, requests: impl IntoIterator<Item = Bytes>) {
+        let framed = |request: Bytes| [&frame::length_prefix(request.len()).unwrap()[..], &request].concat();
+        self.send_bytes(&requests.into_iter().flat_map(framed).collect::<Vec<u8>>()).await;
+    }
+
     /// Sends a frame with any content, valid or not.
     pub(crate) async fn send_frame(&mut self, bytes: Bytes) {
         match &mut self.wire {
@@ -111,4 +117,9 @@ impl Client {
     pub(crate) async fn is_closed(&mut self) -> bool {
         self.receive_frame().await.is_none()
     }
+}
+
+/// Encodes a request for [`Client::send_together`].
+pub(crate) fn encode<R: Request>(request: &R, version: i16) -> Bytes {
+    frame::encode_request(request, version, 0, None).unwrap().into_bytes()
 }

@@ -12,6 +12,7 @@ mod hostile;
 mod local;
 mod metadata;
 mod network;
+mod pipelining;
 mod produce;
 mod reassignments;
 mod restart;

@@ -39,7 +39,7 @@ use crate::metrics::Metrics;
 use crate::partition::{Acks, LocalPartitions, Partition, PartitionTable, WriteError};
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
-use crate::request::context::RequestContext;
+use crate::request::context::{Order, RequestContext};
 use crate::request::reply::{HandlerError, Reply};
 use crate::server::compute_pool::ComputePool;
 
@@ -105,7 +105,8 @@ pub(crate) async fn handle<E: Env>(
     let transactional_id = request.transactional_id.map(|id| id.detach());
     let params = ProduceParams { acks, transactional_id, now_ms: parts.env.wall_ms() };
     let mut writes = find_partitions(&call.context, parts.partitions, request.topic_data, &valid);
-    let _hold = (!has_response).then(|| call.order.hold_readers());
+    let order = (!has_response).then(|| call.order.clone());
+    let _hold = order.as_ref().map(Order::hold_readers);
 
     // No waiting before the last append, except to join a transaction or to check a batch on the blocking pool. The
     // connection's next request is then held back.
