@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use headwater_env::Env;
-use headwater_log::{AppendError, DeleteRecordsError, EpochEnd, StorageError};
+use headwater_log::{AppendError, EpochEnd, StorageError};
 
 use super::Partition;
 use super::role::{RoleKind, hold_role};
@@ -27,14 +27,6 @@ pub(crate) struct Position {
     pub(crate) last_epoch: i32,
 }
 
-/// The leader's response to a fetch of one partition.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Fetched<'a> {
-    pub(crate) records: &'a [u8],
-    pub(crate) high_watermark: i64,
-    pub(crate) log_start: i64,
-}
-
 /// An error that prevents a fetch response from being applied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FollowError {
@@ -47,9 +39,6 @@ pub(crate) enum FollowError {
     /// The log could not be truncated or restarted.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The log start offset could not be advanced.
-    #[error(transparent)]
-    DeleteRecords(#[from] DeleteRecordsError),
 }
 
 impl FollowError {
@@ -90,22 +79,25 @@ impl<E: Env> Partition<E> {
         full_at.is_some_and(|at| self.env.now() - at < FULL_PAUSE)
     }
 
-    /// Applies the leader's response to a fetch at `position`.
-    pub(crate) fn apply_fetched(&self, position: &Position, fetched: Fetched<'_>) -> Result<(), FollowError> {
-        let Fetched { records, high_watermark, log_start } = fetched;
-        {
-            let _guard = hold_role(&self.role_lock);
-            self.check(position)?;
-            if !records.is_empty() {
-                self.append_or_begin(records)?;
-            }
-            self.log.set_high_watermark(high_watermark);
+    /// Applies the records and the high watermark of the leader's response to a fetch at `position`.
+    pub(crate) fn apply_fetched(
+        &self,
+        position: &Position,
+        records: &[u8],
+        high_watermark: i64,
+    ) -> Result<(), FollowError> {
+        let _guard = hold_role(&self.role_lock);
+        self.check(position)?;
+        if !records.is_empty() {
+            self.append_or_begin(records)?;
         }
-        let log_start = log_start.min(self.log.high_watermark());
-        if log_start > self.log.log_start() {
-            self.log.delete_records_before(log_start)?;
-        }
+        self.log.set_high_watermark(high_watermark);
         Ok(())
+    }
+
+    /// Returns the offset to which the log start should move, given that of the leader; `None` if it stays.
+    pub(crate) fn next_log_start(&self, leader_log_start: i64) -> Option<i64> {
+        Some(leader_log_start.min(self.log.high_watermark())).filter(|next| *next > self.log.log_start())
     }
 
     /// Appends records. If the leader's log starts in the middle of a batch, an empty log restarts at the first

@@ -27,7 +27,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub(crate) use follower::{Fetched, FollowError, Position};
+pub(crate) use follower::{FollowError, Position};
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, RwLock};
 use headwater_log::{

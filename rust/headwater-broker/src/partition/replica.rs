@@ -17,7 +17,8 @@
 //! * The high watermark also waits for followers that have caught up and are about to join. Otherwise, under continuous
 //!   writes, it would always be ahead of a follower that is slower than the leader, and the follower could never join.
 //! * A follower leaves the ISR if it has lagged for longer than `replica.lag.time.max.ms`, or cannot write.
-//! * A leader whose disk is full leaves the ISR, too, if enough followers remain. One of them then leads.
+//! * A leader leaves the ISR, too, if its disk is full or has flushed nothing for `replica.lag.time.max.ms`, and if
+//!   enough followers remain. One of them then leads.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -124,6 +125,8 @@ pub(crate) struct ReplicaState {
     flushed: i64,
     /// Whether the last append or flush failed because the leader's disk is full.
     is_full: bool,
+    /// Since when records wait for the leader's flush without any progress; `None` if none are waiting.
+    flush_awaited_since: Option<Instant>,
     high_watermark: i64,
     /// The start offset of the leader's epoch.
     epoch_start: i64,
@@ -164,6 +167,7 @@ impl ReplicaState {
             log_end,
             flushed,
             is_full: false,
+            flush_awaited_since: None,
             high_watermark,
             epoch_start: log_end,
             members: Members {
@@ -187,6 +191,7 @@ impl ReplicaState {
             // Reports can arrive out of order. Since a leader's log only grows, the larger value is the newer one.
             Event::Local { log_end, flushed } => {
                 self.is_full &= log_end <= self.log_end && flushed <= self.flushed;
+                self.flush_awaited_since.take_if(|_| flushed > self.flushed);
                 self.log_end = self.log_end.max(log_end);
                 self.flushed = self.flushed.max(flushed);
             }
@@ -200,6 +205,8 @@ impl ReplicaState {
                 self.durability = durability;
             }
         }
+        let awaits_flush = self.leader_durable() < self.log_end;
+        self.flush_awaited_since = awaits_flush.then(|| self.flush_awaited_since.unwrap_or(now));
         let committed = self.committed(now);
         let moved = committed.filter(|committed| *committed > self.high_watermark);
         if let Some(committed) = moved {
@@ -254,7 +261,7 @@ impl ReplicaState {
             true => !one.can_write,
             false => self.can_join(*id, one),
         };
-        let has_to_resign = || self.is_full && self.next_isr(now).is_some();
+        let has_to_resign = || !self.can_write(now) && self.next_isr(now).is_some();
         self.pending_isr.is_none() && (self.followers.iter().any(is_outdated) || has_to_resign())
     }
 
@@ -275,7 +282,7 @@ impl ReplicaState {
         let staying = next.len();
         next.extend(self.followers.iter().filter_map(joining));
         // Followers join first, because new members can change how many replicas are needed.
-        if self.is_full && next.len() == staying && staying > self.members.needed {
+        if !self.can_write(now) && next.len() == staying && staying > self.members.needed {
             next.retain(|id| *id != self.node_id);
         }
         let epoch = |id: &i32| self.followers.get(id).map_or(-1, |one| one.broker_epoch);
@@ -283,6 +290,12 @@ impl ReplicaState {
             isr: next.iter().map(|id| IsrMember { node_id: *id, broker_epoch: epoch(id) }).collect(),
             partition_epoch: self.members.partition_epoch,
         })
+    }
+
+    /// Returns whether the leader's disk is neither full nor hung.
+    fn can_write(&self, now: Instant) -> bool {
+        !self.is_full
+            && self.flush_awaited_since.is_none_or(|since| now.duration_since(since) <= self.lag_max)
     }
 
     /// Returns whether the controller would accept a follower as a member of the ISR.

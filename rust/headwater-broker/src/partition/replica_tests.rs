@@ -164,6 +164,23 @@ async fn a_leader_without_space_resigns_if_enough_followers_are_in_sync() {
 }
 
 #[tokio::test]
+async fn a_leader_resigns_only_if_its_flushes_make_no_progress() {
+    let hung = (Durability::Fsync, 0, true);
+    for (durability, flushed, resigns) in
+        [hung, (Durability::Fsync, 5, false), (Durability::PageCache, 0, false)]
+    {
+        let mut one = Fixture::new(durability, 2);
+        one.state.apply(Event::Local { log_end: 10, flushed: 0 }, one.now);
+        one.state.apply(Event::Local { log_end: 20, flushed }, one.now + LAG / 2);
+        one.fetched(2, 20);
+        one.fetched(3, 20);
+        assert_eq!(one.state.propose(one.now + LAG), None);
+        let proposed = one.state.propose(one.now + LAG + LAG / 4).map(|proposal| proposal.isr);
+        assert_eq!(proposed, resigns.then(|| vec![follower(2), follower(3)]));
+    }
+}
+
+#[tokio::test]
 async fn followers_join_before_a_leader_without_space_resigns() {
     let mut one = Fixture::new(Durability::Fsync, 1);
     one.state.apply(Event::MembersChanged(members(&[1, 2], 1, 2)), one.now);
@@ -256,8 +273,8 @@ proptest! {
         for (log_end, flushed) in &mut reports {
             *flushed = (*flushed).min(*log_end);
         }
+        let now = now();
         let run = |reports: &[(i64, i64)]| {
-            let now = now();
             let mut state = alone(Durability::Fsync, LeaderOffsets::default());
             let mut last = 0;
             for (log_end, flushed) in reports {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use headwater_env::Env;
 use headwater_env::time::sleep_until_some;
-use headwater_log::{AppendError, EpochEnd};
+use headwater_log::{AppendError, EpochEnd, Log};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::fetch::{FetchRequest, FetchResponse, PartitionData, ReplicaState};
 use tokio::sync::{Notify, watch};
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::session::{FetchParameters, FetchSession, Key, SessionRequest};
 use super::{Followed, ReplicationContext};
-use crate::partition::{Fetched, FollowError, Partition, Position};
+use crate::partition::{FollowError, Partition, Position};
 use crate::peers::Purpose;
 
 const FETCH_VERSION: i16 = 18;
@@ -207,7 +207,7 @@ impl<E: Env> Fetcher<E> {
     }
 
     async fn apply_response(&mut self, response: FetchResponse) {
-        let mut written = Vec::new();
+        let (mut written, mut log_starts) = (Vec::new(), Vec::new());
         self.session.answered(&response);
         for topic in response.responses {
             for data in topic.partitions {
@@ -217,7 +217,8 @@ impl<E: Env> Fetcher<E> {
                 };
                 let Some(partition) = self.followed.borrow().get(&key).cloned() else { continue };
                 self.to_check.insert(key);
-                match self.apply_partition_response(partition.clone(), position, data).await {
+                match self.apply_partition_response(partition.clone(), position, data, &mut log_starts).await
+                {
                     Applied::Done => written.push(partition),
                     Applied::Failed => drop(self.backoff_until.insert(key, self.context.env.now() + PAUSE)),
                     Applied::DiskFull => {
@@ -228,6 +229,7 @@ impl<E: Env> Fetcher<E> {
                 }
             }
         }
+        self.move_log_starts(log_starts).await;
         if response.error_code != ErrorCode::None.code() {
             let code = ErrorCode::from_wire(response.error_code);
             tracing::debug!(leader = self.leader, ?code, "the leader rejected a fetch");
@@ -242,12 +244,25 @@ impl<E: Env> Fetcher<E> {
         let _ = tokio::time::timeout(FLUSH_WAIT_MAX, all_durable).await;
     }
 
-    /// Applies the response for one partition, which was fetched from `position`.
+    /// Moves the log starts of one response with a single write. The next request reports them, so they must be durable
+    /// before.
+    async fn move_log_starts(&self, log_starts: Vec<(Log<E>, i64)>) {
+        if log_starts.is_empty() {
+            return;
+        }
+        if let Err(error) = self.context.env.blocking(move || Log::delete_records_of_all(&log_starts)).await {
+            tracing::warn!(leader = self.leader, %error, "cannot delete records that the leader has deleted");
+        }
+    }
+
+    /// Applies the response for one partition, which was fetched from `position`. If the log start has to
+    /// move, it is added to `log_starts`.
     async fn apply_partition_response(
         &self,
         partition: Arc<Partition<E>>,
         position: Position,
         data: PartitionData,
+        log_starts: &mut Vec<(Log<E>, i64)>,
     ) -> Applied {
         let diverging =
             EpochEnd { epoch: data.diverging_epoch.epoch, end_offset: data.diverging_epoch.end_offset };
@@ -258,12 +273,13 @@ impl<E: Env> Fetcher<E> {
             }
             ErrorCode::None => {
                 let records = data.records.unwrap_or_default();
-                let fetched = Fetched {
-                    records: &records,
-                    high_watermark: data.high_watermark,
-                    log_start: data.log_start_offset,
-                };
-                partition.apply_fetched(&position, fetched)
+                let applied = partition.apply_fetched(&position, &records, data.high_watermark);
+                if applied.is_ok()
+                    && let Some(next) = partition.next_log_start(data.log_start_offset)
+                {
+                    log_starts.push((partition.log().clone(), next));
+                }
+                applied
             }
             ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
                 self.context.env.blocking(move || partition.restart(&position, data.log_start_offset)).await

@@ -31,24 +31,50 @@ impl<E: Env> Log<E> {
     /// [`DeleteRecordsError::AboveHighWatermark`], or a storage error. After a storage error the records are no longer
     /// visible, but may reappear after a crash.
     pub fn delete_records_before(&self, offset: i64) -> Result<i64, DeleteRecordsError> {
-        self.0.check_open()?;
-        let log_start = {
-            let mut published = self.0.published_mut();
-            let high_watermark = published.high_watermark;
-            let target = if offset == -1 { high_watermark } else { offset };
-            if target < 0 || target > high_watermark {
-                return Err(DeleteRecordsError::AboveHighWatermark { offset, high_watermark });
-            }
-            if target <= published.log_start {
-                return Ok(published.log_start);
-            }
-            published.log_start = target;
-            target
-        };
+        let Some(log_start) = self.hide_records_before(offset)? else { return Ok(self.log_start()) };
         self.0.context.persist_offsets()?;
         self.0.forget_epochs_below(log_start);
         self.0.send_progress();
         Ok(log_start)
+    }
+
+    /// Like [`Log::delete_records_before`] for each log and offset, but writes the checkpoints only once. All logs must
+    /// belong to the same data directory. Blocking.
+    ///
+    /// # Errors
+    /// The first error of any log. The others are still changed.
+    pub fn delete_records_of_all(offsets: &[(Log<E>, i64)]) -> Result<(), DeleteRecordsError> {
+        let (mut moved, mut outcome) = (Vec::new(), Ok(()));
+        for (log, offset) in offsets {
+            match log.hide_records_before(*offset) {
+                Ok(log_start) => moved.extend(log_start.map(|log_start| (log, log_start))),
+                Err(error) => outcome = outcome.and(Err(error)),
+            }
+        }
+        if let Some((first, _)) = moved.first() {
+            first.0.context.persist_offsets()?;
+        }
+        for (log, log_start) in moved {
+            log.0.forget_epochs_below(log_start);
+            log.0.send_progress();
+        }
+        outcome
+    }
+
+    /// Moves the log start in memory. Returns it, or `None` if it is already at or above `offset`.
+    fn hide_records_before(&self, offset: i64) -> Result<Option<i64>, DeleteRecordsError> {
+        self.0.check_open()?;
+        let mut published = self.0.published_mut();
+        let high_watermark = published.high_watermark;
+        let target = if offset == -1 { high_watermark } else { offset };
+        if target < 0 || target > high_watermark {
+            return Err(DeleteRecordsError::AboveHighWatermark { offset, high_watermark });
+        }
+        if target <= published.log_start {
+            return Ok(None);
+        }
+        published.log_start = target;
+        Ok(Some(target))
     }
 
     /// Deletes segments by time, by size, and below the log start, but never above the high watermark. Also removes the
