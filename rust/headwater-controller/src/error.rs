@@ -395,9 +395,9 @@ pub enum JoinError {
         /// The former node.
         node_id: i32,
     },
-    /// Find the data directory of the node that had this address, or replace that node explicitly.
+    /// Find the data directory of the node that had this id or address, or accept the loss of its records.
     #[error(
-        "the data directory is empty, but node {node_id} had this address and the only complete copy of `{partition}`: start with its data directory, or with `--node-id {node_id}` if that is lost"
+        "the data directory is empty, but node {node_id} had the only complete copy of `{partition}`: start with its data directory, or set `headwater.accept.data.loss=true` if that is lost"
     )]
     OnlyCopy {
         /// The former node.

@@ -48,6 +48,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("group.max.session.timeout.ms", "1800000", "The longest session timeout that a group member can request, in milliseconds."),
     Key::int("group.max.size", MAX_INT, "The largest number of members in a group.").at_least(1),
     Key::int("group.min.session.timeout.ms", "6000", "The shortest session timeout that a group member can request, in milliseconds."),
+    Key::boolean("headwater.accept.data.loss", "false", "Whether a node with an empty data directory may replace a node that had the only complete copy of a partition. Set it for one start, and only if the old directory is lost."),
     Key::int("headwater.connection.bytes.max", "134217728", "How many bytes of requests and unsent responses one connection may have in flight before the broker stops reading from it. A single request may be larger.").at_least(1_048_576),
     Key::int("headwater.connection.requests.max", "1024", "How many requests of one connection may wait for a response before the broker stops reading from it.").at_least(1),
     Key::int("headwater.decompressed.bytes.max", "268435456", "The largest decompressed size of a produced batch, in bytes. Larger batches are rejected, because consumers cannot read them.").valid(Valid::Between { least: 1_048_576, most: DECOMPRESSED_BYTES_MAX as i64 }),

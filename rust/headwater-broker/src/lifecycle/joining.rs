@@ -60,6 +60,8 @@ pub(crate) struct Search<'a, E: Env> {
     pub(crate) incarnation: Uuid,
     /// The configured node id, if any.
     pub(crate) node_id: Option<i32>,
+    /// `headwater.accept.data.loss`.
+    pub(crate) accepts_data_loss: bool,
     /// The endpoints of this node. Hosts that are not configured are empty.
     pub(crate) endpoints: Vec<Endpoint>,
     /// The configured addresses, sorted.
@@ -132,6 +134,7 @@ impl<E: Env> Search<'_, E> {
         let joining_node = JoiningNode {
             directory,
             node_id: self.node_id,
+            accepts_data_loss: self.accepts_data_loss,
             endpoints,
             metadata_level_max: METADATA_LEVEL_MAX,
         };

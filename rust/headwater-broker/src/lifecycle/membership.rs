@@ -97,6 +97,7 @@ pub(crate) async fn find<E: Env>(
         limits: Limits::new(&config),
         incarnation,
         node_id: names_node(&config).then(|| config.node_id()),
+        accepts_data_loss: config.flag("headwater.accept.data.loss"),
         endpoints: addresses::endpoints(&config, &bound),
         addresses,
     };

@@ -22,6 +22,8 @@ pub struct JoiningNode {
     pub directory: Uuid,
     /// The configured node id; `None` to have one assigned.
     pub node_id: Option<i32>,
+    /// Whether it may replace a node that has the only complete copy of a partition.
+    pub accepts_data_loss: bool,
     /// Where it listens.
     pub endpoints: Vec<Endpoint>,
     /// The newest metadata level that its version supports.
@@ -56,6 +58,9 @@ pub(crate) fn join(
         return Ok((Vec::new(), Membership { cluster_id, node_id: owner.node_id, raft_id: *raft_id }));
     }
     let node_id = choose_node_id(image, joining_node)?;
+    if !joining_node.accepts_data_loss {
+        check_replaceable(image, node_id)?;
+    }
     let raft_id = image.raft_ids.last_key_value().map_or(FIRST_RAFT_ID, |(last, _)| last + 1);
     let record = RaftIdRecord {
         raft_id,
@@ -79,7 +84,7 @@ fn choose_node_id(image: &MetadataImage, joining_node: &JoiningNode) -> Result<i
     match (candidates.max_by_key(|broker| broker.epoch), *requested_id) {
         (Some(former), _) if !former.is_fenced() => Err(JoinError::NotFencedYet { node_id: former.node_id }),
         (_, Some(requested_id)) => check_free(image, requested_id).map(|()| requested_id),
-        (Some(former), None) => check_replaceable(image, former.node_id).map(|()| former.node_id),
+        (Some(former), None) => Ok(former.node_id),
         (None, None) => Ok(next_node_id(image)),
     }
 }
@@ -131,7 +136,13 @@ mod tests {
     use crate::records::BrokerRecord;
 
     fn joining_node(directory: u8, node_id: Option<i32>) -> JoiningNode {
-        JoiningNode { directory: uuid(directory), node_id, endpoints: vec![], metadata_level_max: 1 }
+        JoiningNode {
+            directory: uuid(directory),
+            node_id,
+            accepts_data_loss: false,
+            endpoints: vec![],
+            metadata_level_max: 1,
+        }
     }
 
     fn add_node(image: &mut MetadataImage, joining_node: &JoiningNode) -> Membership {

@@ -185,6 +185,7 @@ impl Cluster {
         let joining_node = JoiningNode {
             directory: directory_id,
             node_id: Some(node.id),
+            accepts_data_loss: true,
             endpoints: node.endpoints(),
             metadata_level_max: headwater_controller::METADATA_LEVEL_MAX,
         };

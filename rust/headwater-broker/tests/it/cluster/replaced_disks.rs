@@ -93,3 +93,22 @@ fn messages_for_the_old_disk_do_not_close_connections() {
         assert!(metrics.contains("connections_failed_total 0\n"), "{metrics}");
     });
 }
+
+#[test]
+fn a_configured_node_id_does_not_confirm_the_loss_of_the_only_copy() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::found(&env).await;
+        cluster.create_topic().await;
+        assert_eq!(cluster.reassign(0, Some(cluster.node_ids([2]))).await, ErrorCode::None);
+        produce_soon(&cluster.producer(&env.new_machine()), 0).await;
+        let node_id = cluster.broker(2).node_id();
+        cluster.machines[2].node_id = Some(node_id);
+        let error = start_without_data(&mut cluster, 2).await.await.unwrap().err().expect("it is rejected");
+        assert!(error.to_string().contains("headwater.accept.data.loss=true"), "{error}");
+
+        cluster.kill(2).await;
+        cluster.settings = &[("headwater.accept.data.loss", "true")];
+        cluster.start(&[2]).await;
+        assert_eq!(cluster.broker(2).node_id(), node_id);
+    });
+}
