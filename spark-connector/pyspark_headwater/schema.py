@@ -150,7 +150,7 @@ class Layout:
             known: the `headwater.InferredSchema` that `schema` was made from, if any.
 
         Raises:
-            OptionError: the user's schema has columns that do not exist.
+            OptionError: the user's schema has columns that do not exist, or none for bad values.
         """
         if read.value_format is None:
             fixed = fixed_schema(headers=read.include_headers)
@@ -170,6 +170,11 @@ class Layout:
                 sources.append(len(fields))
                 fields.append(_json_field(column, _default_json_name(column.name)))
         has_reports = any(name in sources for name in _BAD_ROWS)
+        if read.bad_rows == "column" and not has_reports:
+            raise OptionError(
+                "option badRows=column needs a place for the bad values: add `value_error string, value_raw binary` to "
+                "the schema"
+            )
         bad_rows = read.bad_rows or ("column" if has_reports else "fail")
         if known is not None:
             inferred = known if read.value_schema is None else None

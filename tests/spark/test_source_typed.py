@@ -231,6 +231,7 @@ def test_large_integers_are_inferred_as_by_spark(read: Read, bootstrap: str, top
     [
         ("a long, value binary", {}, "valueFormat=json replaces the `value` column with its fields"),
         ("offset string", {}, "column `offset` of the schema is a record column with the type bigint"),
+        ("a long", {"badRows": "column"}, "add `value_error string, value_raw binary` to the schema"),
         (None, {"valueSchema": "a lung"}, "lung"),
     ],
 )
