@@ -82,11 +82,12 @@ def test_a_call_that_waits_for_a_broker(
 
 
 class StalledScan:
-    """A stream that was opened while its broker was running."""
+    """A stream with one record, opened while its broker was running."""
 
     def __init__(self) -> None:
         with headwater.Broker() as broker:
-            headwater.Admin(broker).create_topic("t")
+            with headwater.Producer(broker) as producer:
+                producer.produce("t", b"v")
             assert broker.bootstrap_servers is not None
             self.port = int(broker.bootstrap_servers.rpartition(":")[2])
             self._streams = [headwater.scan("t", broker.bootstrap_servers).__arrow_c_stream__()]
