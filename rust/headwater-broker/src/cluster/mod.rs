@@ -5,6 +5,7 @@ pub(crate) mod clock_check;
 pub(crate) mod failed_brokers;
 pub(crate) mod heartbeats;
 pub(crate) mod isolation;
+pub(crate) mod problems;
 pub(crate) mod producer_ids;
 
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -13,6 +14,7 @@ use headwater_controller::{Controller, Peer};
 use headwater_env::Env;
 use headwater_record::Uuid;
 
+use crate::cluster::problems::Problems;
 use crate::peers::{Peers, Sender};
 
 /// The identity of this broker, and its access to the rest of the cluster.
@@ -27,13 +29,16 @@ pub(crate) struct Cluster<E: Env> {
     pub(crate) controller: Controller<E>,
     /// Connections to the other nodes.
     pub(crate) peers: Peers<E>,
+    /// What is wrong on this node.
+    pub(crate) problems: Problems,
 }
 
 impl<E: Env> Cluster<E> {
     /// Creates the view of a broker that has not registered yet.
     pub(crate) fn new(identity: Sender, controller: Controller<E>, peers: Peers<E>) -> Self {
         let Sender { cluster_id, node_id, incarnation } = identity;
-        Cluster { cluster_id, node_id, incarnation, broker_epoch: AtomicI64::new(-1), controller, peers }
+        let (broker_epoch, problems) = (AtomicI64::new(-1), Problems::default());
+        Cluster { cluster_id, node_id, incarnation, broker_epoch, controller, peers, problems }
     }
 
     /// Returns the epoch of the broker's registration, -1 before it has registered.
