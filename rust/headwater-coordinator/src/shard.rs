@@ -85,7 +85,7 @@ pub struct OpenTransaction {
 }
 
 /// How a transaction ended, according to its marker in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum EndTransaction {
     /// Its records become visible.
     Commit,

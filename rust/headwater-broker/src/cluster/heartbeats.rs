@@ -52,6 +52,7 @@ impl<E: Env> Heartbeats<E> {
                 }
                 continue;
             }
+            self.session_expiry.enable();
             if let Some(defect) = cluster.controller.defect() {
                 // Stop, because this node no longer applies metadata and would not notice being elected leader of a
                 // partition. The controller fences it once its connections close.

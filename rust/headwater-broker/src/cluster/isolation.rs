@@ -7,6 +7,9 @@
 //!   wait here, because many request metadata from the broker that they use most. So their connections are closed.
 //! * A group coordinator could still answer heartbeats, and two consumers would process the same partitions. So
 //!   coordinators stop as soon as the session may have expired.
+//! * Its logs may be outdated. A consumer that is told that its offset does not exist, or that a partition ends earlier
+//!   than it does, would repeat or skip records. So each such answer is checked with [`SessionExpiry::still_leads`]. A
+//!   timer cannot do that: after a pause, requests that have waited in a socket can be handled before it fires.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +40,17 @@ impl<E: Env> SessionExpiry<E> {
         self.expires_at.borrow().is_some_and(|expires_at| expires_at <= self.env.now())
     }
 
+    /// Returns whether no other broker can have taken over a partition from this one.
+    pub(crate) fn still_leads(&self, topic: &str, index: i32) -> bool {
+        // In this order, because a session is renewed only after the metadata was updated. The roles of the replicas
+        // follow later.
+        let is_isolated = self.is_isolated();
+        let (image, node_id) = (self.cluster.controller.image(), self.cluster.node_id);
+        let partition = image.topics.partition(topic, index);
+        partition
+            .is_some_and(|found| found.leader == node_id && (!is_isolated || found.replicas == [node_id]))
+    }
+
     /// Waits until [`is_isolated`](Self::is_isolated) no longer returns `known`.
     pub(crate) async fn isolation_changed(&self, known: bool) {
         let mut expiry = self.expires_at.subscribe();
@@ -60,6 +74,13 @@ impl<E: Env> SessionExpiry<E> {
             return;
         }
         self.expires_at.send_replace(Some(sent_at + self.timeout));
+    }
+
+    /// Starts the first session, unless there is one, so that it also expires if no heartbeat is ever answered.
+    pub(crate) fn enable(&self) {
+        if self.expires_at.borrow().is_none() {
+            self.expires_at.send_replace(Some(self.env.now() + self.timeout));
+        }
     }
 
     /// Records that this is the only broker of the cluster.

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use headwater_controller::{Controller, Peer};
 use headwater_env::Env;
-use headwater_record::Uuid;
+use headwater_record::{TopicPartition, Uuid};
 
 use crate::cluster::problems::Problems;
 use crate::peers::{Peers, Sender};
@@ -55,6 +55,12 @@ impl<E: Env> Cluster<E> {
     pub(crate) fn peer(&self, node_id: i32) -> Option<Peer> {
         let image = self.controller.image();
         Some(Peer { node_id, endpoints: image.brokers.get(node_id)?.endpoints.clone() })
+    }
+
+    /// Returns whether this broker is in the ISR of a partition.
+    pub(crate) fn is_in_sync(&self, id: &TopicPartition) -> bool {
+        let image = self.controller.image();
+        image.topics.partition(&id.topic, id.partition).is_some_and(|found| found.isr.contains(&self.node_id))
     }
 
     /// Returns whether this broker leads partitions that others could lead.

@@ -10,6 +10,7 @@ use super::key::{Key, Unit, Valid};
 
 const MAX: &str = "9223372036854775807";
 const MAX_INT: &str = "2147483647";
+const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// Every broker setting, sorted by name.
 pub(super) const BROKER_KEYS: &[Key] = &[
@@ -35,7 +36,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("default.replication.factor", "-1", "The number of replicas of a new topic if the request does not set it; -1 for 3, or the number of brokers if that is lower. Kafka's default is 1."),
     Key::boolean("delete.topic.enable", "true", "Whether topics can be deleted."),
     Key::int("fetch.max.bytes", "57671680", "The largest response to a fetch request, in bytes. A single batch may be larger.").at_least(1024),
-    Key::long("follower.replication.throttled.rate", MAX, "The limit for throttled replicas that copy from their leaders, in bytes per second.").at_least(0).ignored().dynamic(),
+    Key::long("follower.replication.throttled.rate", MAX, "How fast the replicas in `follower.replication.throttled.replicas` on this broker may copy records, together, in bytes per second.").at_least(0).dynamic(),
     Key::int("group.consumer.assignment.interval.ms", "1000", "The shortest time between two assignments of a group that uses the consumer protocol, in milliseconds.").at_least(0).ignored().dynamic(),
     Key::int("group.consumer.heartbeat.interval.ms", "5000", "How often members that use the consumer protocol send heartbeats, in milliseconds.").at_least(1).ignored(),
     Key::int("group.consumer.max.size", MAX_INT, "The largest number of members in a group that uses the consumer protocol.").at_least(1).ignored(),
@@ -58,7 +59,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::boolean("headwater.verify.reads", "true", "The default for the topic setting of the same name.").dynamic(),
     Key::int("headwater.worker.threads", "0", "The number of worker threads of a server; 0 for one per processor. An embedded broker uses at most 4.").at_least(0),
     Key::string("inter.broker.listener.name", "", "The name of the listener for connections between brokers.").null(),
-    Key::long("leader.replication.throttled.rate", MAX, "The limit for leaders that send to throttled replicas, in bytes per second.").at_least(0).ignored().dynamic(),
+    Key::long("leader.replication.throttled.rate", MAX, "How fast the replicas in `leader.replication.throttled.replicas` on this broker may send records to followers, together, in bytes per second.").at_least(0).dynamic(),
     Key::list("listener.security.protocol.map", "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", "The security protocol of each listener name. Only PLAINTEXT is supported."),
     Key::list("listeners", "PLAINTEXT://:9092", "The addresses to listen on, `NAME://host:port`. An empty host means all interfaces, port 0 any free port. If it is not set, `headwater start` listens on `127.0.0.1:9092`."),
     Key::long("log.cleaner.backoff.ms", "15000", "How often the broker checks for topics to compact, in milliseconds.").at_least(0).dynamic(),
@@ -146,7 +147,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("replica.fetch.wait.max.ms", "500", "How long a leader waits for new records before it responds to a follower, in milliseconds."),
     Key::long("replica.high.watermark.checkpoint.interval.ms", "5000", "How often the high watermarks are saved, in milliseconds. Headwater saves them with the recovery points.").ignored(),
     Key::long("replica.lag.time.max.ms", "30000", "How long a follower may lag behind before it is removed from the in-sync replicas, in milliseconds."),
-    Key::string("replica.selector.class", "", "The Java class that selects the replica to read from. Consumers always read from the leader.").null().ignored(),
+    Key::string("replica.selector.class", RACK_AWARE, "How the replica that a consumer reads from is chosen. By default it is one in the rack that the consumer names in `client.rack`, if there is one (KIP-392). If this is empty, which is Kafka's default, it is always the leader.").valid(Valid::OneOf(&[RACK_AWARE, ""])),
     Key::int("request.timeout.ms", "30000", "How long a write to the transaction topic may take to be replicated before it fails, in milliseconds.").at_least(1),
     Key::string("security.inter.broker.protocol", "PLAINTEXT", "The security protocol between brokers.").valid(Valid::OneOf(&["PLAINTEXT"])).ignored(),
     Key::int("socket.listen.backlog.size", "50", "The largest number of connections that wait to be accepted. Headwater always allows 1,024.").at_least(1).ignored(),

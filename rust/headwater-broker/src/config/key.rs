@@ -76,6 +76,8 @@ pub enum Valid {
     OneOf(&'static [&'static str]),
     /// A list whose elements are all among these strings.
     ListOf(&'static [&'static str]),
+    /// `*`, or a list of `PARTITION:NODE`.
+    Replicas,
 }
 
 /// Whether a key has an effect.
@@ -277,6 +279,7 @@ impl Key {
             Valid::Fraction => canonical.parse::<f64>().is_ok_and(|n| (0.0..=1.0).contains(&n)),
             Valid::OneOf(words) => words.contains(&canonical),
             Valid::ListOf(words) => elements(canonical).all(|word| words.contains(&word)),
+            Valid::Replicas => canonical == "*" || elements(canonical).all(|word| replica(word).is_some()),
         }
     }
 
@@ -304,8 +307,10 @@ impl Key {
             Valid::Between { least, most } => write!(text, " from {least} to {most}"),
             Valid::BetweenOr { least, most, other } => write!(text, " from {least} to {most}, or {other}"),
             Valid::Fraction => write!(text, " from 0 to 1"),
+            Valid::OneOf([word, ""]) => write!(text, ", {word} or empty"),
             Valid::OneOf(words) => write!(text, ", one of {}", words.join(", ")),
             Valid::ListOf(words) => write!(text, " of {}", words.join(", ")),
+            Valid::Replicas => write!(text, " of PARTITION:NODE such as 0:1,1:2, or * for all replicas"),
         };
         text
     }
@@ -314,6 +319,12 @@ impl Key {
 /// Returns the elements of a list value.
 pub(crate) fn elements(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|element| !element.is_empty())
+}
+
+/// Parses `PARTITION:NODE`.
+pub(super) fn replica(element: &str) -> Option<(i32, i32)> {
+    let (partition, node_id) = element.split_once(':')?;
+    Some((partition.parse().ok()?, node_id.parse().ok()?))
 }
 
 /// Why a configuration is rejected.

@@ -59,11 +59,15 @@ fn limits(valid: Valid) -> Option<String> {
         Valid::Fraction => "Range: 0 to 1".to_owned(),
         Valid::OneOf(words) => format!("One of {}", code(words)),
         Valid::ListOf(words) => format!("Elements: {}", code(words)),
+        Valid::Replicas => "Elements: `PARTITION:NODE`, or `*` for all".to_owned(),
     })
 }
 
 fn code(words: &[&str]) -> String {
-    let words: Vec<String> = words.iter().map(|word| format!("`{word}`")).collect();
+    let words: Vec<String> = words
+        .iter()
+        .map(|word| if word.is_empty() { "empty".to_owned() } else { format!("`{word}`") })
+        .collect();
     words.join(", ")
 }
 

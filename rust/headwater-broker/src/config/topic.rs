@@ -37,7 +37,7 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
         .at_least(0)
         .synonyms(&[("log.flush.interval.ms", Unit::Same), ("log.flush.scheduler.interval.ms", Unit::Same)])
         .ignored(),
-    Key::list("follower.replication.throttled.replicas", "", "The replicas whose replication is throttled on the follower.").ignored(),
+    Key::list("follower.replication.throttled.replicas", "", "The replicas that copy records at `follower.replication.throttled.rate` while they are not in sync.").valid(Valid::Replicas),
     Key::string("headwater.flush", "fsync", "When a record counts as committed. `fsync`: when it is on stable storage. `none`: when it is in the page cache, as in Kafka.")
         .valid(Valid::OneOf(&["fsync", "none"]))
         .synonyms(&[("headwater.flush", Unit::Same)]),
@@ -46,7 +46,7 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
     Key::int("index.interval.bytes", "4096", "The number of bytes between two entries of an offset index.")
         .at_least(0)
         .synonyms(&[("log.index.interval.bytes", Unit::Same)]),
-    Key::list("leader.replication.throttled.replicas", "", "The replicas whose replication is throttled on the leader.").ignored(),
+    Key::list("leader.replication.throttled.replicas", "", "The replicas that, as leaders, send records at `leader.replication.throttled.rate` to followers that are not in sync.").valid(Valid::Replicas),
     Key::long("local.retention.bytes", "-2", "The size to keep on local disk when segments are also in remote storage, in bytes.")
         .at_least(-2)
         .synonyms(&[("log.local.retention.bytes", Unit::Same)])

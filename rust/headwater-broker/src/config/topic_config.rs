@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headwater_log::{CleanupPolicy, LogConfig};
 use headwater_record::{Compression, ProduceRules, TimestampType};
 
+use super::key::replica;
 use super::layers::{Layers, Values};
 use super::{BrokerConfig, elements, nearest_key, topic_key, topic_keys};
 
@@ -15,6 +16,28 @@ pub(crate) struct TopicCompression {
     pub(crate) codec: Compression,
     /// `compression.gzip.level` or `compression.zstd.level`; `None` for the other codecs.
     pub(crate) level: Option<i32>,
+}
+
+/// The partitions of a topic whose replicas on this broker are throttled.
+#[derive(Debug, Clone)]
+pub(crate) enum Throttled {
+    All,
+    Only(BTreeSet<i32>),
+}
+
+impl Throttled {
+    fn parse(value: &str, node_id: i32) -> Throttled {
+        let here = elements(value).filter_map(replica).filter(|(_, node)| *node == node_id);
+        if value == "*" { Throttled::All } else { Throttled::Only(here.map(|(index, _)| index).collect()) }
+    }
+
+    /// Returns whether the replica of this partition is throttled.
+    pub(crate) fn contains(&self, partition: i32) -> bool {
+        match self {
+            Throttled::All => true,
+            Throttled::Only(partitions) => partitions.contains(&partition),
+        }
+    }
 }
 
 /// The settings of a topic's partitions.
@@ -28,6 +51,10 @@ pub(crate) struct TopicSettings {
     pub(crate) rules: ProduceRules,
     /// The codec of stored batches; `None` keeps the producer's.
     pub(crate) compression: Option<TopicCompression>,
+    /// `leader.replication.throttled.replicas`.
+    pub(crate) throttled_as_leader: Throttled,
+    /// `follower.replication.throttled.replicas`.
+    pub(crate) throttled_as_follower: Throttled,
 }
 
 impl TopicSettings {
@@ -79,7 +106,15 @@ impl TopicSettings {
             from_client: true,
         };
         let max_message_bytes = rules.batch_size_max;
-        TopicSettings { log, max_message_bytes, rules, compression: values.compression() }
+        let throttled = |name| Throttled::parse(&values.text(name), broker.node_id());
+        TopicSettings {
+            log,
+            max_message_bytes,
+            rules,
+            compression: values.compression(),
+            throttled_as_leader: throttled("leader.replication.throttled.replicas"),
+            throttled_as_follower: throttled("follower.replication.throttled.replicas"),
+        }
     }
 }
 

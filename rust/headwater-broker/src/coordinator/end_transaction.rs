@@ -24,7 +24,7 @@ use crate::request::context::Order;
 
 /// The version of WriteTxnMarkers used between brokers.
 const MARKERS_VERSION: i16 = 2;
-/// How long a leader on another node may take to commit a marker.
+/// How long a leader on another node may take to answer, and to commit a marker before a warning is logged.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pauses between attempts to write a marker.
@@ -125,12 +125,20 @@ impl Marker {
             transaction_version: self.version.number(),
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
-        let call =
-            context.cluster.peers.call(&peer, Purpose::Markers, (&request, MARKERS_VERSION), ANSWER_TIMEOUT);
-        let response = call.await.map_err(|error| MarkerError::Remote(error.to_string()))?;
-        let results = response.markers.first().and_then(|marker| marker.topics.first());
-        let code = results.and_then(|topic| topic.partitions.first()).map(|partition| partition.error_code);
-        match ErrorCode::from_wire(code.unwrap_or(ErrorCode::UnknownServerError.code())) {
+        let deadline = context.env.now() + ANSWER_TIMEOUT;
+        let code = loop {
+            let peers = &context.cluster.peers;
+            let call = peers.call(&peer, Purpose::Markers, (&request, MARKERS_VERSION), ANSWER_TIMEOUT);
+            let response = call.await.map_err(|error| MarkerError::Remote(error.to_string()))?;
+            let results = response.markers.first().and_then(|marker| marker.topics.first());
+            let result = results.and_then(|topic| topic.partitions.first());
+            match result.map_or(ErrorCode::UnknownServerError, |one| ErrorCode::from_wire(one.error_code)) {
+                // The leader still waits for its followers; see `pending_markers`.
+                ErrorCode::RequestTimedOut if context.env.now() < deadline => {}
+                code => break code,
+            }
+        };
+        match code {
             ErrorCode::None => Ok(()),
             ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced => {
                 Err(Rejection::ProducerFenced.into())

@@ -8,7 +8,7 @@ use headwater_record::BuildError;
 use headwater_record::control::EndTransactionMarker;
 
 /// The marker that ends a producer's transaction in each of its partitions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Marker {
     /// The producer. An epoch higher than that of the transaction's records also fences late writes.
     pub(crate) producer: Producer,

@@ -19,6 +19,7 @@ mod load;
 mod log;
 mod marker;
 mod partition_log;
+mod pending_markers;
 mod rewrite;
 mod runtime;
 #[cfg(test)]
@@ -36,6 +37,7 @@ use headwater_coordinator::{Rejection, Shard};
 use headwater_env::Env;
 pub(crate) use leadership::Leadership;
 pub(crate) use marker::Marker;
+pub(crate) use pending_markers::PendingMarkers;
 use runtime::{CoordinatorRuntime, RuntimeSettings, Term};
 use topic::StateTopic;
 pub(crate) use topic::{OFFSETS, TRANSACTIONS};
@@ -99,6 +101,9 @@ impl<E: Env, S: Shard> Coordinator<E, S> {
             // Another broker may already name this one as the coordinator, although it has not created its replica yet.
             let _hold = order.hold();
             self.wait_briefly_until_loaded(partition).await;
+        }
+        if !self.context.session_expiry.still_leads(self.topic.name, partition) {
+            return Err(Rejection::NotCoordinator);
         }
         self.runtime.request(partition, request, order).await
     }

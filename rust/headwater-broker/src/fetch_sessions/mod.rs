@@ -70,6 +70,8 @@ pub(crate) struct PartitionFetch {
     pub(crate) log_start: i64,
     /// Whether a follower has everything below `offset` on stable storage.
     pub(crate) is_flushed: bool,
+    /// The high watermark of a follower that wants to learn of a new one at once.
+    pub(crate) high_watermark: Option<i64>,
 }
 
 /// The parts of a partition's response that decide whether it must be sent.
@@ -350,6 +352,7 @@ fn requested_partitions(request: &FetchRequest, uses_ids: bool) -> Vec<Partition
             // Fetch has no field for this: a follower sends a non-zero directory id only if it has flushed
             // everything below the fetch offset. See `replication::session`.
             is_flushed: partition.replica_directory_id != Uuid::ZERO,
+            high_watermark: Some(partition.high_watermark).filter(|offset| *offset != i64::MAX),
         }));
     }
     requested

@@ -15,6 +15,7 @@ use headwater_record::{BATCH_OVERHEAD, BatchHeader};
 
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, check_leader_epoch};
+use crate::cluster::isolation::SessionExpiry;
 use crate::handlers::error_codes;
 use crate::partition::{LocalPartitions, Partition};
 use crate::request::authorize::{Operation, Resource, authorize};
@@ -53,15 +54,16 @@ pub(crate) async fn handle<E: Env>(
     call: Call,
     request: ListOffsetsRequest,
     partitions: &Arc<LocalPartitions<E>>,
+    session_expiry: &Arc<SessionExpiry<E>>,
     compute_pool: &ComputePool<E>,
 ) -> HandlerResult<E> {
     let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
     if !requested.any(|partition| reads_records(partition.timestamp)) {
-        return call.reply(&respond(&call, partitions, request));
+        return call.reply(&respond(&call, partitions, session_expiry, request));
     }
-    let partitions = partitions.clone();
+    let (partitions, session_expiry) = (partitions.clone(), session_expiry.clone());
     let find = move || {
-        let response = respond(&call, &partitions, request);
+        let response = respond(&call, &partitions, &session_expiry, request);
         (call, response)
     };
     let (call, response) = compute_pool.run(find).await;
@@ -76,6 +78,7 @@ fn reads_records(timestamp: i64) -> bool {
 fn respond<E: Env>(
     call: &Call,
     partitions: &LocalPartitions<E>,
+    session_expiry: &SessionExpiry<E>,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let isolation = match request.isolation_level {
@@ -97,7 +100,9 @@ fn respond<E: Env>(
         for requested in &topic.partitions {
             match occurrences.next(&(topic.name.clone(), requested.partition_index)) {
                 Occurrence::Only => {
-                    answers.push(partition(&call.context, partitions, &topic.name, requested, isolation))
+                    let found =
+                        look_up(&call.context, partitions, session_expiry, &topic.name, requested, isolation);
+                    answers.push(answer(&call.context, requested, found));
                 }
                 Occurrence::First => answers.push(ListOffsetsPartitionResponse {
                     partition_index: requested.partition_index,
@@ -112,18 +117,16 @@ fn respond<E: Env>(
     ListOffsetsResponse { throttle_time_ms: call.throttle_ms(), topics }
 }
 
-fn partition<E: Env>(
+fn answer(
     context: &RequestContext,
-    partitions: &LocalPartitions<E>,
-    topic: &str,
     requested: &ListOffsetsPartition,
-    isolation: Isolation,
+    found: Result<Option<TimestampOffset>, ErrorCode>,
 ) -> ListOffsetsPartitionResponse {
     let nothing = ListOffsetsPartitionResponse {
         partition_index: requested.partition_index,
         ..ListOffsetsPartitionResponse::default()
     };
-    match look_up(context, partitions, topic, requested, isolation) {
+    match found {
         Ok(Some(found)) => ListOffsetsPartitionResponse {
             timestamp: found.timestamp,
             offset: found.offset,
@@ -138,6 +141,7 @@ fn partition<E: Env>(
 fn look_up<E: Env>(
     context: &RequestContext,
     partitions: &LocalPartitions<E>,
+    session_expiry: &SessionExpiry<E>,
     topic: &str,
     requested: &ListOffsetsPartition,
     isolation: Isolation,
@@ -150,6 +154,10 @@ fn look_up<E: Env>(
     }
     let partition = partitions.led(topic, requested.partition_index).map_err(error_codes::unavailable)?;
     check_leader_epoch(requested.current_leader_epoch, partition.leader_epoch())?;
+    // An outdated log start skips no records, and it keeps partitions readable while the cluster has no quorum.
+    if requested.timestamp != EARLIEST && !session_expiry.still_leads(topic, requested.partition_index) {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     let progress = partition.log().progress();
     // A new leader does not know the committed offsets of its predecessor until its followers have fetched from it.
     // Until then, the latest offset would appear to go backwards (KIP-207).

@@ -10,6 +10,7 @@ use headwater_protocol::messages::offset_for_leader_epoch::{
 };
 
 use super::{HandlerResult, check_leader_epoch};
+use crate::cluster::isolation::SessionExpiry;
 use crate::handlers::error_codes;
 use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
@@ -21,6 +22,7 @@ pub(crate) async fn handle<E: Env>(
     call: Call,
     request: OffsetForLeaderEpochRequest,
     partitions: &LocalPartitions<E>,
+    session_expiry: &SessionExpiry<E>,
 ) -> HandlerResult<E> {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -29,7 +31,7 @@ pub(crate) async fn handle<E: Env>(
             .iter()
             .map(|requested| {
                 let nothing = EpochEndOffset { partition: requested.partition, ..EpochEndOffset::default() };
-                match end_of(&call.context, partitions, &topic.topic, requested) {
+                match end_of(&call.context, partitions, session_expiry, &topic.topic, requested) {
                     Ok(end) => {
                         EpochEndOffset { leader_epoch: end.epoch, end_offset: end.end_offset, ..nothing }
                     }
@@ -45,6 +47,7 @@ pub(crate) async fn handle<E: Env>(
 fn end_of<E: Env>(
     context: &RequestContext,
     partitions: &LocalPartitions<E>,
+    session_expiry: &SessionExpiry<E>,
     topic: &str,
     requested: &OffsetForLeaderPartition,
 ) -> Result<EpochEnd, ErrorCode> {
@@ -54,6 +57,9 @@ fn end_of<E: Env>(
     let partition = partitions.led(topic, requested.partition).map_err(error_codes::unavailable)?;
     let current = partition.leader_epoch();
     check_leader_epoch(requested.current_leader_epoch, current)?;
+    if !session_expiry.still_leads(topic, requested.partition) {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     if requested.leader_epoch == current {
         // The current epoch ends at the log end, even if it has no records yet.
         return Ok(EpochEnd { epoch: current, end_offset: partition.log().log_end() });

@@ -82,8 +82,8 @@ impl<E: Env> Table<E> {
     const ROWS: &'static [ApiRow<E>] = rows! {
         // Versions 0 to 2 are handled by `produce::reject`.
         Produce                  3..=13 => produce { env, cluster, partitions, transactions, compute_pool, metrics };
-        Fetch                    4..=18 => fetch { env, config, cluster, partitions, fetch_sessions, metrics, stop };
-        ListOffsets              1..=11 => list_offsets(partitions, compute_pool);
+        Fetch                    4..=18 => fetch { env, config, cluster, partitions, session_expiry, fetch_sessions, throttle, metrics, stop };
+        ListOffsets              1..=11 => list_offsets(partitions, session_expiry, compute_pool);
         Metadata                 0..=13 => metadata(config, cluster, partitions, failed_brokers);
         OffsetCommit             2..=10 => offset_commit(controller, groups);
         OffsetFetch              1..=10 => offset_fetch(controller, groups);
@@ -99,11 +99,11 @@ impl<E: Env> Table<E> {
         DeleteTopics             1..=6  => delete_topics(config, controller, partitions);
         DeleteRecords            0..=2  => delete_records(env, partitions);
         InitProducerId           0..=5  => init_producer_id(producer_ids, transactions);
-        OffsetForLeaderEpoch     2..=4  => offset_for_leader_epoch(partitions);
+        OffsetForLeaderEpoch     2..=4  => offset_for_leader_epoch(partitions, session_expiry);
         AddPartitionsToTxn       0..=3  => add_partitions_to_txn(controller, transactions);
         AddOffsetsToTxn          0..=4  => add_offsets_to_txn(controller, groups, transactions);
         EndTxn                   0..=5  => end_txn(transactions);
-        WriteTxnMarkers          1..=2  => write_txn_markers(groups);
+        WriteTxnMarkers          1..=2  => write_txn_markers(groups, pending_markers);
         TxnOffsetCommit          0..=5  => txn_offset_commit(controller, partitions, groups, transactions);
         DescribeAcls             1..=3  => describe_acls();
         CreateAcls               1..=3  => create_acls();

@@ -17,14 +17,14 @@ use crate::cluster::isolation::SessionExpiry;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::config::BrokerConfig;
 use crate::config::policy::TablePolicy;
-use crate::coordinator::{CoordinatorContext, GroupCoordinator, TransactionCoordinator};
+use crate::coordinator::{CoordinatorContext, GroupCoordinator, PendingMarkers, TransactionCoordinator};
 use crate::fetch_sessions::FetchSessions;
 use crate::lifecycle::membership;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::peers::{Peers, Sender};
 use crate::reconcile::{ReconcileContext, RoleChanges};
-use crate::replication::{Replication, ReplicationContext};
+use crate::replication::{Replication, ReplicationContext, Throttle};
 use crate::server::Server;
 use crate::server::compute_pool::ComputePool;
 use crate::server::limits::Limits;
@@ -121,6 +121,8 @@ impl<E: Env> Node<E> {
             metrics: self.metrics.clone(),
             groups: Arc::new(groups),
             transactions: Arc::new(transactions),
+            pending_markers: PendingMarkers::new(self.tasks.clone()),
+            throttle: self.throttle("leader.replication.throttled.rate"),
             fetch_sessions: FetchSessions::new(
                 self.config.count("max.incremental.fetch.session.cache.slots"),
             ),
@@ -154,7 +156,12 @@ impl<E: Env> Node<E> {
             cluster: self.cluster.clone(),
             partitions: self.partitions.clone(),
             failed_brokers: self.failed_brokers.clone(),
+            throttle: self.throttle("follower.replication.throttled.rate"),
         }
+    }
+
+    fn throttle(&self, setting: &'static str) -> Throttle<E> {
+        Throttle::new(self.env.clone(), self.config.clone(), self.cluster.clone(), setting)
     }
 
     /// Returns the task that keeps the session of the broker.

@@ -1,5 +1,6 @@
 //! The role of a follower: it keeps its log a prefix of the leader's log.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_env::Env;
@@ -25,6 +26,8 @@ pub(crate) struct Position {
     pub(crate) can_write: bool,
     /// The epoch of the last record, -1 if there is none. The leader uses it to detect diverging logs.
     pub(crate) last_epoch: i32,
+    /// The high watermark, if consumers read from this replica.
+    pub(crate) high_watermark: Option<i64>,
 }
 
 /// An error that prevents a fetch response from being applied.
@@ -70,6 +73,7 @@ impl<E: Env> Partition<E> {
                 && !self.log.is_waiting_for_space()
                 && !self.was_full_recently(),
             last_epoch: self.log.leader_epoch().unwrap_or(-1),
+            high_watermark: self.has_follower_reads.load(Ordering::SeqCst).then_some(progress.high_watermark),
         })
     }
 
@@ -79,19 +83,21 @@ impl<E: Env> Partition<E> {
         full_at.is_some_and(|at| self.env.now() - at < FULL_PAUSE)
     }
 
-    /// Applies the records and the high watermark of the leader's response to a fetch at `position`.
+    /// Applies the leader's response to a fetch at `position`. Every replica has the records below `replicated`.
     pub(crate) fn apply_fetched(
         &self,
         position: &Position,
         records: &[u8],
         high_watermark: i64,
+        replicated: i64,
     ) -> Result<(), FollowError> {
         let _guard = hold_role(&self.role_lock);
         self.check(position)?;
         if !records.is_empty() {
             self.append_or_begin(records)?;
         }
-        self.log.set_high_watermark(high_watermark);
+        self.log.set_replicated_offset(replicated);
+        self.waiters.reached(self.log.set_high_watermark(high_watermark));
         Ok(())
     }
 

@@ -68,6 +68,9 @@ pub(crate) struct Partition<E: Env> {
     leader_waiters: Arc<Waiters>,
     /// Fetches of followers.
     watchers: Watchers,
+    /// Whether consumers have read from a follower in this epoch: from this replica if it follows, from another one if
+    /// it leads. Only then is a new high watermark worth a response of the leader.
+    has_follower_reads: AtomicBool,
     /// This partition adds itself to the set when its ISR should change, for example when a follower has caught up.
     caught_up: Arc<PendingPartitions>,
     /// `replica.lag.time.max.ms`.
@@ -136,6 +139,7 @@ impl<E: Env> Partition<E> {
             leader_durable: AtomicI64::new(0),
             leader_waiters: Arc::default(),
             watchers: Watchers::default(),
+            has_follower_reads: AtomicBool::new(false),
             caught_up,
             lag_max,
             full_at: Mutex::default(),
@@ -271,10 +275,18 @@ impl<E: Env> Partition<E> {
         self.waiters.enter(offset, notify.clone())
     }
 
-    /// Marks this partition in `pending` when records are appended or its role ends, but only once. Call this before
-    /// reading the log. Used by fetches of followers.
-    pub(crate) fn mark_next_change(&self, pending: &Arc<PendingPartitions>) {
+    /// Marks this partition in `pending` when records are appended or its role ends, but only once. If the follower
+    /// `has_consumers`, a new high watermark also counts. Call this before reading the log for a follower.
+    pub(crate) fn mark_next_change(&self, pending: &Arc<PendingPartitions>, has_consumers: bool) {
+        if has_consumers {
+            self.expect_consumers();
+        }
         self.watchers.add(pending);
+    }
+
+    /// Records that consumers read this partition from a follower.
+    pub(crate) fn expect_consumers(&self) {
+        self.has_follower_reads.store(true, Ordering::SeqCst);
     }
 
     /// Returns whether nothing more will be committed here.

@@ -243,6 +243,21 @@ impl ReplicaState {
         live.map(|(_, one)| one.log_start).min().unwrap_or(i64::MAX)
     }
 
+    /// Returns the offset below which every replica has all records, also those that are not running.
+    pub(crate) fn replicated(&self) -> i64 {
+        self.followers.values().map(|one| one.durable).fold(self.high_watermark, i64::min)
+    }
+
+    /// Returns the followers in the ISR that are known to have the committed records from `offset` on.
+    pub(crate) fn followers_with(&self, offset: i64) -> impl Iterator<Item = i32> {
+        let has_offset = move |(id, one): &(&i32, &Follower)| {
+            self.members.isr.contains(id)
+                && self.is_eligible(**id, one)
+                && (one.log_start..=one.durable.min(self.high_watermark)).contains(&offset)
+        };
+        self.followers.iter().filter(has_offset).map(|(id, _)| *id)
+    }
+
     /// Returns a new ISR to propose, if it should change. There is only one proposal at a time, until
     /// [`Event::MembersChanged`] confirms it or [`ReplicaState::drop_proposal`] is called.
     pub(crate) fn propose(&mut self, now: Instant) -> Option<IsrProposal> {

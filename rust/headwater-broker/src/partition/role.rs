@@ -230,6 +230,7 @@ impl<E: Env> Partition<E> {
             }
             leader => RoleKind::Follower { leader, flushed: flushed(leader) },
         };
+        self.has_follower_reads.store(false, Ordering::SeqCst);
         self.role.store(Arc::new(Role { epoch, kind }));
         // The settings may have changed since they were read above, when there was no leader's state to update.
         self.apply_durability();
@@ -260,6 +261,7 @@ impl<E: Env> Partition<E> {
             }
             let moved =
                 term.replicas.apply(event(&self.log), now).map(|offset| self.log.set_high_watermark(offset));
+            self.log.set_replicated_offset(term.replicas.replicated());
             // After the high watermark: a producer with acks=1 can read its record as soon as it gets the response.
             let durable = term.replicas.leader_durable();
             let advanced = self.leader_durable.swap(durable, Ordering::AcqRel) < durable;
@@ -267,6 +269,9 @@ impl<E: Env> Partition<E> {
         };
         if let Some(offset) = high_watermark {
             self.waiters.reached(offset);
+            if self.has_follower_reads.load(Ordering::SeqCst) {
+                self.notify_followers();
+            }
         }
         if let Some(offset) = leader_durable {
             self.leader_waiters.reached(offset);
@@ -287,6 +292,26 @@ impl<E: Env> Partition<E> {
     pub(crate) fn is_followed_by(&self, node_id: i32) -> bool {
         match &self.role.load().kind {
             RoleKind::Leader(lead) => lead.term().replicas.members().replicas.contains(&node_id),
+            _ => false,
+        }
+    }
+
+    /// Returns the followers from which a consumer can read at `offset`, if this broker leads.
+    pub(crate) fn followers_with(&self, offset: i64) -> Vec<i32> {
+        match &self.role.load().kind {
+            RoleKind::Leader(lead) => lead.term().replicas.followers_with(offset).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns whether this broker leads, and what it sends to the follower `node_id` is throttled.
+    pub(crate) fn is_throttled_for(&self, node_id: i32) -> bool {
+        match &self.role.load().kind {
+            RoleKind::Leader(lead)
+                if self.settings.load().throttled_as_leader.contains(self.id.partition) =>
+            {
+                !lead.term().replicas.members().isr.contains(&node_id)
+            }
             _ => false,
         }
     }

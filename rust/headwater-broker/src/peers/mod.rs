@@ -51,7 +51,7 @@ pub(crate) enum Purpose {
     Fetch,
     /// Requests to transaction coordinators.
     Transaction,
-    /// Transaction markers. A marker is acknowledged when it is committed, which can take long.
+    /// Transaction markers, whose responses wait for replication.
     Markers,
 }
 

@@ -49,7 +49,7 @@ pub(super) struct Fetcher<E: Env> {
     check_at: Instant,
     /// Partitions to check before the next request: they received a response, or cannot be fetched at the moment.
     to_check: BTreeSet<Key>,
-    /// Partitions that are not fetched until the given time, after an error.
+    /// Partitions that are not fetched until the given time, after an error or because they are throttled.
     backoff_until: BTreeMap<Key, Instant>,
     /// Partitions that could not be written because the disk was full, with the time of the next attempt.
     full: BTreeMap<Key, Instant>,
@@ -115,6 +115,12 @@ impl<E: Env> Fetcher<E> {
         let bytes_max = self.context.config.int("replica.fetch.max.bytes");
         let to_check = std::mem::take(&mut self.to_check);
         let mut check = |key: &Key, partition: &Partition<E>| {
+            let allowance = self.context.is_throttled(partition).then(|| self.context.throttle.allowance());
+            if allowance == Some(0) {
+                self.backoff_until.insert(*key, now + PAUSE);
+            }
+            let bytes_max =
+                allowance.and_then(|bytes| i32::try_from(bytes).ok()).unwrap_or(bytes_max).min(bytes_max);
             let position = partition.position(self.leader).filter(|_| !self.backoff_until.contains_key(key));
             if position.is_none() && partition.leader_followed() == Some(self.leader) {
                 self.to_check.insert(*key);
@@ -273,7 +279,11 @@ impl<E: Env> Fetcher<E> {
             }
             ErrorCode::None => {
                 let records = data.records.unwrap_or_default();
-                let applied = partition.apply_fetched(&position, &records, data.high_watermark);
+                if self.context.is_throttled(&partition) {
+                    self.context.throttle.charge(records.len() as u64);
+                }
+                let applied =
+                    partition.apply_fetched(&position, &records, data.high_watermark, data.replicated_offset);
                 if applied.is_ok()
                     && let Some(next) = partition.next_log_start(data.log_start_offset)
                 {

@@ -20,6 +20,7 @@
 mod fetcher;
 mod in_sync;
 mod session;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard};
 use session::Key;
+pub(crate) use throttle::Throttle;
 use tokio::sync::{Notify, watch};
 
 use crate::cluster::Cluster;
@@ -112,6 +114,16 @@ pub(crate) struct ReplicationContext<E: Env> {
     pub(crate) cluster: Arc<Cluster<E>>,
     pub(crate) partitions: Arc<LocalPartitions<E>>,
     pub(crate) failed_brokers: Arc<FailedBrokers<E>>,
+    /// Limits what the throttled replicas of this broker receive.
+    pub(crate) throttle: Throttle<E>,
+}
+
+impl<E: Env> ReplicationContext<E> {
+    /// Returns whether what a replica of this broker receives is throttled.
+    fn is_throttled(&self, partition: &Partition<E>) -> bool {
+        partition.settings().throttled_as_follower.contains(partition.id().partition)
+            && !self.cluster.is_in_sync(partition.id())
+    }
 }
 
 /// Starts the tasks.

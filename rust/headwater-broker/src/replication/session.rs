@@ -147,7 +147,7 @@ fn topics<'a>(
             // A non-zero directory id tells the leader that everything below the fetch offset is flushed.
             replica_directory_id: if position.is_flushed { directory_id } else { Uuid::ZERO },
             partition_max_bytes: *bytes_max,
-            ..FetchPartition::default()
+            high_watermark: position.high_watermark.unwrap_or(i64::MAX),
         };
         match topics.last_mut().filter(|last| last.topic_id == *topic_id) {
             Some(last) => last.partitions.push(partition),
@@ -201,7 +201,14 @@ mod tests {
     const DISK: Uuid = Uuid::from_bytes([1; 16]);
 
     fn at(offset: i64) -> Option<FetchParameters> {
-        let position = Position { epoch: 1, offset, is_flushed: true, can_write: true, last_epoch: 1 };
+        let position = Position {
+            epoch: 1,
+            offset,
+            is_flushed: true,
+            can_write: true,
+            last_epoch: 1,
+            high_watermark: None,
+        };
         Some(FetchParameters { position, log_start: 0, bytes_max: 100 })
     }
 

@@ -14,10 +14,11 @@ use crate::cluster::failed_brokers::FailedBrokers;
 use crate::cluster::isolation::SessionExpiry;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::config::BrokerConfig;
-use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
+use crate::coordinator::{GroupCoordinator, PendingMarkers, TransactionCoordinator};
 use crate::fetch_sessions::FetchSessions;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
+use crate::replication::Throttle;
 use crate::server::compute_pool::ComputePool;
 use crate::server::limits::Limits;
 use crate::server::tcp_clients::TcpClients;
@@ -38,6 +39,9 @@ pub(crate) struct Server<E: Env> {
     pub(crate) groups: Arc<GroupCoordinator<E>>,
     /// The transactional ids that this broker coordinates.
     pub(crate) transactions: Arc<TransactionCoordinator<E>>,
+    pub(crate) pending_markers: PendingMarkers<E>,
+    /// Limits what this broker sends to throttled replicas.
+    pub(crate) throttle: Throttle<E>,
     /// The fetch sessions of all connections.
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) limits: Limits,

@@ -3,6 +3,9 @@
 mod administration;
 mod failing_disks;
 mod isolated_brokers;
+mod lagging_replicas;
+mod nearby_replicas;
+mod outdated_leaders;
 mod replaced_disks;
 mod silent_brokers;
 

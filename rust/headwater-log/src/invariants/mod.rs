@@ -307,6 +307,7 @@ impl<'a, W: World> Run<'a, W> {
         // Wherever a crash interrupts the pass, each segment has either its old or its new content.
         self.model.may_be_compacted = true;
         self.model.committed = self.model.committed.max(self.log().high_watermark());
+        self.log().set_replicated_offset(self.log().high_watermark());
         let compacted = self.log().compact(now_ms, keys_max)?;
         self.report.compacted += compacted.segments as u64;
         self.compacted();

@@ -77,6 +77,8 @@ pub(crate) struct Inner<E: Env> {
     /// The log end when the log was opened or last truncated. It is unknown which transactions below it have an
     /// uncommitted marker, so compaction waits until the high watermark reaches it.
     reloaded_to: AtomicI64,
+    /// See [`Log::set_replicated_offset`].
+    replicated: AtomicI64,
     watch: watch::Sender<Progress>,
     listener: OnceLock<Arc<dyn LogListener>>,
     pub(crate) flush_state: FlushState,
@@ -245,6 +247,7 @@ impl<E: Env> Log<E> {
             compacting: Mutex::new(false),
             cleaned: AtomicI64::new(hints.cleaned.min(loaded.log_end)),
             reloaded_to: AtomicI64::new(loaded.log_end),
+            replicated: AtomicI64::new(0),
             watch: watch::Sender::new(published.progress()),
             listener: OnceLock::new(),
             flush_state: FlushState::default(),

@@ -49,7 +49,7 @@ fn seal_and_commit(log: &Log<RealEnv>) {
         append(log, keyed(Compression::None, None, &[("filler", Some(&filler))]));
     }
     log.flush().expect("flushed");
-    log.set_high_watermark(log.log_end());
+    log.set_replicated_offset(log.set_high_watermark(log.log_end()));
 }
 
 /// Returns offset, key and value of every record except the fillers.
@@ -116,6 +116,28 @@ fn a_tombstone_is_kept_for_the_delete_retention_time() {
     }
     log.compact(HOUR, KEYS_MAX).expect("compacted");
     assert_eq!(records(&log), kept[..1]);
+}
+
+#[test]
+fn tombstones_and_markers_are_kept_until_every_replica_has_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let log = opened(folder.path());
+    append(&log, keyed(Compression::None, None, &[("b", Some("1"))]));
+    for sequence in 0..2 {
+        append(&log, keyed(Compression::None, Some((7, sequence)), &[("a", Some("1"))]));
+        log.append_as_leader(marker(true, 1_000, 7, 0), 0, Origin::Coordinator, 0).expect("a marker");
+    }
+    append(&log, keyed(Compression::None, None, &[("b", None)]));
+    let has_offset = |offset| outline(&read_all(&log, 0)).iter().any(|batch| batch.0 == offset);
+    // The first marker is at offset 2, the tombstone at 5.
+    for (hour, replicated, expected) in
+        [(0, 2, [true, true]), (2, 2, [true, true]), (3, 5, [false, true]), (4, 6, [false, false])]
+    {
+        seal_and_commit(&log);
+        log.set_replicated_offset(replicated);
+        log.compact(hour * HOUR, KEYS_MAX).expect("compacted");
+        assert_eq!([has_offset(2), has_offset(5)], expected, "replicated to {replicated}");
+    }
 }
 
 #[test]

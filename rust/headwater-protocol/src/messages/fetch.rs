@@ -530,6 +530,10 @@ pub struct PartitionData {
     ///
     /// Versions 12-18.
     pub snapshot_id: SnapshotId,
+    /// Headwater only, for followers: every replica has the records below it.
+    ///
+    /// Versions 12-18.
+    pub replicated_offset: i64,
     /// Transactions whose records the consumer must skip; null when reading uncommitted.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
     /// The broker to fetch from instead; -1 for none.
@@ -550,6 +554,7 @@ impl Default for PartitionData {
             diverging_epoch: EpochEndOffset::default(),
             current_leader: LeaderIdAndEpoch::default(),
             snapshot_id: SnapshotId::default(),
+            replicated_offset: 0,
             aborted_transactions: Some(Vec::new()),
             preferred_read_replica: -1,
             records: None,
@@ -571,6 +576,7 @@ impl Part for PartitionData {
             diverging_epoch: EpochEndOffset::default(),
             current_leader: LeaderIdAndEpoch::default(),
             snapshot_id: SnapshotId::default(),
+            replicated_offset: 0,
             aborted_transactions: reader.nullable_structs(flexible, version)?,
             preferred_read_replica: if version >= 11 { reader.int32()? } else { -1 },
             records: reader.nullable_bytes(flexible)?,
@@ -582,6 +588,7 @@ impl Part for PartitionData {
                     0 => value.diverging_epoch = EpochEndOffset::decode(reader, version)?,
                     1 => value.current_leader = LeaderIdAndEpoch::decode(reader, version)?,
                     2 => value.snapshot_id = SnapshotId::decode(reader, version)?,
+                    9092 => value.replicated_offset = reader.int64()?,
                     _ => reader.skip_tag(),
                 }
                 reader.end_tag(&tag)?;
@@ -627,7 +634,8 @@ impl Part for PartitionData {
             writer.put_unsigned_varint(
                 u32::from(self.diverging_epoch != EpochEndOffset::default())
                     + u32::from(self.current_leader != LeaderIdAndEpoch::default())
-                    + u32::from(self.snapshot_id != SnapshotId::default()),
+                    + u32::from(self.snapshot_id != SnapshotId::default())
+                    + u32::from(self.replicated_offset != 0),
             );
             if self.diverging_epoch != EpochEndOffset::default() {
                 let mut content = Writer::new();
@@ -643,6 +651,11 @@ impl Part for PartitionData {
                 let mut content = Writer::new();
                 self.snapshot_id.encode(&mut content, version)?;
                 writer.put_tag(2, content)?;
+            }
+            if self.replicated_offset != 0 {
+                let mut content = Writer::new();
+                content.put_int64(self.replicated_offset);
+                writer.put_tag(9092, content)?;
             }
         }
         Ok(())

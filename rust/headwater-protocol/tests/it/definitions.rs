@@ -57,7 +57,8 @@ const DATA_LEFT_OUT: [(&str, &str); 5] = [
 ];
 
 /// Tagged fields that only Headwater has. Kafka's clients skip them.
-const OURS: [(&str, &str); 1] = [("ApiVersionsResponse", "local_name")];
+const OURS: [(&str, &str); 2] =
+    [("ApiVersionsResponse", "local_name"), ("FetchResponse.responses.partitions", "replicated_offset")];
 
 /// Messages that only Headwater has, between the nodes of a cluster.
 const OUR_MESSAGES: [&str; 2] = ["PeerRequest", "PeerResponse"];

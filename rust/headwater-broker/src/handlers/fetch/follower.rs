@@ -59,10 +59,11 @@ pub(super) async fn read_or_wait<E: Env>(
     requested.extend(confirm_others(parts.partitions, kind, follower.report));
     let mut has_changed = false;
     loop {
-        let found = read_all(&call.context, parts.partitions, requested, params);
+        let found = read_all(&call.context, parts, requested, params);
         // A new log start only ends the wait if a partition changed during this request. A follower cannot apply it
         // until its high watermark has reached it, so always responding immediately would cause a busy loop.
-        if wait.is_zero() || is_enough(&found, params) || (has_changed && found.iter().any(has_new_start)) {
+        let has_news = |found| has_new_high_watermark(found) || (has_changed && has_new_start(found));
+        if wait.is_zero() || is_enough(&found, params) || found.iter().any(has_news) {
             return found;
         }
         has_changed = true;
@@ -73,6 +74,12 @@ pub(super) async fn read_or_wait<E: Env>(
         };
         requested = kind.read_again(found.into_iter().map(|found| found.requested), &changed);
     }
+}
+
+/// Returns whether the follower has consumers that can read more once it learns the high watermark (KIP-1166).
+fn has_new_high_watermark<E: Env>(found: &PartitionRead<E>) -> bool {
+    let (Ok(slice), Some(known)) = (&found.outcome, found.requested.high_watermark) else { return false };
+    slice.progress.high_watermark.min(found.requested.offset) > known
 }
 
 fn has_new_start<E: Env>(found: &PartitionRead<E>) -> bool {

@@ -6,9 +6,10 @@
 //!
 //! Followers use the same API, but read up to the log end. The offset they fetch from also shows the leader how far
 //! they have replicated. If the request contains the epoch of the last fetched record, the response can contain the
-//! offset at which the two logs diverge (KIP-595).
+//! offset at which the two logs diverge (KIP-595). Consumers may also read from a follower; see [`nearby`].
 
 mod follower;
+mod nearby;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,25 +17,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use follower::Follower;
 use headwater_env::{DiskFile, Env};
-use headwater_log::{EpochEnd, Isolation, Slice};
+use headwater_log::{EpochEnd, Isolation, Progress, Slice};
 use headwater_protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse,
     LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
 use headwater_protocol::{ErrorCode, Message, Piece, Str};
 use headwater_record::Uuid;
+use nearby::Location;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::HandlerResult;
 use super::leader_hints::{Leader, LeaderEndpoint, LeaderHints};
 use crate::cluster::Cluster;
+use crate::cluster::isolation::SessionExpiry;
 use crate::config::BrokerConfig;
 use crate::fetch_sessions::{Answer, FetchSessions, Kind, PartitionFetch, TopicKey};
 use crate::handlers::check_leader_epoch;
 use crate::handlers::error_codes;
 use crate::metrics::Metrics;
-use crate::partition::{LocalPartitions, Partition, Waiting};
+use crate::partition::{LocalPartitions, Partition, PartitionTable, Unavailable, Waiting};
+use crate::replication::Throttle;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
@@ -62,21 +66,32 @@ struct PartitionRead<E: Env> {
     outcome: Result<Slice<E>, Rejection>,
     /// The bytes of the slice, if it no longer has its file.
     copied: Option<Bytes>,
+    /// Whether the slice counts against the replication throttle.
+    is_throttled: bool,
 }
 
 /// Why a partition returns no records.
-struct Rejection {
-    /// `ErrorCode::None` if the logs diverge: the client must truncate its log first.
-    code: ErrorCode,
-    /// Where the logs diverge.
-    diverging: Option<EpochEnd>,
-    /// The log start offset, which followers need; -1 if unknown.
-    log_start: i64,
+enum Rejection {
+    Error(ErrorCode),
+    /// The offset is not in the log. Followers need the log start offset.
+    OutOfRange {
+        log_start: i64,
+    },
+    /// The logs diverge here, and the client must truncate its log first.
+    Diverging {
+        end: EpochEnd,
+        log_start: i64,
+    },
+    /// The consumer should read from another replica.
+    Redirect {
+        node_id: i32,
+        progress: Progress,
+    },
 }
 
 impl From<ErrorCode> for Rejection {
     fn from(code: ErrorCode) -> Rejection {
-        Rejection { code, diverging: None, log_start: -1 }
+        Rejection::Error(code)
     }
 }
 
@@ -87,6 +102,8 @@ struct FetchParams {
     bytes_min: u64,
     /// The follower that sent the request; `None` for consumers.
     follower: Option<Follower>,
+    /// Where the consumer is.
+    location: Location,
 }
 
 /// The parts of the broker that Fetch uses.
@@ -95,7 +112,9 @@ pub(crate) struct Parts<'a, E: Env> {
     pub(super) config: &'a BrokerConfig,
     pub(super) cluster: &'a Cluster<E>,
     pub(super) partitions: &'a LocalPartitions<E>,
+    pub(super) session_expiry: &'a SessionExpiry<E>,
     pub(super) fetch_sessions: &'a FetchSessions,
+    pub(super) throttle: &'a Throttle<E>,
     pub(super) metrics: &'a Metrics,
     pub(super) stop: &'a CancellationToken,
 }
@@ -132,6 +151,7 @@ pub(crate) async fn handle<E: Env>(
         bytes_max,
         // A minimum above the maximum could never be reached.
         bytes_min: u64::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
+        location: if follower.is_some() { Location::Unknown } else { Location::of(&request, parts.config) },
         follower,
     };
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
@@ -141,7 +161,10 @@ pub(crate) async fn handle<E: Env>(
         Some(follower) => {
             follower::read_or_wait(&call, parts, (&kind, requested), (follower, &params), wait).await
         }
-        None => read_or_wait(&call, parts, requested, &params, wait).await,
+        None => {
+            let found = read_or_wait(&call, parts, requested, &params, wait).await;
+            found.into_iter().map(|found| withhold_if_outdated(parts, found)).collect()
+        }
     };
     let answers: Vec<(PartitionFetch, Answer)> =
         found.iter().map(|found| (found.requested.clone(), answer(found, &params))).collect();
@@ -154,7 +177,7 @@ pub(crate) async fn handle<E: Env>(
     }
     parts.metrics.fetch_sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
     let found = found.into_iter().zip(sent).filter_map(|(found, sent)| sent.then_some(found)).collect();
-    respond(&call, parts, session_id, found, params.isolation)
+    respond(&call, parts, session_id, found, &params)
 }
 
 /// Reads the partitions of a consumer's request. If that finds too little data, waits for more until `wait` has
@@ -166,7 +189,7 @@ async fn read_or_wait<E: Env>(
     params: &FetchParams,
     wait: Duration,
 ) -> Vec<PartitionRead<E>> {
-    let mut found = read_all(&call.context, parts.partitions, requested, params);
+    let mut found = read_all(&call.context, parts, requested, params);
     if wait.is_zero() || found.is_empty() || is_enough(&found, params) {
         return found;
     }
@@ -177,7 +200,7 @@ async fn read_or_wait<E: Env>(
         let waiters: Vec<Waiting> =
             found.iter().filter_map(|found| register_waiter(found, &notify)).collect();
         let requested = found.into_iter().map(|found| found.requested).collect();
-        found = read_all(&call.context, parts.partitions, requested, params);
+        found = read_all(&call.context, parts, requested, params);
         if is_enough(&found, params) {
             return found;
         }
@@ -187,6 +210,27 @@ async fn read_or_wait<E: Env>(
             () = parts.stop.cancelled() => return found,
         }
         drop(waiters);
+    }
+}
+
+/// Replaces an answer that moves a consumer, or that tells it that it has read everything, with a retriable error if
+/// this broker may not have all committed records. Records are returned in any case, because they are committed.
+fn withhold_if_outdated<E: Env>(parts: &Parts<'_, E>, found: PartitionRead<E>) -> PartitionRead<E> {
+    let Some(partition) = &found.partition else { return found };
+    let still_leads = || parts.session_expiry.still_leads(&partition.id().topic, partition.id().partition);
+    let code = match &found.outcome {
+        Ok(slice) if !slice.is_empty() => None,
+        Ok(slice) if partition.leader_followed().is_some() => {
+            (slice.progress.high_watermark < found.requested.offset).then_some(ErrorCode::OffsetNotAvailable)
+        }
+        Ok(_) | Err(Rejection::OutOfRange { .. } | Rejection::Diverging { .. }) => {
+            (!still_leads()).then_some(ErrorCode::NotLeaderOrFollower)
+        }
+        Err(Rejection::Error(_) | Rejection::Redirect { .. }) => None,
+    };
+    match code {
+        Some(code) => PartitionRead { outcome: Err(code.into()), ..found },
+        None => found,
     }
 }
 
@@ -212,24 +256,27 @@ fn is_enough<E: Env>(found: &[PartitionRead<E>], params: &FetchParams) -> bool {
 
 fn read_all<E: Env>(
     context: &RequestContext,
-    partitions: &LocalPartitions<E>,
+    parts: &Parts<'_, E>,
     requested: Vec<PartitionFetch>,
     params: &FetchParams,
 ) -> Vec<PartitionRead<E>> {
-    let table = partitions.table();
+    let table = parts.partitions.table();
     let mut left = params.bytes_max;
+    let mut left_if_throttled = None;
     let mut is_first = true;
     let mut scarce_files = 0;
     let mut found = Vec::with_capacity(requested.len());
     for requested in requested {
-        let partition = match &requested.topic {
-            TopicKey::Name(name) => partitions.led_in(&table, name, requested.partition),
-            TopicKey::Id(id) => {
-                table.find_id(*id).and_then(|topic| topic.partition(requested.partition).cloned())
-            }
+        let partition = find(parts, &table, &requested, &params.location);
+        let is_throttled = (partition.as_ref().ok().zip(params.follower.as_ref()))
+            .is_some_and(|(partition, follower)| partition.is_throttled_for(follower.report.node_id));
+        let allowance = match is_throttled {
+            true => *left_if_throttled.get_or_insert_with(|| parts.throttle.allowance()),
+            false => u64::MAX,
         };
+        let limit = (left.min(allowance), is_first && allowance > 0);
         let mut outcome = match &partition {
-            Ok(partition) => read(context, partition, &requested, params, left, is_first),
+            Ok(partition) => read(context, parts, partition, &requested, params, limit),
             Err(error) => Err(error_codes::unavailable(*error).into()),
         };
         let copied = outcome.as_mut().ok().and_then(copy_if_scarce);
@@ -237,10 +284,32 @@ fn read_all<E: Env>(
             scarce_files += usize::from(slice.file.as_deref().is_some_and(DiskFile::is_scarce));
             left = if scarce_files < SCARCE_FILES_MAX { left.saturating_sub(slice.length) } else { 0 };
             is_first &= slice.is_empty();
+            if is_throttled {
+                left_if_throttled = Some(allowance.saturating_sub(slice.length));
+            }
         }
-        found.push(PartitionRead { requested, partition: partition.ok(), outcome, copied });
+        found.push(PartitionRead { requested, partition: partition.ok(), outcome, copied, is_throttled });
     }
     found
+}
+
+/// Returns the replica to read, if this broker leads the partition or may serve the consumer as a follower.
+fn find<E: Env>(
+    parts: &Parts<'_, E>,
+    table: &PartitionTable<E>,
+    requested: &PartitionFetch,
+    location: &Location,
+) -> Result<Arc<Partition<E>>, Unavailable> {
+    let led = match &requested.topic {
+        TopicKey::Name(name) => parts.partitions.led_in(table, name, requested.partition),
+        TopicKey::Id(id) => {
+            table.find_id(*id).and_then(|topic| topic.partition(requested.partition).cloned())
+        }
+    };
+    match (led, location) {
+        (Err(error), Location::SameRack) => nearby::in_sync_follower(parts, table, requested).ok_or(error),
+        (led, _) => led,
+    }
 }
 
 /// Reads a small slice into memory and closes its file, if descriptors are scarce.
@@ -257,11 +326,11 @@ fn copy_if_scarce<E: Env>(slice: &mut Slice<E>) -> Option<Bytes> {
 
 fn read<E: Env>(
     context: &RequestContext,
+    parts: &Parts<'_, E>,
     partition: &Partition<E>,
     requested: &PartitionFetch,
     params: &FetchParams,
-    left: u64,
-    is_first: bool,
+    (left, is_first): (u64, bool),
 ) -> Result<Slice<E>, Rejection> {
     if !authorize(context, Operation::Read, Resource::Topic(&partition.id().topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
@@ -270,7 +339,7 @@ fn read<E: Env>(
     check_leader_epoch(requested.leader_epoch, epoch)?;
     if let Some(follower) = &params.follower {
         // Before the read, so that no later change is missed.
-        partition.mark_next_change(&follower.changed);
+        partition.mark_next_change(&follower.changed, requested.high_watermark.is_some());
         // Only replicas of the partition may read beyond the high watermark.
         if !partition.is_followed_by(follower.report.node_id) {
             return Err(ErrorCode::NotLeaderOrFollower.into());
@@ -283,11 +352,19 @@ fn read<E: Env>(
     let may_differ =
         params.follower.is_some() && requested.last_epoch < epoch && requested.offset >= log_start;
     if may_differ && !is_empty && partition.log().begins_after_epoch(requested.last_epoch) {
-        return Err(Rejection { code: ErrorCode::OffsetOutOfRange, diverging: None, log_start });
+        return Err(Rejection::OutOfRange { log_start });
     }
     if let Some(end) = partition.diverging_epoch(requested.last_epoch, requested.offset) {
-        let code = if end.end_offset < 0 { ErrorCode::OffsetOutOfRange } else { ErrorCode::None };
-        return Err(Rejection { code, diverging: Some(end), log_start });
+        return Err(match end.end_offset {
+            ..0 => Rejection::OutOfRange { log_start },
+            _ => Rejection::Diverging { end, log_start },
+        });
+    }
+    if let Location::OtherRack(rack) = &params.location
+        && requested.offset >= log_start
+        && let Some(node_id) = nearby::preferred_replica(parts, partition, requested.offset, rack)
+    {
+        return Err(Rejection::Redirect { node_id, progress: partition.log().progress() });
     }
     let bytes_max = u64::try_from(requested.bytes_max).unwrap_or(0).min(left);
     // A follower whose disk is full requests 0 bytes.
@@ -296,7 +373,10 @@ fn read<E: Env>(
         if let headwater_log::ReadError::Storage(error) = &error {
             tracing::warn!(partition = %partition.id(), offset = requested.offset, %error, "cannot read partition");
         }
-        Rejection { code: error_codes::read(&error), diverging: None, log_start }
+        match error_codes::read(&error) {
+            ErrorCode::OffsetOutOfRange => Rejection::OutOfRange { log_start },
+            code => code.into(),
+        }
     })?;
     if let Some(follower) = &params.follower {
         partition.follower_fetches(epoch, follower.report, follower::position(requested));
@@ -330,15 +410,18 @@ fn respond<E: Env>(
     parts: &Parts<'_, E>,
     session_id: i32,
     found: Vec<PartitionRead<E>>,
-    isolation: Isolation,
+    params: &FetchParams,
 ) -> HandlerResult<E> {
     let mut response =
         FetchResponse { throttle_time_ms: call.throttle_ms(), session_id, ..FetchResponse::default() };
     let mut lengths = Vec::with_capacity(found.len());
     let mut ranges = Vec::new();
     let mut hints = LeaderHints::new(call, parts.cluster);
-    for PartitionRead { requested, outcome, copied, .. } in found {
-        let mut data = partition_data(requested.partition, &outcome, isolation);
+    for PartitionRead { requested, partition, outcome, copied, is_throttled } in found {
+        let mut data = partition_data(requested.partition, &outcome, params.isolation);
+        if let (Some(partition), Some(_)) = (partition, &params.follower) {
+            data.replicated_offset = partition.log().replicated_offset();
+        }
         if call.version() >= LEADER_HINTS_SINCE
             && let TopicKey::Id(id) = requested.topic
             && let Some(Leader { leader_id, leader_epoch }) =
@@ -354,6 +437,9 @@ fn respond<E: Env>(
             && length > 0
         {
             parts.metrics.fetched_bytes.inc_by(slice.length);
+            if is_throttled {
+                parts.throttle.charge(slice.length);
+            }
             let in_file =
                 slice.file.map(|file| Chunk::File(FileRange { file, position: slice.position, length }));
             ranges.extend(copied.map(Chunk::Bytes).or(in_file));
@@ -390,12 +476,16 @@ fn partition_data<E: Env>(
     outcome: &Result<Slice<E>, Rejection>,
     isolation: Isolation,
 ) -> PartitionData {
-    let nothing = PartitionData { partition_index, ..PartitionData::default() };
+    let nothing = PartitionData { partition_index, high_watermark: -1, ..PartitionData::default() };
+    let offsets = |progress: &Progress| PartitionData {
+        partition_index,
+        high_watermark: progress.high_watermark,
+        last_stable_offset: progress.last_stable,
+        log_start_offset: progress.log_start,
+        ..PartitionData::default()
+    };
     match outcome {
         Ok(slice) => PartitionData {
-            high_watermark: slice.progress.high_watermark,
-            last_stable_offset: slice.progress.last_stable,
-            log_start_offset: slice.progress.log_start,
             aborted_transactions: (isolation == Isolation::LastStable).then(|| {
                 let aborted = |transaction: &headwater_log::AbortedTransaction| AbortedTransaction {
                     producer_id: transaction.producer_id,
@@ -403,16 +493,20 @@ fn partition_data<E: Env>(
                 };
                 slice.aborted.iter().map(aborted).collect()
             }),
+            ..offsets(&slice.progress)
+        },
+        Err(Rejection::Redirect { node_id, progress }) => {
+            PartitionData { preferred_read_replica: *node_id, ..offsets(progress) }
+        }
+        Err(Rejection::Error(code)) => PartitionData { error_code: code.code(), ..nothing },
+        Err(Rejection::OutOfRange { log_start }) => PartitionData {
+            error_code: ErrorCode::OffsetOutOfRange.code(),
+            log_start_offset: *log_start,
             ..nothing
         },
-        Err(rejection) => PartitionData {
-            error_code: rejection.code.code(),
-            high_watermark: -1,
-            log_start_offset: rejection.log_start,
-            diverging_epoch: rejection.diverging.map_or_else(EpochEndOffset::default, |end| EpochEndOffset {
-                epoch: end.epoch,
-                end_offset: end.end_offset,
-            }),
+        Err(Rejection::Diverging { end, log_start }) => PartitionData {
+            log_start_offset: *log_start,
+            diverging_epoch: EpochEndOffset { epoch: end.epoch, end_offset: end.end_offset },
             ..nothing
         },
     }

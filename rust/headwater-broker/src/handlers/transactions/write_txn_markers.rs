@@ -1,6 +1,8 @@
 //! WriteTxnMarkers: ends a transaction in some partitions, without asking its coordinator. Used between brokers, and
 //! by administrators to abort a hanging transaction (KIP-664).
 
+use std::sync::Arc;
+
 use futures_util::stream::{self, StreamExt};
 use headwater_coordinator::transactions::TransactionVersion;
 use headwater_coordinator::{EndTransaction, Producer};
@@ -13,7 +15,7 @@ use headwater_protocol::messages::write_txn_markers::{
 use headwater_record::TopicPartition;
 
 use super::name;
-use crate::coordinator::{GroupCoordinator, Marker, MarkerError};
+use crate::coordinator::{GroupCoordinator, Marker, MarkerError, PendingMarkers};
 use crate::handlers::HandlerResult;
 use crate::handlers::error_codes;
 use crate::request::authorize::{Operation, Resource, authorize};
@@ -26,18 +28,22 @@ const AT_ONCE: usize = 128;
 pub(crate) async fn handle<E: Env>(
     call: Call,
     request: WriteTxnMarkersRequest,
-    groups: &GroupCoordinator<E>,
+    groups: &Arc<GroupCoordinator<E>>,
+    pending_markers: &PendingMarkers<E>,
 ) -> HandlerResult<E> {
+    // Only the coordinators of other brokers repeat a request after a timeout.
+    let pending = call.context.connection.is_from_node().then_some(pending_markers);
     let is_allowed = authorize(&call.context, Operation::Alter, Resource::Cluster);
     let mut markers = Vec::with_capacity(request.markers.len());
     for marker in &request.markers {
-        markers.push(write(groups, marker, is_allowed).await);
+        markers.push(write(groups, pending, marker, is_allowed).await);
     }
     call.reply(&WriteTxnMarkersResponse { markers })
 }
 
 async fn write<E: Env>(
-    groups: &GroupCoordinator<E>,
+    groups: &Arc<GroupCoordinator<E>>,
+    pending: Option<&PendingMarkers<E>>,
     marker: &WritableTxnMarker,
     is_allowed: bool,
 ) -> WritableTxnMarkerResult {
@@ -50,12 +56,13 @@ async fn write<E: Env>(
     let write_topic = async |topic: &WritableTxnMarkerTopic| {
         let name = name(&topic.name);
         let write_partition = async |index: &i32| {
-            let code = match is_allowed {
-                true => {
-                    let partition = TopicPartition::new(name.clone(), *index);
-                    written(to_write.write(groups, &partition).await)
-                }
-                false => ErrorCode::ClusterAuthorizationFailed,
+            let (groups, partition) = (groups.clone(), TopicPartition::new(name.clone(), *index));
+            let key = (to_write, partition.clone());
+            let write = async move { written(to_write.write(&groups, &partition).await) };
+            let code = match pending {
+                _ if !is_allowed => ErrorCode::ClusterAuthorizationFailed,
+                Some(pending) => pending.wait(key, write).await,
+                None => write.await,
             };
             WritableTxnMarkerPartitionResult { partition_index: *index, error_code: code.code() }
         };

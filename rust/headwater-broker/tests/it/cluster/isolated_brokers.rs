@@ -11,7 +11,7 @@ use super::*;
 /// Longer than the longest pause between two disconnections.
 const DISCONNECTED_WITHIN: Duration = Duration::from_secs(35);
 /// The kind of message with which a node greets another one.
-const HELLO: i8 = 2;
+pub(super) const HELLO: i8 = 2;
 
 /// Isolates the leader of a partition, waits for a long time, and returns its machine.
 async fn isolate_leader(env: &SimEnv, cluster: &Cluster) -> usize {

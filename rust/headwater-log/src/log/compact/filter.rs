@@ -29,6 +29,8 @@ pub(super) struct SegmentFilter<'a, E: Env> {
     now_ms: i64,
     /// Tombstones and markers that are compacted for the first time are kept until this time.
     horizon_ms: i64,
+    /// Every replica has the batches below this offset.
+    replicated: i64,
     /// Base offsets of the last batch and the last marker of each active producer. They are kept, because producer
     /// state must be recoverable from the log alone.
     last_of_producers: HashSet<i64>,
@@ -50,6 +52,7 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
             newest,
             now_ms,
             horizon_ms: now_ms.saturating_add(log.config().delete_retention_ms),
+            replicated: log.replicated_offset(),
             last_of_producers: last_of_producers(log, &scope.segments)?,
             in_transaction: HashSet::new(),
             leader_epoch: None,
@@ -131,7 +134,7 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
         if !is_commit || ends_something || keeps_header {
             return Ok(Filtered::Whole);
         }
-        if self.is_horizon_past(header) {
+        if self.may_forget(header) {
             return Ok(Filtered::Nothing);
         }
         Ok(filter_records(view, buffer, BATCH_SIZE_MAX, self.horizon_ms, |_| true)?)
@@ -140,13 +143,15 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
     fn keeps(&self, header: &BatchHeader, record: &RecordView<'_>) -> bool {
         // As in Kafka, records without a key are removed from compacted topics.
         let Some(key) = record.key else { return false };
-        let is_forgotten = record.value.is_none() && self.is_horizon_past(header);
+        let is_forgotten = record.value.is_none() && self.may_forget(header);
         !is_forgotten && !self.newest.replaces(key, record.offset)
     }
 
-    /// Returns whether the batch's delete horizon has passed, so that its tombstones may be removed.
-    fn is_horizon_past(&self, header: &BatchHeader) -> bool {
-        header.delete_horizon_ms().is_some_and(|horizon_ms| self.now_ms >= horizon_ms)
+    /// Returns whether the batch's tombstones or marker may be removed: every replica has the batch, and its delete
+    /// horizon has passed.
+    fn may_forget(&self, header: &BatchHeader) -> bool {
+        header.next_offset() <= self.replicated
+            && header.delete_horizon_ms().is_some_and(|horizon_ms| self.now_ms >= horizon_ms)
     }
 }
 

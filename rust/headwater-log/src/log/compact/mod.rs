@@ -8,8 +8,8 @@
 //!
 //! A pass first reads the keys of records that arrived since the last pass ([`keys`]). Then it filters all segments
 //! from the log start ([`filter`]). It drops replaced records, records of aborted transactions, and tombstones and
-//! markers that are older than `delete.retention.ms`. Offsets never change. The new file replaces the old one in a
-//! single rename ([`replace`]), so a crash leaves either the old or the new version.
+//! markers that are older than `delete.retention.ms` and that every replica has. Offsets never change. The new file
+//! replaces the old one in a single rename ([`replace`]), so a crash leaves either the old or the new version.
 //!
 //! Deliberately absent: merging small segments, and removing abort markers, because their entries in the transaction
 //! index would have to be removed in the same atomic step.
@@ -93,6 +93,18 @@ impl<E: Env> Log<E> {
             *is_damaged = self.is_damage(error, generation);
         }
         compacted
+    }
+
+    /// Sets the offset below which every replica has all records; 0 when the log is opened. Compaction keeps the
+    /// tombstones and markers from there on. A replica that missed one would keep the deleted key, or see the
+    /// transaction as open, forever.
+    pub fn set_replicated_offset(&self, offset: i64) {
+        self.0.replicated.store(offset, Ordering::Relaxed);
+    }
+
+    /// Returns the last value of [`Log::set_replicated_offset`].
+    pub fn replicated_offset(&self) -> i64 {
+        self.0.replicated.load(Ordering::Relaxed)
     }
 
     /// Returns whether an error means that the log is damaged. Returns `false` if the log was truncated since
