@@ -130,6 +130,7 @@ nav:
       - Run in several processes: guides/processes.md
       - Move from kafka-python: guides/kafka-python.md
       - Run a three-node cluster: guides/cluster.md
+      - Run a cluster across three sites: guides/sites.md
       - Monitor a server: guides/monitoring.md
       - Example programs: guides/examples.md
   - Reference:

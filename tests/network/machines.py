@@ -6,9 +6,13 @@ root privileges and does not change the host's network.
 
 from __future__ import annotations
 
+import functools
+import json
 import subprocess
+import sys
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 from cluster import Machine
 
@@ -22,8 +26,9 @@ def run(command: str, *, on: Sequence[str] = ()) -> None:
     subprocess.run([*on, *command.split()], check=True)
 
 
+@functools.cache
 def create_machines(count: int) -> tuple[Machine, list[Machine]]:
-    """Returns the machine of the test process and `count` others."""
+    """Returns the machine of the test process and `count` others. All tests share them."""
     # `ip netns` stores the names of the namespaces here.
     run("mount -t tmpfs tmpfs /run")
     clients = Machine("10.9.0.254")
@@ -54,3 +59,31 @@ def cut(machine: Machine, others: Iterable[Machine]) -> Iterator[None]:
     finally:
         for sender, receiver in pairs:
             run(f"ip neigh del {receiver.address} dev {INTERFACE}", on=sender.run_with)
+
+
+@contextmanager
+def delayed(machines: Sequence[Machine], milliseconds: float) -> Iterator[None]:
+    """Delays the link of each machine to the bridge during the block, in both directions."""
+    with ExitStack() as undo:
+        for machine in machines:
+            n = machine.address.rpartition(".")[2]
+            run(f"ip link add line-{n} type veth peer name uplink-{n}")
+            undo.callback(run, f"ip link del line-{n}")
+            run(f"ip link set uplink-{n} master {INTERFACE} up")
+            # The test process must not answer on the two ends of the line.
+            run(f"ip link set line-{n} arp off up")
+            run(f"ip link set port-{n} nomaster arp off")
+            undo.callback(run, f"ip link set port-{n} master {INTERFACE} arp on")
+            program = Path(__file__).with_name("delay_line.py")
+            command = [sys.executable, str(program), str(milliseconds), f"port-{n}", f"line-{n}"]
+            line = undo.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
+            undo.callback(line.kill)
+            assert line.stdout is not None
+            assert line.stdout.readline() == "ready\n"
+        yield
+
+
+def bytes_received(machine: Machine) -> int:
+    """Returns how many bytes have reached a machine from others."""
+    shown = subprocess.check_output([*machine.run_with, "ip", "-json", "-statistics", "link", "show", INTERFACE])
+    return int(json.loads(shown)[0]["stats64"]["rx"]["bytes"])

@@ -7,8 +7,8 @@
 //!   wait here, because many request metadata from the broker that they use most. So their connections are closed.
 //! * A group coordinator could still answer heartbeats, and two consumers would process the same partitions. So
 //!   coordinators stop as soon as the session may have expired.
-//! * Its logs may be outdated. A consumer that is told that its offset does not exist, or that a partition ends earlier
-//!   than it does, would repeat or skip records. So each such answer is checked with [`SessionExpiry::still_leads`]. A
+//! * Its logs may be outdated. If it said that an offset does not exist, or that a partition ends earlier than it does,
+//!   consumers would repeat or skip records. So each such answer is checked with [`SessionExpiry::still_leads`]. A
 //!   timer cannot do that: after a pause, requests that have waited in a socket can be handled before it fires.
 
 use std::sync::Arc;
