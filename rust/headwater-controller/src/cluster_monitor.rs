@@ -190,6 +190,7 @@ pub(crate) struct ClusterMonitor<E: Env> {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) liveness: Arc<BrokerLiveness>,
     pub(crate) session_timeout: Duration,
+    pub(crate) prefers_leaders: bool,
 }
 
 /// The monitor's state while this node leads.
@@ -382,6 +383,9 @@ impl<E: Env> ClusterMonitor<E> {
         let more: Vec<Reassignment> = COORDINATOR_TOPICS.into_iter().filter(has_fewer).map(request).collect();
         if !more.is_empty() {
             log_failure(self.submit(Command::Reassign(more)).await.map(drop));
+        }
+        if !self.prefers_leaders {
+            return;
         }
         match self.submit(Command::PreferLeaders).await {
             Ok(Reply::Preferred(count)) if count > 0 => {

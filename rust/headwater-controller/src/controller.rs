@@ -64,6 +64,8 @@ pub struct ControllerOptions {
     pub transport: Arc<dyn Transport>,
     /// How long after its last heartbeat a broker is fenced. 9 seconds by default, as in Kafka.
     pub session_timeout: Duration,
+    /// Whether leadership moves back to preferred leaders while this node leads the quorum. True by default.
+    pub prefers_leaders: bool,
 }
 
 impl ControllerOptions {
@@ -77,6 +79,7 @@ impl ControllerOptions {
             snapshot_entries: 10_000,
             transport: Arc::new(NoTransport),
             session_timeout: Duration::from_secs(9),
+            prefers_leaders: true,
         }
     }
 }
@@ -216,6 +219,7 @@ impl<E: Env> Controller<E> {
             transport: options.transport.clone(),
             liveness: liveness.clone(),
             session_timeout: options.session_timeout,
+            prefers_leaders: options.prefers_leaders,
         };
         let tasks = vec![
             env.spawn("metadata-decider", decider.run(queue, stop.clone())),

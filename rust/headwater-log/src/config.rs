@@ -56,6 +56,8 @@ pub struct LogConfig {
     /// `segment.ms`: a batch that is this much newer than the first batch of the segment starts a new segment. Default
     /// 7 days.
     pub segment_ms: i64,
+    /// `segment.jitter.ms`: each segment subtracts its own part of this from `segment_ms`. Default 0.
+    pub segment_jitter_ms: i64,
     /// `segment.index.bytes`: the segment rolls when an index file reaches this size. Default 10 MiB.
     pub segment_index_bytes: u32,
     /// `index.interval.bytes`: bytes of batches between two index entries. Default 4096.
@@ -84,9 +86,20 @@ pub struct LogConfig {
     /// `headwater.flush`: whether every append is flushed to stable storage soon. `false` stands for the value `none`:
     /// the operating system decides when to write, as in Kafka. Default true.
     pub flush: bool,
+    /// `flush.messages`: without `flush`, a flush starts once this many records are not flushed. Default: never.
+    pub flush_messages: i64,
+    /// `flush.ms`: without `flush`, a flush starts at most this long after an append. Default: never.
+    pub flush_ms: i64,
     /// `headwater.verify.reads`: whether the CRC of data written by an earlier process is checked on the first read, so
     /// that bit rot is reported instead of served. Default true.
     pub verify_reads: bool,
+}
+
+impl LogConfig {
+    /// Returns whether the active segment is ever flushed, and not only sealed ones.
+    pub(crate) fn flushes_active_segment(&self) -> bool {
+        self.flush || self.flush_messages < i64::MAX || self.flush_ms < i64::MAX
+    }
 }
 
 impl Default for LogConfig {
@@ -95,6 +108,7 @@ impl Default for LogConfig {
         LogConfig {
             segment_bytes: 1 << 30,
             segment_ms: 7 * DAY_MS,
+            segment_jitter_ms: 0,
             segment_index_bytes: 10 << 20,
             index_interval_bytes: 4096,
             cleanup_policy: CleanupPolicy::DELETE,
@@ -107,6 +121,8 @@ impl Default for LogConfig {
             timestamp_type: TimestampType::CreateTime,
             producer_id_expiration_ms: DAY_MS,
             flush: true,
+            flush_messages: i64::MAX,
+            flush_ms: i64::MAX,
             verify_reads: true,
         }
     }

@@ -9,20 +9,22 @@
 //!
 //! Records appended during a round are covered by the next one, which all their waiters share.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard};
+use headwater_env::time::sleep_until_some;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::context::Counters;
 use crate::error::StorageError;
 use crate::journal::{Journal, JournalWrite};
-use crate::log::{FlushPlan, Log, Moved, Tail};
+use crate::log::{FlushPlan, Inner, Log, Moved, Tail};
 
 /// Maximum number of jobs on the blocking pool: files of a directory are synced in parallel. Syncing 16 files took
 /// 4.7 ms one by one and 1.7 ms eight at a time.
@@ -66,6 +68,8 @@ impl FlushState {
 /// The logs to flush, and how.
 pub(crate) struct Flusher<E: Env> {
     queue: Mutex<Queue<E>>,
+    /// Logs to queue at a later time, because of `flush.ms`.
+    scheduled: Mutex<BTreeMap<Instant, Vec<Weak<Inner<E>>>>>,
     wake: Notify,
     stopping: AtomicBool,
     journal: Arc<Journal<E>>,
@@ -100,6 +104,7 @@ impl<E: Env> Flusher<E> {
             Queue { dirty: Vec::new(), is_writing: false, files: VecDeque::new(), journaled: Vec::new() };
         Flusher {
             queue: Mutex::new(queue),
+            scheduled: Mutex::default(),
             wake: Notify::new(),
             stopping: AtomicBool::new(false),
             journal,
@@ -112,6 +117,24 @@ impl<E: Env> Flusher<E> {
         if log.0.flush_state.mark_dirty() {
             self.push_dirty(log.clone());
         }
+    }
+
+    /// Queues the log for a flush at a later time.
+    pub(crate) fn mark_at(&self, log: &Log<E>, at: Instant) {
+        self.scheduled.lock().entry(at).or_default().push(Arc::downgrade(&log.0));
+        self.wake.notify_one();
+    }
+
+    /// Queues the logs whose time has come, and returns the next such time.
+    fn mark_scheduled(&self, env: &E) -> Option<Instant> {
+        let mut scheduled = self.scheduled.lock();
+        while let Some(first) = scheduled.first_entry() {
+            if *first.key() > env.now() {
+                return Some(*first.key());
+            }
+            first.remove().iter().filter_map(Weak::upgrade).for_each(|log| self.mark(&Log(log)));
+        }
+        None
     }
 
     fn push_dirty(&self, log: Log<E>) {
@@ -148,6 +171,7 @@ impl<E: Env> Flusher<E> {
                 (queue.dirty, queue.files, queue.journaled) = (Vec::new(), VecDeque::new(), Vec::new());
                 return;
             }
+            let next_scheduled = self.mark_scheduled(&env);
             for job in self.take_jobs(JOBS_MAX - running.len()) {
                 let this = Arc::clone(&self);
                 running.push(env.blocking(move || this.work(job)));
@@ -167,6 +191,7 @@ impl<E: Env> Flusher<E> {
                     None => {}
                 },
                 () = self.wake.notified() => {}
+                () = sleep_until_some(next_scheduled) => {}
                 () = tokio::time::sleep_until(retry_at), if !waiting_for_room.is_empty() => {
                     self.queue().files.extend(waiting_for_room.drain(..));
                 }

@@ -3,6 +3,7 @@
 //! The active segment keeps its file open and its indexes in memory. A sealed and synced segment keeps neither; its
 //! files are opened through the directory's descriptor cache.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -355,9 +356,18 @@ impl<E: Env> Segment<E> {
             _ => append.now_ms.saturating_sub(indexes.opened_ms),
         };
         size + append.size > u64::from(config.segment_bytes)
-            || age_ms > config.segment_ms
+            || age_ms > config.segment_ms - self.jitter_ms(config)
             || indexes.is_full(config)
             || !self.can_hold(append.last_offset)
+    }
+
+    /// Returns how much earlier than `segment.ms` this segment rolls. It is a hash, so it survives a restart.
+    fn jitter_ms(&self, config: &LogConfig) -> i64 {
+        let Ok(range @ 1..) = u64::try_from(config.segment_jitter_ms.min(config.segment_ms)) else {
+            return 0;
+        };
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((&self.folder, self.base_offset));
+        (hash % range).cast_signed()
     }
 
     /// Finds the first batch whose last offset is at or above `offset`, within the first `limit` bytes.

@@ -2,6 +2,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod clock_check;
+pub(crate) mod departures;
 pub(crate) mod failed_brokers;
 pub(crate) mod heartbeats;
 pub(crate) mod isolation;

@@ -1,22 +1,23 @@
 //! The broker settings.
 //!
 //! Kafka's settings for TLS, SASL and authorization are deliberately not in this table: they are rejected by name in
-//! [`properties`](super::properties). Settings of remote storage, share groups and streams groups are absent because
-//! none of these exist here; using one logs a warning.
+//! [`properties`](super::properties). The details of remote storage, share groups and streams groups are absent because
+//! none of these exist here; setting one logs a warning.
 
 use headwater_record::DECOMPRESSED_BYTES_MAX;
 
-use super::key::{Key, Unit, Valid};
+use super::key::{Key, Unit, Valid, elements};
 
 const MAX: &str = "9223372036854775807";
 const MAX_INT: &str = "2147483647";
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+const JMX_REPORTER: &str = "org.apache.kafka.common.metrics.JmxReporter";
 
 /// Every broker setting, sorted by name.
 pub(super) const BROKER_KEYS: &[Key] = &[
     Key::list("advertised.listeners", "", "The addresses that clients get from Metadata, `NAME://host:port`. Defaults to the addresses of `listeners`.").null(),
     Key::boolean("auto.create.topics.enable", "true", "Whether a metadata request for a topic that does not exist creates it. The client must allow it too."),
-    Key::boolean("auto.leader.rebalance.enable", "true", "Whether leadership moves back to the preferred replicas automatically. Headwater always does this.").ignored(),
+    Key::boolean("auto.leader.rebalance.enable", "true", "Whether leadership moves back to the preferred replicas automatically, within 30 seconds. The node that leads the metadata quorum decides, so use the same value on all nodes."),
     Key::int("background.threads", "10", "The number of threads for background work in Kafka; see `headwater.worker.threads`.").at_least(1).ignored().dynamic(),
     Key::int("broker.heartbeat.interval.ms", "2000", "How often a broker sends a heartbeat to the controller, in milliseconds."),
     Key::int("broker.id", "-1", "The former name of `node.id`."),
@@ -29,10 +30,10 @@ pub(super) const BROKER_KEYS: &[Key] = &[
         .dynamic(),
     Key::int("compression.zstd.level", "3", "The default for the topic setting of the same name.").valid(Valid::Between { least: -131_072, most: 22 }).dynamic(),
     Key::long("connections.max.idle.ms", "600000", "How long a connection may be idle before it is closed, in milliseconds; -1 for no limit."),
-    Key::boolean("controlled.shutdown.enable", "true", "Whether a broker moves its leaderships to other brokers before it stops. Headwater always does this.").ignored(),
+    Key::boolean("controlled.shutdown.enable", "true", "Whether a broker moves its leaderships to other brokers before it stops."),
     Key::list("controller.listener.names", "", "The names of the listeners for controllers of other nodes. Headwater never opens them."),
     Key::list("controller.quorum.bootstrap.servers", "", "The addresses of the nodes of a cluster, `host:port`. A new node joins their cluster, or forms a new one with them if all have the same list."),
-    Key::list("controller.quorum.voters", "", "The controllers of a cluster, `id@host:port`. Headwater chooses them itself.").ignored(),
+    Key::list("controller.quorum.voters", "", "The voters of the metadata quorum, `id@host:port`. Only the form for a single node is accepted.").only(|voters| elements(voters).count() <= 1, "the cluster chooses its voters, so list the addresses of the nodes in `controller.quorum.bootstrap.servers` instead"),
     Key::int("default.replication.factor", "-1", "The number of replicas of a new topic if the request does not set it; -1 for 3, or the number of brokers if that is lower. Kafka's default is 1."),
     Key::boolean("delete.topic.enable", "true", "Whether topics can be deleted."),
     Key::int("fetch.max.bytes", "57671680", "The largest response to a fetch request, in bytes. A single batch may be larger.").at_least(1024),
@@ -42,9 +43,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("group.consumer.max.size", MAX_INT, "The largest number of members in a group that uses the consumer protocol.").at_least(1).ignored(),
     Key::int("group.consumer.session.timeout.ms", "45000", "How long a member that uses the consumer protocol may go without heartbeats before it is removed, in milliseconds.").at_least(1).ignored(),
     Key::int("group.coordinator.cached.buffer.max.bytes", "1048588", "The largest write buffer that Kafka's group coordinator keeps, in bytes.").at_least(524_288).ignored().dynamic(),
-    Key::list("group.coordinator.rebalance.protocols", "classic", "The supported group protocols. Headwater supports only `classic`.")
-        .valid(Valid::ListOf(&["classic", "consumer", "share", "streams"]))
-        .ignored(),
+    Key::list("group.coordinator.rebalance.protocols", "classic", "The supported group protocols.").only_default("there is only one group protocol, so use `classic`"),
     Key::int("group.initial.rebalance.delay.ms", "3000", "How long the first rebalance of an empty group waits for more members, in milliseconds. A broker started without a configuration file uses 200. With less, consumers of kafka-python 3.0 can get stuck."),
     Key::int("group.max.session.timeout.ms", "1800000", "The longest session timeout that a group member can request, in milliseconds."),
     Key::int("group.max.size", MAX_INT, "The largest number of members in a group.").at_least(1),
@@ -68,7 +67,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::boolean("log.cleaner.enable", "true", "Whether compacted topics are compacted."),
     Key::double("log.cleaner.io.buffer.load.factor", "0.9", "How full the key buffer of Kafka's compaction may get.").ignored().dynamic(),
     Key::int("log.cleaner.io.buffer.size", "524288", "The size of the I/O buffers of Kafka's compaction, in bytes.").at_least(0).ignored().dynamic(),
-    Key::double("log.cleaner.io.max.bytes.per.second", "1.7976931348623157E308", "The I/O limit of Kafka's compaction, in bytes per second.").ignored().dynamic(),
+    Key::double("log.cleaner.io.max.bytes.per.second", "1.7976931348623157E308", "The I/O limit of compaction, in bytes per second.").only_default("compaction cannot be throttled, so remove the setting").dynamic(),
     Key::long("log.cleaner.max.compaction.lag.ms", MAX, "The default for `max.compaction.lag.ms`.").at_least(1).dynamic(),
     Key::double("log.cleaner.min.cleanable.ratio", "0.5", "The default for `min.cleanable.dirty.ratio`.").valid(Valid::Fraction).dynamic(),
     Key::long("log.cleaner.min.compaction.lag.ms", "0", "The default for `min.compaction.lag.ms`.").at_least(0).dynamic(),
@@ -76,10 +75,10 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::list("log.cleanup.policy", "delete", "The default for `cleanup.policy`.").valid(Valid::ListOf(&["compact", "delete"])).dynamic(),
     Key::list("log.dir", "/tmp/kafka-logs", "The data directory if `log.dirs` is not set."),
     Key::list("log.dirs", "", "The data directory. Only one is supported. If neither this nor `log.dir` is set, `headwater start` uses `./headwater-data`.").null(),
-    Key::long("log.flush.interval.messages", MAX, "The default for `flush.messages`.").at_least(1).ignored().dynamic(),
-    Key::long("log.flush.interval.ms", "", "The default for `flush.ms`.").null().ignored().dynamic(),
+    Key::long("log.flush.interval.messages", MAX, "The default for `flush.messages`.").at_least(1).dynamic(),
+    Key::long("log.flush.interval.ms", "", "The default for `flush.ms`.").null().at_least(0).dynamic(),
     Key::int("log.flush.offset.checkpoint.interval.ms", "60000", "How often the recovery points are saved, in milliseconds.").at_least(0),
-    Key::long("log.flush.scheduler.interval.ms", MAX, "How often Kafka checks for logs to flush, in milliseconds.").ignored(),
+    Key::long("log.flush.scheduler.interval.ms", MAX, "The default for `flush.ms` if `log.flush.interval.ms` is not set.").at_least(0),
     Key::int("log.flush.start.offset.checkpoint.interval.ms", "60000", "How often the log start offsets are saved, in milliseconds. Headwater saves them with the recovery points.").at_least(0).ignored(),
     Key::int("log.index.interval.bytes", "4096", "The default for `index.interval.bytes`.").at_least(0).dynamic(),
     Key::int("log.index.size.max.bytes", "10485760", "The default for `segment.index.bytes`.").at_least(4).dynamic(),
@@ -102,21 +101,21 @@ pub(super) const BROKER_KEYS: &[Key] = &[
         .synonyms(&[("log.retention.minutes", Unit::Minutes), ("log.retention.hours", Unit::Hours)])
         .dynamic(),
     Key::int("log.roll.hours", "168", "The default for `segment.ms` in hours, unless milliseconds are given.").at_least(1),
-    Key::int("log.roll.jitter.hours", "0", "The default for `segment.jitter.ms` in hours, unless milliseconds are given.").at_least(0).ignored(),
-    Key::long("log.roll.jitter.ms", "", "The default for `segment.jitter.ms`.").null().at_least(0).synonyms(&[("log.roll.jitter.hours", Unit::Hours)]).ignored().dynamic(),
+    Key::int("log.roll.jitter.hours", "0", "The default for `segment.jitter.ms` in hours, unless milliseconds are given.").at_least(0),
+    Key::long("log.roll.jitter.ms", "", "The default for `segment.jitter.ms`.").null().at_least(0).synonyms(&[("log.roll.jitter.hours", Unit::Hours)]).dynamic(),
     Key::long("log.roll.ms", "", "The default for `segment.ms`.").null().at_least(1).synonyms(&[("log.roll.hours", Unit::Hours)]).dynamic(),
     Key::int("log.segment.bytes", "1073741824", "The default for `segment.bytes`.").at_least(1_048_576).dynamic(),
     Key::long("log.segment.delete.delay.ms", "60000", "The default for `file.delete.delay.ms`.").at_least(0).ignored().dynamic(),
-    Key::int("max.connection.creation.rate", MAX_INT, "The largest number of new connections per second.").at_least(0).ignored().dynamic(),
+    Key::int("max.connection.creation.rate", MAX_INT, "The largest number of new connections per second.").only_default("the rate of connections cannot be limited, so use `max.connections.per.ip` instead").dynamic(),
     Key::int("max.connections", MAX_INT, "The largest number of open connections. Further connections are closed immediately.").at_least(0),
-    Key::int("max.connections.per.ip", MAX_INT, "The largest number of connections from one IP address.").at_least(0).ignored().dynamic(),
-    Key::string("max.connections.per.ip.overrides", "", "Exceptions from `max.connections.per.ip` for single addresses, `address:count`.").ignored().dynamic(),
+    Key::int("max.connections.per.ip", MAX_INT, "The largest number of client connections from one IP address. Further ones are closed without a response. Connections of other nodes do not count, and a lower limit closes no existing connections.").at_least(0).dynamic(),
+    Key::string("max.connections.per.ip.overrides", "", "Other values of `max.connections.per.ip` for single addresses.").valid(Valid::AddressCounts).dynamic(),
     Key::int("max.incremental.fetch.session.cache.slots", "1000", "The largest number of fetch sessions.").at_least(0),
     Key::int("max.request.partition.size.limit", "2000", "The largest number of partitions in one response to DescribeTopicPartitions.").at_least(1),
     Key::int("message.max.bytes", "1048588", "The default for `max.message.bytes`.").at_least(0).dynamic(),
-    Key::string("metadata.log.dir", "", "The directory of Kafka's metadata log. Headwater stores metadata in the data directory.").null().ignored(),
+    Key::string("metadata.log.dir", "", "A separate directory for the metadata log.").null().only_default("the metadata is always in the data directory, so remove the setting"),
     Key::long("metadata.log.max.record.bytes.between.snapshots", "8388608", "The size of the metadata log at which a snapshot replaces it, in bytes. Kafka's default is 20971520.").at_least(4096),
-    Key::list("metric.reporters", "org.apache.kafka.common.metrics.JmxReporter", "The Java classes that publish Kafka's metrics.").ignored().dynamic(),
+    Key::list("metric.reporters", JMX_REPORTER, "The Java classes that publish Kafka's metrics. Kafka's default is accepted, but there is no JMX.").only(|classes| elements(classes).all(|class| class == JMX_REPORTER), "Java classes cannot be loaded, so remove the setting").dynamic(),
     Key::int("metrics.num.samples", "2", "The number of samples for the averages of Kafka's metrics.").at_least(1).ignored(),
     Key::long("metrics.sample.window.ms", "30000", "The window of Kafka's metrics, in milliseconds.").at_least(1).ignored(),
     Key::int("min.insync.replicas", "1", "The default for the topic setting of the same name. At run time, only a value for all brokers takes effect.").at_least(1).dynamic(),
@@ -131,16 +130,17 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("offsets.load.buffer.size", "5242880", "How many bytes of the offsets topic are read at a time when groups are loaded.").at_least(1),
     Key::long("offsets.retention.check.interval.ms", "600000", "How often the broker checks for expired offsets, in milliseconds.").at_least(1),
     Key::int("offsets.retention.minutes", "10080", "How long the offsets of a group without members are kept, in minutes.").at_least(1),
-    Key::int("offsets.topic.compression.codec", "0", "The compression codec of the offsets topic. Headwater never compresses it.").ignored(),
+    Key::int("offsets.topic.compression.codec", "0", "The compression codec of the offsets topic.").only_default("the offsets topic is never compressed, so use `0`"),
     Key::int("offsets.topic.num.partitions", "50", "The number of partitions of the offsets topic. Only used when the topic is created.").at_least(1),
     Key::short("offsets.topic.replication.factor", "3", "The number of replicas of the offsets topic, limited to the number of brokers.").at_least(1),
     Key::int("offsets.topic.segment.bytes", "104857600", "The segment size of the offsets topic, in bytes.").at_least(1),
-    Key::list("process.roles", "broker,controller", "The roles of this node. It always has both.").valid(Valid::ListOf(&["broker", "controller"])),
+    Key::list("process.roles", "broker,controller", "The roles of this node.").valid(Valid::ListOf(&["broker", "controller"])).only(|roles| elements(roles).count() == 2, "every node has both roles, so use `broker,controller`"),
     Key::int("producer.id.expiration.check.interval.ms", "600000", "How often the broker checks for expired producer ids, in milliseconds.").at_least(1).ignored(),
     Key::int("producer.id.expiration.ms", "86400000", "How long the state of an idle producer id is kept, in milliseconds.").at_least(1).dynamic(),
     Key::long("queued.max.request.bytes", "-1", "How many bytes of requests the broker holds in memory; -1 to use `headwater.request.memory.bytes`."),
     Key::int("queued.max.requests", "500", "How many requests can wait for a thread in Kafka; see `headwater.connection.requests.max`.").at_least(1).ignored(),
-    Key::long("replica.alter.log.dirs.io.max.bytes.per.second", MAX, "The limit for moving replicas between data directories, in bytes per second.").at_least(0).ignored().dynamic(),
+    Key::boolean("remote.log.storage.system.enable", "false", "Whether topics can use remote storage.").only_default("there is no tiered storage, so use `false`"),
+    Key::long("replica.alter.log.dirs.io.max.bytes.per.second", MAX, "The limit for moving replicas between the data directories of a broker, in bytes per second. Headwater has only one.").at_least(0).ignored().dynamic(),
     Key::int("replica.fetch.max.bytes", "1048576", "How many bytes of a partition a follower requests at a time.").at_least(0),
     Key::int("replica.fetch.min.bytes", "1", "How many bytes a leader waits for before it responds to a follower.").at_least(0),
     Key::int("replica.fetch.response.max.bytes", "10485760", "The largest response that a follower requests, in bytes.").at_least(0),
@@ -149,14 +149,14 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::long("replica.lag.time.max.ms", "30000", "How long a follower may lag behind before it is removed from the in-sync replicas, in milliseconds."),
     Key::string("replica.selector.class", RACK_AWARE, "How the replica that a consumer reads from is chosen. By default it is one in the rack that the consumer names in `client.rack`, if there is one (KIP-392). If this is empty, which is Kafka's default, it is always the leader.").valid(Valid::OneOf(&[RACK_AWARE, ""])),
     Key::int("request.timeout.ms", "30000", "How long a write to the transaction topic may take to be replicated before it fails, in milliseconds.").at_least(1),
-    Key::string("security.inter.broker.protocol", "PLAINTEXT", "The security protocol between brokers.").valid(Valid::OneOf(&["PLAINTEXT"])).ignored(),
+    Key::string("security.inter.broker.protocol", "PLAINTEXT", "The security protocol between brokers.").only_default("there is no TLS or SASL yet, so use `PLAINTEXT`"),
     Key::int("socket.listen.backlog.size", "50", "The largest number of connections that wait to be accepted. Headwater always allows 1,024.").at_least(1).ignored(),
     Key::int("socket.receive.buffer.bytes", "102400", "The receive buffer of a socket, in bytes. Headwater uses the default of the operating system.").ignored(),
     Key::int("socket.request.max.bytes", "104857600", "The largest request, in bytes. A larger one closes the connection.").at_least(1),
     Key::int("socket.send.buffer.bytes", "102400", "The send buffer of a socket, in bytes. Headwater uses the default of the operating system.").ignored(),
     Key::int("transaction.abort.timed.out.transaction.cleanup.interval.ms", "10000", "How often Kafka checks for timed out transactions, in milliseconds. Headwater aborts each one as soon as it times out.").at_least(1).ignored(),
     Key::int("transaction.max.timeout.ms", "900000", "The longest transaction timeout that a producer can request, in milliseconds.").at_least(1),
-    Key::boolean("transaction.partition.verification.enable", "true", "Whether the transaction coordinator must confirm a partition before its first transactional write. Headwater always does this.").ignored().dynamic(),
+    Key::boolean("transaction.partition.verification.enable", "true", "Whether the transaction coordinator must confirm a partition before its first transactional write.").only_default("partitions are always verified, so use `true`").dynamic(),
     Key::int("transaction.remove.expired.transaction.cleanup.interval.ms", "3600000", "How often the broker checks for expired transactional ids, in milliseconds.").at_least(1),
     Key::int("transaction.state.log.load.buffer.size", "5242880", "How many bytes of the transaction topic are read at a time when transactions are loaded.").at_least(1),
     Key::int("transaction.state.log.min.isr", "2", "The `min.insync.replicas` of the transaction topic.").at_least(1),

@@ -1,10 +1,12 @@
 //! The settings in effect: the configuration that the broker was started with, and the overrides in the metadata.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use headwater_controller::{ConfigResourceKind, MetadataImage};
 
-use super::{BrokerConfig, Layers, TopicSettings};
+use super::key::address_count;
+use super::{BrokerConfig, Layers, TopicSettings, broker_key, elements, topic_key};
 
 impl BrokerConfig {
     /// Returns a setting that is given in milliseconds; zero if it is negative.
@@ -23,6 +25,17 @@ impl BrokerConfig {
         Duration::from_millis(u64::try_from(interval_ms).unwrap_or(1).max(1))
     }
 
+    /// Returns how many connections the clients at `address` may have.
+    pub(crate) fn connections_max_from(&self, image: &MetadataImage, address: IpAddr) -> usize {
+        let layers = self.layers_in(image);
+        let overrides = broker_key("max.connections.per.ip.overrides")
+            .and_then(|key| layers.broker_value(key).value)
+            .unwrap_or_default();
+        let own = elements(&overrides).filter_map(address_count).find(|(other, _)| *other == address);
+        let general = || usize::try_from(layers.broker_number("max.connections.per.ip")).unwrap_or(0);
+        own.map_or_else(general, |(_, count)| count)
+    }
+
     /// Returns the effective settings of a topic in `image`.
     pub(crate) fn topic_settings(&self, image: &MetadataImage, topic: &str) -> TopicSettings {
         let set = image.configs.of(ConfigResourceKind::Topic, topic);
@@ -37,6 +50,20 @@ impl BrokerConfig {
             broker: broker.map(AsRef::as_ref),
             cluster: cluster.map(AsRef::as_ref),
             fixed: self.values(),
+        }
+    }
+}
+
+/// Logs the settings in the metadata that an earlier version accepted and this one would reject.
+pub(crate) fn warn_of_rejected_settings(image: &MetadataImage) {
+    for kind in [ConfigResourceKind::Topic, ConfigResourceKind::Broker] {
+        for (resource, values) in image.configs.resources(kind) {
+            for (name, value) in values.iter() {
+                let key = if kind == ConfigResourceKind::Topic { topic_key(name) } else { broker_key(name) };
+                if let Some(Err(error)) = key.map(|key| key.check(value)) {
+                    tracing::warn!(?kind, resource, %error, "ignoring a stored setting");
+                }
+            }
         }
     }
 }

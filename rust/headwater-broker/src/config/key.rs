@@ -1,10 +1,11 @@
 //! A config key: its type, default and valid values, and the parsing of a value.
 //!
-//! Names, types, defaults and ranges are those of Kafka 4.3; the descriptions are our own. A key with
-//! [`Effect::Ignored`] is accepted and listed because existing configuration files and tools use it, but it does
-//! nothing here.
+//! Names, types, defaults and ranges are those of Kafka 4.3; the descriptions are our own. A key for something that
+//! Headwater does not have is one of two kinds. If users could rely on what it promises, it has a [`Restriction`] to the
+//! values that describe what Headwater does. If it only tunes Kafka's implementation, it is [`Effect::Ignored`].
 
 use std::fmt::Write as _;
+use std::net::IpAddr;
 
 /// The type of a value, with the codes used by DescribeConfigs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +79,17 @@ pub enum Valid {
     ListOf(&'static [&'static str]),
     /// `*`, or a list of `PARTITION:NODE`.
     Replicas,
+    /// A list of `address:count` with IP addresses.
+    AddressCounts,
+}
+
+/// Rejects the values of a key that are valid in Kafka, but promise something that Headwater does not do.
+#[derive(Debug, Clone, Copy)]
+pub struct Restriction {
+    /// Returns whether a canonical value is supported; `None` if only the default is.
+    accepts: Option<fn(&str) -> bool>,
+    /// Why other values are rejected, and what to do instead.
+    pub reason: &'static str,
 }
 
 /// Whether a key has an effect.
@@ -143,6 +155,8 @@ pub struct Key {
     pub update: Update,
     /// Whether the key has an effect.
     pub effect: Effect,
+    /// Which of the valid values are supported; `None` if all are.
+    pub restriction: Option<Restriction>,
     /// The description, in one or two sentences.
     pub doc: &'static str,
 }
@@ -157,6 +171,7 @@ impl Key {
             synonyms: &[],
             update: Update::ReadOnly,
             effect: Effect::Honoured,
+            restriction: None,
             doc,
         }
     }
@@ -231,6 +246,18 @@ impl Key {
         self
     }
 
+    /// Rejects all values but the default.
+    pub(super) const fn only_default(mut self, reason: &'static str) -> Key {
+        self.restriction = Some(Restriction { accepts: None, reason });
+        self
+    }
+
+    /// Rejects the values for which `accepts` returns false.
+    pub(super) const fn only(mut self, accepts: fn(&str) -> bool, reason: &'static str) -> Key {
+        self.restriction = Some(Restriction { accepts: Some(accepts), reason });
+        self
+    }
+
     /// Whether the value must be hidden from users.
     pub fn is_sensitive(&self) -> bool {
         self.kind == Kind::Password
@@ -240,7 +267,15 @@ impl Key {
     pub fn check(&self, value: &str) -> Result<String, ConfigError> {
         let trimmed = value.trim();
         let canonical = self.parse(trimmed).ok_or_else(|| self.invalid(value))?;
-        if self.accepts(&canonical) { Ok(canonical) } else { Err(self.invalid(value)) }
+        if !self.accepts(&canonical) {
+            return Err(self.invalid(value));
+        }
+        let Some(Restriction { accepts, reason }) = self.restriction else { return Ok(canonical) };
+        let is_default = || canonical.eq_ignore_ascii_case(self.default.unwrap_or_default());
+        match accepts.map_or_else(is_default, |accepts| accepts(&canonical)) {
+            true => Ok(canonical),
+            false => Err(ConfigError::Unsupported { key: format!("{}={canonical}", self.name), reason }),
+        }
     }
 
     fn parse(&self, value: &str) -> Option<String> {
@@ -280,6 +315,7 @@ impl Key {
             Valid::OneOf(words) => words.contains(&canonical),
             Valid::ListOf(words) => elements(canonical).all(|word| words.contains(&word)),
             Valid::Replicas => canonical == "*" || elements(canonical).all(|word| replica(word).is_some()),
+            Valid::AddressCounts => elements(canonical).all(|entry| address_count(entry).is_some()),
         }
     }
 
@@ -311,6 +347,7 @@ impl Key {
             Valid::OneOf(words) => write!(text, ", one of {}", words.join(", ")),
             Valid::ListOf(words) => write!(text, " of {}", words.join(", ")),
             Valid::Replicas => write!(text, " of PARTITION:NODE such as 0:1,1:2, or * for all replicas"),
+            Valid::AddressCounts => write!(text, " like `10.0.0.7:100,[::1]:20`, without host names"),
         };
         text
     }
@@ -325,6 +362,13 @@ pub(crate) fn elements(value: &str) -> impl Iterator<Item = &str> {
 pub(super) fn replica(element: &str) -> Option<(i32, i32)> {
     let (partition, node_id) = element.split_once(':')?;
     Some((partition.parse().ok()?, node_id.parse().ok()?))
+}
+
+/// Parses an element of a list of [`Valid::AddressCounts`].
+pub(super) fn address_count(entry: &str) -> Option<(IpAddr, usize)> {
+    let (address, count) = entry.rsplit_once(':')?;
+    let address: IpAddr = address.trim().trim_matches(['[', ']']).parse().ok()?;
+    Some((address.to_canonical(), count.trim().parse().ok()?))
 }
 
 /// Why a configuration is rejected.
@@ -346,7 +390,7 @@ pub enum ConfigError {
     /// The key enables a feature that this broker does not have, and ignoring it would be unsafe.
     #[error("`{key}` is not supported: {reason}")]
     Unsupported {
-        /// The key.
+        /// The key, with its value if other values are supported.
         key: String,
         /// The reason.
         reason: &'static str,

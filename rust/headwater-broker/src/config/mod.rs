@@ -20,8 +20,9 @@ mod reference;
 mod topic;
 mod topic_config;
 
+pub(crate) use effective::warn_of_rejected_settings;
 pub(crate) use key::elements;
-pub use key::{ConfigError, Effect, Key, Kind, Unit, Update, Valid};
+pub use key::{ConfigError, Effect, Key, Kind, Restriction, Unit, Update, Valid};
 pub use layers::{Layers, Resolved, Source, Synonym, Values};
 pub use listener::{Listener, PLAINTEXT, is_loopback};
 pub(crate) use properties::check_security;
@@ -115,8 +116,8 @@ mod tests {
 
     #[test]
     fn only_settings_that_the_broker_does_not_use_are_without_effect() {
-        let names = ["unclean.leader.election.enable", "segment.jitter.ms", "file.delete.delay.ms"];
-        assert_eq!(without_effect(topic_keys(), names), ["segment.jitter.ms", "file.delete.delay.ms"]);
+        let names = ["unclean.leader.election.enable", "preallocate", "file.delete.delay.ms"];
+        assert_eq!(without_effect(topic_keys(), names), ["preallocate", "file.delete.delay.ms"]);
     }
 
     #[test]

@@ -49,6 +49,20 @@ fn check_broker_configs(values: &BTreeMap<String, String>, changed: &BTreeSet<St
             key.check(value).map_err(|error| error.to_string())?;
         }
     }
+    check_clients_can_connect(values)
+}
+
+/// Rejects a limit that locks out all clients, including the one that could change it back.
+fn check_clients_can_connect(values: &BTreeMap<String, String>) -> Result<(), String> {
+    let value = |name: &str| values.get(name).map_or("", |value| value.trim());
+    if value("max.connections.per.ip").parse() == Ok(0_i32)
+        && value("max.connections.per.ip.overrides").is_empty()
+    {
+        return Err(
+            "`max.connections.per.ip=0` would lock out all clients: also set `max.connections.per.ip.overrides`"
+                .to_owned(),
+        );
+    }
     Ok(())
 }
 

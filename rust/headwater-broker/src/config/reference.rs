@@ -8,19 +8,30 @@ use super::{broker_keys, topic_keys};
 /// Returns the page as Markdown.
 pub fn reference_page() -> String {
     let mut page = String::from(
-        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.3, and its defaults unless the description says otherwise. Settings with the prefix `headwater.` only exist in Headwater. Some of Kafka's settings are accepted, but [have no effect](#settings-without-effect). Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater topic alter -c`. Set broker settings with `headwater start --config FILE` or `-c`.\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
+        "# Configuration\n\nThe settings have the names and types of Apache Kafka 4.3, and its defaults unless the description says otherwise. Settings with the prefix `headwater.` only exist in Headwater. A value that promises something that Headwater does not do is [rejected](#settings-with-a-fixed-value). Settings that only tune Kafka's implementation are accepted, but [have no effect](#settings-without-effect). Elements of a list are separated by commas.\n\nSet topic settings with `headwater topic create -c` or `headwater topic alter -c`. Set broker settings with `headwater start --config FILE` or `-c`.\n\nWhen a setting has no value, the settings in the column *falls back to* apply in this order, and then the default.\n",
     );
     section(&mut page, "Topic settings", topic_keys());
     section(&mut page, "Broker settings", broker_keys());
     page.push_str(
-        "\n## Settings without effect\n\nHeadwater checks and stores these settings, so that existing configuration files and tools work, but does not use their values.\n\n",
+        "\n## Settings with a fixed value\n\nThese settings are only accepted with a value that describes what Headwater does. If the metadata of a cluster already contains another value, each node logs a warning when it starts.\n\n",
     );
+    list(&mut page, |key| {
+        Some(format!("{} Other values are rejected: {}.", key.doc, key.restriction?.reason))
+    });
+    page.push_str(
+        "\n## Settings without effect\n\nThese settings tune threads, buffers and timers of Kafka, or features that cannot be turned on here. Headwater checks and stores them, so that existing configuration files and tools work, but does not use their values.\n\n",
+    );
+    list(&mut page, |key| (key.effect == Effect::Ignored).then(|| key.doc.to_owned()));
+    page
+}
+
+/// Appends a list of the keys for which `describe` returns a text.
+fn list(page: &mut String, describe: impl Fn(&Key) -> Option<String>) {
     for (scope, keys) in [("topic", topic_keys()), ("broker", broker_keys())] {
-        for key in keys.iter().filter(|key| key.effect == Effect::Ignored) {
-            let _ = writeln!(page, "- `{}` ({scope}): {}", key.name, key.doc);
+        for (name, text) in keys.iter().filter_map(|key| Some((key.name, describe(key)?))) {
+            let _ = writeln!(page, "- `{name}` ({scope}): {text}");
         }
     }
-    page
 }
 
 /// Appends the table of the keys that have an effect.
@@ -30,7 +41,7 @@ fn section(page: &mut String, title: &str, keys: &[Key]) {
         page,
         "\n## {title}\n\n| name | type | default | falls back to | meaning |\n|---|---|---|---|---|"
     );
-    for key in keys.iter().filter(|key| key.effect != Effect::Ignored) {
+    for key in keys.iter().filter(|key| key.effect != Effect::Ignored && key.restriction.is_none()) {
         let default = match key.default {
             None => "none".to_owned(),
             Some("") => "empty".to_owned(),
@@ -60,6 +71,7 @@ fn limits(valid: Valid) -> Option<String> {
         Valid::OneOf(words) => format!("One of {}", code(words)),
         Valid::ListOf(words) => format!("Elements: {}", code(words)),
         Valid::Replicas => "Elements: `PARTITION:NODE`, or `*` for all".to_owned(),
+        Valid::AddressCounts => "Elements: IP address and count, such as `10.0.0.7:100`".to_owned(),
     })
 }
 
@@ -76,11 +88,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_is_in_a_table_or_in_the_list_of_settings_without_effect() {
+    fn each_key_is_in_one_table_or_list() {
         let page = reference_page();
-        let (tables, list) = page.split_once("## Settings without effect").unwrap();
+        let (tables, list) = page.split_once("## Settings with a fixed value").unwrap();
         let count = |text: &str, prefix: &str| text.lines().filter(|line| line.starts_with(prefix)).count();
         assert_eq!(count(tables, "| `") + count(list, "- `"), topic_keys().len() + broker_keys().len());
-        assert!(tables.contains("| `headwater.flush` |") && list.contains("- `flush.ms` (topic)"));
+        assert!(tables.contains("| `headwater.flush` |") && list.contains("- `preallocate` (topic)"));
     }
 }

@@ -29,14 +29,12 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
         .at_least(0)
         .synonyms(&[("log.segment.delete.delay.ms", Unit::Same)])
         .ignored(),
-    Key::long("flush.messages", MAX, "The number of records after which Kafka forces an fsync; see `headwater.flush`.")
+    Key::long("flush.messages", MAX, "With `headwater.flush=none`: the number of unflushed records of a partition at which an fsync starts. Producers wait for it only if the value is 1.")
         .at_least(1)
-        .synonyms(&[("log.flush.interval.messages", Unit::Same)])
-        .ignored(),
-    Key::long("flush.ms", MAX, "The time after which Kafka forces an fsync, in milliseconds; see `headwater.flush`.")
+        .synonyms(&[("log.flush.interval.messages", Unit::Same)]),
+    Key::long("flush.ms", MAX, "With `headwater.flush=none`: how long after a write an fsync starts at the latest, in milliseconds. Producers wait for it only if the value is 0.")
         .at_least(0)
-        .synonyms(&[("log.flush.interval.ms", Unit::Same), ("log.flush.scheduler.interval.ms", Unit::Same)])
-        .ignored(),
+        .synonyms(&[("log.flush.interval.ms", Unit::Same), ("log.flush.scheduler.interval.ms", Unit::Same)]),
     Key::list("follower.replication.throttled.replicas", "", "The replicas that copy records at `follower.replication.throttled.rate` while they are not in sync.").valid(Valid::Replicas),
     Key::string("headwater.flush", "fsync", "When a record counts as committed. `fsync`: when it is on stable storage. `none`: when it is in the page cache, as in Kafka.")
         .valid(Valid::OneOf(&["fsync", "none"]))
@@ -84,7 +82,8 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
         .ignored(),
     Key::boolean("remote.log.copy.disable", "false", "Whether copying to remote storage is suspended.").ignored(),
     Key::boolean("remote.log.delete.on.disable", "false", "Whether remote data is deleted when remote storage is disabled.").ignored(),
-    Key::boolean("remote.storage.enable", "false", "Whether segments are copied to remote storage.").ignored(),
+    Key::boolean("remote.storage.enable", "false", "Whether segments are copied to remote storage.")
+        .only_default("there is no tiered storage, so use `false`"),
     Key::long("retention.bytes", "-1", "The size of a partition above which its oldest segments are deleted, in bytes; -1 for no limit.")
         .synonyms(&[("log.retention.bytes", Unit::Same)]),
     Key::long("retention.ms", "604800000", "The age, by record timestamp, at which segments are deleted, in milliseconds; -1 for no limit.")
@@ -102,8 +101,7 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
         .synonyms(&[("log.index.size.max.bytes", Unit::Same)]),
     Key::long("segment.jitter.ms", "0", "The largest random reduction of `segment.ms`, so that segments do not all roll at the same time, in milliseconds.")
         .at_least(0)
-        .synonyms(&[("log.roll.jitter.ms", Unit::Same), ("log.roll.jitter.hours", Unit::Hours)])
-        .ignored(),
+        .synonyms(&[("log.roll.jitter.ms", Unit::Same), ("log.roll.jitter.hours", Unit::Hours)]),
     Key::long("segment.ms", "604800000", "The age at which a new segment is started, in milliseconds.")
         .at_least(1)
         .synonyms(&[("log.roll.ms", Unit::Same), ("log.roll.hours", Unit::Hours)]),

@@ -74,6 +74,7 @@ impl TopicSettings {
         let cleanup_policy = CleanupPolicy { delete: has("delete"), compact: has("compact") };
         let (segment_ms, max_compaction_lag_ms) =
             (values.number::<i64>("segment.ms"), values.number("max.compaction.lag.ms"));
+        let (flush_messages, flush_ms) = (values.number("flush.messages"), values.number("flush.ms"));
         let log = LogConfig {
             segment_bytes: values.number("segment.bytes"),
             // Compaction skips the active segment, so it must close within the maximum compaction lag.
@@ -82,6 +83,7 @@ impl TopicSettings {
             } else {
                 segment_ms
             },
+            segment_jitter_ms: values.number("segment.jitter.ms"),
             segment_index_bytes: values.number("segment.index.bytes"),
             index_interval_bytes: values.number("index.interval.bytes"),
             cleanup_policy,
@@ -93,7 +95,10 @@ impl TopicSettings {
             delete_retention_ms: values.number("delete.retention.ms"),
             timestamp_type,
             producer_id_expiration_ms: layers.broker_number("producer.id.expiration.ms"),
-            flush: values.text("headwater.flush") != "none",
+            // With these limits, Kafka flushes every record before it acknowledges it.
+            flush: values.text("headwater.flush") != "none" || flush_messages == 1 || flush_ms == 0,
+            flush_messages,
+            flush_ms,
             verify_reads: values.text("headwater.verify.reads") != "false",
         };
         let rules = ProduceRules {

@@ -47,6 +47,7 @@ pub(crate) async fn handle<E: Env>(
         };
         return call.reply(&response);
     }
+    call.context.connection.set_software(&request.client_software_name, &request.client_software_version);
     let api_keys =
         advertised::<E>().map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect();
     let is_ours = &*request.client_software_name == OWN_SOFTWARE_NAME;

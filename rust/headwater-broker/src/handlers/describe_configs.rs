@@ -19,6 +19,9 @@ use crate::request::call::Call;
 
 type Rejection = (ErrorCode, String);
 
+/// The end of the client id with which MirrorMaker 2 reads the topic configs that it copies.
+const MIRROR_MAKER_ROLE: &str = "|replication-source-admin";
+
 /// Handles a DescribeConfigs request.
 pub(crate) async fn handle<E: Env>(
     call: Call,
@@ -74,8 +77,11 @@ fn describe<E: Env>(
             let topic =
                 image.topics.by_name(name).ok_or_else(|| plain(ErrorCode::UnknownTopicOrPartition))?;
             let set = image.configs.of(ConfigResourceKind::Topic, name).map(AsRef::as_ref);
+            // Apache Kafka rejects all configs of a topic if one is unknown. MirrorMaker skips read-only ones.
+            let is_mirror_maker = call.context.client_id().ends_with(MIRROR_MAKER_ROLE);
             lines(topic_keys(), |key| {
-                Some((layers.value_in_topic(key, set, topic.min_insync_replicas), false))
+                let read_only = is_mirror_maker && key.name.starts_with("headwater.");
+                Some((layers.value_in_topic(key, set, topic.min_insync_replicas), read_only))
             })
         }
         _ => {

@@ -16,6 +16,7 @@ use headwater_record::Uuid;
 use super::duplicates::{Occurrence, Occurrences};
 use super::{HandlerResult, controller_id, is_internal};
 use crate::cluster::Cluster;
+use crate::cluster::departures::Departures;
 use crate::cluster::failed_brokers::FailedBrokers;
 use crate::config::BrokerConfig;
 use crate::partition::{LocalPartitions, Unavailable};
@@ -34,6 +35,7 @@ pub(crate) async fn handle<E: Env>(
     cluster: &Cluster<E>,
     partitions: &LocalPartitions<E>,
     failed_brokers: &FailedBrokers<E>,
+    departures: &Departures<E>,
 ) -> HandlerResult<E> {
     // The topic id takes precedence: the Java client sends an empty name with it.
     for topic in request.topics.iter_mut().flatten().filter(|topic| topic.topic_id != Uuid::ZERO) {
@@ -77,7 +79,7 @@ pub(crate) async fn handle<E: Env>(
     };
     let mut response = MetadataResponse {
         throttle_time_ms: call.throttle_ms(),
-        brokers: brokers(&call, &image),
+        brokers: brokers(&call, &image, departures, requested),
         cluster_id: Some(Str::from(image.cluster_id.to_string())),
         controller_id: controller_id(cluster, &image),
         topics,
@@ -155,10 +157,20 @@ fn is_ahead<E: Env>(
     }
 }
 
-fn brokers(call: &Call, image: &MetadataImage) -> Vec<MetadataResponseBroker> {
+/// Returns the unfenced brokers, and for librdkafka's producers also those that were just fenced; see [`Departures`].
+fn brokers<E: Env>(
+    call: &Call,
+    image: &MetadataImage,
+    departures: &Departures<E>,
+    requested: Option<&[MetadataRequestTopic]>,
+) -> Vec<MetadataResponseBroker> {
+    // Producers name their topics. An admin client that does not would send requests to the fenced broker.
+    let may_hang =
+        call.context.connection.is_from_librdkafka() && requested.is_some_and(|topics| !topics.is_empty());
     image
         .brokers
-        .unfenced()
+        .iter()
+        .filter(|broker| !broker.is_fenced() || (may_hang && departures.is_still_listed(broker.node_id)))
         .map(|broker| {
             let (host, port) = call.address_of(broker);
             let rack = broker.rack.as_ref().map(Str::from);

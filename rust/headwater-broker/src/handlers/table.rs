@@ -84,7 +84,7 @@ impl<E: Env> Table<E> {
         Produce                  3..=13 => produce { env, cluster, partitions, transactions, compute_pool, metrics };
         Fetch                    4..=18 => fetch { env, config, cluster, partitions, session_expiry, fetch_sessions, throttle, metrics, stop };
         ListOffsets              1..=11 => list_offsets(partitions, session_expiry, compute_pool);
-        Metadata                 0..=13 => metadata(config, cluster, partitions, failed_brokers);
+        Metadata                 0..=13 => metadata(config, cluster, partitions, failed_brokers, departures);
         OffsetCommit             2..=10 => offset_commit(controller, groups);
         OffsetFetch              1..=10 => offset_fetch(controller, groups);
         FindCoordinator          0..=6  => find_coordinator { controller, groups, transactions, session_expiry, failed_brokers };
@@ -101,7 +101,7 @@ impl<E: Env> Table<E> {
         InitProducerId           0..=5  => init_producer_id(producer_ids, transactions);
         OffsetForLeaderEpoch     2..=4  => offset_for_leader_epoch(partitions, session_expiry);
         AddPartitionsToTxn       0..=3  => add_partitions_to_txn(controller, transactions);
-        AddOffsetsToTxn          0..=4  => add_offsets_to_txn(controller, groups, transactions);
+        AddOffsetsToTxn          0..=4  => add_offsets_to_txn(controller, groups, transactions, departures);
         EndTxn                   0..=5  => end_txn(transactions);
         WriteTxnMarkers          1..=2  => write_txn_markers(groups, pending_markers);
         TxnOffsetCommit          0..=5  => txn_offset_commit(controller, partitions, groups, transactions);

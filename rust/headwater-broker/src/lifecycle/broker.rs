@@ -18,6 +18,7 @@
 //! | `change-role` | a new leader epoch, while the log is truncated | the replica has its new role | none |
 //! | `keep-session` | [`Broker::start`] | the broker stops | metadata images in |
 //! | `disconnect-clients` | [`Broker::start`] | the broker stops | closes connections of an isolated broker |
+//! | `note-departures` | [`Broker::start`] | the broker stops | metadata images in |
 //! | coordinators | see [`coordinator`](crate::coordinator) | | |
 //! | replication | see [`replication`](crate::replication) | | |
 //!
@@ -40,7 +41,9 @@ use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Uuid;
 
 use crate::cluster::addresses::{self, Bound};
-use crate::config::{BrokerConfig, Listener, PLAINTEXT, broker_keys, without_effect};
+use crate::config::{
+    BrokerConfig, Listener, PLAINTEXT, broker_keys, warn_of_rejected_settings, without_effect,
+};
 use crate::coordinator::Leadership;
 use crate::lifecycle::membership::{self, NodeIdentity};
 use crate::lifecycle::node::Node;
@@ -196,7 +199,9 @@ async fn bring_up<E: Env>(
     replication::start(node.replication_context(), &node.replication);
     tasks.spawn_until_stop("keep-session", node.heartbeats().run());
     tasks.spawn("disconnect-clients", disconnect_clients(server.clone()));
+    tasks.spawn_until_stop("note-departures", server.departures.clone().run());
     partitions.caught_up().await;
+    warn_of_rejected_settings(&cluster.controller.image());
     if is_new {
         membership::wait_for_voters(config, cluster).await;
     }
@@ -373,7 +378,7 @@ impl<E: Env> BrokerHandle<E> {
         }
         let node = &self.inner.node;
         let has_failed = node.tasks.stop.is_cancelled();
-        if !has_failed {
+        if !has_failed && node.config.flag("controlled.shutdown.enable") {
             membership::hand_over(&node.cluster, &node.partitions).await;
         }
         node.tasks.stop.cancel();

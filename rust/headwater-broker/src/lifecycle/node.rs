@@ -11,6 +11,7 @@ use headwater_log::LogDir;
 use headwater_record::Uuid;
 
 use crate::cluster::Cluster;
+use crate::cluster::departures::Departures;
 use crate::cluster::failed_brokers::FailedBrokers;
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::isolation::SessionExpiry;
@@ -65,6 +66,7 @@ impl<E: Env> Node<E> {
             config_policy: Arc::new(TablePolicy::new(config.clone())),
             transport: Arc::new(peers.clone()),
             session_timeout,
+            prefers_leaders: config.flag("auto.leader.rebalance.enable"),
             snapshot_bytes: config.count("metadata.log.max.record.bytes.between.snapshots") as u64,
             ..ControllerOptions::new(node_id)
         };
@@ -117,6 +119,11 @@ impl<E: Env> Node<E> {
             partitions: self.partitions.clone(),
             session_expiry: self.session_expiry.clone(),
             failed_brokers: self.failed_brokers.clone(),
+            departures: Arc::new(Departures::new(
+                self.env.clone(),
+                self.cluster.controller.clone(),
+                &self.config,
+            )),
             producer_ids,
             metrics: self.metrics.clone(),
             groups: Arc::new(groups),
@@ -127,6 +134,7 @@ impl<E: Env> Node<E> {
                 self.config.count("max.incremental.fetch.session.cache.slots"),
             ),
             limits: Limits::new(&self.config),
+            connections_per_address: Arc::default(),
             compute_pool: ComputePool::new(self.env.clone()),
             local_name,
             tcp_clients: TcpClients::new(self.tasks.stop.clone()),

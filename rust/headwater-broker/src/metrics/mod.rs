@@ -83,7 +83,7 @@ impl Metrics {
         let counters: [(&str, &str, &Counter); 13] = [
             (
                 "connections_rejected",
-                "Connections closed at once because of max.connections",
+                "Connections closed because of max.connections or max.connections.per.ip",
                 &metrics.connections_rejected,
             ),
             (

@@ -73,8 +73,7 @@ async fn exchange<E: Env>(
         if !status.has_room {
             server.metrics.connection_limit_waits.inc();
         }
-        let idle_max = server.limits.idle_max.filter(|_| status.is_idle);
-        let idle_at = idle_max.and_then(|idle_max| server.env.now().checked_add(idle_max));
+        let idle_at = status.idle_max.and_then(|idle_max| server.env.now().checked_add(idle_max));
         let changed =
             poll_fn(|_| if requests.lock().status() == status { Poll::Pending } else { Poll::Ready(()) });
         tokio::select! { biased;

@@ -102,9 +102,9 @@ fn open(
     Ok((Call::new(context, order, frame.memory), reader))
 }
 
-/// Returns whether the frame is a Produce request.
-pub(super) fn is_produce(frame: &Bytes) -> bool {
-    peek(frame).is_ok_and(|start| start.key == ApiKey::Produce as i16)
+/// Returns whether the frame is a request of this API.
+pub(super) fn has_key(frame: &Bytes, key: ApiKey) -> bool {
+    peek(frame).is_ok_and(|start| start.key == key as i16)
 }
 
 /// The first fields in all versions of the request header.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryConnection, MemoryListener};
 
+use super::address_limit::AddressLimited;
 use super::connection;
 use super::local::LocalTransport;
 use super::memory::MemoryTransport;
@@ -104,15 +105,26 @@ pub(super) fn context(
     local: Option<IpAddr>,
 ) -> Arc<ConnectionContext> {
     let (principal, listener) = (Principal::anonymous(), listener.clone());
-    Arc::new(ConnectionContext { principal, listener, peer, local, peer_node: OnceLock::new() })
+    Arc::new(ConnectionContext {
+        principal,
+        listener,
+        peer,
+        local,
+        peer_node: OnceLock::new(),
+        is_librdkafka: OnceLock::new(),
+    })
 }
 
-/// Starts the task of a connection, or closes it if there are already `max.connections`.
+/// Starts the task of a connection, or closes it if there are too many.
 fn serve<E: Env, T: Transport<E> + 'static>(
     server: &Arc<Server<E>>,
     context: Arc<ConnectionContext>,
     transport: T,
 ) {
+    let Some(transport) = AddressLimited::new(server, context.peer, transport) else {
+        server.metrics.connections_rejected.inc();
+        return;
+    };
     let open = server.metrics.connections.inc();
     if usize::try_from(open).unwrap_or(0) >= server.limits.connections_max {
         server.metrics.connections.dec();
@@ -147,6 +159,11 @@ fn log_connection_error(metrics: &Metrics, peer: PeerAddress, error: &Connection
         // Normal: clients retry during every restart, and while this broker is cut off.
         ConnectionError::Handler(HandlerError::NotRunning | HandlerError::Isolated) => {
             tracing::debug!(%peer, %error, "connection closed")
+        }
+        // Not a warning, because clients reconnect in a loop.
+        ConnectionError::TooManyFromAddress => {
+            metrics.connections_rejected.inc();
+            tracing::debug!(%peer, %error, "connection closed");
         }
         ConnectionError::Panic(_) => {
             metrics.connections_failed.inc();

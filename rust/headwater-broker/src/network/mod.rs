@@ -11,6 +11,7 @@
 //! ready go into an ordered queue, and replies are sent in request order. TCP, local and memory connections differ
 //! only in their [`Transport`]. Deliberately absent: TLS and SASL.
 
+mod address_limit;
 mod before_joining;
 mod connection;
 mod disconnect;
@@ -54,6 +55,9 @@ pub(crate) enum ConnectionError {
     /// The handler rejected the request by closing the connection.
     #[error("{0}")]
     Handler(#[from] crate::request::reply::HandlerError),
+    /// The address of the client has reached its limit.
+    #[error("the address has reached `max.connections.per.ip`")]
+    TooManyFromAddress,
     /// A handler panicked. Only its connection is closed.
     #[error("a handler panicked: {0}")]
     Panic(String),

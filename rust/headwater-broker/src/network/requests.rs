@@ -11,6 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, Ready, ready};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 use headwater_env::Env;
+use headwater_protocol::ApiKey;
 use tokio::time::Instant;
 
 use super::dispatch::{self, Outcome};
@@ -46,6 +47,8 @@ pub(super) struct Requests<E: Env> {
     /// The size of `outbox` in memory, in bytes.
     outbox_bytes: usize,
     muted_until: Option<Instant>,
+    /// The [`Reply::idle_max`] of the last reply.
+    idle_max: Option<Duration>,
 }
 
 /// Everything that decides what the connection does next.
@@ -57,8 +60,8 @@ pub(super) struct Status {
     pub(super) has_room: bool,
     /// Whether another request may start: there is room, and no earlier request holds it back.
     pub(super) can_start: bool,
-    /// Whether the connection only waits for the client.
-    pub(super) is_idle: bool,
+    /// If the connection only waits for the client: after how long it is closed.
+    pub(super) idle_max: Option<Duration>,
     /// No request starts before this time (KIP-219).
     pub(super) muted_until: Option<Instant>,
 }
@@ -75,6 +78,7 @@ impl<E: Env> Requests<E> {
             outbox: Vec::new(),
             outbox_bytes: 0,
             muted_until: None,
+            idle_max: None,
         }
     }
 
@@ -89,7 +93,7 @@ impl<E: Env> Requests<E> {
             has_replies: !self.outbox.is_empty(),
             has_room,
             can_start,
-            is_idle: can_start && self.pending.is_empty(),
+            idle_max: self.idle_max.or(limits.idle_max).filter(|_| can_start && self.pending.is_empty()),
             muted_until: self.muted_until,
         }
     }
@@ -99,7 +103,7 @@ impl<E: Env> Requests<E> {
     /// # Errors
     /// If the request closes the connection.
     pub(super) fn start(&mut self, frame: Frame, task: &mut Context<'_>) -> Result<(), ConnectionError> {
-        if self.order.holds_readers() && !dispatch::is_produce(&frame.bytes) {
+        if self.order.holds_readers() && !dispatch::has_key(&frame.bytes, ApiKey::Produce) {
             self.deferred = Some(frame);
             return Ok(());
         }
@@ -152,6 +156,7 @@ impl<E: Env> Requests<E> {
         if let Ok(throttle_ms @ 1..) = u64::try_from(reply.throttle_ms) {
             self.muted_until = Some(self.server.env.now() + Duration::from_millis(throttle_ms));
         }
+        self.idle_max = reply.idle_max;
         self.outbox_bytes += bytes_in_memory(&reply);
         self.outbox.extend(reply.chunks);
         Ok(())

@@ -65,6 +65,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) local: Option<IpAddr>,
     /// The node id and incarnation of the client, once a request has shown that it is another node.
     pub(crate) peer_node: OnceLock<(i32, Uuid)>,
+    /// Whether the client is based on librdkafka, once it has named its software.
+    pub(crate) is_librdkafka: OnceLock<bool>,
 }
 
 impl ConnectionContext {
@@ -76,6 +78,18 @@ impl ConnectionContext {
     /// Returns whether a request has shown that the client is a node of the cluster.
     pub(crate) fn is_from_node(&self) -> bool {
         self.peer_node.get().is_some()
+    }
+
+    /// Records the name and version of the client's software. Bindings of librdkafka mention it in one of them,
+    /// except some of Confluent's own.
+    pub(crate) fn set_software(&self, name: &str, version: &str) {
+        let is_based_on_it = |text: &str| text.contains("rdkafka") || text.starts_with("confluent-kafka");
+        self.is_librdkafka.get_or_init(|| is_based_on_it(name) || is_based_on_it(version));
+    }
+
+    /// Returns whether the client has named software that is based on librdkafka.
+    pub(crate) fn is_from_librdkafka(&self) -> bool {
+        self.is_librdkafka.get() == Some(&true)
     }
 
     /// Returns whether this is a TCP connection from this machine: both ends then have the same address.

@@ -1,5 +1,6 @@
 //! The state that all connections share. Handlers do not see it: `handlers/table.rs` passes them single parts.
 
+pub(crate) mod address_counts;
 pub(crate) mod compute_pool;
 pub(crate) mod limits;
 pub(crate) mod tcp_clients;
@@ -10,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 use headwater_env::Env;
 
 use crate::cluster::Cluster;
+use crate::cluster::departures::Departures;
 use crate::cluster::failed_brokers::FailedBrokers;
 use crate::cluster::isolation::SessionExpiry;
 use crate::cluster::producer_ids::ProducerIds;
@@ -19,6 +21,7 @@ use crate::fetch_sessions::FetchSessions;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::replication::Throttle;
+use crate::server::address_counts::AddressCounts;
 use crate::server::compute_pool::ComputePool;
 use crate::server::limits::Limits;
 use crate::server::tcp_clients::TcpClients;
@@ -33,6 +36,7 @@ pub(crate) struct Server<E: Env> {
     pub(crate) partitions: Arc<LocalPartitions<E>>,
     pub(crate) session_expiry: Arc<SessionExpiry<E>>,
     pub(crate) failed_brokers: Arc<FailedBrokers<E>>,
+    pub(crate) departures: Arc<Departures<E>>,
     pub(crate) producer_ids: Arc<ProducerIds<E>>,
     pub(crate) metrics: Metrics,
     /// The groups that this broker coordinates.
@@ -45,6 +49,7 @@ pub(crate) struct Server<E: Env> {
     /// The fetch sessions of all connections.
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) limits: Limits,
+    pub(crate) connections_per_address: Arc<AddressCounts>,
     pub(crate) compute_pool: ComputePool<E>,
     /// The name of the socket for clients on the same machine, if there is one.
     pub(crate) local_name: Option<Arc<str>>,

@@ -4,9 +4,11 @@ mod administration;
 mod failing_disks;
 mod isolated_brokers;
 mod lagging_replicas;
+mod librdkafka;
 mod nearby_replicas;
 mod outdated_leaders;
 mod replaced_disks;
+mod settings;
 mod silent_brokers;
 
 use std::collections::BTreeMap;

@@ -19,10 +19,10 @@ use headwater_record::{BatchBuilder, Compression};
 use crate::client::Client;
 use crate::support::*;
 
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
-const SET: i8 = 0;
-const DELETE: i8 = 1;
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const BROKER: i8 = 4;
+pub(crate) const SET: i8 = 0;
+pub(crate) const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
@@ -46,7 +46,7 @@ async fn value(client: &mut Client, kind: i8, name: &str, key: &str) -> Describe
     result.configs.remove(0)
 }
 
-async fn alter(
+pub(crate) async fn alter(
     client: &mut Client,
     kind: i8,
     name: &str,
@@ -230,7 +230,7 @@ async fn settings_without_effect_are_accepted_at_run_time_as_at_start() {
     for (key, setting) in [
         ("log.cleaner.threads", "2"),
         ("num.io.threads", "16"),
-        ("log.cleaner.io.max.bytes.per.second", "1000000.5"),
+        ("log.cleaner.io.buffer.load.factor", "0.5"),
         ("leader.replication.throttled.rate", "1000"),
     ] {
         assert_eq!(

@@ -16,6 +16,7 @@ mod pipelining;
 mod produce;
 mod reassignments;
 mod restart;
+mod settings;
 mod simulated;
 mod support;
 mod topics;

@@ -251,9 +251,7 @@ impl<E: Env> Log<E> {
     fn after_append(&self, batch_count: u64) {
         self.0.unflushed_batches.fetch_add(batch_count, Ordering::Relaxed);
         // Read the configuration again: if flushing was enabled during the append, nothing else would flush the record.
-        if self.config().flush {
-            self.0.wake_flusher(self);
-        }
+        self.request_flush(&self.config());
         self.0.notify(Moved::LogEnd);
     }
 

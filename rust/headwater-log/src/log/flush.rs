@@ -12,11 +12,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use headwater_env::sync::MutexGuard;
 use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
 
 use super::{Log, Moved};
+use crate::config::LogConfig;
 use crate::context::{Counters, read_failed};
 use crate::descriptors::FileKind;
 use crate::epoch_cache;
@@ -88,6 +90,31 @@ impl<E: Env> Log<E> {
         self.flush_work(true)
     }
 
+    /// Has the flusher make the last append durable, as soon as the configuration requires.
+    pub(super) fn request_flush(&self, config: &LogConfig) {
+        let unflushed = || {
+            let published = self.0.published();
+            published.log_end - published.flushed
+        };
+        if config.flush || unflushed() >= config.flush_messages {
+            self.0.wake_flusher(self);
+        } else if config.flush_ms < i64::MAX {
+            self.flush_within(Duration::from_millis(config.flush_ms.unsigned_abs()));
+        }
+    }
+
+    fn flush_within(&self, delay: Duration) {
+        let now = self.0.context.env.now();
+        let Some(due) = now.checked_add(delay) else { return };
+        let mut scheduled = self.0.flush_scheduled.lock();
+        if !scheduled.is_some_and(|at| now < at && at <= due)
+            && let Some(directory) = self.0.context.directory.upgrade()
+        {
+            *scheduled = Some(due);
+            directory.flusher.mark_at(self, due);
+        }
+    }
+
     /// Returns the flush lock if it is free. The log cannot be truncated while the guard exists.
     pub(crate) fn try_lock_flushing(&self) -> Option<MutexGuard<'_, ()>> {
         self.0.flushing.try_lock()
@@ -118,15 +145,15 @@ impl<E: Env> Log<E> {
         Ok(FlushPlan::Tail(Tail { log: self.clone(), segment, range, end }))
     }
 
-    /// Flushes as much as the configuration requires. With `headwater.flush=none`, only sealed segments are flushed,
-    /// which moves the recovery point to the start of the active one.
+    /// Flushes as much as the configuration requires. With `headwater.flush=none` and no flush limits, only sealed
+    /// segments are flushed, which moves the recovery point to the start of the active one.
     ///
     /// If the disk is full, the log waits for space until the flusher's retry succeeds. Only this flush starts such a
     /// wait, because no other one is retried. A follower would wait forever: it appends nothing that starts a new flush.
     pub(crate) fn flush_as_configured(&self) -> Result<i64, StorageError> {
         let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;
-        let outcome = self.flush_work(self.config().flush);
+        let outcome = self.flush_work(self.config().flushes_active_segment());
         let is_full = matches!(outcome, Err(StorageError::StorageFull { .. }));
         self.0.lacks_space.store(is_full, Ordering::Release);
         if is_full {
@@ -166,7 +193,7 @@ impl<E: Env> Log<E> {
         state.epochs_dirty
             || !state.unsynced.is_empty()
             || !state.unsynced_snapshots.is_empty()
-            || (self.config().flush && published.flushed < published.log_end)
+            || (self.config().flushes_active_segment() && published.flushed < published.log_end)
     }
 
     pub(super) fn flush_work(&self, include_active: bool) -> Result<i64, StorageError> {

@@ -39,6 +39,7 @@ use preallocate::Preallocation;
 pub(crate) use preallocate::TRIM_DELAY;
 pub(crate) use repair::{METADATA_FILE, read_topic_id};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::config::{LogConfig, LogIdentity, OpenHints};
 use crate::context::Context;
@@ -82,6 +83,8 @@ pub(crate) struct Inner<E: Env> {
     watch: watch::Sender<Progress>,
     listener: OnceLock<Arc<dyn LogListener>>,
     pub(crate) flush_state: FlushState,
+    /// When the last flush that was scheduled for `flush.ms` starts.
+    flush_scheduled: Mutex<Option<Instant>>,
     /// Whether the persisted log start is older than the last restart of the log.
     is_start_outdated: AtomicBool,
     /// Whether the last flush failed because the disk was full.
@@ -251,6 +254,7 @@ impl<E: Env> Log<E> {
             watch: watch::Sender::new(published.progress()),
             listener: OnceLock::new(),
             flush_state: FlushState::default(),
+            flush_scheduled: Mutex::new(None),
             is_start_outdated: AtomicBool::new(false),
             lacks_space: AtomicBool::new(false),
             closed: AtomicBool::new(false),

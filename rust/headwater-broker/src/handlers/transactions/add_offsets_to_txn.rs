@@ -9,6 +9,7 @@ use headwater_protocol::messages::add_offsets_to_txn::{AddOffsetsToTxnRequest, A
 
 use super::confirm::offsets_partition;
 use super::{change, code};
+use crate::cluster::departures::Departures;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::handlers::HandlerResult;
 use crate::request::authorize::{Operation, Resource, authorize};
@@ -23,9 +24,16 @@ pub(crate) async fn handle<E: Env>(
     controller: &Controller<E>,
     groups: &GroupCoordinator<E>,
     transactions: &TransactionCoordinator<E>,
+    departures: &Departures<E>,
 ) -> HandlerResult<E> {
     let outcome = add(&call, controller, groups, transactions, &request).await;
-    call.reply(&AddOffsetsToTxnResponse { throttle_time_ms: call.throttle_ms(), error_code: code(&outcome) })
+    let response =
+        AddOffsetsToTxnResponse { throttle_time_ms: call.throttle_ms(), error_code: code(&outcome) };
+    let mut reply = call.reply(&response)?;
+    if call.context.connection.is_from_librdkafka() {
+        reply.idle_max = departures.silence_max();
+    }
+    Ok(reply)
 }
 
 async fn add<E: Env>(
