@@ -36,6 +36,7 @@ use super::clock::Clock;
 use super::log::{CoordinatorLog, LogFailure, LogGone};
 use super::marker::Marker;
 use super::rewrite::{PIECE_BYTES, Rewrite};
+use super::runtime::RuntimeSettings;
 use crate::metrics::{CoordinatorMetrics, GaugeShare};
 
 /// Requests handled before the open batch is appended.
@@ -99,8 +100,7 @@ pub(super) struct Actor<E: Env, S: Shard, L> {
     env: E,
     shard: S,
     log: L,
-    /// How long a write may wait for the high watermark.
-    commit_timeout: Duration,
+    settings: RuntimeSettings,
     clock: Clock<E>,
     now_ms: i64,
     links: Links<S>,
@@ -127,7 +127,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         env: E,
         shard: S,
         log: L,
-        commit_timeout: Duration,
+        settings: RuntimeSettings,
         metrics: &CoordinatorMetrics,
         links: Links<S>,
     ) -> Self {
@@ -137,7 +137,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             env,
             shard,
             log,
-            commit_timeout,
+            settings,
             clock,
             now_ms,
             effects_stop: links.stop.child_token(),
@@ -301,7 +301,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
         }
         let staged = self.stage(&decision.records, decision.transaction);
         let write = Write {
-            deadline: Some(self.env.now() + self.commit_timeout),
+            deadline: Some(self.env.now() + self.settings.commit_timeout),
             parked: decision.parked,
             effects: decision.effects,
             on_commit: decision.then.map_or(OnCommit::Nothing, OnCommit::Resume),
@@ -393,7 +393,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             OnCommit::ConfirmMarker(reply) => drop(reply.send(Err(rejection))),
             OnCommit::ContinueRewrite(_) | OnCommit::Trim(_) => {
                 tracing::warn!(%rejection, "cannot rewrite coordinator log, retrying later");
-                self.rewrite = Rewrite::idle_after(self.log.end());
+                self.rewrite = Rewrite::idle_after(self.log.end(), self.settings.log_records_min);
             }
             OnCommit::Nothing => {}
         }
@@ -455,7 +455,7 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
 
     fn start_rewrite_if_due(&mut self) {
         let (start, end) = (self.log.start(), self.log.end());
-        if self.rewrite.is_due(&self.shard, start, end) {
+        if self.rewrite.is_due(&self.shard, start, end, self.settings.log_records_min) {
             tracing::debug!(start, end, live = self.shard.live_records(), "rewriting coordinator log");
             self.rewrite = Rewrite::Running;
             self.rewrite_piece(None);
@@ -493,6 +493,6 @@ impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
             tracing::warn!(%error, "cannot trim coordinator log after rewrite");
         }
         self.trimming = None;
-        self.rewrite = Rewrite::idle_after(self.log.end());
+        self.rewrite = Rewrite::idle_after(self.log.end(), self.settings.log_records_min);
     }
 }

@@ -19,6 +19,7 @@ impl<E: Env> GroupCoordinator<E> {
         let settings = RuntimeSettings {
             commit_timeout: Duration::from_millis(config.count("offsets.commit.timeout.ms") as u64),
             load_buffer_bytes: config.count("offsets.load.buffer.size"),
+            log_records_min: config.long("headwater.coordinator.log.records.min"),
         };
         let group_config = GroupConfig {
             session_timeout_ms_min: config.int("group.min.session.timeout.ms"),

@@ -17,10 +17,8 @@
 
 use headwater_coordinator::Shard;
 
-/// No rewrite below this number of records: replaying them takes a fraction of a second.
-const RECORDS_MIN: i64 = 50_000;
-/// Records per live key, beyond [`RECORDS_MIN`], that start a rewrite. There are at least three new records for each
-/// one rewritten.
+/// Records per live key, beyond the configured minimum, that start a rewrite. There are at least three new records for
+/// each one rewritten.
 const RECORDS_PER_KEY: i64 = 4;
 /// The approximate size of one piece: large enough to be worth an fsync, small enough not to delay requests.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
@@ -36,20 +34,20 @@ pub(super) enum Rewrite {
 
 impl Rewrite {
     /// Whether the log has grown enough to start a rewrite.
-    pub(super) fn is_due<S: Shard>(self, shard: &S, start: i64, end: i64) -> bool {
+    pub(super) fn is_due<S: Shard>(self, shard: &S, start: i64, end: i64, records_min: i64) -> bool {
         let Rewrite::NotBefore(not_before) = self else { return false };
         // Cheap checks first: this runs after every append.
-        end >= not_before && end - start > RECORDS_MIN && end - start > records_max(shard)
+        end >= not_before && end - start > records_min && end - start - records_min > records_allowed(shard)
     }
 
     /// Returns the state after a rewrite has finished or failed.
-    pub(super) fn idle_after(end: i64) -> Rewrite {
+    pub(super) fn idle_after(end: i64, records_min: i64) -> Rewrite {
         // If something holds the log start back, another rewrite right away would not help.
-        Rewrite::NotBefore(end.saturating_add(RECORDS_MIN))
+        Rewrite::NotBefore(end.saturating_add(records_min))
     }
 }
 
-fn records_max<S: Shard>(shard: &S) -> i64 {
+fn records_allowed<S: Shard>(shard: &S) -> i64 {
     let live = i64::try_from(shard.live_records()).unwrap_or(i64::MAX);
-    live.saturating_mul(RECORDS_PER_KEY).saturating_add(RECORDS_MIN)
+    live.saturating_mul(RECORDS_PER_KEY)
 }

@@ -51,6 +51,8 @@ pub(crate) struct RuntimeSettings {
     pub(crate) commit_timeout: Duration,
     /// How many bytes of a log are read at a time during loading.
     pub(crate) load_buffer_bytes: usize,
+    /// A log with fewer records is not [rewritten](super::rewrite).
+    pub(crate) log_records_min: i64,
 }
 
 /// A term of leadership. In another term the log may contain other records.
@@ -282,8 +284,8 @@ impl<E: Env, L: CoordinatorLog> PartitionTask<E, L> {
             };
             tracing::debug!(self.partition, records = shard.live_records(), "coordinator loaded");
             self.phase.send_replace(Phase::Active);
-            let (env, log, timeout) = (self.env.clone(), self.log.clone(), self.settings.commit_timeout);
-            match Actor::new(env, shard, log, timeout, &self.metrics, links).run().await {
+            let (env, log) = (self.env.clone(), self.log.clone());
+            match Actor::new(env, shard, log, *self.settings, &self.metrics, links).run().await {
                 Exit::Unloaded => break,
                 Exit::Broken(returned) => links = returned,
             }

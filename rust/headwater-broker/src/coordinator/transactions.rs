@@ -33,6 +33,7 @@ impl<E: Env> TransactionCoordinator<E> {
         let settings = RuntimeSettings {
             commit_timeout: Duration::from_millis(config.count("request.timeout.ms") as u64),
             load_buffer_bytes: config.count("transaction.state.log.load.buffer.size"),
+            log_records_min: config.long("headwater.coordinator.log.records.min"),
         };
         let transaction_config = TransactionConfig {
             timeout_ms_max: config.int("transaction.max.timeout.ms"),

@@ -1,28 +1,38 @@
 //! Clients that use the cluster during the faults, and report what they observe.
+//!
+//! Each run has a producer and a consumer of [`EVENTS`], and a random subset of the other [`WORKLOADS`]. This finds more
+//! than all of them at once, because none hides the effects of another, and it keeps a run cheap.
+
+mod admin;
+mod arbitrary;
+mod bursts;
+mod connection;
+mod consumers;
+mod old_versions;
+mod producers;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::sync::Arc;
 
 use headwater_client::admin::NewTopic;
 use headwater_client::{
-    Admin, AdminConfig, Bootstrap, ClientError, Consumer, ConsumerConfig, DeliveryHandle, Destination,
-    PollLimits, ProduceRecord, Producer, ProducerConfig, Runtime,
+    Admin, AdminConfig, Bootstrap, Consumer, ConsumerConfig, Producer, ProducerConfig, Runtime,
 };
 use headwater_env::sim::SimEnv;
+use headwater_env::sync::Mutex;
 use headwater_env::{Env, TaskHandle};
-use headwater_protocol::Str;
-use headwater_protocol::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
 use headwater_record::TopicPartition;
+pub(super) use producers::key_of;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::invariants::Violation;
+use super::milestones::Milestone;
 use super::nodes::Nodes;
-use super::{Plan, millis_below, pick};
+use super::{Plan, millis_below, one_in, pick};
 
 /// Written by idempotent producers, and read by a consumer group.
 pub(super) const EVENTS: &str = "events";
@@ -32,9 +42,52 @@ pub(super) const PAYMENTS: &str = "payments";
 pub(super) const COMPACTED: &str = "compacted";
 /// Keeps records for a few seconds. Written with `acks=1`, so its logs diverge more often.
 const EXPIRING: &str = "expiring";
-/// Created and deleted repeatedly.
-const TEMPORARY: &str = "temporary";
-pub(super) const PARTITIONS: i32 = 2;
+/// The output of the exactly-once job, which reads [`EVENTS`].
+pub(super) const COPIES: &str = "copies";
+/// Has large and compressed batches.
+pub(super) const BULK: &str = "bulk";
+/// Written by bursts of pipelined requests.
+pub(super) const BURSTS: &str = "bursts";
+/// Gets more partitions and other settings, and loses its oldest records.
+pub(super) const CHANGING: &str = "changing";
+/// The start of the names of topics that are created and deleted repeatedly.
+pub(super) const TEMPORARY: &str = "temporary";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Workload {
+    /// A second producer and a second consumer of [`EVENTS`].
+    Pairs,
+    Compaction,
+    OneAck,
+    Transactions,
+    Commits,
+    Reassignments,
+    ExactlyOnce,
+    Bursts,
+    LargeBatches,
+    Arbitrary,
+    Changes,
+    Probes,
+    /// Some clients of the other workloads use old versions of the protocol.
+    OldVersions,
+}
+
+/// The workloads, with the percentage of the runs that have them.
+const WORKLOADS: [(Workload, u64); 13] = [
+    (Workload::Pairs, 40),
+    (Workload::Compaction, 50),
+    (Workload::OneAck, 50),
+    (Workload::Transactions, 50),
+    (Workload::Commits, 40),
+    (Workload::Reassignments, 60),
+    (Workload::ExactlyOnce, 25),
+    (Workload::Bursts, 15),
+    (Workload::LargeBatches, 15),
+    (Workload::Arbitrary, 30),
+    (Workload::Changes, 25),
+    (Workload::Probes, 30),
+    (Workload::OldVersions, 30),
+];
 
 /// A record with its partition and offset. The value is the name of the writer and an increasing number.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +103,14 @@ pub(super) enum Event {
     /// All replicas in sync have the record.
     Acknowledged(Record),
     Consumed(Record),
-    /// The producer requests the commit of the transaction whose records have this value.
+    /// The position of a consumer changes, or would change. `None` is a reset.
+    Moved {
+        partition: TopicPartition,
+        from: i64,
+        to: Option<i64>,
+        cause: &'static str,
+    },
+    /// A producer that may not be fenced yet requests the commit of the transaction whose records have this value.
     Committing(String),
     Committed(String),
     OffsetCommitted {
@@ -61,6 +121,16 @@ pub(super) enum Event {
         group: &'static str,
         offset: Option<i64>,
     },
+    /// An administrator requests the deletion of records.
+    Deleting {
+        partition: TopicPartition,
+        before: i64,
+    },
+    Deleted {
+        partition: TopicPartition,
+        before: i64,
+    },
+    Reached(Milestone),
 }
 
 pub(super) struct Clients {
@@ -70,26 +140,26 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// Creates the topics and starts all clients.
+    /// Chooses the workloads, creates their topics and starts their clients.
     pub(super) async fn start(env: &SimEnv, nodes: &Nodes, plan: Plan) -> Clients {
+        let chosen = WORKLOADS.iter().filter(|(_, percent)| env.random_below(100) < *percent);
+        let workloads: Vec<Workload> = chosen.map(|(workload, _)| *workload).collect();
+        tracing::info!(?workloads);
         let (sender, events) = mpsc::unbounded_channel();
-        let bootstrap = Bootstrap::parse(&nodes.addresses).unwrap();
-        let client =
-            Client { env: env.new_machine(), bootstrap, events: sender, finishing: CancellationToken::new() };
-        client.create_topics(plan.flushes).await;
-        let (env, new) = (&client.env, || client.clone());
-        let writers = vec![
-            env.spawn("first producer", new().produce(EVENTS, "first")),
-            env.spawn("second producer", new().produce(EVENTS, "second")),
-            env.spawn("producer of compacted records", new().produce(COMPACTED, "keyed")),
-            env.spawn("producer with acks=1", new().produce_with_one_ack()),
-            env.spawn("transactional producer", new().transact("payer")),
-            env.spawn("committer", new().commit_offsets("committer")),
-            env.spawn("admin", new().administer(plan, nodes.all.iter().map(|node| node.id).collect())),
-        ];
-        for topic in [EVENTS, EVENTS, PAYMENTS] {
-            env.spawn("consumer", new().consume(topic));
-        }
+        let client = Client {
+            env: env.new_machine(),
+            plan,
+            workloads: workloads.clone(),
+            bootstrap: Bootstrap::parse(&nodes.addresses).unwrap(),
+            nodes: nodes.all.iter().map(|node| (node.id, node.env.ip())).collect(),
+            events: sender,
+            acknowledged: Arc::default(),
+            finishing: CancellationToken::new(),
+        };
+        client.create_topics().await;
+        client.env.spawn("consumer", client.clone().consume(EVENTS));
+        let mut writers = vec![client.env.spawn("first producer", client.clone().produce(EVENTS, "first"))];
+        writers.extend(workloads.into_iter().flat_map(|workload| client.start(workload)));
         Clients { client, events, writers }
     }
 
@@ -115,241 +185,143 @@ impl Clients {
 #[derive(Clone)]
 struct Client {
     env: SimEnv,
+    plan: Plan,
+    workloads: Vec<Workload>,
     bootstrap: Bootstrap,
+    /// The id and the address of each node.
+    nodes: Vec<(i32, IpAddr)>,
     events: mpsc::UnboundedSender<Event>,
+    /// The highest offset that any producer knows to be committed.
+    acknowledged: Arc<Mutex<BTreeMap<TopicPartition, i64>>>,
     finishing: CancellationToken,
 }
 
 impl Client {
+    /// Starts the tasks of a workload. Returns those that must end when the run finishes.
+    fn start(&self, workload: Workload) -> Vec<TaskHandle<()>> {
+        let (env, new) = (&self.env, || self.clone());
+        match workload {
+            Workload::Pairs => {
+                env.spawn("consumer", new().consume(EVENTS));
+                vec![env.spawn("second producer", new().produce(EVENTS, "second"))]
+            }
+            Workload::Compaction => {
+                vec![env.spawn("producer of compacted records", new().produce(COMPACTED, "keyed"))]
+            }
+            Workload::OneAck => vec![env.spawn("producer with acks=1", new().produce_with_one_ack())],
+            Workload::Transactions => {
+                env.spawn("consumer", new().consume(PAYMENTS));
+                let ids = ["alice", "bob", "carol", "dave"].into_iter().take(pick(env, &[1, 2, 2, 4]));
+                ids.map(|id| env.spawn("transactional producer", new().transact(id))).collect()
+            }
+            Workload::Commits => vec![env.spawn("committer", new().commit_offsets("committer"))],
+            Workload::Reassignments => vec![env.spawn("admin", new().administer())],
+            Workload::ExactlyOnce => {
+                env.spawn("consumer", new().consume(COPIES));
+                env.spawn("worker", new().copy("first worker"));
+                env.spawn("worker", new().copy("second worker"));
+                Vec::new()
+            }
+            Workload::Bursts => vec![env.spawn("sender of bursts", new().send_bursts())],
+            Workload::LargeBatches => vec![env.spawn("producer of large batches", new().produce_bulk())],
+            Workload::Arbitrary => arbitrary::start(self),
+            Workload::Changes => vec![
+                env.spawn("producer of the changing topic", new().produce(CHANGING, "changing")),
+                env.spawn("admin of the changing topic", new().change_topics()),
+            ],
+            Workload::Probes => vec![env.spawn("sender of probes", new().send_probes())],
+            Workload::OldVersions => {
+                old_versions::start(self);
+                Vec::new()
+            }
+        }
+    }
+
+    async fn create_topics(&self) {
+        let segment_ms = || ("segment.ms", pick(&self.env, &["5000", "604800000"]));
+        let mut topics = vec![
+            self.topic(EVENTS, &[segment_ms()]),
+            self.topic(PAYMENTS, &[segment_ms()]),
+            self.topic(COMPACTED, &[("segment.ms", "3000"), ("cleanup.policy", "compact")]),
+            self.topic(EXPIRING, &[("segment.ms", "2000"), ("retention.ms", "4000")]),
+        ];
+        topics.extend(self.workloads.iter().filter_map(|workload| match workload {
+            Workload::ExactlyOnce => Some(self.topic(COPIES, &[segment_ms()])),
+            Workload::Bursts => Some(self.topic(BURSTS, &[segment_ms()])),
+            Workload::Changes => Some(self.topic(CHANGING, &[segment_ms()])),
+            Workload::LargeBatches => {
+                let codec = ("compression.type", pick(&self.env, &["producer", "producer", "lz4"]));
+                Some(self.topic(BULK, &[("segment.bytes", "1048576"), codec]))
+            }
+            _ => None,
+        }));
+        for (_, created) in self.admin().create_topics(&topics, false).await.unwrap() {
+            created.unwrap();
+        }
+    }
+
+    fn topic(&self, name: &str, configs: &[(&str, &str)]) -> NewTopic {
+        let configs = configs.iter().chain((!self.plan.flushes).then_some(&("headwater.flush", "none")));
+        let configs = configs.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        NewTopic {
+            name: name.to_owned(),
+            partitions: Some(self.plan.partitions),
+            configs,
+            ..NewTopic::default()
+        }
+    }
+
     fn record_event(&self, event: Event) {
+        if let Event::Acknowledged(Record { partition, offset, .. }) = &event {
+            let mut acknowledged = self.acknowledged.lock();
+            let highest = acknowledged.entry(partition.clone()).or_default();
+            *highest = (*highest).max(*offset);
+        }
         // Fails when the run is over.
         drop(self.events.send(event));
     }
 
+    fn reach(&self, milestone: Milestone) {
+        self.record_event(Event::Reached(milestone));
+    }
+
     /// Waits for a random time. Returns whether the next successful write is the last one.
     async fn pause(&self, millis_max: u64) -> bool {
-        sleep(millis_below(&self.env, millis_max)).await;
+        let factor = if self.plan.has_long_outage && !self.finishing.is_cancelled() { 5 } else { 1 };
+        sleep(millis_below(&self.env, millis_max * factor)).await;
         self.finishing.is_cancelled()
+    }
+
+    /// Returns a random one of the partitions with which a topic was created.
+    fn any_partition(&self, topic: &str) -> TopicPartition {
+        TopicPartition::new(topic, self.env.random_below(self.plan.partitions as u64) as i32)
+    }
+
+    fn client_id(&self) -> (&'static str, &'static str) {
+        let is_old = self.workloads.contains(&Workload::OldVersions) && !one_in(&self.env, 4);
+        ("client.id", if is_old { old_versions::CLIENT_ID } else { "current" })
     }
 
     /// Returns a producer that retries for longer than the faults last.
     fn producer(&self, settings: &[(&str, &str)]) -> Producer {
-        let patient = [("delivery.timeout.ms", "900000"), ("max.block.ms", "900000")];
+        let patient = [("delivery.timeout.ms", "900000"), ("max.block.ms", "900000"), self.client_id()];
         let config = ProducerConfig::from_pairs([&patient, settings].concat()).unwrap();
         Producer::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), config).unwrap()
     }
 
-    fn consumer(&self, group: &str) -> Consumer {
-        let settings = [
+    fn consumer(&self, group: &str, settings: &[(&str, &str)]) -> Consumer {
+        let usual = [
             ("group.id", group),
             ("auto.offset.reset", "earliest"),
             ("isolation.level", "read_committed"),
             ("session.timeout.ms", "10000"),
+            self.client_id(),
         ];
-        let config = ConsumerConfig::from_pairs(settings).unwrap();
+        let config = ConsumerConfig::from_pairs([&usual, settings].concat()).unwrap();
         Consumer::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), config).unwrap()
     }
 
     fn admin(&self) -> Admin {
         Admin::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), AdminConfig::default()).unwrap()
     }
-
-    async fn create_topics(&self, flushes: bool) {
-        let mut topics = [
-            topic(EVENTS, &[("segment.ms", pick(&self.env, &["5000", "604800000"]))]),
-            topic(PAYMENTS, &[("segment.ms", pick(&self.env, &["5000", "604800000"]))]),
-            topic(COMPACTED, &[("segment.ms", "3000"), ("cleanup.policy", "compact")]),
-            topic(EXPIRING, &[("segment.ms", "2000"), ("retention.ms", "4000")]),
-        ];
-        if !flushes {
-            topics
-                .iter_mut()
-                .for_each(|topic| topic.configs.extend([("headwater.flush".into(), "none".into())]));
-        }
-        for (_, created) in self.admin().create_topics(&topics, false).await.unwrap() {
-            created.unwrap();
-        }
-    }
-
-    /// Writes records with several requests in flight. None may fail.
-    async fn produce(self, topic: &'static str, name: &'static str) {
-        let producer = self.producer(&[]);
-        let mut numbers = 0..;
-        loop {
-            let is_last = self.pause(600).await;
-            let mut sent = Vec::new();
-            for number in numbers.by_ref().take(2 + self.env.random_below(5) as usize) {
-                let value = format!("{name}/{number:06}");
-                sent.push((send(&producer, topic, number % PARTITIONS, &value).await.unwrap(), value));
-                self.pause(12).await;
-            }
-            for (delivery, value) in sent {
-                let written = delivery.wait().await.unwrap();
-                let partition = TopicPartition::new(topic, written.partition);
-                self.record_event(Event::Acknowledged(Record { partition, offset: written.offset, value }));
-            }
-            if is_last {
-                return;
-            }
-        }
-    }
-
-    async fn produce_with_one_ack(self) {
-        let producer = self.producer(&[("acks", "1"), ("enable.idempotence", "false")]);
-        for number in 0.. {
-            let is_last = self.pause(400).await;
-            let sent = send(&producer, EXPIRING, number % PARTITIONS, &format!("hasty/{number:06}")).await;
-            sent.unwrap().wait().await.unwrap();
-            if is_last {
-                return;
-            }
-        }
-    }
-
-    /// Runs transactions. After an error, a new producer continues, as if the program was restarted.
-    async fn transact(self, id: &'static str) {
-        let mut number = 0;
-        while let Err(error) = self.transact_with_one_producer(id, &mut number).await {
-            tracing::info!(%error, "restarting the transactional producer");
-            self.pause(1000).await;
-        }
-    }
-
-    /// Each transaction writes one record to each partition, and commits its number as an offset.
-    async fn transact_with_one_producer(
-        &self,
-        id: &'static str,
-        number: &mut i64,
-    ) -> Result<(), ClientError> {
-        let producer = self.producer(&[("transactional.id", id), ("transaction.timeout.ms", "15000")]);
-        let consumer = self.consumer(id);
-        producer.init_transactions(None).await?;
-        loop {
-            let is_last = self.pause(800).await;
-            self.fetch_offset(&consumer, id).await?;
-            *number += 1;
-            let value = format!("{id}/{number:06}");
-            producer.begin_transaction()?;
-            for partition in 0..PARTITIONS {
-                send(&producer, PAYMENTS, partition, &value).await?;
-                self.pause(200).await;
-            }
-            let offsets = BTreeMap::from([(TopicPartition::new(EVENTS, 0), (*number).into())]);
-            producer.send_offsets_to_transaction(&offsets, &consumer.group_metadata()?, None).await?;
-            match self.env.random_below(10) {
-                // The program crashes.
-                0 => return Err(ClientError::Closed),
-                1..=3 => producer.abort_transaction(None).await?,
-                _ => {
-                    self.record_event(Event::Committing(value.clone()));
-                    producer.commit_transaction(None).await?;
-                    self.record_event(Event::Committed(value));
-                    self.record_event(Event::OffsetCommitted { group: id, offset: *number });
-                    if is_last {
-                        return Ok(());
-                    }
-                }
-            }
-        }
-    }
-
-    /// Commits increasing offsets, and reads the last one before each commit.
-    async fn commit_offsets(self, group: &'static str) {
-        let consumer = self.consumer(group);
-        for offset in 0.. {
-            let is_last = self.pause(1000).await;
-            let offsets = BTreeMap::from([(TopicPartition::new(EVENTS, 0), offset.into())]);
-            let attempt = async {
-                self.fetch_offset(&consumer, group).await?;
-                consumer.commit_offsets(&offsets).await
-            };
-            match attempt.await {
-                Ok(()) if is_last => return,
-                Ok(()) => self.record_event(Event::OffsetCommitted { group, offset }),
-                Err(error) => assert!(error.retriable(), "cannot commit an offset: {error}"),
-            }
-        }
-    }
-
-    async fn fetch_offset(&self, consumer: &Consumer, group: &'static str) -> Result<(), ClientError> {
-        let committed = consumer.committed(&[TopicPartition::new(EVENTS, 0)]).await?;
-        let offset = committed.into_values().flatten().next().map(|committed| committed.offset);
-        self.record_event(Event::OffsetFetched { group, offset });
-        Ok(())
-    }
-
-    /// Reads a topic as a member of the group with the same name.
-    async fn consume(self, topic: &'static str) {
-        let consumer = self.consumer(topic);
-        consumer.subscribe(&[topic]).unwrap();
-        loop {
-            let polled = consumer.poll(PollLimits::bytes(usize::MAX), Duration::from_secs(1)).await;
-            for fetched in polled.unwrap().partitions {
-                let mut cursor = fetched.records();
-                while let Some(record) = cursor.next_record().unwrap() {
-                    let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
-                    let partition = TopicPartition::new(topic, fetched.partition);
-                    self.record_event(Event::Consumed(Record { partition, offset: record.offset, value }));
-                }
-            }
-        }
-    }
-
-    /// Moves replicas, and creates and deletes a topic. Any of these requests may be rejected during the faults.
-    async fn administer(self, plan: Plan, mut node_ids: Vec<i32>) {
-        let (env, admin) = (&self.env, self.admin());
-        while !self.pause(8000).await {
-            match env.random_below(4) {
-                0 => drop(admin.create_topics(&[topic(TEMPORARY, &[])], false).await),
-                1 => drop(admin.delete_topics(&[TEMPORARY]).await),
-                _ => {
-                    let topics =
-                        [EVENTS, PAYMENTS, COMPACTED, EXPIRING, "__consumer_offsets", "__transaction_state"];
-                    let partition = TopicPartition::new(pick(env, &topics), pick(env, &[0, 1]));
-                    node_ids.sort_by_cached_key(|_| env.random_u64());
-                    let count = if plan.loses_data { 3 } else { pick(env, &[1, 2, 3, 3]) };
-                    let replicas = node_ids[..count].to_vec();
-                    // `None` cancels a reassignment.
-                    let replicas = (env.random_below(4) > 0).then_some(replicas);
-                    tracing::info!(%partition, ?replicas, "reassigning");
-                    drop(
-                        admin
-                            .client()
-                            .send(&Destination::Controller, reassignment(&partition, replicas))
-                            .await,
-                    );
-                }
-            }
-        }
-    }
-}
-
-fn topic(name: &str, configs: &[(&str, &str)]) -> NewTopic {
-    let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-    NewTopic { name: name.to_owned(), partitions: Some(PARTITIONS), configs, ..NewTopic::default() }
-}
-
-fn reassignment(
-    partition: &TopicPartition,
-    replicas: Option<Vec<i32>>,
-) -> AlterPartitionReassignmentsRequest {
-    let partitions = vec![ReassignablePartition { partition_index: partition.partition, replicas }];
-    let topics = vec![ReassignableTopic { name: Str::from(&*partition.topic), partitions }];
-    AlterPartitionReassignmentsRequest { topics, ..Default::default() }
-}
-
-/// Returns the key of the record with this value: its last digit.
-pub(super) fn key_of(value: &str) -> &str {
-    &value[value.len() - 1..]
-}
-
-async fn send(
-    producer: &Producer,
-    topic: &str,
-    partition: i32,
-    value: &str,
-) -> Result<DeliveryHandle, ClientError> {
-    let (key, value) = (Some(key_of(value).as_bytes()), Some(value.as_bytes()));
-    let record = ProduceRecord { key, value, partition: Some(partition), ..ProduceRecord::default() };
-    producer.send(&producer.topic(topic)?, &record).await
 }

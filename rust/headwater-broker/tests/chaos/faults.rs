@@ -14,7 +14,10 @@ use tokio::time::Instant;
 
 use super::clients::{Clients, EVENTS};
 use super::nodes::{DATA, DISK_DELAY_MS_MAX, Node, Nodes};
-use super::{Plan, millis_below, pick};
+use super::{Plan, millis_below, one_in, pick};
+
+/// Longer than the cluster waits before it replaces a voter.
+const LONG_OUTAGE: Duration = Duration::from_secs(320);
 
 /// Defines `Fault` and `ALL` from one list, so that every fault can be chosen.
 macro_rules! faults {
@@ -46,6 +49,8 @@ faults! {
     BrokenConnections,
     ClockJump,
     SlowDisk,
+    /// No flush or other blocking work ends.
+    HungDisk,
     FullDisk,
     FailedSync,
     LostDisk,
@@ -75,6 +80,8 @@ pub(super) struct Faults {
     next_at: Instant,
     /// Whether a fault may still destroy acknowledged records on one node.
     may_lose_data: bool,
+    /// Whether a fault is still to last for [`LONG_OUTAGE`].
+    owes_long_outage: bool,
     injected: Vec<Injected>,
 }
 
@@ -88,6 +95,7 @@ impl Faults {
             remaining: 3 + env.random_below(12),
             next_at: env.now() + millis_below(env, 4000),
             may_lose_data: plan.loses_data,
+            owes_long_outage: plan.has_long_outage,
             injected: Vec::new(),
         }
     }
@@ -122,10 +130,22 @@ impl Faults {
         if loses_data && !std::mem::take(&mut self.may_lose_data) { Kill } else { fault }
     }
 
+    /// Returns how long the next fault lasts.
+    fn choose_duration(&mut self) -> Duration {
+        let duration = millis_below(&self.env, pick(&self.env, &[500, 5000, 20_000]));
+        if !self.owes_long_outage || !one_in(&self.env, self.remaining + 1) {
+            return duration;
+        }
+        self.owes_long_outage = false;
+        // The remaining faults hit the end of the outage.
+        self.next_at += LONG_OUTAGE - Duration::from_secs(20);
+        LONG_OUTAGE + duration
+    }
+
     async fn inject(&mut self, fault: Fault, nodes: &mut Nodes) {
+        let duration = self.choose_duration();
         let env = &self.env;
         let index = env.random_below(nodes.all.len() as u64) as usize;
-        let duration = millis_below(env, pick(env, &[500, 5000, 20_000]));
         let ip = nodes.all[index].env.ip();
         let mut peers: Vec<IpAddr> =
             nodes.all.iter().map(|node| node.env.ip()).filter(|peer| *peer != ip).collect();
@@ -156,6 +176,7 @@ impl Faults {
             BrokenConnections => env.network().break_connections(ip, peers[0]),
             ClockJump => node.env.set_wall_skew_ms(env.random_below(1_200_000).cast_signed() - 600_000),
             SlowDisk => node.env.set_blocking_delay_max(pick(env, &[100, 1500])),
+            HungDisk => node.env.set_disk_hangs(true),
             FullDisk => {
                 let space = node.env.disk().space(Path::new("/")).unwrap();
                 node.env.disk().set_capacity(space.total - space.usable + env.random_below(2000));
@@ -188,6 +209,7 @@ async fn repair(injected: &Injected, node: &mut Node) {
         Pause => node.env.resume(),
         PowerCutWhileWriting => node.env.disk().crash_at_op(0),
         SlowDisk => node.env.set_blocking_delay_max(DISK_DELAY_MS_MAX),
+        HungDisk => node.env.set_disk_hangs(false),
         FullDisk => node.env.disk().remove_capacity_limit(),
         // A data directory stays offline until the broker is restarted.
         FailedSync => {

@@ -12,6 +12,7 @@
 mod clients;
 mod faults;
 mod invariants;
+mod milestones;
 mod nodes;
 mod runner;
 
@@ -22,6 +23,7 @@ use faults::Faults;
 use headwater_env::Env;
 use headwater_env::sim::{self, SimEnv};
 use invariants::{Invariant, Violation};
+use milestones::{Coverage, Milestone};
 use nodes::Nodes;
 use tokio::time::sleep;
 
@@ -43,12 +45,14 @@ fn the_same_seed_produces_the_same_history() {
 
 #[test]
 fn the_invariants_hold_under_random_faults() {
+    let coverage = Coverage::default();
     runner::for_each(sim::seeds(SEEDS_DEFAULT), |seed| {
-        sim::run(seed, run);
+        coverage.add(&sim::run(seed, run));
         if seed % 100 == 99 {
             eprintln!("reached seed {seed}");
         }
     });
+    coverage.check();
 }
 
 /// What the clients observed, and when.
@@ -61,16 +65,25 @@ struct Plan {
     flushes: bool,
     /// Whether one node may lose acknowledged records. All partitions then keep three replicas.
     loses_data: bool,
+    /// The number of partitions of each topic.
+    partitions: i32,
+    /// Whether one fault lasts for minutes. The clients are then slower, so that the run stays cheap.
+    has_long_outage: bool,
 }
 
 async fn run(env: SimEnv) -> History {
-    let plan = Plan { flushes: env.random_below(4) > 0, loses_data: env.random_below(3) > 0 };
+    let plan = Plan {
+        flushes: env.random_below(4) > 0,
+        loses_data: env.random_below(3) > 0,
+        partitions: pick(&env, &[1, 2, 2, 2, 2, 5]),
+        has_long_outage: one_in(&env, 40),
+    };
+    let invariants = invariants::all(&env, plan);
     tracing::info!(?plan);
     let nodes = Nodes::start(&env, pick(&env, &[3, 3, 3, 4, 5])).await;
     let clients = Clients::start(&env, &nodes, plan).await;
     let mut faults = Faults::new(&env, &clients, plan);
-    let mut run =
-        Run { env: env.clone(), nodes, clients, invariants: invariants::all(&env), history: Vec::new() };
+    let mut run = Run { env: env.clone(), nodes, clients, invariants, history: Vec::new() };
 
     while faults.step(&mut run.nodes).await {
         run.step().await;
@@ -80,6 +93,7 @@ async fn run(env: SimEnv) -> History {
     run.until(|run| run.clients.check_finished()).await;
     run.until(|run| invariants::check_nothing_lags(&run.nodes)).await;
     run.until(|run| run.invariants.iter().try_for_each(|invariant| invariant.at_end(&run.nodes))).await;
+    run.history.extend(Milestone::of(&run.nodes).map(|milestone| (env.elapsed(), Event::Reached(milestone))));
     run.nodes.stop_and_verify().await;
     run.history
 }
@@ -102,6 +116,7 @@ impl Run {
             self.invariants.iter_mut().for_each(|invariant| invariant.on_event(&event));
             self.history.push((self.env.elapsed(), event));
         }
+        self.invariants.iter_mut().for_each(|invariant| invariant.on_step(&self.nodes));
         for node in self.nodes.observe() {
             self.invariants.iter_mut().for_each(|invariant| invariant.on_node(&node));
         }
@@ -121,6 +136,10 @@ impl Run {
 
 fn pick<T: Copy>(env: &SimEnv, choices: &[T]) -> T {
     choices[env.random_below(choices.len() as u64) as usize]
+}
+
+fn one_in(env: &SimEnv, count: u64) -> bool {
+    env.random_below(count) == 0
 }
 
 fn millis_below(env: &SimEnv, bound: u64) -> Duration {

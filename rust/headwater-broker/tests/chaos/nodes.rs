@@ -17,20 +17,31 @@ use super::{RECOVERY_MAX, STEP, pick};
 pub(super) const DATA: &str = "/data";
 /// How long a healthy disk may take for a flush or other blocking work.
 pub(super) const DISK_DELAY_MS_MAX: u64 = 8;
-const PORT: u16 = 9092;
+pub(super) const PORT: u16 = 9092;
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Broker settings, and the values that a run chooses from. Small values exercise rare code paths more often.
-const SETTINGS: [(&str, &[&str]); 9] = [
+const SETTINGS: &[(&str, &[&str])] = &[
     ("broker.session.timeout.ms", &["3000", "9000"]),
+    ("group.initial.rebalance.delay.ms", &["0", "3000"]),
+    ("group.max.session.timeout.ms", &["30000"]),
+    ("group.min.session.timeout.ms", &["100"]),
+    ("headwater.connection.bytes.max", &["1048576", "134217728"]),
+    ("headwater.connection.requests.max", &["16", "1024", "1024"]),
+    ("headwater.coordinator.log.records.min", &["10", "50000"]),
+    ("headwater.request.memory.bytes", &["4194304", "536870912"]),
     ("log.cleaner.backoff.ms", &["3000"]),
     ("log.flush.offset.checkpoint.interval.ms", &["2000", "60000"]),
     ("log.retention.check.interval.ms", &["3000"]),
     ("metadata.log.max.record.bytes.between.snapshots", &["4096", "8388608"]),
+    ("offsets.retention.check.interval.ms", &["5000", "600000"]),
     ("offsets.topic.num.partitions", &["2"]),
     ("replica.fetch.max.bytes", &["500", "1048576"]),
     ("replica.lag.time.max.ms", &["2000", "30000"]),
+    ("transaction.max.timeout.ms", &["30000"]),
+    ("transaction.remove.expired.transaction.cleanup.interval.ms", &["5000"]),
     ("transaction.state.log.num.partitions", &["2"]),
+    ("transactional.id.expiration.ms", &["10000", "604800000"]),
 ];
 
 pub(super) struct Nodes {
@@ -74,7 +85,7 @@ impl Nodes {
         let addresses = addresses.join(",");
         let mut config = BrokerConfig::new(DATA);
         config.set("controller.quorum.bootstrap.servers", &addresses).unwrap();
-        for (name, values) in SETTINGS {
+        for &(name, values) in SETTINGS {
             let value = pick(env, values);
             tracing::info!(name, value, "setting");
             config.set(name, value).unwrap();

@@ -316,7 +316,7 @@ impl Drop for MemoryReceiver {
 }
 
 /// Returns how much a frame counts towards the limit of its direction.
-fn frame_size(frame: &Frame) -> usize {
+pub(crate) fn frame_size(frame: &Frame) -> usize {
     frame.iter().fold(FRAME_OVERHEAD_BYTES, |sum, chunk| sum.saturating_add(chunk.len()))
 }
 

@@ -1,7 +1,9 @@
 //! Faults that tests can inject into a simulated disk, and counters of its operations.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use super::current::is_async_task;
 
 /// A kind of call to the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -51,6 +53,8 @@ pub struct Counters {
     pub written_bytes: u64,
     /// Bytes read from files.
     pub read_bytes: u64,
+    /// The last file or directory that was synced outside of blocking work. On a real disk, this stalls a worker thread.
+    pub synced_by_task: Option<PathBuf>,
 }
 
 impl Counters {
@@ -65,8 +69,11 @@ impl Counters {
         MUTATIONS.iter().map(|operation| self.calls(*operation)).sum()
     }
 
-    pub(super) fn count(&mut self, operation: Operation) {
+    pub(super) fn count(&mut self, operation: Operation, paths: &[&Path]) {
         self.calls[operation as usize] += 1;
+        if matches!(operation, Operation::Sync | Operation::SyncDir) && is_async_task() {
+            self.synced_by_task = paths.first().map(|path| path.to_path_buf());
+        }
     }
 }
 

@@ -34,8 +34,10 @@ pub use network::{CONNECT_TIME_MAX, SimListener, SimNetwork};
 use process::Process;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngCore, SeedableRng};
+pub use relay::{Route, Traffic};
 use schedule::{Interleaved, Schedule, yield_times};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::env::Env;
@@ -64,6 +66,8 @@ struct Machine {
     is_on: OnceLock<()>,
     skew_ms: AtomicI64,
     blocking_delay_ms_max: AtomicU64,
+    /// Whether blocking work waits. Shared with the earlier processes of the machine.
+    disk_hangs: watch::Sender<bool>,
     disk: SimDisk,
     process: Process,
     random: Mutex<SmallRng>,
@@ -150,7 +154,8 @@ impl SimEnv {
     pub fn new_machine(&self) -> Self {
         let disk = SimDisk::new(self.random_u64());
         let network = self.network();
-        self.successor(network.add_machine(), network.new_boot_id(), disk)
+        let machine = self.inherit(network.add_machine(), network.new_boot_id(), disk);
+        Self { machine: Arc::new(machine) }
     }
 
     /// Simulates a power failure. All tasks of this machine are dropped; the disk is already off, so destructors cannot
@@ -198,6 +203,12 @@ impl SimEnv {
         self.machine.process.resume();
     }
 
+    /// Returns whether the process is paused, or its blocking work is held or takes longer than `usual`.
+    pub fn is_stalled(&self, usual: Duration) -> bool {
+        let delay_max = Duration::from_millis(self.machine.blocking_delay_ms_max.load(Ordering::Relaxed));
+        self.machine.process.is_paused() || *self.machine.disk_hangs.borrow() || delay_max > usual
+    }
+
     /// Returns the machine's address, which never changes.
     pub fn ip(&self) -> IpAddr {
         self.machine.ip
@@ -223,6 +234,12 @@ impl SimEnv {
         self.machine.blocking_delay_ms_max.store(millis, Ordering::Relaxed);
     }
 
+    /// While `hangs` is true, no work of [`Env::blocking`] starts, like on a disk that does not respond. This outlasts
+    /// the end of the process and a power failure.
+    pub fn set_disk_hangs(&self, hangs: bool) {
+        self.machine.disk_hangs.send_replace(hangs);
+    }
+
     /// Returns a random number below `bound`, for use by the scenario.
     ///
     /// # Panics
@@ -231,13 +248,19 @@ impl SimEnv {
         self.random().random_range(0..bound)
     }
 
-    /// Creates a machine of the same scenario with a new process.
+    /// Returns this machine with a new process.
     fn successor(&self, ip: IpAddr, boot_id: String, disk: SimDisk) -> Self {
-        let successor = Machine::new(self.machine.scenario.clone(), ip, boot_id, disk, self.random_u64());
-        successor.skew_ms.store(self.machine.skew_ms.load(Ordering::Relaxed), Ordering::Relaxed);
-        let successor = Self { machine: Arc::new(successor) };
-        successor.set_blocking_delay_max(self.machine.blocking_delay_ms_max.load(Ordering::Relaxed));
-        successor
+        let disk_hangs = self.machine.disk_hangs.clone();
+        Self { machine: Arc::new(Machine { disk_hangs, ..self.inherit(ip, boot_id, disk) }) }
+    }
+
+    /// Creates a machine of the same scenario with the clock and the disk speed of this one.
+    fn inherit(&self, ip: IpAddr, boot_id: String, disk: SimDisk) -> Machine {
+        Machine {
+            skew_ms: self.machine.skew_ms.load(Ordering::Relaxed).into(),
+            blocking_delay_ms_max: self.machine.blocking_delay_ms_max.load(Ordering::Relaxed).into(),
+            ..Machine::new(self.machine.scenario.clone(), ip, boot_id, disk, self.random_u64())
+        }
     }
 
     /// Creates the machine on which the scenario itself runs, so that [`ambient`](crate::ambient) works there, too. It
@@ -279,6 +302,7 @@ impl Machine {
             is_on: OnceLock::new(),
             skew_ms: AtomicI64::new(0),
             blocking_delay_ms_max: AtomicU64::new(0),
+            disk_hangs: watch::Sender::new(false),
             disk,
             process: Process::default(),
             random: Mutex::new(SmallRng::seed_from_u64(random_seed)),
@@ -328,13 +352,18 @@ impl Env for SimEnv {
         let (before, after) = (self.schedule().delay(), self.schedule().delay());
         let delay_ms_max = self.machine.blocking_delay_ms_max.load(Ordering::Relaxed);
         let delay = (delay_ms_max > 0).then(|| Duration::from_millis(self.random_below(delay_ms_max)));
+        let mut disk_hangs = self.machine.disk_hangs.subscribe();
         let running = self.spawn("blocking", async move {
             if let Some(delay) = delay {
                 tokio::time::sleep(delay).await;
             }
+            if *disk_hangs.borrow() {
+                // The sender belongs to the machine, which this task keeps alive.
+                disk_hangs.wait_for(|hangs| !hangs).await.ok();
+            }
             yield_times(before).await;
             // Catch panics, so that they are propagated like in the real environment.
-            let outcome = panic::catch_unwind(panic::AssertUnwindSafe(work));
+            let outcome = panic::catch_unwind(panic::AssertUnwindSafe(|| current::blocking(work)));
             yield_times(after).await;
             outcome
         });

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
-use super::relay::{End, Relay};
+use super::relay::{End, Observers, Relay, Route, Traffic};
 use crate::net::{Addresses, Hangup, MemoryConnection, PENDING_CONNECTIONS_MAX};
 use crate::sync::{Mutex, MutexGuard};
 
@@ -47,6 +47,7 @@ struct Shared {
     state: Mutex<State>,
     /// Notified when a link or a machine becomes available again.
     opened: Notify,
+    observers: Observers,
 }
 
 #[derive(Debug)]
@@ -101,7 +102,18 @@ impl SimNetwork {
             next_connection: 0,
             packets: 0,
         };
-        Self(Arc::new(Shared { handle, state: Mutex::new(state), opened: Notify::new() }))
+        let observers = Observers::default();
+        Self(Arc::new(Shared { handle, state: Mutex::new(state), opened: Notify::new(), observers }))
+    }
+
+    /// Calls `observer` for the traffic of all connections from now on.
+    pub fn observe(&self, observer: impl FnMut(Route, &mut Traffic<'_>) + Send + 'static) {
+        self.0.observers.add(Box::new(observer));
+    }
+
+    /// Returns whether both machines have power, and data passes between them in both directions.
+    pub fn is_linked(&self, one: IpAddr, other: IpAddr) -> bool {
+        self.state().is_linked(one, other)
     }
 
     /// Cuts the link in one direction. Data from `from` to `to` waits, as with a firewall that drops packets.
@@ -266,6 +278,11 @@ impl SimNetwork {
         let (near_addresses, far_addresses) =
             (Addresses { local: from, peer: to }, Addresses { local: to, peer: from });
         Ok((near.between(near_addresses), far.between(far_addresses)))
+    }
+
+    /// Shows traffic to all observers.
+    pub(super) fn report(&self, route: Route, traffic: Traffic<'_>) {
+        self.0.observers.report(route, traffic);
     }
 
     /// Removes a connection that has ended.

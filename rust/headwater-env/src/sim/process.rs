@@ -68,6 +68,10 @@ impl Process {
         }
     }
 
+    pub(super) fn is_paused(&self) -> bool {
+        matches!(self.state().phase, Phase::Paused(_))
+    }
+
     pub(super) fn has_ended(&self) -> bool {
         matches!(self.state().phase, Phase::Ended)
     }

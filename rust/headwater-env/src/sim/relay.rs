@@ -1,21 +1,75 @@
 //! Transfers the frames of one connection between two simulated machines.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::net::IpAddr;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::network::SimNetwork;
-use crate::net::{Frame, Hangup, KEEPALIVE_IDLE, MemoryConnection, MemoryReceiver, MemorySender};
+use crate::net::{Frame, Hangup, KEEPALIVE_IDLE, MemoryConnection, MemoryReceiver, MemorySender, frame_size};
+use crate::sync::Mutex;
 use crate::time::sleep_until_some;
 
-/// Maximum number of frames in transit per direction.
+/// Number of frames of any size that can be in transit per direction.
 const FRAMES_IN_FLIGHT_MAX: usize = 16;
+
+/// Further frames are accepted up to this total size, so that many small ones can arrive together.
+const BYTES_IN_FLIGHT_MAX: usize = 64 * 1024;
 
 /// Maximum number of frames that are delivered without an acknowledgement, while the link in the other direction is
 /// cut.
 const UNACKNOWLEDGED_FRAMES_MAX: usize = 10;
+
+/// Identifies a connection to an observer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Route {
+    /// Unique in the scenario.
+    pub id: u64,
+    /// The machine that has opened the connection.
+    pub client: IpAddr,
+    /// The machine that listens.
+    pub server: IpAddr,
+}
+
+/// What an observer sees of a connection; see [`SimNetwork::observe`].
+#[derive(Debug)]
+pub enum Traffic<'a> {
+    /// A frame has arrived at the server's machine.
+    Request(&'a Frame),
+    /// The server has sent a frame. The client receives what the observer leaves here.
+    Response(&'a mut Frame),
+    /// One direction has ended. Reported at least once, and after the last request.
+    Closed,
+}
+
+type Observer = Box<dyn FnMut(Route, &mut Traffic<'_>) + Send>;
+
+#[derive(Default)]
+pub(super) struct Observers(Mutex<Vec<Observer>>);
+
+impl Observers {
+    pub(super) fn add(&self, observer: Observer) {
+        self.0.lock().push(observer);
+    }
+
+    pub(super) fn report(&self, route: Route, mut traffic: Traffic<'_>) {
+        self.0.lock().iter_mut().for_each(|observer| observer(route, &mut traffic));
+    }
+}
+
+impl fmt::Debug for Observers {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Observers").finish_non_exhaustive()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    ToServer,
+    ToClient,
+}
 
 /// Transfers the frames of one connection. It does not belong to a machine.
 pub(super) struct Relay {
@@ -50,12 +104,20 @@ impl Relay {
     /// Runs until the connection has ended for both machines.
     pub(super) async fn run(mut self) {
         let [one, other] = &mut self.ends;
-        let there = carry(&self.network, (one.ip, &mut one.outgoing), (other.ip, &mut other.incoming));
-        let back = carry(&self.network, (other.ip, &mut other.outgoing), (one.ip, &mut one.incoming));
+        let (network, route) = (&self.network, Route { id: self.id, client: one.ip, server: other.ip });
+        let there = async {
+            carry(network, route, Direction::ToServer, &mut one.outgoing, &mut other.incoming).await;
+            network.report(route, Traffic::Closed);
+        };
+        let back = async {
+            carry(network, route, Direction::ToClient, &mut other.outgoing, &mut one.incoming).await;
+            network.report(route, Traffic::Closed);
+        };
         let lost = tokio::select! { biased;
             Ok(lost) = &mut self.lost => Some(lost),
             _ = async { tokio::join!(there, back) } => None,
         };
+        network.report(route, Traffic::Closed);
         match lost {
             Some(0) => reset_survivor(&self.network, one.ip, other).await,
             Some(_) => reset_survivor(&self.network, other.ip, one).await,
@@ -68,15 +130,22 @@ impl Relay {
 /// Transfers frames in one direction until either end is closed.
 async fn carry(
     network: &SimNetwork,
-    (from, source): (IpAddr, &mut MemoryReceiver),
-    (to, target): (IpAddr, &mut MemorySender),
+    route: Route,
+    direction: Direction,
+    source: &mut MemoryReceiver,
+    target: &mut MemorySender,
 ) {
+    let (from, to) = match direction {
+        Direction::ToServer => (route.client, route.server),
+        Direction::ToClient => (route.server, route.client),
+    };
     // Frames with their arrival times. `None` is the end of the connection.
     let mut in_flight: VecDeque<(Instant, Option<Frame>)> = VecDeque::new();
-    let mut unacknowledged = 0;
+    let (mut bytes_in_flight, mut unacknowledged) = (0, 0);
     loop {
         let has_ended = in_flight.back().is_some_and(|(_, last)| last.is_none());
-        let has_room = !has_ended && in_flight.len() < FRAMES_IN_FLIGHT_MAX;
+        let has_room =
+            !has_ended && (in_flight.len() < FRAMES_IN_FLIGHT_MAX || bytes_in_flight < BYTES_IN_FLIGHT_MAX);
         let arrival = in_flight.front().map(|(arrival, _)| *arrival);
         tokio::select! { biased;
             () = sleep_until_some(arrival) => {
@@ -88,14 +157,26 @@ async fn carry(
                 }).await;
                 unacknowledged += 1;
                 let Some((_, Some(frame))) = in_flight.pop_front() else { return target.close() };
+                bytes_in_flight -= frame_size(&frame);
+                let request = (direction == Direction::ToServer).then(|| frame.clone());
                 if target.send(frame).await.is_err() {
                     return source.close();
                 }
+                if let Some(request) = request {
+                    network.report(route, Traffic::Request(&request));
+                }
             }
             frame = source.recv(), if has_room => {
+                let mut frame = frame.unwrap_or(None);
+                if let Some(frame) = &mut frame {
+                    if direction == Direction::ToClient {
+                        network.report(route, Traffic::Response(frame));
+                    }
+                    bytes_in_flight += frame_size(frame);
+                }
                 let arrival = now() + network.latency();
                 let arrival = in_flight.back().map_or(arrival, |(last, _)| arrival.max(*last));
-                in_flight.push_back((arrival, frame.unwrap_or(None)));
+                in_flight.push_back((arrival, frame));
             }
         }
     }

@@ -137,7 +137,7 @@ impl World {
     /// Begins a call that can fail after part of its work, so a fault is returned as a value. A power failure during
     /// this call is either returned as an error here, or by `finish` after the call had its effect.
     fn begin_faulty(&mut self, operation: Operation, paths: &[&Path]) -> io::Result<Option<io::Error>> {
-        self.counters.count(operation);
+        self.counters.count(operation, paths);
         if operation.is_mutation()
             && let Some(left) = &mut self.crash_after
         {

@@ -28,7 +28,11 @@ type Runtime<E> = CoordinatorRuntime<E, GroupShard>;
 const TERM: Term = Term { topic_id: Uuid::ZERO, leader_epoch: 0 };
 
 fn runtime<E: Env, S: Shard>(env: E) -> CoordinatorRuntime<E, S> {
-    let settings = RuntimeSettings { commit_timeout: Duration::from_secs(5), load_buffer_bytes: 64 << 10 };
+    let settings = RuntimeSettings {
+        commit_timeout: Duration::from_secs(5),
+        load_buffer_bytes: 64 << 10,
+        log_records_min: 50_000,
+    };
     let metrics = CoordinatorMetrics::default();
     CoordinatorRuntime::new(Arc::new(Tasks::new(env)), settings, metrics)
 }

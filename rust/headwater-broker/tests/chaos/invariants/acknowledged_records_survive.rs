@@ -1,10 +1,11 @@
 //! Every replica has every acknowledged record, once and in the order of its producer, and the consumer group receives
-//! it. In a compacted topic, a later record with the same key may have replaced it.
+//! it. In a compacted topic, a later record with the same key may have replaced it. Records that an administrator
+//! wanted to delete may be missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Event, Invariant, Nodes, Violation, name_of, read_records};
-use crate::clients::{COMPACTED, EVENTS, Record, key_of};
+use crate::clients::{BULK, BURSTS, CHANGING, COMPACTED, EVENTS, Record, key_of};
 
 #[derive(Default)]
 pub(super) struct AcknowledgedRecordsSurvive {
@@ -17,6 +18,9 @@ impl Invariant for AcknowledgedRecordsSurvive {
         match event {
             Event::Acknowledged(record) => drop(self.acknowledged.insert(record.clone())),
             Event::Consumed(record) => drop(self.consumed.insert(record.clone())),
+            Event::Deleting { partition, before } => {
+                self.acknowledged.retain(|record| record.partition != *partition || record.offset >= *before);
+            }
             _ => {}
         }
     }
@@ -24,7 +28,9 @@ impl Invariant for AcknowledgedRecordsSurvive {
     fn at_end(&self, nodes: &Nodes) -> Result<(), Violation> {
         for node in nodes.observe() {
             let logs = node.replicas.iter().map(|replica| &replica.log);
-            for log in logs.filter(|log| [EVENTS, COMPACTED].contains(&&*log.identity().topic)) {
+            for log in logs
+                .filter(|log| [EVENTS, COMPACTED, BULK, BURSTS, CHANGING].contains(&&*log.identity().topic))
+            {
                 let (partition, mut stored) = (log.identity().topic_partition(), BTreeMap::new());
                 read_records(log, 0, |offset, value| {
                     drop(stored.insert(offset, value.escape_ascii().to_string()))

@@ -1,14 +1,20 @@
 //! What must hold in every run, one file each.
 
 mod acknowledged_records_survive;
+mod deleted_records_stay_deleted;
 mod group_offsets_survive;
 mod images_are_equal;
 mod no_task_panics;
+mod no_task_syncs;
 mod nothing_lags;
 mod offsets_never_decrease;
 mod one_leader_per_epoch;
 mod one_record_per_offset;
+mod positions_never_move_back;
+mod records_are_copied_once;
 mod replicas_are_identical;
+mod requests_are_answered;
+mod settings_take_effect;
 mod the_cluster_comes_to_rest;
 mod transactions_are_atomic;
 
@@ -17,6 +23,7 @@ use headwater_log::{Isolation, Log};
 use headwater_record::{BatchView, DecompressBuffer, Uuid, batches};
 pub(super) use nothing_lags::check_nothing_lags;
 
+use super::Plan;
 use super::clients::Event;
 use super::nodes::{NodeState, Nodes};
 
@@ -28,6 +35,9 @@ pub(super) trait Invariant {
     /// Checks what a client has observed.
     fn on_event(&mut self, _event: &Event) {}
 
+    /// Checks all machines. Called at every step.
+    fn on_step(&mut self, _nodes: &Nodes) {}
+
     /// Checks a running node. Called at every step.
     fn on_node(&mut self, _node: &NodeState) {}
 
@@ -37,18 +47,25 @@ pub(super) trait Invariant {
     }
 }
 
-pub(super) fn all(env: &SimEnv) -> Vec<Box<dyn Invariant>> {
+pub(super) fn all(env: &SimEnv, plan: Plan) -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(no_task_panics::NoTaskPanics::new()),
+        Box::new(no_task_syncs::NoTaskSyncs),
+        Box::new(requests_are_answered::RequestsAreAnswered::new(env)),
+        // Early, because it is cheap and usually the last one to hold.
+        Box::new(the_cluster_comes_to_rest::TheClusterComesToRest::new(env)),
         Box::<images_are_equal::ImagesAreEqual>::default(),
         Box::<one_leader_per_epoch::OneLeaderPerEpoch>::default(),
         Box::<offsets_never_decrease::OffsetsNeverDecrease>::default(),
         Box::<one_record_per_offset::OneRecordPerOffset>::default(),
         Box::new(replicas_are_identical::ReplicasAreIdentical),
         Box::<acknowledged_records_survive::AcknowledgedRecordsSurvive>::default(),
-        Box::<transactions_are_atomic::TransactionsAreAtomic>::default(),
+        Box::new(transactions_are_atomic::TransactionsAreAtomic::new(plan)),
         Box::<group_offsets_survive::GroupOffsetsSurvive>::default(),
-        Box::new(the_cluster_comes_to_rest::TheClusterComesToRest::new(env)),
+        Box::<records_are_copied_once::RecordsAreCopiedOnce>::default(),
+        Box::new(positions_never_move_back::PositionsNeverMoveBack),
+        Box::<deleted_records_stay_deleted::DeletedRecordsStayDeleted>::default(),
+        Box::new(settings_take_effect::SettingsTakeEffect),
     ]
 }
 
@@ -84,7 +101,7 @@ fn read_batches(log: &Log<SimEnv>, offset: i64, mut visit: impl FnMut(&BatchView
 /// instead, which says whether the transaction was committed.
 fn read_records(log: &Log<SimEnv>, offset: i64, mut visit: impl FnMut(i64, &[u8])) -> i64 {
     read_batches(log, offset, |batch| {
-        for record in batch.records(&mut DecompressBuffer::new(), 1 << 20).unwrap().map(Result::unwrap) {
+        for record in batch.records(&mut DecompressBuffer::new(), 1 << 24).unwrap().map(Result::unwrap) {
             let value = if batch.header().is_control() { record.key } else { record.value };
             visit(record.offset, value.unwrap_or_default());
         }

@@ -1,0 +1,124 @@
+//! Consumers, and clients that only commit offsets or ask for them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use headwater_client::{ClientError, Consumer, ErrorCode, PollLimits, Polled};
+use headwater_env::Env;
+use headwater_protocol::messages::api_versions::ApiVersionsRequest;
+use headwater_protocol::messages::fetch::FetchRequest;
+use headwater_protocol::messages::list_offsets::ListOffsetsRequest;
+use headwater_record::TopicPartition;
+use tokio::time::sleep;
+
+use super::connection::{Target, fetch, list_offsets};
+use super::{Client, EVENTS, Event, Record};
+use crate::milestones::Milestone;
+use crate::millis_below;
+
+/// The last version of Fetch that only leaders answer.
+const FETCH_FROM_LEADER: i16 = 10;
+
+impl Client {
+    /// Reads a topic as a member of the group with the same name.
+    pub(super) async fn consume(self, topic: &'static str) {
+        let consumer = self.consumer(topic, &[]);
+        consumer.subscribe(&[topic]).unwrap();
+        let mut positions = BTreeMap::new();
+        loop {
+            let polled = poll(&consumer).await.unwrap();
+            for partition in polled.events.iter().flat_map(|event| &event.partitions) {
+                positions.remove(partition);
+            }
+            for record in records_of(&polled) {
+                let (partition, to) = (record.partition.clone(), Some(record.offset));
+                let from = positions.insert(partition.clone(), record.offset + 1);
+                if let Some(from) = from.filter(|_| from != to) {
+                    self.record_event(Event::Moved { partition, from, to, cause: "a poll" });
+                }
+                self.record_event(Event::Consumed(record));
+            }
+        }
+    }
+
+    /// Commits increasing offsets, and reads the last one before each commit.
+    pub(super) async fn commit_offsets(self, group: &'static str) {
+        let consumer = self.consumer(group, &[]);
+        for offset in 0.. {
+            let is_last = self.pause(1000).await;
+            let offsets = BTreeMap::from([(TopicPartition::new(EVENTS, 0), offset.into())]);
+            let attempt = async {
+                self.fetch_offset(&consumer, group).await?;
+                consumer.commit_offsets(&offsets).await
+            };
+            match attempt.await {
+                Ok(()) if is_last => return,
+                Ok(()) => self.record_event(Event::OffsetCommitted { group, offset }),
+                Err(error) => assert!(error.retriable(), "cannot commit an offset: {error}"),
+            }
+        }
+    }
+
+    pub(super) async fn fetch_offset(
+        &self,
+        consumer: &Consumer,
+        group: &'static str,
+    ) -> Result<(), ClientError> {
+        let committed = consumer.committed(&[TopicPartition::new(EVENTS, 0)]).await?;
+        let offset = committed.into_values().flatten().next().map(|committed| committed.offset);
+        self.record_event(Event::OffsetFetched { group, offset });
+        Ok(())
+    }
+
+    /// Acts like consumers with outdated metadata and no leader epochs, whose requests wait in the socket of a node.
+    pub(super) async fn send_probes(self) {
+        let mut probes = Vec::new();
+        while !self.pause(1000).await {
+            let client = self.clone();
+            probes.push(self.env.spawn("probe", async move { client.probe().await }));
+        }
+        for probe in probes {
+            probe.await.unwrap();
+        }
+    }
+
+    /// Connects to the leader of a partition. Much later, asks it about the newest offset that is known then.
+    async fn probe(&self) -> Option<()> {
+        let partition = self.any_partition(EVENTS);
+        let mut connection = self.connect(&Target::Leader(partition.clone())).await?;
+        connection.call(&ApiVersionsRequest::default(), 0).await?;
+        self.finishing.run_until_cancelled(sleep(millis_below(&self.env, 15_000))).await;
+
+        let from = self.acknowledged.lock().get(&partition)? + 1;
+        let moved =
+            |to, cause| self.record_event(Event::Moved { partition: partition.clone(), from, to, cause });
+        connection.send(&fetch(&partition, from), FETCH_FROM_LEADER).await?;
+        connection.send(&list_offsets(&partition, -1), 5).await?;
+        let fetched = connection.receive::<FetchRequest>(FETCH_FROM_LEADER).await?;
+        if fetched.responses[0].partitions[0].error_code == ErrorCode::OffsetOutOfRange.code() {
+            moved(None, "OFFSET_OUT_OF_RANGE");
+        }
+        let listed = &connection.receive::<ListOffsetsRequest>(5).await?.topics[0].partitions[0];
+        if listed.error_code == 0 {
+            moved(Some(listed.offset), "the end offset");
+            self.reach(Milestone::ProbeAnswered);
+        }
+        Some(())
+    }
+}
+
+pub(super) async fn poll(consumer: &Consumer) -> Result<Polled, ClientError> {
+    consumer.poll(PollLimits::bytes(usize::MAX), Duration::from_secs(1)).await
+}
+
+pub(super) fn records_of(polled: &Polled) -> Vec<Record> {
+    let mut records = Vec::new();
+    for fetched in &polled.partitions {
+        let mut cursor = fetched.records();
+        while let Some(record) = cursor.next_record().unwrap() {
+            let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
+            records.push(Record { partition: fetched.topic_partition(), offset: record.offset, value });
+        }
+    }
+    records
+}
