@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_env::Env;
-use headwater_log::{AppendError, EpochEnd, StorageError};
+use headwater_log::{AppendError, EpochEnd, Progress, StorageError};
+use headwater_record::BatchHeader;
 
 use super::Partition;
 use super::role::{RoleKind, hold_role};
@@ -84,6 +85,7 @@ impl<E: Env> Partition<E> {
     }
 
     /// Applies the leader's response to a fetch at `position`. Every replica has the records below `replicated`.
+    /// Blocking if [`restarts_for`](Self::restarts_for) these records.
     pub(crate) fn apply_fetched(
         &self,
         position: &Position,
@@ -93,8 +95,11 @@ impl<E: Env> Partition<E> {
     ) -> Result<(), FollowError> {
         let _guard = hold_role(&self.role_lock);
         self.check(position)?;
+        if let Some(base_offset) = self.restarts_for(records) {
+            self.log.restart_at(base_offset)?;
+        }
         if !records.is_empty() {
-            self.append_or_begin(records)?;
+            self.log.append_as_follower(records)?;
         }
         self.log.set_replicated_offset(replicated);
         self.waiters.reached(self.log.set_high_watermark(high_watermark));
@@ -106,19 +111,12 @@ impl<E: Env> Partition<E> {
         Some(leader_log_start.min(self.log.high_watermark())).filter(|next| *next > self.log.log_start())
     }
 
-    /// Appends records. If the leader's log starts in the middle of a batch, an empty log restarts at the first
-    /// offset of that batch.
-    fn append_or_begin(&self, records: &[u8]) -> Result<(), FollowError> {
-        match self.log.append_as_follower(records) {
-            Err(AppendError::BelowLogEnd { base_offset, .. })
-                if self.log.log_start() == self.log.log_end() =>
-            {
-                self.log.restart_at(base_offset)?;
-                self.log.append_as_follower(records)?;
-            }
-            outcome => drop(outcome?),
-        }
-        Ok(())
+    /// Returns the offset at which the log must restart before it can take these records. If the leader's log starts in
+    /// the middle of a batch, an empty log restarts at the first offset of that batch.
+    pub(crate) fn restarts_for(&self, records: &[u8]) -> Option<i64> {
+        let Progress { log_start, log_end, .. } = self.log.progress();
+        let header = (log_start == log_end).then(|| BatchHeader::parse(records).ok()).flatten()?;
+        Some(header.base_offset).filter(|base_offset| *base_offset < log_end)
     }
 
     /// Removes records that the leader does not have, given the `end` of an epoch in its log. Blocking.

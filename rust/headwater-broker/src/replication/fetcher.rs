@@ -282,8 +282,11 @@ impl<E: Env> Fetcher<E> {
                 if self.context.is_throttled(&partition) {
                     self.context.throttle.charge(records.len() as u64);
                 }
-                let applied =
-                    partition.apply_fetched(&position, &records, data.high_watermark, data.replicated_offset);
+                let (restarts, replica) = (partition.restarts_for(&records).is_some(), partition.clone());
+                let apply = move || {
+                    replica.apply_fetched(&position, &records, data.high_watermark, data.replicated_offset)
+                };
+                let applied = if restarts { self.context.env.blocking(apply).await } else { apply() };
                 if applied.is_ok()
                     && let Some(next) = partition.next_log_start(data.log_start_offset)
                 {

@@ -31,8 +31,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::invariants::Violation;
 use super::milestones::Milestone;
-use super::nodes::Nodes;
-use super::{Plan, millis_below, one_in, pick};
+use super::nodes::{Nodes, RACKS};
+use super::{Plan, millis_below, one_in, pick, runner};
 
 /// Written by idempotent producers, and read by a consumer group.
 pub(super) const EVENTS: &str = "events";
@@ -70,10 +70,12 @@ enum Workload {
     Probes,
     /// Some clients of the other workloads use old versions of the protocol.
     OldVersions,
+    /// Consumers name a rack. If the nodes have racks, they then read from followers.
+    Racks,
 }
 
 /// The workloads, with the percentage of the runs that have them.
-const WORKLOADS: [(Workload, u64); 13] = [
+const WORKLOADS: [(Workload, u64); 14] = [
     (Workload::Pairs, 40),
     (Workload::Compaction, 50),
     (Workload::OneAck, 50),
@@ -87,6 +89,7 @@ const WORKLOADS: [(Workload, u64); 13] = [
     (Workload::Changes, 25),
     (Workload::Probes, 30),
     (Workload::OldVersions, 30),
+    (Workload::Racks, 50),
 ];
 
 /// A record with its partition and offset. The value is the name of the writer and an increasing number.
@@ -143,7 +146,8 @@ impl Clients {
     /// Chooses the workloads, creates their topics and starts their clients.
     pub(super) async fn start(env: &SimEnv, nodes: &Nodes, plan: Plan) -> Clients {
         let chosen = WORKLOADS.iter().filter(|(_, percent)| env.random_below(100) < *percent);
-        let workloads: Vec<Workload> = chosen.map(|(workload, _)| *workload).collect();
+        let workloads = runner::selected("HEADWATER_WORKLOADS", &WORKLOADS.map(|(workload, _)| workload))
+            .unwrap_or_else(|| chosen.map(|(workload, _)| *workload).collect());
         tracing::info!(?workloads);
         let (sender, events) = mpsc::unbounded_channel();
         let client = Client {
@@ -230,6 +234,7 @@ impl Client {
                 env.spawn("admin of the changing topic", new().change_topics()),
             ],
             Workload::Probes => vec![env.spawn("sender of probes", new().send_probes())],
+            Workload::Racks => Vec::new(),
             Workload::OldVersions => {
                 old_versions::start(self);
                 Vec::new()
@@ -297,6 +302,11 @@ impl Client {
         TopicPartition::new(topic, self.env.random_below(self.plan.partitions as u64) as i32)
     }
 
+    /// Returns the rack of a new consumer, which may be empty.
+    fn rack(&self) -> &'static str {
+        if self.workloads.contains(&Workload::Racks) { pick(&self.env, &RACKS) } else { "" }
+    }
+
     fn client_id(&self) -> (&'static str, &'static str) {
         let is_old = self.workloads.contains(&Workload::OldVersions) && !one_in(&self.env, 4);
         ("client.id", if is_old { old_versions::CLIENT_ID } else { "current" })
@@ -315,6 +325,7 @@ impl Client {
             ("auto.offset.reset", "earliest"),
             ("isolation.level", "read_committed"),
             ("session.timeout.ms", "10000"),
+            ("client.rack", self.rack()),
             self.client_id(),
         ];
         let config = ConsumerConfig::from_pairs([&usual, settings].concat()).unwrap();

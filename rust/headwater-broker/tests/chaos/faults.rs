@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::clients::{Clients, EVENTS};
 use super::nodes::{DATA, DISK_DELAY_MS_MAX, Node, Nodes};
-use super::{Plan, millis_below, one_in, pick};
+use super::{Plan, millis_below, one_in, pick, runner};
 
 /// Longer than the cluster waits before it replaces a voter.
 const LONG_OUTAGE: Duration = Duration::from_secs(320);
@@ -91,7 +91,8 @@ impl Faults {
             env: env.clone(),
             clients: clients.ip(),
             flushes: plan.flushes,
-            kinds: (0..2 + env.random_below(8)).map(|_| pick(env, ALL)).collect(),
+            kinds: runner::selected("HEADWATER_FAULTS", ALL)
+                .unwrap_or_else(|| (0..2 + env.random_below(8)).map(|_| pick(env, ALL)).collect()),
             remaining: 3 + env.random_below(12),
             next_at: env.now() + millis_below(env, 4000),
             may_lose_data: plan.loses_data,

@@ -41,6 +41,7 @@ milestones! {
     ArbitraryRecordsFetched,
     /// A node answered a consumer that did not know whether it is the leader.
     ProbeAnswered,
+    RedirectedToFollower,
 }
 
 impl Milestone {

@@ -12,12 +12,13 @@ use headwater_env::{Env, TaskHandle};
 use headwater_log::verify::verify_directory;
 use tokio::time::{Instant, sleep};
 
-use super::{RECOVERY_MAX, STEP, pick};
+use super::{RECOVERY_MAX, STEP, one_in, pick};
 
 pub(super) const DATA: &str = "/data";
 /// How long a healthy disk may take for a flush or other blocking work.
 pub(super) const DISK_DELAY_MS_MAX: u64 = 8;
 pub(super) const PORT: u16 = 9092;
+pub(super) const RACKS: [&str; 3] = ["a", "b", "c"];
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Broker settings, and the values that a run chooses from. Small values exercise rare code paths more often.
@@ -90,7 +91,13 @@ impl Nodes {
             tracing::info!(name, value, "setting");
             config.set(name, value).unwrap();
         }
-        let all = (1..).zip(machines).map(|(id, machine)| Node::new(machine, id, config.clone())).collect();
+        let mut all: Vec<Node> =
+            (1..).zip(machines).map(|(id, machine)| Node::new(machine, id, config.clone())).collect();
+        if one_in(env, 2) {
+            for (node, rack) in all.iter_mut().zip(RACKS.iter().cycle()) {
+                node.config.set("broker.rack", rack).unwrap();
+            }
+        }
         let mut nodes = Nodes { all, addresses };
         while nodes.observe().count() < count {
             assert!(env.elapsed() < RECOVERY_MAX, "the nodes do not form a cluster");

@@ -29,6 +29,15 @@ pub(super) fn for_each(seeds: impl Iterator<Item = u64> + Send, test: impl Fn(u6
     assert!(failed.is_empty(), "these seeds failed: {failed:?}");
 }
 
+/// Returns those of `all` that an environment variable lists, if it is set. They replace the choice of the seed.
+pub(super) fn selected<T: Copy + fmt::Debug>(variable: &str, all: &[T]) -> Option<Vec<T>> {
+    let find = |name: &str| {
+        let found = all.iter().find(|item| format!("{item:?}") == name);
+        *found.unwrap_or_else(|| panic!("unknown `{name}` in {variable}; use some of {all:?}"))
+    };
+    Some(std::env::var(variable).ok()?.split(',').map(find).collect())
+}
+
 /// Prints the log lines of this thread that `RUST_LOG` selects, with the simulated time and machine.
 fn log_if_requested() -> Option<impl Drop> {
     let prefix: fn(&mut Writer<'_>) -> fmt::Result = |writer| match sim::current_machine() {

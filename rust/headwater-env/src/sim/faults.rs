@@ -53,7 +53,7 @@ pub struct Counters {
     pub written_bytes: u64,
     /// Bytes read from files.
     pub read_bytes: u64,
-    /// The last file or directory that was synced outside of blocking work. On a real disk, this stalls a worker thread.
+    /// The last file that was synced outside of blocking work. On a real disk, this stalls a worker thread.
     pub synced_by_task: Option<PathBuf>,
 }
 
@@ -71,7 +71,7 @@ impl Counters {
 
     pub(super) fn count(&mut self, operation: Operation, paths: &[&Path]) {
         self.calls[operation as usize] += 1;
-        if matches!(operation, Operation::Sync | Operation::SyncDir) && is_async_task() {
+        if operation == Operation::Sync && is_async_task() {
             self.synced_by_task = paths.first().map(|path| path.to_path_buf());
         }
     }

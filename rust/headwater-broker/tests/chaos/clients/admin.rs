@@ -18,13 +18,17 @@ use crate::{one_in, pick};
 /// Settings that keep all records, and their values.
 const TOPIC_SETTINGS: &[(&str, &[&str])] = &[
     ("compression.type", &["producer", "uncompressed", "snappy"]),
+    ("follower.replication.throttled.replicas", &["*"]),
     ("index.interval.bytes", &["0", "4096"]),
+    ("leader.replication.throttled.replicas", &["*"]),
     ("message.timestamp.type", &["CreateTime", "LogAppendTime"]),
     ("min.insync.replicas", &["2", "3"]),
     ("segment.index.bytes", &["64", "10485760"]),
     ("segment.ms", &["1000", "2500", "7000"]),
 ];
 const BROKER_SETTINGS: &[(&str, &[&str])] = &[
+    ("follower.replication.throttled.rate", &["10000"]),
+    ("leader.replication.throttled.rate", &["10000"]),
     ("log.cleaner.backoff.ms", &["1000", "5000"]),
     ("log.index.interval.bytes", &["0", "100"]),
     ("message.max.bytes", &["2000000", "3000000"]),

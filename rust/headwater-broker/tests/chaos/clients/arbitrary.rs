@@ -64,8 +64,9 @@ pub(super) fn start(client: &Client) -> Vec<TaskHandle<()>> {
 
 impl Sender {
     async fn run(mut self, subject: Subject) {
+        let pause_ms = self.pick(&[100, 500]);
         loop {
-            let is_last = self.client.pause(500).await;
+            let is_last = self.client.pause(pause_ms).await;
             let answered = match subject {
                 _ if self.versions.is_empty() => self.learn_versions().await,
                 _ if self.topic_id == Uuid::ZERO || self.one_in(20) => self.find_topic().await,

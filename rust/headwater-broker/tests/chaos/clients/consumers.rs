@@ -14,10 +14,10 @@ use tokio::time::sleep;
 use super::connection::{Target, fetch, list_offsets};
 use super::{Client, EVENTS, Event, Record};
 use crate::milestones::Milestone;
-use crate::millis_below;
+use crate::{millis_below, one_in};
 
-/// The last version of Fetch that only leaders answer.
-const FETCH_FROM_LEADER: i16 = 10;
+/// The first version of Fetch with a rack.
+const FETCH: i16 = 11;
 
 impl Client {
     /// Reads a topic as a member of the group with the same name.
@@ -82,20 +82,26 @@ impl Client {
         }
     }
 
-    /// Connects to the leader of a partition. Much later, asks it about the newest offset that is known then.
+    /// Connects to a node, usually the leader of a partition. Much later, asks it about the newest offset that is known then.
     async fn probe(&self) -> Option<()> {
         let partition = self.any_partition(EVENTS);
-        let mut connection = self.connect(&Target::Leader(partition.clone())).await?;
+        let target = if one_in(&self.env, 4) { Target::Any } else { Target::Leader(partition.clone()) };
+        let mut connection = self.connect(&target).await?;
         connection.call(&ApiVersionsRequest::default(), 0).await?;
         self.finishing.run_until_cancelled(sleep(millis_below(&self.env, 15_000))).await;
 
         let from = self.acknowledged.lock().get(&partition)? + 1;
         let moved =
             |to, cause| self.record_event(Event::Moved { partition: partition.clone(), from, to, cause });
-        connection.send(&fetch(&partition, from), FETCH_FROM_LEADER).await?;
+        connection
+            .send(&FetchRequest { rack_id: self.rack().into(), ..fetch(&partition, from) }, FETCH)
+            .await?;
         connection.send(&list_offsets(&partition, -1), 5).await?;
-        let fetched = connection.receive::<FetchRequest>(FETCH_FROM_LEADER).await?;
-        if fetched.responses[0].partitions[0].error_code == ErrorCode::OffsetOutOfRange.code() {
+        let fetched = &connection.receive::<FetchRequest>(FETCH).await?.responses[0].partitions[0];
+        if fetched.preferred_read_replica >= 0 {
+            self.reach(Milestone::RedirectedToFollower);
+        }
+        if fetched.error_code == ErrorCode::OffsetOutOfRange.code() {
             moved(None, "OFFSET_OUT_OF_RANGE");
         }
         let listed = &connection.receive::<ListOffsetsRequest>(5).await?.topics[0].partitions[0];

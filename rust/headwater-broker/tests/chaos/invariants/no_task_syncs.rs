@@ -1,5 +1,6 @@
 //! A broker syncs files only on the blocking pool. Elsewhere, a slow disk would stall other tasks, which the simulation
-//! cannot show: disk calls take no simulated time there.
+//! cannot show: disk calls take no simulated time there. Directories are exempt, because a log that rolls twice between
+//! two flushes syncs its folder during the append.
 
 use headwater_env::Env;
 

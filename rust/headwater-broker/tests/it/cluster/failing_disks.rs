@@ -125,3 +125,25 @@ fn a_follower_writes_its_log_start_on_the_blocking_pool() {
         assert_eq!(code, ErrorCode::RequestTimedOut, "the follower reports only a durable log start");
     });
 }
+
+#[test]
+fn a_follower_restarts_in_the_middle_of_a_batch_on_the_blocking_pool() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::found(&env).await;
+        cluster.create_topic().await;
+        let leader = cluster.wait_for_leader(0).await;
+        let follower = (leader + 1) % 3;
+        cluster.kill(follower).await;
+        let mut client = Client::memory(cluster.broker(leader)).await;
+        let mut request = produce_request(TOPIC, 0, batch(&["a", "b", "c"]), -1);
+        request.timeout_ms = 60_000;
+        assert_eq!(client.call(&request, PRODUCE).await.responses[0].partition_responses[0].error_code, 0);
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
+        let topics = vec![DeleteRecordsTopic { name: Str::from(TOPIC), partitions }];
+        let response = client.call(&DeleteRecordsRequest { topics, timeout_ms: 60_000 }, 2).await;
+        assert_eq!(response.topics[0].partitions[0].low_watermark, 2);
+        cluster.start(&[follower]).await;
+        wait_for_full_isrs(&cluster).await;
+        assert_eq!(cluster.machines[follower].env.disk().counters().synced_by_task, None);
+    });
+}
