@@ -1,5 +1,5 @@
 //! The background duties of the metadata quorum's leader: it fences brokers that have failed, adds new nodes to the
-//! quorum, and moves leadership back to preferred leaders.
+//! quorum, chooses the voters, and moves leadership back to preferred leaders.
 //!
 //! A broker is fenced in two cases:
 //!
@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::command::{Command, Reply};
 use crate::decide::reassign::{Reassignment, ReplicaTarget};
 use crate::decide::topics::COORDINATOR_TOPICS;
+use crate::decide::voters::{self, Candidate, Outlook};
 use crate::decider::Submission;
 use crate::error::ProposeError;
 use crate::image::{BrokerImage, BrokerState, MetadataImage};
@@ -40,8 +41,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_PAUSE: Duration = Duration::from_millis(60);
 /// The pause before the next attempt to fence a broker.
 const FENCE_RETRY: Duration = Duration::from_secs(1);
-/// Number of voters in a cluster with at least that many nodes; smaller clusters have one.
-const VOTERS: usize = 3;
 /// The maximum number of missing entries with which a learner can become a voter.
 const LAG_MAX: u64 = 100;
 /// The interval at which the progress of new members is checked.
@@ -191,6 +190,8 @@ pub(crate) struct ClusterMonitor<E: Env> {
     pub(crate) liveness: Arc<BrokerLiveness>,
     pub(crate) session_timeout: Duration,
     pub(crate) prefers_leaders: bool,
+    /// The number of voters that this node was started with.
+    pub(crate) voters: usize,
 }
 
 /// The monitor's state while this node leads.
@@ -351,13 +352,17 @@ impl<E: Env> ClusterMonitor<E> {
         }
         let is_lost =
             |id: i32| watch.fenced_since.get(&id).is_some_and(|since| now - *since >= REPLACE_AFTER);
-        let voters: BTreeSet<u64> =
-            members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect();
         let own_id = self.quorum.identity().raft_id;
-        let target = choose_voters(image, &members, &current, own_id, is_lost);
-        if target != voters {
-            tracing::info!(?target, "changing the voters of the metadata quorum");
+        let candidates = candidates(image, &members, &current, own_id, is_lost);
+        let count = members.values().filter(|member| member.is_voter).count();
+        if let Some(target) = voters::choose(&candidates, voters::configured(image, self.voters, count)) {
+            let nodes: Vec<i32> = target.iter().filter_map(|id| Some(members.get(id)?.node_id)).collect();
+            tracing::info!(?nodes, "changing the voters of the metadata quorum");
             log_failure(self.quorum.set_voters(target).await);
+            return true;
+        }
+        if members.get(&own_id).is_some_and(|own| !own.is_voter) {
+            self.quorum.hand_over_leadership().await;
             return true;
         }
         let obsolete = members
@@ -367,12 +372,14 @@ impl<E: Env> ClusterMonitor<E> {
             log_failure(self.quorum.remove_learner(*raft_id).await);
             return true;
         }
-        voters.len() < VOTERS && current.len() >= VOTERS
+        // No new image announces that a member has caught up.
+        let is_behind = |member: &MemberStatus| image.brokers.is_active(member.node_id) && !has_log(member);
+        members.values().any(is_behind)
     }
 
     /// Moves leadership back to preferred leaders, and adds replicas to internal topics when the cluster has grown.
     async fn balance(&self, image: &MetadataImage) {
-        let active = image.brokers.iter().filter(|broker| broker.state == BrokerState::Active).count();
+        let active = image.undrained_brokers().filter(|broker| broker.state == BrokerState::Active).count();
         let factor = active.min(COORDINATOR_REPLICAS);
         let has_fewer = |name: &&str| {
             let partition = image.topics.partition(name, 0);
@@ -410,46 +417,39 @@ fn current_members(image: &MetadataImage) -> (BTreeSet<u64>, BTreeSet<u64>) {
     (newest.iter().map(registered).collect(), newest.into_values().collect())
 }
 
-/// Returns the next voters: three nodes if there are as many, otherwise one. Existing voters stay as long as they are
-/// registered and running. A node becomes a voter only when it is running and has the log. `own_id` is the quorum's
-/// leader, so it can always vote.
-fn choose_voters(
-    image: &MetadataImage,
+/// Returns whether a member answers and has nearly all of the log.
+fn has_log(member: &MemberStatus) -> bool {
+    member.answers && member.lag.is_some_and(|lag| lag <= LAG_MAX)
+}
+
+/// Describes the members for the choice of the voters. `own_id` is the quorum's leader.
+fn candidates<'a>(
+    image: &'a MetadataImage,
     members: &BTreeMap<u64, MemberStatus>,
     current: &BTreeSet<u64>,
     own_id: u64,
     is_lost: impl Fn(i32) -> bool,
-) -> BTreeSet<u64> {
-    let voters: BTreeSet<u64> =
-        members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id).collect();
-    let is_ready = |member: &MemberStatus| {
-        !member.is_voter
-            && member.lag.is_some_and(|lag| lag <= LAG_MAX)
-            && image.brokers.is_active(member.node_id)
+) -> Vec<Candidate<'a>> {
+    let candidate = |(raft_id, member): (&u64, &MemberStatus)| {
+        let (is_active, is_leader) = (image.brokers.is_active(member.node_id), *raft_id == own_id);
+        let outlook = match image.is_drained(member.node_id) {
+            _ if !current.contains(raft_id) => Outlook::Removed,
+            _ if is_lost(member.node_id) => Outlook::Lost,
+            true if is_active => Outlook::Drained,
+            true => Outlook::Lost,
+            false => Outlook::Stays,
+        };
+        Candidate {
+            raft_id: *raft_id,
+            rack: image.brokers.get(member.node_id).and_then(|broker| broker.rack.as_deref()),
+            outlook,
+            is_voter: member.is_voter,
+            is_leader,
+            // A fenced broker may be about to stop.
+            is_up: is_leader || (is_active && has_log(member)),
+        }
     };
-    let mut spare = members.iter().filter(|(id, member)| current.contains(id) && is_ready(member));
-    let target = if current.len() >= VOTERS { VOTERS } else { 1 };
-    let is_kept = |id: &&u64| {
-        let member = members.get(id);
-        // A single voter must be running.
-        let can_be_alone =
-            || **id == own_id || member.is_some_and(|one| image.brokers.is_active(one.node_id));
-        current.contains(id)
-            && !member.is_some_and(|one| is_lost(one.node_id))
-            && (target > 1 || can_be_alone())
-    };
-    let leader = voters.get(&own_id);
-    let others = voters.iter().filter(|id| **id != own_id);
-    let mut chosen: BTreeSet<u64> =
-        leader.into_iter().chain(others).filter(is_kept).take(target).copied().collect();
-    while chosen.len() < target {
-        let Some((raft_id, _)) = spare.next() else { break };
-        chosen.insert(*raft_id);
-    }
-    // Prefer an odd number of voters: an even number tolerates no more failures than the odd number below it. Going
-    // below that odd number would tolerate fewer.
-    let remaining = voters.intersection(current).count();
-    if chosen.len() == target && target + 1 >= remaining { chosen } else { voters }
+    members.iter().map(candidate).collect()
 }
 
 /// Logs a failed change. It is only a debug message, because every change is retried.
@@ -464,68 +464,17 @@ mod tests {
     use super::*;
     use crate::decide::testing::{broker, cluster, replay, uuid};
     use crate::image::RaftIdOwner;
-    use crate::records::{BrokerRecord, MetadataRecord};
+    use crate::records::MetadataRecord;
 
-    /// Nodes with raft ids as given: raft id, node id, whether it votes, lag.
-    fn fixture(nodes: &[(u64, i32, bool, u64)]) -> (MetadataImage, BTreeMap<u64, MemberStatus>) {
-        let mut image = cluster(nodes.iter().map(|(_, node_id, ..)| *node_id).max().unwrap(), &[]);
-        let mut members = BTreeMap::new();
-        for (raft_id, node_id, is_voter, lag) in nodes.iter().copied() {
+    #[test]
+    fn a_new_directory_replaces_the_old_one_when_it_has_registered() {
+        let mut image = cluster(3, &[]);
+        for (raft_id, node_id) in [(1, 1), (2, 2), (3, 3), (4, 3)] {
             let directory = uuid(raft_id as u8);
-            image.replay_member(
-                raft_id,
-                RaftIdOwner { node_id, directory, endpoints: vec![], retired: false },
-            );
-            replay(&mut image, &[MetadataRecord::Broker(broker(node_id, raft_id))]);
-            members.insert(raft_id, MemberStatus { node_id, is_voter, lag: Some(lag) });
+            image.replay_member(raft_id, RaftIdOwner { node_id, directory, endpoints: vec![], retired: false });
         }
-        (image, members)
-    }
-
-    fn chosen(nodes: &[(u64, i32, bool, u64)], lost: &[i32]) -> Vec<u64> {
-        let (image, members) = fixture(nodes);
-        let (current, _) = current_members(&image);
-        choose_voters(&image, &members, &current, 1, |id| lost.contains(&id)).into_iter().collect()
-    }
-
-    #[test]
-    fn the_quorum_has_one_or_three_voters() {
-        assert_eq!(chosen(&[(1, 1, true, 0), (2, 2, false, 0)], &[]), [1]);
-        assert_eq!(chosen(&[(1, 1, true, 0), (2, 2, false, 0), (3, 3, false, 5000)], &[]), [1], "not yet");
-        assert_eq!(chosen(&[(1, 1, true, 0), (2, 2, false, 0), (3, 3, false, 7)], &[]), [1, 2, 3]);
-        let five = [(1, 1, true, 0), (2, 2, true, 0), (3, 3, true, 0), (4, 4, false, 0), (5, 5, false, 0)];
-        assert_eq!(chosen(&five, &[]), [1, 2, 3]);
-        assert_eq!(chosen(&five, &[2]), [1, 3, 4]);
-        assert_eq!(chosen(&five[..3], &[2]), [1, 2, 3], "there is no other");
-        let four = [(1, 1, true, 0), (2, 2, true, 0), (3, 3, true, 0), (4, 4, true, 0)];
-        assert_eq!(chosen(&four, &[]), [1, 2, 3]);
-        assert_eq!(chosen(&four, &[1]), [2, 3, 4]);
-    }
-
-    #[test]
-    fn only_the_leader_votes_when_two_nodes_remain() {
-        let (mut image, members) = fixture(&[(1, 1, true, 0), (2, 2, true, 0), (3, 3, true, 0)]);
-        let epoch = image.brokers.get(1).unwrap().epoch;
-        replay(&mut image, &[MetadataRecord::RemoveBroker { node_id: 1, epoch }]);
-        let (current, _) = current_members(&image);
-        assert_eq!(choose_voters(&image, &members, &current, 3, |_| false), BTreeSet::from([3]));
-        let stopped = BrokerRecord { state: BrokerState::Fenced, ..broker(2, 2) };
-        replay(&mut image, &[MetadataRecord::Broker(stopped)]);
-        let voters = choose_voters(&image, &members, &current, 1, |_| false);
-        assert_eq!(voters, BTreeSet::from([3]), "node 1 is leaving, and node 2 has stopped");
-    }
-
-    #[test]
-    fn a_new_directory_replaces_the_old_one_in_one_change() {
-        let nodes = [(1, 1, true, 0), (2, 2, true, 0), (3, 3, true, 900), (4, 3, false, 0)];
-        assert_eq!(chosen(&nodes, &[]), [1, 2, 4]);
-        let all_vote = nodes.map(|(raft_id, node_id, _, lag)| (raft_id, node_id, true, lag));
-        assert_eq!(chosen(&all_vote, &[]), [1, 2, 4]);
-        let (mut image, members) = fixture(&nodes);
-        replay(&mut image, &[MetadataRecord::Broker(broker(3, 3))]);
-        let (current, newest) = current_members(&image);
-        assert_eq!((&current, &newest), (&BTreeSet::from([1, 2, 3]), &BTreeSet::from([1, 2, 4])));
-        let voters = choose_voters(&image, &members, &current, 1, |_| false);
-        assert_eq!(voters, current, "the new directory has not registered");
+        assert_eq!(current_members(&image), (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 4])));
+        replay(&mut image, &[MetadataRecord::Broker(broker(3, 4))]);
+        assert_eq!(current_members(&image).0, BTreeSet::from([1, 2, 4]));
     }
 }

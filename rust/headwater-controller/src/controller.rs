@@ -66,6 +66,8 @@ pub struct ControllerOptions {
     pub session_timeout: Duration,
     /// Whether leadership moves back to preferred leaders while this node leads the quorum. True by default.
     pub prefers_leaders: bool,
+    /// The number of voters, 3 or 5, unless [`VOTERS_SETTING`](crate::VOTERS_SETTING) is set for the whole cluster.
+    pub voters: usize,
 }
 
 impl ControllerOptions {
@@ -80,6 +82,7 @@ impl ControllerOptions {
             transport: Arc::new(NoTransport),
             session_timeout: Duration::from_secs(9),
             prefers_leaders: true,
+            voters: crate::decide::voters::VOTERS,
         }
     }
 }
@@ -220,6 +223,7 @@ impl<E: Env> Controller<E> {
             liveness: liveness.clone(),
             session_timeout: options.session_timeout,
             prefers_leaders: options.prefers_leaders,
+            voters: options.voters,
         };
         let tasks = vec![
             env.spawn("metadata-decider", decider.run(queue, stop.clone())),
@@ -255,6 +259,11 @@ impl<E: Env> Controller<E> {
             lag: member.lag,
         };
         members.map(view).collect()
+    }
+
+    /// Returns whether a node votes, as far as this one knows.
+    pub fn is_voter(&self, node_id: i32) -> bool {
+        self.inner.quorum.members().values().any(|member| member.is_voter && member.node_id == node_id)
     }
 
     /// Returns the state of the quorum, which only its leader knows.
@@ -374,6 +383,8 @@ impl<E: Env> Controller<E> {
         let reply = match image.brokers.get(session.node_id) {
             // The image may be older than the registration.
             Some(broker) if broker.epoch > session.epoch => SessionReply::Replaced,
+            // A node that was removed must run until another one has its vote.
+            None if self.is_voter(session.node_id) => SessionReply::NotLeader,
             None if image.index >= session.epoch.cast_unsigned() => SessionReply::Replaced,
             _ => {
                 // Extend the session even without a majority. Otherwise all sessions would have expired by the time the

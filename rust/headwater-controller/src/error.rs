@@ -334,6 +334,17 @@ pub enum BrokerError {
     /// The quorum could not commit it.
     #[error(transparent)]
     Propose(#[from] ProposeError),
+    /// A node that was removed cannot return, so its records would be lost.
+    #[error(
+        "node {node_id} cannot be removed, because it has the only complete copy of `{partition}`: drain the node \
+         first; if it is lost, delete the topic or set its `unclean.leader.election.enable`"
+    )]
+    OnlyCopy {
+        /// The node.
+        node_id: i32,
+        /// One of the partitions that would lose records.
+        partition: String,
+    },
 }
 
 impl BrokerError {
@@ -343,7 +354,7 @@ impl BrokerError {
             BrokerError::Invalid(_) => INVALID_REGISTRATION,
             BrokerError::NotRegistered(_) => BROKER_ID_NOT_REGISTERED,
             BrokerError::StaleEpoch { .. } => STALE_BROKER_EPOCH,
-            BrokerError::Last(_) => INVALID_REQUEST,
+            BrokerError::Last(_) | BrokerError::OnlyCopy { .. } => INVALID_REQUEST,
             BrokerError::Replaced(_) => DUPLICATE_BROKER_REGISTRATION,
             BrokerError::Propose(error) => error.kafka_code(),
         }

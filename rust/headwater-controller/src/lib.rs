@@ -53,12 +53,13 @@ pub use decide::reassign::{Reassignment, ReplicaTarget};
 pub use decide::topics::{
     NewPartitions, NewTopic, PARTITIONS_PER_REQUEST_MAX, PartitionAssignment, TopicRef, TopicSummary,
 };
+pub use decide::voters::VOTERS_SETTING;
 pub use error::{
     BrokerError, ConfigError, ElectionError, FeatureError, JoinError, OpenError, PartitionError,
     ProducerIdError, ProposeError, TopicError,
 };
 pub use image::{
-    BrokerImage, BrokerState, BrokersImage, ConfigResource, ConfigResourceKind, ConfigsImage, Endpoint,
+    BrokerImage, BrokerState, BrokersImage, ConfigResource, ConfigResourceKind, ConfigsImage, DRAINED_SETTING, Endpoint,
     FeaturesImage, MetadataImage, NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage,
 };
 pub use peer::{MemberProgress, PeerError, QuorumView};

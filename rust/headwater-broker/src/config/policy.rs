@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_controller::{ConfigPolicy, ConfigResource, ConfigResourceKind, MetadataImage};
+use headwater_controller::{ConfigPolicy, ConfigResource, ConfigResourceKind, DRAINED_SETTING, MetadataImage, VOTERS_SETTING};
 
 use crate::config::{
     BrokerConfig, Key, Kind, Layers, Source, Update, broker_key, check_security, check_topic_configs,
@@ -66,6 +66,15 @@ fn check_clients_can_connect(values: &BTreeMap<String, String>) -> Result<(), St
     Ok(())
 }
 
+/// Rejects settings that the controller only reads for a single broker, or only for all.
+fn check_scope(resource: &ConfigResource, values: &BTreeMap<String, String>) -> Result<(), String> {
+    let (name, scope) = match resource.name.is_empty() {
+        true => (DRAINED_SETTING, "a single broker"),
+        false => (VOTERS_SETTING, "all brokers"),
+    };
+    if values.contains_key(name) { Err(format!("`{name}` can only be set for {scope}")) } else { Ok(()) }
+}
+
 impl ConfigPolicy for TablePolicy {
     fn validate(
         &self,
@@ -75,7 +84,9 @@ impl ConfigPolicy for TablePolicy {
     ) -> Result<(), String> {
         match resource.kind {
             ConfigResourceKind::Topic => check_topic_configs(values, changed),
-            ConfigResourceKind::Broker => check_broker_configs(values, changed),
+            ConfigResourceKind::Broker => {
+                check_scope(resource, values).and_then(|()| check_broker_configs(values, changed))
+            }
             _ => Err("configs of this kind are not supported: use a topic or a broker".to_owned()),
         }
     }

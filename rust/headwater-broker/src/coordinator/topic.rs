@@ -66,7 +66,7 @@ impl StateTopic {
     /// Returns the definition of the topic. It matches Kafka's, except that there are never more replicas than
     /// brokers, so that a single node works without configuration.
     fn definition<E: Env>(&self, config: &BrokerConfig, controller: &Controller<E>) -> NewTopic {
-        let brokers = controller.image().brokers.len().max(1);
+        let brokers = controller.image().undrained_brokers().count().max(1);
         let replicas = config.count(self.replicas).min(brokers);
         let number = |key| config.int(key).to_string();
         let mut configs = vec![

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use headwater_controller::{Controller, ControllerOptions, METADATA_DIRECTORY, OpenError};
+use headwater_controller::{Controller, ControllerOptions, METADATA_DIRECTORY, OpenError, VOTERS_SETTING};
 use headwater_env::Env;
 use headwater_log::LogDir;
 use headwater_record::Uuid;
@@ -67,6 +67,7 @@ impl<E: Env> Node<E> {
             transport: Arc::new(peers.clone()),
             session_timeout,
             prefers_leaders: config.flag("auto.leader.rebalance.enable"),
+            voters: config.count(VOTERS_SETTING),
             snapshot_bytes: config.count("metadata.log.max.record.bytes.between.snapshots") as u64,
             ..ControllerOptions::new(node_id)
         };

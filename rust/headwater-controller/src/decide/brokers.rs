@@ -12,8 +12,8 @@ use super::configs::ConfigPolicy;
 use super::election::{self, Loss};
 use super::isr::move_directory;
 use crate::error::BrokerError;
-use crate::image::{BrokerImage, BrokerState, Endpoint, MetadataImage, PartitionImage, TopicImage};
-use crate::records::{BrokerRecord, BrokerStateRecord, MetadataRecord, PartitionChangeRecord};
+use crate::image::{BrokerImage, BrokerState, ConfigResource, Endpoint, MetadataImage, PartitionImage, TopicImage};
+use crate::records::{BrokerRecord, BrokerStateRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord};
 
 /// The value `none` means that a topic's records are acknowledged before they are on stable storage.
 const FLUSH: &str = "headwater.flush";
@@ -206,7 +206,8 @@ pub(crate) fn set_state(
     Ok(records)
 }
 
-/// Removes a broker from the cluster. Its replicas stay assigned to it.
+/// Removes a broker and its settings from the cluster. Its replicas stay assigned to it. It can never return, so it
+/// must not have the only complete copy of a partition.
 pub(crate) fn unregister(
     image: &MetadataImage,
     policy: &dyn ConfigPolicy,
@@ -216,12 +217,33 @@ pub(crate) fn unregister(
     if !image.brokers.iter().any(|other| other.node_id != node_id && image.brokers.is_active(other.node_id)) {
         return Err(BrokerError::Last(node_id));
     }
+    if let Some(partition) = only_copy(image, node_id) {
+        return Err(BrokerError::OnlyCopy { node_id, partition });
+    }
     let mut records = {
         let leaving = BTreeSet::from([node_id]);
         election::on_departure(image, policy, (node_id, &leaving), false, |_, _| Loss::Nothing)
     };
+    // A later node with the same id must not inherit them: it would be drained, for example.
+    let resource = ConfigResource::broker(Some(node_id));
+    for key in image.configs.of(resource.kind, &resource.name).into_iter().flat_map(|values| values.keys()) {
+        let record = ConfigRecord { resource: resource.clone(), key: key.clone(), value: None };
+        records.push(MetadataRecord::Config(record));
+    }
     records.push(MetadataRecord::RemoveBroker { node_id, epoch: broker.epoch });
     Ok(records)
+}
+
+/// Returns a partition whose committed records no other registered broker is known to have.
+fn only_copy(image: &MetadataImage, node_id: i32) -> Option<String> {
+    let is_only_copy = |partition: &Arc<PartitionImage>| {
+        let complete = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
+        complete.filter(|id| image.brokers.get(**id).is_some()).eq([&node_id])
+    };
+    image.topics.iter().find_map(|topic| {
+        let index = topic.partitions.iter().position(is_only_copy)?;
+        Some(format!("{}-{index}", topic.name))
+    })
 }
 
 /// Checks that `epoch` is that of the broker's current registration.
@@ -431,12 +453,12 @@ mod tests {
     #[test]
     fn a_removed_broker_loses_its_leadership() {
         let mut image = cluster(2, &[]);
-        with_topic(&mut image, "a", 1, 1);
+        with_topic(&mut image, "a", 1, 2);
         let removed = image.topics.partition("a", 0).unwrap().leader;
         let records = unregister(&image, &AcceptAnyConfig, removed).unwrap();
         replay(&mut image, &records);
-        assert_eq!(image.topics.partition("a", 0).unwrap().leader, NO_LEADER);
         let last = 3 - removed;
+        assert_eq!(image.topics.partition("a", 0).unwrap().leader, last);
         assert_eq!(unregister(&image, &AcceptAnyConfig, last), Err(BrokerError::Last(last)));
     }
 }

@@ -6,36 +6,40 @@
 //! This spreads topics with a single partition over the cluster, and is still deterministic.
 //!
 //! If there are fewer active brokers than replicas, the remaining replicas are placed on fenced brokers, which copy the
-//! partition when they return. So a topic that is created during a restart has all its replicas.
+//! partition when they return. So a topic that is created during a restart has all its replicas. Drained brokers get
+//! none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_record::Uuid;
 
 use crate::error::TopicError;
-use crate::image::{BrokerState, BrokersImage};
+use crate::image::{BrokerState, MetadataImage};
 
 /// Selects `replication_factor` brokers, active ones first, for `count` partitions starting with index `first`.
 ///
 /// # Errors
 /// `InvalidReplicationFactor` when there are too few brokers, or no active one.
 pub(crate) fn place(
-    brokers: &BrokersImage,
+    image: &MetadataImage,
     topic_id: Uuid,
     first: usize,
     count: usize,
     replication_factor: usize,
 ) -> Result<Vec<Vec<i32>>, TopicError> {
-    let ring = ring(brokers);
-    if ring.is_empty() || replication_factor > brokers.len() {
+    let (ring, brokers) = (ring(image), image.undrained_brokers().count());
+    if ring.is_empty() || replication_factor > brokers {
+        let drained = match image.brokers.len() - brokers {
+            0 => String::new(),
+            count => format!(", not counting {count} drained"),
+        };
         return Err(TopicError::InvalidReplicationFactor(format!(
-            "a replication factor of {replication_factor} needs as many brokers, and there {} {}, {} of them active",
-            if brokers.len() == 1 { "is" } else { "are" },
-            brokers.len(),
+            "a replication factor of {replication_factor} needs as many brokers, and there {} {brokers}, {} of them active{drained}",
+            if brokers == 1 { "is" } else { "are" },
             ring.len()
         )));
     }
-    let inactive = brokers.iter().filter(|broker| broker.state != BrokerState::Active);
+    let inactive = image.undrained_brokers().filter(|broker| broker.state != BrokerState::Active);
     let inactive: Vec<i32> = inactive.map(|broker| broker.node_id).collect();
     let chosen = |partition| {
         let mut replicas = choose(&ring, start(topic_id), partition, replication_factor.min(ring.len()));
@@ -57,9 +61,9 @@ struct Candidate<'a> {
 }
 
 /// Returns the active brokers in round-robin order: one of each rack, then the next of each.
-fn ring(brokers: &BrokersImage) -> Vec<Candidate<'_>> {
+fn ring(image: &MetadataImage) -> Vec<Candidate<'_>> {
     let mut racks: BTreeMap<Option<&str>, Vec<i32>> = BTreeMap::new();
-    for broker in brokers.iter().filter(|broker| broker.state == BrokerState::Active) {
+    for broker in image.undrained_brokers().filter(|broker| broker.state == BrokerState::Active) {
         racks.entry(broker.rack.as_deref()).or_default().push(broker.node_id);
     }
     let longest = racks.values().map(Vec::len).max().unwrap_or(0);
@@ -108,7 +112,7 @@ mod tests {
     #[test]
     fn leaders_take_turns() {
         let image = cluster(3, &[]);
-        let placed = place(&image.brokers, Uuid::ZERO, 0, 6, 1).unwrap();
+        let placed = place(&image, Uuid::ZERO, 0, 6, 1).unwrap();
         let leaders: Vec<i32> = placed.iter().map(|replicas| replicas[0]).collect();
         assert_eq!(leaders, [1, 2, 3, 1, 2, 3]);
     }
@@ -119,24 +123,24 @@ mod tests {
         let epoch = image.brokers.get(2).unwrap().epoch;
         let fenced = BrokerStateRecord { node_id: 2, epoch, state: BrokerState::Fenced };
         replay(&mut image, &[MetadataRecord::BrokerState(fenced)]);
-        for replicas in place(&image.brokers, uuid(9), 0, 6, 3).unwrap() {
+        for replicas in place(&image, uuid(9), 0, 6, 3).unwrap() {
             assert_eq!(replicas[2], 2, "{replicas:?}");
         }
         assert!(
-            place(&image.brokers, uuid(9), 0, 6, 2).unwrap().iter().all(|replicas| !replicas.contains(&2))
+            place(&image, uuid(9), 0, 6, 2).unwrap().iter().all(|replicas| !replicas.contains(&2))
         );
-        assert!(place(&image.brokers, uuid(9), 0, 1, 4).is_err());
+        assert!(place(&image, uuid(9), 0, 1, 4).is_err());
     }
 
     #[test]
     fn replicas_are_distinct_and_spread_over_racks() {
         let image = cluster(6, &["a", "b", "c"]);
-        for replicas in place(&image.brokers, uuid(9), 0, 30, 3).unwrap() {
+        for replicas in place(&image, uuid(9), 0, 30, 3).unwrap() {
             let racks: BTreeSet<_> =
                 replicas.iter().map(|id| image.brokers.get(*id).unwrap().rack.clone()).collect();
             assert_eq!(racks.len(), 3, "{replicas:?}");
         }
-        for mut replicas in place(&image.brokers, uuid(9), 0, 30, 5).unwrap() {
+        for mut replicas in place(&image, uuid(9), 0, 30, 5).unwrap() {
             replicas.sort_unstable();
             replicas.dedup();
             assert_eq!(replicas.len(), 5);
@@ -146,7 +150,7 @@ mod tests {
     #[test]
     fn followers_of_one_leader_differ() {
         let image = cluster(4, &[]);
-        let placed = place(&image.brokers, Uuid::ZERO, 0, 12, 2).unwrap();
+        let placed = place(&image, Uuid::ZERO, 0, 12, 2).unwrap();
         let seconds: BTreeSet<i32> = placed.iter().filter(|r| r[0] == 1).map(|r| r[1]).collect();
         assert_eq!(seconds.len(), 3);
     }
@@ -154,7 +158,7 @@ mod tests {
     #[test]
     fn the_error_for_too_few_brokers_reports_their_number() {
         let image = cluster(2, &[]);
-        let error = place(&image.brokers, Uuid::ZERO, 0, 1, 3).unwrap_err();
+        let error = place(&image, Uuid::ZERO, 0, 1, 3).unwrap_err();
         assert_eq!(error.kafka_code(), INVALID_REPLICATION_FACTOR);
         assert!(error.to_string().contains("there are 2, 2 of them active"), "{error}");
     }

@@ -6,7 +6,11 @@
 //! ```
 //!
 //! Replicas are only removed while enough of the others are in sync, so every committed record keeps as many copies as
-//! `min.insync.replicas` requires.
+//! `min.insync.replicas` requires. Beyond that, a partition never gives up a good copy for one that is out of sync:
+//!
+//! * If it gets fewer replicas, the old ones stay until all remaining ones are in sync, as in Kafka.
+//! * Cancelling or replacing a reassignment is rejected if it would remove new replicas that are in sync, while others
+//!   that are not would remain.
 
 use std::sync::Arc;
 
@@ -61,14 +65,18 @@ pub(crate) fn reassign(
     let targets = match &request.target {
         ReplicaTarget::Factor(factor) => with_replication_factor(image, topic, *factor)?,
         ReplicaTarget::Partition { index, replicas, may_change_count } => {
-            let count = find(topic, *index)?.target().len();
+            let partition = find(topic, *index)?;
+            let count = partition.target().len();
             if !may_change_count && replicas.len() != count {
                 return Err(TopicError::InvalidReplicationFactor(format!(
                     "partition {index} has {count} replicas, not {}",
                     replicas.len()
                 )));
             }
-            check_assignment(&image.brokers, *index, replicas, replicas.len())?;
+            check_assignment(image, *index, replicas, &partition.replicas, replicas.len())?;
+            if replicas.len() < former(partition).len() {
+                check_minimum(image, policy, topic, *index, replicas.len())?;
+            }
             vec![(*index, replicas.clone())]
         }
         ReplicaTarget::Cancel { index } => {
@@ -87,7 +95,7 @@ pub(crate) fn reassign(
         let can_lead = |id| image.brokers.is_active(id);
         let next = retarget(partition, target, min_insync_replicas, &directory, &can_lead).map_err(|stuck| {
             TopicError::InvalidAssignment(format!(
-                "partition {index}: brokers {stuck:?} cannot be removed yet, because too few other replicas are in sync"
+                "partition {index}: brokers {stuck:?} cannot be removed yet, because too few other replicas are in sync: keep them, or wait until the others have caught up"
             ))
         })?;
         let change = PartitionChangeRecord::between(topic.id, *index, partition, &next);
@@ -97,6 +105,26 @@ pub(crate) fn reassign(
         records.push(MetadataRecord::MinInsync(MinInsyncRecord { topic_id: topic.id, min_insync_replicas }));
     }
     Ok(records)
+}
+
+/// Checks that a partition keeps as many replicas as a configured `min.insync.replicas` requires. With fewer, `acks=all`
+/// would silently wait for fewer copies.
+fn check_minimum(
+    image: &MetadataImage,
+    policy: &dyn ConfigPolicy,
+    topic: &TopicImage,
+    index: i32,
+    count: usize,
+) -> Result<(), TopicError> {
+    let configured = policy.configured(image, &topic.name, MIN_INSYNC_REPLICAS);
+    let minimum = min_insync_replicas(configured.as_deref(), count);
+    if usize::try_from(minimum).is_ok_and(|minimum| minimum > count) {
+        return Err(TopicError::InvalidReplicationFactor(format!(
+            "partition {index} needs at least {minimum} replicas, not {count}: lower `{MIN_INSYNC_REPLICAS}` of `{}` first",
+            topic.name
+        )));
+    }
+    Ok(())
 }
 
 /// Returns the `min.insync.replicas` of a topic whose partitions get these replicas. The default depends on their
@@ -154,7 +182,7 @@ fn with_replication_factor(
     replication_factor: i16,
 ) -> Result<Vec<(i32, Vec<i32>)>, TopicError> {
     let factor = usize::try_from(replication_factor).unwrap_or(0);
-    let placed = placement::place(&image.brokers, topic.id, 0, topic.partitions.len(), factor)?;
+    let placed = placement::place(image, topic.id, 0, topic.partitions.len(), factor)?;
     let grown = topic.partitions.iter().zip(placed).map(|(partition, placed)| {
         let existing = partition.target();
         let missing = factor.saturating_sub(existing.len());
@@ -196,19 +224,24 @@ pub(super) fn retarget(
         removing: others(&former, target),
         ..partition.clone()
     };
-    match without(&next, &abandoned, min_insync_replicas, can_lead) {
+    let in_sync_min = partition.isr.len().min(target.len());
+    let remaining = without(&next, &abandoned, min_insync_replicas, can_lead);
+    match remaining.filter(|next| next.isr.len() >= in_sync_min) {
         Some(next) => Ok(complete(next, min_insync_replicas, can_lead)),
         None => Err(abandoned),
     }
 }
 
-/// Completes the reassignment of a partition, if its new replicas are in sync.
+/// Completes the reassignment of a partition, if its new replicas are in sync. If it gets fewer replicas, all that
+/// remain must be in sync.
 pub(super) fn complete(
     partition: PartitionImage,
     min_insync_replicas: i32,
     can_lead: &dyn Fn(i32) -> bool,
 ) -> PartitionImage {
-    if partition.adding.iter().any(|id| !partition.isr.contains(id)) {
+    let shrinks = partition.removing.len() > partition.adding.len();
+    let awaited = if shrinks { &partition.target() } else { &partition.adding };
+    if awaited.iter().any(|id| !partition.isr.contains(id)) {
         return partition;
     }
     match without(&partition, &partition.removing, min_insync_replicas, can_lead) {

@@ -86,6 +86,35 @@ fn old_replicas_stay_while_too_few_others_are_in_sync() {
 }
 
 #[test]
+fn a_partition_only_shrinks_to_replicas_that_are_in_sync() {
+    for (target, caught_up) in [(&[1, 3][..], &[1, 2][..]), (&[4, 3], &[1, 2, 4])] {
+        let mut image = fixture();
+        join(&mut image, &[1, 2]);
+        change(&mut image, target).unwrap();
+        join(&mut image, caught_up);
+        assert!(partition(&image).removing.contains(&2), "broker 3 is out of sync");
+        join(&mut image, &[caught_up, &[3]].concat());
+        assert_eq!(state(&image), (target.to_vec(), vec![], vec![]));
+    }
+    let mut image = fixture();
+    join(&mut image, &[1, 2]);
+    change(&mut image, &[1, 2]).unwrap();
+    assert_eq!(state(&image), (vec![1, 2], vec![], vec![]), "a replica that is out of sync is removed at once");
+}
+
+#[test]
+fn cancelling_does_not_give_up_a_good_copy_for_a_missing_one() {
+    let mut image = fixture();
+    change(&mut image, &[1, 4, 5]).unwrap();
+    join(&mut image, &[1, 2, 4]);
+    let error = request(&mut image, ReplicaTarget::Cancel { index: 0 }).unwrap_err();
+    assert!(error.to_string().contains("too few other replicas are in sync"), "{error}");
+    join(&mut image, &[1, 2, 3, 4]);
+    request(&mut image, ReplicaTarget::Cancel { index: 0 }).unwrap();
+    assert_eq!(state(&image), (vec![1, 2, 3], vec![], vec![]));
+}
+
+#[test]
 fn replicas_can_be_added_and_removed() {
     let mut image = fixture();
     change(&mut image, &[2]).unwrap();

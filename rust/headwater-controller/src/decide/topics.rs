@@ -123,7 +123,7 @@ pub(crate) fn create(
     names::check_collision(&image.topics, &request.name)?;
     let assignments = match request.assignment.is_empty() {
         true => place_replicas(image, request, id)?,
-        false => check_assignments(&image.brokers, request)?,
+        false => check_assignments(image, request)?,
     };
     let configs = configs(policy, request)?;
     let own = request.configs.iter().find(|(key, _)| key == MIN_INSYNC_REPLICAS);
@@ -153,7 +153,7 @@ fn place_replicas(image: &MetadataImage, request: &NewTopic, id: Uuid) -> Result
         )));
     };
     let replication_factor = match request.replication_factor {
-        -1 => image.brokers.len().clamp(1, REPLICATION_FACTOR_DEFAULT),
+        -1 => image.undrained_brokers().count().clamp(1, REPLICATION_FACTOR_DEFAULT),
         factor @ 1.. => factor.unsigned_abs().into(),
         _ => {
             return Err(TopicError::InvalidReplicationFactor(format!(
@@ -162,7 +162,7 @@ fn place_replicas(image: &MetadataImage, request: &NewTopic, id: Uuid) -> Result
             )));
         }
     };
-    placement::place(&image.brokers, id, 0, count, replication_factor)
+    placement::place(image, id, 0, count, replication_factor)
 }
 
 pub(crate) fn too_many(count: usize) -> TopicError {
@@ -172,7 +172,7 @@ pub(crate) fn too_many(count: usize) -> TopicError {
 }
 
 /// Checks a manual assignment, and returns the replicas of each partition.
-fn check_assignments(brokers: &BrokersImage, request: &NewTopic) -> Result<Vec<Vec<i32>>, TopicError> {
+fn check_assignments(image: &MetadataImage, request: &NewTopic) -> Result<Vec<Vec<i32>>, TopicError> {
     if request.partitions != -1 || request.replication_factor != -1 {
         return Err(TopicError::InvalidRequest(
             "with a manual assignment, partition count and replication factor must both be -1".into(),
@@ -193,19 +193,21 @@ fn check_assignments(brokers: &BrokersImage, request: &NewTopic) -> Result<Vec<V
     let mut factor = None;
     let mut assignments = Vec::with_capacity(by_index.len());
     for (index, replicas) in by_index {
-        check_assignment(brokers, index, replicas, *factor.get_or_insert(replicas.len()))?;
+        check_assignment(image, index, replicas, &[], *factor.get_or_insert(replicas.len()))?;
         assignments.push(replicas.clone());
     }
     Ok(assignments)
 }
 
-/// Checks the manual assignment of a partition.
+/// Checks the manual assignment of a partition that has the replicas `existing`.
 pub(super) fn check_assignment(
-    brokers: &BrokersImage,
+    image: &MetadataImage,
     index: i32,
     replicas: &[i32],
+    existing: &[i32],
     factor: usize,
 ) -> Result<(), TopicError> {
+    let brokers = &image.brokers;
     let problem = if replicas.is_empty() {
         "no replicas are assigned".to_owned()
     } else if replicas.len() != factor {
@@ -214,6 +216,8 @@ pub(super) fn check_assignment(
         format!("broker {id} is assigned twice")
     } else if let Some(id) = replicas.iter().find(|id| brokers.get(**id).is_none()) {
         format!("broker {id} is not registered")
+    } else if let Some(id) = replicas.iter().find(|id| image.is_drained(**id) && !existing.contains(id)) {
+        format!("broker {id} is drained and gets no new replicas: undo that with `headwater cluster rebalance --undrain {id}`")
     } else if !replicas.iter().any(|id| brokers.is_active(*id)) {
         "every assigned broker is fenced".to_owned()
     } else {
@@ -293,7 +297,7 @@ pub(crate) fn add_partitions(
     }
     let factor = topic.partitions.first().map_or(1, |partition| partition.target().len());
     let assignments = match &request.assignment {
-        None => placement::place(&image.brokers, topic.id, first, more, factor)?,
+        None => placement::place(image, topic.id, first, more, factor)?,
         Some(assignments) if assignments.len() != more => {
             return Err(TopicError::InvalidAssignment(format!(
                 "{more} new partitions need {more} assignments, not {}",
@@ -302,7 +306,7 @@ pub(crate) fn add_partitions(
         }
         Some(assignments) => {
             for (replicas, index) in assignments.iter().zip(first as i32..) {
-                check_assignment(&image.brokers, index, replicas, factor)?;
+                check_assignment(image, index, replicas, &[], factor)?;
             }
             assignments.clone()
         }

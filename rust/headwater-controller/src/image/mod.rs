@@ -25,6 +25,9 @@ pub use topics::{NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage
 use crate::decide::features::{METADATA_FEATURE, METADATA_LEVEL_FIRST};
 use crate::records::{MetadataRecord, ProducerIdsRecord, RaftIdRecord, RecordError, encode_batch};
 
+/// The broker setting that marks a node as drained (KIP-1066). A node has one data directory, so its value is `*`.
+pub const DRAINED_SETTING: &str = "cordoned.log.dirs";
+
 /// The cluster's metadata at one index of the metadata log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetadataImage {
@@ -75,6 +78,17 @@ impl MetadataImage {
             raft_ids: Arc::default(),
             completed: Arc::default(),
         }
+    }
+
+    /// Returns whether a node is drained: it gets no new replicas, and gives up its vote if another node can take it.
+    pub fn is_drained(&self, node_id: i32) -> bool {
+        let value = self.configs.value(ConfigResourceKind::Broker, &node_id.to_string(), DRAINED_SETTING);
+        value.is_some_and(|directories| directories.contains('*'))
+    }
+
+    /// Returns the brokers that can get new replicas, including fenced ones, sorted by id.
+    pub fn undrained_brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
+        self.brokers.iter().filter(|broker| !self.is_drained(broker.node_id))
     }
 
     /// Returns a checksum of everything that must be equal on all nodes.

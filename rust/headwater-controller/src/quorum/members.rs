@@ -17,6 +17,9 @@ use crate::peer::{MemberProgress, QuorumView};
 /// How long a successor may take to take over. After that the other members elect a leader themselves.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long after its last response a member still counts as running: several heartbeats.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
 /// The progress of one member of the quorum, as seen by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MemberStatus {
@@ -24,6 +27,8 @@ pub(crate) struct MemberStatus {
     pub(crate) is_voter: bool,
     /// Number of entries that it does not have yet; `None` if unknown.
     pub(crate) lag: Option<u64>,
+    /// Whether it has answered the leader just now.
+    pub(crate) answers: bool,
 }
 
 impl<E: Env> Quorum<E> {
@@ -40,11 +45,14 @@ impl<E: Env> Quorum<E> {
             let matched = metrics.replication.as_ref()?.get(raft_id)?.as_ref()?.index;
             Some(last.saturating_sub(matched))
         };
+        let silence = |raft_id: &u64| Some(metrics.heartbeat.as_ref()?.get(raft_id)?.as_ref()?.elapsed());
         membership
             .nodes()
             .map(|(raft_id, voter)| {
                 let is_voter = voters.contains(raft_id);
-                (*raft_id, MemberStatus { node_id: voter.node_id, is_voter, lag: lag(raft_id) })
+                let answers = *raft_id == self.identity.raft_id
+                    || silence(raft_id).is_some_and(|silence| silence < SILENCE_MAX);
+                (*raft_id, MemberStatus { node_id: voter.node_id, is_voter, lag: lag(raft_id), answers })
             })
             .collect()
     }
@@ -112,12 +120,12 @@ impl<E: Env> Quorum<E> {
         Ok(())
     }
 
-    /// Before a shutdown: transfers leadership to the voter with the longest log, and waits until it has taken over.
-    pub(super) async fn hand_over_leadership(&self) {
+    /// Transfers leadership to the running voter with the longest log, and waits until it has taken over.
+    pub(crate) async fn hand_over_leadership(&self) {
         let leader = self.leader();
         let members = self.members();
         let others = members.iter().filter(|(id, member)| member.is_voter && **id != self.identity.raft_id);
-        let successor = others.min_by_key(|(_, member)| member.lag.unwrap_or(u64::MAX));
+        let successor = others.min_by_key(|(_, member)| (!member.answers, member.lag.unwrap_or(u64::MAX)));
         if let (QuorumLeader::Here { .. }, Some((raft_id, _))) = (&leader, successor)
             && self.raft.trigger().transfer_leader(*raft_id).await.is_ok()
         {
