@@ -42,7 +42,7 @@ mod start_error;
 mod tasks;
 
 pub use config::{BrokerConfig, ConfigError, Listener};
-pub use lifecycle::{Broker, BrokerHandle};
+pub use lifecycle::{Broker, BrokerHandle, Recovery, RecoveryError};
 pub use metrics::Metrics;
 pub use partition::LocalReplica;
 pub use start_error::{JoinFailure, StartError};

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use headwater_controller::{BrokerError, JoinError, METADATA_DIRECTORY};
+use headwater_controller::{BrokerError, JoinError, METADATA_DIRECTORY, Membership};
 use headwater_log::OpenDirError;
 use headwater_record::Uuid;
 
@@ -44,6 +44,10 @@ pub enum StartError {
     /// The controller rejected the registration of this broker.
     #[error("cannot register: {0}")]
     Register(#[from] BrokerError),
+    /// The node has joined a recovered metadata quorum. [`Broker::start`](crate::Broker::start) then starts again by
+    /// itself.
+    #[error("the metadata quorum was recovered: start this node again")]
+    Recovered(Membership),
     /// A file in the data directory cannot be read or written.
     #[error("cannot read or write {}: {source}", path.display())]
     File {

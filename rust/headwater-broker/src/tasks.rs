@@ -18,6 +18,12 @@ pub enum BrokerFailure {
     /// The metadata contains records of a newer version, or differs from that of the other nodes.
     #[error("this node can no longer apply the metadata of the cluster: {0}")]
     Metadata(String),
+    /// The metadata quorum was recovered on another node.
+    #[error(
+        "the metadata quorum was recovered, and node {0} belongs to the new one: start this node again with the same \
+         data directory to join it"
+    )]
+    Recovered(i32),
 }
 
 /// Starts and stops the tasks of one broker.

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::command::{Command, Reply};
 use crate::decide::reassign::{Reassignment, ReplicaTarget};
+use crate::decide::recovery::Generation;
 use crate::decide::topics::COORDINATOR_TOPICS;
 use crate::decide::voters::{self, Candidate, Outlook};
 use crate::decider::Submission;
@@ -361,7 +362,8 @@ impl<E: Env> ClusterMonitor<E> {
             log_failure(self.quorum.set_voters(target).await);
             return true;
         }
-        if members.get(&own_id).is_some_and(|own| !own.is_voter) {
+        // A leader that was removed steps down below: its successor would never contact it.
+        if current.contains(&own_id) && members.get(&own_id).is_some_and(|own| !own.is_voter) {
             self.quorum.hand_over_leadership().await;
             return true;
         }
@@ -407,12 +409,14 @@ impl<E: Env> ClusterMonitor<E> {
 /// directories. They differ while a machine is replaced: the new one receives the log, but cannot vote yet.
 fn current_members(image: &MetadataImage) -> (BTreeSet<u64>, BTreeSet<u64>) {
     let mut newest = BTreeMap::new();
-    for (raft_id, owner) in image.raft_ids.iter().filter(|(_, owner)| !owner.retired) {
+    // Members from before a recovery of the quorum must join again.
+    let first = Generation::current(image).first_raft_id();
+    for (raft_id, owner) in image.raft_ids.range(first..).filter(|(_, owner)| !owner.retired) {
         newest.insert(owner.node_id, *raft_id);
     }
     let registered = |(node_id, newest): (&i32, &u64)| match image.brokers.get(*node_id) {
-        Some(broker) => broker.raft_id,
-        None => *newest,
+        Some(broker) if broker.raft_id >= first => broker.raft_id,
+        _ => *newest,
     };
     (newest.iter().map(registered).collect(), newest.into_values().collect())
 }
@@ -471,7 +475,10 @@ mod tests {
         let mut image = cluster(3, &[]);
         for (raft_id, node_id) in [(1, 1), (2, 2), (3, 3), (4, 3)] {
             let directory = uuid(raft_id as u8);
-            image.replay_member(raft_id, RaftIdOwner { node_id, directory, endpoints: vec![], retired: false });
+            image.replay_member(
+                raft_id,
+                RaftIdOwner { node_id, directory, endpoints: vec![], retired: false },
+            );
         }
         assert_eq!(current_members(&image), (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 4])));
         replay(&mut image, &[MetadataRecord::Broker(broker(3, 4))]);

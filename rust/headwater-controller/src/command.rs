@@ -17,6 +17,7 @@ use crate::decide::isr::{self, AlterPartition, LostReplica};
 use crate::decide::members::{self, JoiningNode, Membership};
 use crate::decide::producer_ids;
 use crate::decide::reassign::{self, Reassignment};
+use crate::decide::recovery;
 use crate::decide::topics::{self, NewPartitions, NewTopic, TopicRef, TopicSummary};
 use crate::draft::Draft;
 use crate::error::{
@@ -49,6 +50,7 @@ pub(crate) enum Command {
     PreferLeaders,
     UpdateFeature { name: String, level: i16 },
     ElectLeaders { election: Election, partitions: Vec<(String, i32)> },
+    Rejoin(JoiningNode),
 }
 
 /// The reply to a command.
@@ -92,12 +94,8 @@ impl Command {
     /// Executes the command: adds the resulting records to the draft.
     pub(crate) fn decide(&self, draft: &mut Draft) -> Reply {
         match self {
-            Command::Join(joining_node) => {
-                Reply::Joined(members::join(draft.image(), joining_node).map(|(records, membership)| {
-                    draft.take(records);
-                    membership
-                }))
-            }
+            Command::Join(node) => joined(members::join(draft.image(), node), draft),
+            Command::Rejoin(node) => joined(recovery::rejoin(draft.image(), node), draft),
             Command::RegisterBroker(request) => {
                 let decided = brokers::register(draft.image(), draft.policy(), request, draft.silent());
                 Reply::Broker(decided.map(|records| draft.take(records)))
@@ -167,6 +165,13 @@ impl Command {
             }
         }
     }
+}
+
+fn joined(decided: Result<(Vec<MetadataRecord>, Membership), JoinError>, draft: &mut Draft) -> Reply {
+    Reply::Joined(decided.map(|(records, membership)| {
+        draft.take(records);
+        membership
+    }))
 }
 
 fn create_topics(draft: &mut Draft, topics: &[NewTopic], validate_only: bool) -> Reply {

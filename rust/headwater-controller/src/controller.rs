@@ -5,6 +5,7 @@
 //!                                 └─ no ──▶ Transport ──▶ the leader's decider ──▶ wait for the image here ──▶ answer
 //! ```
 
+mod recovery;
 mod submit;
 
 use std::ops::Range;
@@ -26,6 +27,7 @@ use crate::decide::election::Election;
 use crate::decide::isr::{AlterPartition, LostReplica};
 use crate::decide::members::{JoiningNode, Membership};
 use crate::decide::reassign::Reassignment;
+use crate::decide::recovery::Generation;
 use crate::decide::topics::{NewPartitions, NewTopic, TopicRef, TopicSummary};
 use crate::decider::{Decider, Submission};
 use crate::draft::IdSource;
@@ -163,6 +165,7 @@ impl Owner {
     /// # Errors
     /// [`OpenError`] as from [`Controller::open`].
     pub fn of<D: Disk>(disk: &D, directory: &Path) -> Result<Option<Owner>, OpenError> {
+        crate::quorum::finish_replacement(disk, directory)?;
         let identity = crate::quorum::read_identity(disk, directory)?;
         Ok(identity.map(|identity| Owner { cluster_id: identity.cluster_id, node_id: identity.node_id }))
     }
@@ -381,6 +384,10 @@ impl<E: Env> Controller<E> {
         }
         let image = self.image();
         let reply = match image.brokers.get(session.node_id) {
+            // The node has not noticed yet that its quorum was recovered.
+            Some(broker) if Generation::of(broker.raft_id) != Generation::current(&image) => {
+                SessionReply::NotLeader
+            }
             // The image may be older than the registration.
             Some(broker) if broker.epoch > session.epoch => SessionReply::Replaced,
             // A node that was removed must run until another one has its vote.

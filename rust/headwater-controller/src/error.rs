@@ -416,6 +416,15 @@ pub enum JoinError {
         /// One of the partitions that would lose records.
         partition: String,
     },
+    /// A node of a lost quorum was unregistered or replaced before it returned.
+    #[error(
+        "node {node_id} was removed from the cluster or replaced by another machine: start this one with an empty data \
+         directory and another `--node-id`"
+    )]
+    Replaced {
+        /// The node.
+        node_id: i32,
+    },
 }
 
 /// Errors of changing the level of a feature.

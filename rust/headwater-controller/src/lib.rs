@@ -59,8 +59,10 @@ pub use error::{
     ProducerIdError, ProposeError, TopicError,
 };
 pub use image::{
-    BrokerImage, BrokerState, BrokersImage, ConfigResource, ConfigResourceKind, ConfigsImage, DRAINED_SETTING, Endpoint,
-    FeaturesImage, MetadataImage, NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage,
+    BrokerImage, BrokerState, BrokersImage, ConfigResource, ConfigResourceKind, ConfigsImage,
+    DRAINED_SETTING, Endpoint, FeaturesImage, MetadataImage, NO_LEADER, PartitionImage, TopicChange,
+    TopicImage, TopicsImage,
 };
 pub use peer::{MemberProgress, PeerError, QuorumView};
+pub use quorum::{Standing, Survivor, metadata_before_recovery};
 pub use transport::{Answer, Lane, NoTransport, Peer, Transport, TransportError, probe_until_certain};

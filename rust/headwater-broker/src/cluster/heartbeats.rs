@@ -41,7 +41,10 @@ impl<E: Env> Heartbeats<E> {
             let image = images.borrow_and_update().clone();
             // A node that was removed must hand over its vote and its leadership of the quorum before it stops.
             let leads_quorum = cluster.controller.leader() == Some(cluster.node_id);
-            if image.brokers.get(cluster.node_id).is_none() && !leads_quorum && !cluster.controller.is_voter(cluster.node_id) {
+            if image.brokers.get(cluster.node_id).is_none()
+                && !leads_quorum
+                && !cluster.controller.is_voter(cluster.node_id)
+            {
                 return self.tasks.fail(BrokerFailure::Replaced(cluster.node_id));
             }
             let is_alone = image.brokers.iter().all(|broker| broker.node_id == cluster.node_id);

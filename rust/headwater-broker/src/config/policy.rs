@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headwater_controller::{ConfigPolicy, ConfigResource, ConfigResourceKind, DRAINED_SETTING, MetadataImage, VOTERS_SETTING};
+use headwater_controller::{
+    ConfigPolicy, ConfigResource, ConfigResourceKind, DRAINED_SETTING, MetadataImage, VOTERS_SETTING,
+};
 
 use crate::config::{
     BrokerConfig, Key, Kind, Layers, Source, Update, broker_key, check_security, check_topic_configs,

@@ -196,7 +196,8 @@ impl BrokerConfig {
         }
         let key = broker_key(name).ok_or_else(|| ConfigError::Unknown(name.to_owned()))?;
         if name == headwater_controller::DRAINED_SETTING && !value.trim().is_empty() {
-            let reason = "it can only be set at run time, for example with `headwater cluster rebalance --drain`";
+            let reason =
+                "it can only be set at run time, for example with `headwater cluster rebalance --drain`";
             return Err(ConfigError::Unsupported { key: name.to_owned(), reason });
         }
         self.values.insert(name.to_owned(), key.check(value)?);

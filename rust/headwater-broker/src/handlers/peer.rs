@@ -66,6 +66,11 @@ pub(crate) async fn handle<E: Env>(
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;
             encode(&add_node(&call, config, cluster, joining_node, request.incarnation).await)
         }
+        Kind::Standing => encode(&cluster.controller.standing()),
+        Kind::Rejoin => {
+            let node = decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;
+            encode(&cluster.controller.rejoin(node).await)
+        }
         Kind::Register => {
             let registration =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed registration"))?;

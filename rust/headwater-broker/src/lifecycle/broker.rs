@@ -17,6 +17,7 @@
 //! | `change-roles` | [`Broker::start`] | the broker stops | metadata images in |
 //! | `change-role` | a new leader epoch, while the log is truncated | the replica has its new role | none |
 //! | `keep-session` | [`Broker::start`] | the broker stops | metadata images in |
+//! | `watch-recovery` | [`Broker::start`] | the broker stops | metadata images in |
 //! | `disconnect-clients` | [`Broker::start`] | the broker stops | closes connections of an isolated broker |
 //! | `note-departures` | [`Broker::start`] | the broker stops | metadata images in |
 //! | coordinators | see [`coordinator`](crate::coordinator) | | |
@@ -47,6 +48,7 @@ use crate::config::{
 use crate::coordinator::Leadership;
 use crate::lifecycle::membership::{self, NodeIdentity};
 use crate::lifecycle::node::Node;
+use crate::lifecycle::recovery::{self, RecoveryWatch};
 use crate::metrics::Metrics;
 use crate::network::{accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::partition::LocalReplica;
@@ -72,6 +74,21 @@ impl Broker {
     /// # Errors
     /// Returns a [`StartError`] after stopping everything that was already running.
     pub async fn start<E: Env>(
+        env: E,
+        config: BrokerConfig,
+        memory: Option<MemoryNetwork>,
+    ) -> Result<BrokerHandle<E>, StartError> {
+        loop {
+            match Broker::start_once(env.clone(), config.clone(), memory.clone()).await {
+                Err(StartError::Recovered(membership)) => {
+                    recovery::replace_metadata(&env, config.data_dir(), membership).await?;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn start_once<E: Env>(
         env: E,
         config: BrokerConfig,
         memory: Option<MemoryNetwork>,
@@ -180,7 +197,10 @@ async fn bring_up<E: Env>(
         lost_page_cache: membership::has_lost_page_cache(env, config, &partitions.log_dir).await?,
         metadata_level_max: METADATA_LEVEL_MAX,
     };
+    let recovery = RecoveryWatch::new(env, config.clone(), cluster.clone());
+    recovery.check_at_start(&registration.listeners).await?;
     let epoch = tokio::select! { biased;
+        error = recovery.while_starting(&registration.listeners) => return Err(error),
         epoch = with_quorum(|| cluster.controller.register_broker(registration.clone())) => epoch?,
         error = membership::send_hellos(config, cluster, &registration) => return Err(error.into()),
     };
@@ -198,6 +218,10 @@ async fn bring_up<E: Env>(
     tasks.spawn("change-roles", node.roles.clone().run());
     replication::start(node.replication_context(), &node.replication);
     tasks.spawn_until_stop("keep-session", node.heartbeats().run());
+    tasks.spawn_until_stop(
+        "watch-recovery",
+        recovery.while_running(tasks.clone(), server.session_expiry.clone()),
+    );
     tasks.spawn("disconnect-clients", disconnect_clients(server.clone()));
     tasks.spawn_until_stop("note-departures", server.departures.clone().run());
     partitions.caught_up().await;

@@ -7,5 +7,7 @@ mod joining;
 mod membership;
 mod node;
 mod real;
+mod recovery;
 
 pub use broker::{Broker, BrokerHandle};
+pub use recovery::{Recovery, RecoveryError};

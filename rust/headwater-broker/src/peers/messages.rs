@@ -21,10 +21,22 @@ pub(crate) enum Kind {
     Join,
     /// The `BrokerRegistration` of a member that does not know the leader, answered with a `Result<i64, BrokerError>`.
     Register,
+    /// Answered with the node's `Standing` in the metadata quorum.
+    Standing,
+    /// Like `Join`, for a node that was a member before the quorum was recovered.
+    Rejoin,
 }
 
 impl Kind {
-    const ALL: [Kind; 5] = [Kind::Controller, Kind::Hello, Kind::Join, Kind::Register, Kind::Transaction];
+    const ALL: [Kind; 7] = [
+        Kind::Controller,
+        Kind::Hello,
+        Kind::Join,
+        Kind::Register,
+        Kind::Transaction,
+        Kind::Standing,
+        Kind::Rejoin,
+    ];
 
     pub(crate) fn code(self) -> i8 {
         match self {
@@ -33,6 +45,8 @@ impl Kind {
             Kind::Join => 3,
             Kind::Transaction => 4,
             Kind::Register => 5,
+            Kind::Standing => 16,
+            Kind::Rejoin => 17,
         }
     }
 

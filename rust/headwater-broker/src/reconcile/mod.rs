@@ -18,9 +18,10 @@ use std::time::Duration;
 pub(crate) use created_partitions::CreatedPartitions;
 use futures_util::stream::{self, StreamExt};
 use headwater_controller::{
-    ConfigResourceKind, LostReplica, MetadataImage, PartitionError, PartitionImage, ProposeError, TopicImage,
+    ConfigResourceKind, LostReplica, METADATA_DIRECTORY, MetadataImage, PartitionError, PartitionImage,
+    ProposeError, TopicImage, metadata_before_recovery,
 };
-use headwater_env::Env;
+use headwater_env::{Disk, Env};
 use headwater_log::{
     FoundLog, LoadedLogs, Log, LogIdentity, OpenDirError, OpenError, Placement, StorageError,
 };
@@ -71,6 +72,12 @@ pub(crate) async fn open_partitions<E: Env>(
         .partitions
         .log_dir
         .set_compaction_check_interval(context.config.compaction_check_interval(&image));
+    // Metadata that was lost with a quorum may have moved replicas here. These may be the only copies.
+    let may_delete = {
+        let old = metadata_before_recovery(&context.config.data_dir().join(METADATA_DIRECTORY));
+        let env = context.env.clone();
+        context.env.blocking(move || env.disk().exists(&old).is_ok_and(|exists| !exists)).await
+    };
     let placement_of = {
         let (node_id, config, image) = (context.cluster.node_id, context.config.clone(), image.clone());
         move |found: &FoundLog| {
@@ -83,7 +90,7 @@ pub(crate) async fn open_partitions<E: Env>(
                     Placement::Open(identity, config.topic_settings(&image, &topic.name).log)
                 }
                 // The topic id matches, so this replica has moved to other brokers and can be deleted.
-                Some(_) if found.topic_id.is_some() => Placement::Delete,
+                Some(_) if found.topic_id.is_some() && may_delete => Placement::Delete,
                 // The partition is unknown, or the folder has no topic id. It may be the only copy, so keep it.
                 _ => Placement::Stray,
             }

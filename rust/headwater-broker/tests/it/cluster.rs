@@ -7,9 +7,11 @@ mod lagging_replicas;
 mod librdkafka;
 mod nearby_replicas;
 mod outdated_leaders;
+mod recovery;
 mod replaced_disks;
 mod settings;
 mod silent_brokers;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

@@ -12,7 +12,7 @@ fn help(command: &[&str]) -> String {
 
 #[test]
 fn help_texts() {
-    let commands: [&[&str]; 23] = [
+    let commands: [&[&str]; 24] = [
         &[],
         &["start"],
         &["topic"],
@@ -28,6 +28,7 @@ fn help_texts() {
         &["group", "delete"],
         &["cluster"],
         &["cluster", "status"],
+        &["cluster", "recover"],
         &["cluster", "rebalance"],
         &["cluster", "unregister"],
         &["config"],
@@ -48,7 +49,7 @@ fn every_command_has_a_snapshot() {
     fn count(command: &clap::Command) -> usize {
         1 + command.get_subcommands().map(count).sum::<usize>()
     }
-    assert_eq!(count(&headwater_cli::command()), 23, "add the new command to the snapshots");
+    assert_eq!(count(&headwater_cli::command()), 24, "add the new command to the snapshots");
 }
 
 #[test]

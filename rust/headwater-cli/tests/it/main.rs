@@ -7,6 +7,7 @@ mod cluster;
 mod groups;
 mod help;
 mod offline;
+mod operations;
 mod pipes;
 mod process;
 mod round_trips;

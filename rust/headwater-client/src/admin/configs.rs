@@ -101,39 +101,53 @@ impl Admin {
         changes: &BTreeMap<ConfigResource, Vec<ConfigChange>>,
         validate_only: bool,
     ) -> Result<ItemResults<ConfigResource, ()>, ClientError> {
-        let operation = || "altering configs".to_owned();
         let mut outcomes = ItemResults::new();
         for (resource, changes) in changes {
             let to = match resource.destination() {
                 Destination::Any => Destination::Controller,
                 to => to,
             };
-            let attempt = || async {
-                let (resource_type, name) = resource.wire();
-                let configs = changes.iter().map(alterable).collect();
-                let request = IncrementalAlterConfigsRequest {
-                    resources: vec![AlterConfigsResource {
-                        resource_type,
-                        resource_name: name.into(),
-                        configs,
-                    }],
-                    validate_only,
-                };
-                let answer = self.client.send(&to, request).await?;
-                let Some(result) = answer.responses.first() else {
-                    return Err(ClientError::Malformed {
-                        node: "the cluster".into(),
-                        api: "IncrementalAlterConfigs",
-                        reason: "no result".into(),
-                    });
-                };
-                let message = result.error_message.as_deref();
-                ClientError::check_with(result.error_code, message, || resource.to_string())
-            };
-            let outcome = self.client.retrying(self.limit(), &operation, attempt).await;
-            outcomes.insert(resource.clone(), outcome);
+            outcomes.insert(resource.clone(), self.alter_at(&to, resource, changes, validate_only).await);
         }
         Ok(outcomes)
+    }
+
+    /// Changes settings of a broker that is not running. Apache Kafka rejects this.
+    pub async fn alter_configs_of_fenced(
+        &self,
+        node_id: i32,
+        changes: &[ConfigChange],
+    ) -> Result<(), ClientError> {
+        self.alter_at(&Destination::Controller, &ConfigResource::Broker(Some(node_id)), changes, false).await
+    }
+
+    async fn alter_at(
+        &self,
+        to: &Destination,
+        resource: &ConfigResource,
+        changes: &[ConfigChange],
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
+        let operation = || "altering configs".to_owned();
+        let attempt = || async {
+            let (resource_type, name) = resource.wire();
+            let configs = changes.iter().map(alterable).collect();
+            let request = IncrementalAlterConfigsRequest {
+                resources: vec![AlterConfigsResource { resource_type, resource_name: name.into(), configs }],
+                validate_only,
+            };
+            let answer = self.client.send(to, request).await?;
+            let Some(result) = answer.responses.first() else {
+                return Err(ClientError::Malformed {
+                    node: "the cluster".into(),
+                    api: "IncrementalAlterConfigs",
+                    reason: "no result".into(),
+                });
+            };
+            let message = result.error_message.as_deref();
+            ClientError::check_with(result.error_code, message, || resource.to_string())
+        };
+        self.client.retrying(self.limit(), &operation, attempt).await
     }
 }
 

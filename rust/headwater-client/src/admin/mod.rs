@@ -8,6 +8,7 @@
 mod cluster;
 mod configs;
 mod groups;
+mod quorum;
 mod reassignments;
 mod records;
 mod topics;
@@ -16,6 +17,7 @@ mod types;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use quorum::QuorumMembers;
 pub use types::*;
 
 use crate::client::Client;

@@ -20,11 +20,29 @@ impl Admin {
         &self,
         targets: &BTreeMap<TopicPartition, Vec<i32>>,
     ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
+        self.reassign(by_topic(
+            targets.iter().map(|(partition, replicas)| (partition, Some(replicas.clone()))),
+        ))
+        .await
+    }
+
+    /// Cancels the reassignments of partitions, which keep their previous replicas.
+    pub async fn cancel_partition_reassignments(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
+        self.reassign(by_topic(partitions.iter().map(|partition| (partition, None)))).await
+    }
+
+    async fn reassign(
+        &self,
+        topics: Vec<ReassignableTopic>,
+    ) -> Result<ItemResults<TopicPartition, ()>, ClientError> {
         let operation = || "reassigning partitions".to_owned();
         let attempt = || async {
             let request = AlterPartitionReassignmentsRequest {
                 timeout_ms: self.request_timeout_ms(),
-                topics: by_topic(targets),
+                topics: topics.clone(),
                 ..Default::default()
             };
             let answer = self.client.send(&Destination::Controller, request).await?;
@@ -75,11 +93,12 @@ impl Admin {
     }
 }
 
-fn by_topic(targets: &BTreeMap<TopicPartition, Vec<i32>>) -> Vec<ReassignableTopic> {
+fn by_topic<'a>(
+    targets: impl Iterator<Item = (&'a TopicPartition, Option<Vec<i32>>)>,
+) -> Vec<ReassignableTopic> {
     let mut topics: Vec<ReassignableTopic> = Vec::new();
     for (partition, replicas) in targets {
-        let reassigned =
-            ReassignablePartition { partition_index: partition.partition, replicas: Some(replicas.clone()) };
+        let reassigned = ReassignablePartition { partition_index: partition.partition, replicas };
         match topics.last_mut().filter(|topic| *topic.name == *partition.topic) {
             Some(topic) => topic.partitions.push(reassigned),
             None => topics

@@ -11,8 +11,11 @@ use serde::{Deserialize, Serialize};
 use super::configs::ConfigPolicy;
 use super::election::{self, Loss};
 use super::isr::move_directory;
+use super::recovery::Generation;
 use crate::error::BrokerError;
-use crate::image::{BrokerImage, BrokerState, ConfigResource, Endpoint, MetadataImage, PartitionImage, TopicImage};
+use crate::image::{
+    BrokerImage, BrokerState, ConfigResource, Endpoint, MetadataImage, PartitionImage, TopicImage,
+};
 use crate::records::{BrokerRecord, BrokerStateRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord};
 
 /// The value `none` means that a topic's records are acknowledged before they are on stable storage.
@@ -53,6 +56,9 @@ pub(crate) fn register(
     let was_removed = image.raft_ids.get(&request.raft_id).is_some_and(|owner| owner.retired);
     if was_removed || known.is_some_and(|known| known.raft_id > request.raft_id) {
         return Err(BrokerError::Replaced(request.node_id));
+    }
+    if Generation::of(request.raft_id) != Generation::current(image) {
+        return Err(BrokerError::Invalid("the metadata quorum was recovered without this node".into()));
     }
     // The node was fenced when its successor joined, but has returned since.
     if known.is_some_and(|known| known.raft_id < request.raft_id && !known.is_fenced()) {

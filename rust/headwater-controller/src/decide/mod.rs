@@ -13,6 +13,7 @@ pub(crate) mod names;
 pub(crate) mod placement;
 pub(crate) mod producer_ids;
 pub(crate) mod reassign;
+pub(crate) mod recovery;
 pub(crate) mod topics;
 pub(crate) mod voters;
 

@@ -126,9 +126,7 @@ mod tests {
         for replicas in place(&image, uuid(9), 0, 6, 3).unwrap() {
             assert_eq!(replicas[2], 2, "{replicas:?}");
         }
-        assert!(
-            place(&image, uuid(9), 0, 6, 2).unwrap().iter().all(|replicas| !replicas.contains(&2))
-        );
+        assert!(place(&image, uuid(9), 0, 6, 2).unwrap().iter().all(|replicas| !replicas.contains(&2)));
         assert!(place(&image, uuid(9), 0, 1, 4).is_err());
     }
 

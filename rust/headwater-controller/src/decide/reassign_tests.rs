@@ -99,7 +99,11 @@ fn a_partition_only_shrinks_to_replicas_that_are_in_sync() {
     let mut image = fixture();
     join(&mut image, &[1, 2]);
     change(&mut image, &[1, 2]).unwrap();
-    assert_eq!(state(&image), (vec![1, 2], vec![], vec![]), "a replica that is out of sync is removed at once");
+    assert_eq!(
+        state(&image),
+        (vec![1, 2], vec![], vec![]),
+        "a replica that is out of sync is removed at once"
+    );
 }
 
 #[test]

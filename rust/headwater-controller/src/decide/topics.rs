@@ -217,7 +217,9 @@ pub(super) fn check_assignment(
     } else if let Some(id) = replicas.iter().find(|id| brokers.get(**id).is_none()) {
         format!("broker {id} is not registered")
     } else if let Some(id) = replicas.iter().find(|id| image.is_drained(**id) && !existing.contains(id)) {
-        format!("broker {id} is drained and gets no new replicas: undo that with `headwater cluster rebalance --undrain {id}`")
+        format!(
+            "broker {id} is drained and gets no new replicas: undo that with `headwater cluster rebalance --undrain {id}`"
+        )
     } else if !replicas.iter().any(|id| brokers.is_active(*id)) {
         "every assigned broker is fenced".to_owned()
     } else {

@@ -93,7 +93,8 @@ fn size(members: &[Candidate<'_>], voters: usize, configured: usize) -> usize {
     }
     let nodes = members.iter().filter(|member| member.outlook != Outlook::Removed);
     // Drained nodes get no vote, so they only count if they have one.
-    let nodes = nodes.filter(|member| voters >= VOTERS || member.is_voter || member.outlook == Outlook::Stays);
+    let nodes =
+        nodes.filter(|member| voters >= VOTERS || member.is_voter || member.outlook == Outlook::Stays);
     if nodes.count() >= VOTERS { VOTERS } else { 1 }
 }
 
@@ -118,7 +119,10 @@ mod tests {
             .map(|(raft_id, word)| Candidate {
                 raft_id,
                 rack: Some(&word[..1]),
-                outlook: outlooks.iter().find(|(sign, _)| word.contains(*sign)).map_or(Outlook::Stays, |one| one.1),
+                outlook: outlooks
+                    .iter()
+                    .find(|(sign, _)| word.contains(*sign))
+                    .map_or(Outlook::Stays, |one| one.1),
                 is_voter: word.contains('V'),
                 is_leader: word.contains('*'),
                 is_up: !word.contains('-'),

@@ -28,6 +28,7 @@ mod members;
 mod message;
 mod network;
 mod receive;
+mod recovery;
 mod runtime;
 mod scan;
 mod snapshot;
@@ -54,6 +55,8 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::{Config, Raft, ReadPolicy, SnapshotPolicy};
 use receive::IncomingSnapshot;
+pub use recovery::{Standing, Survivor, metadata_before_recovery};
+pub(crate) use recovery::{create_rejoined, finish_replacement};
 use snapshot::SnapshotStore;
 #[cfg(fuzzing)]
 pub(crate) use snapshot::decode_twice;

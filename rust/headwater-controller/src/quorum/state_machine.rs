@@ -23,6 +23,7 @@ use super::snapshot::{self, Meta, SnapshotBytes, SnapshotStore};
 use super::types::{
     Applied, CommittedLeaderId, Payload, Proposal, RaftLogId, StoredMembers, TypeConfig, Voter,
 };
+use super::wal::Wal;
 use crate::image::{Endpoint, MetadataImage, RaftIdOwner};
 use crate::records::{RecordError, decode_batch};
 use crate::transport::Peer;
@@ -139,6 +140,17 @@ impl<E: Env> StateMachine<E> {
     pub(super) fn go_live(&mut self) {
         self.is_live = true;
         self.show();
+    }
+
+    /// Replays the snapshot and every entry after it, committed or not, without raft.
+    pub(super) async fn replay_all(mut self, wal: &Wal<E>) -> io::Result<(MetadataImage, Meta)> {
+        if let Some((meta, snapshot)) = self.snapshots.read().await? {
+            self.install_snapshot(&meta, snapshot).await?;
+        }
+        for entry in wal.read(self.applied.map_or(0, |id| id.index + 1)..)? {
+            self.replay(entry.log_id, &entry.payload)?;
+        }
+        Ok((self.image, Meta { last_log_id: self.applied, last_membership: self.members }))
     }
 
     fn show(&self) {

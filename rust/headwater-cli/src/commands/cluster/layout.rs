@@ -8,9 +8,29 @@ use headwater_record::TopicPartition;
 
 /// The replicas of all partitions; the first of each is the preferred leader.
 pub(crate) struct Layout<'a> {
-    /// The nodes that can get replicas.
-    nodes: &'a [Node],
+    nodes: Nodes<'a>,
     partitions: BTreeMap<TopicPartition, Vec<i32>>,
+}
+
+/// The nodes of the cluster.
+struct Nodes<'a> {
+    /// The racks of all nodes. Those without one count as one rack, as in the controller.
+    racks: BTreeMap<i32, Option<&'a str>>,
+    /// The nodes that can get replicas.
+    usable: BTreeSet<i32>,
+}
+
+impl Nodes<'_> {
+    /// Returns how many of `replicas`, except the node itself, are in the rack of a node.
+    fn in_rack(&self, id: i32, replicas: &[i32]) -> usize {
+        replicas.iter().filter(|other| **other != id && self.racks.get(*other) == self.racks.get(&id)).count()
+    }
+
+    /// Returns the node for another replica: from the racks with the fewest `replicas`, the one with the lowest load.
+    fn choose(&self, load: &BTreeMap<i32, usize>, replicas: &[i32]) -> Option<i32> {
+        let free = self.usable.iter().copied().filter(|id| !replicas.contains(id));
+        free.min_by_key(|id| (self.in_rack(*id, replicas), load.get(id).copied().unwrap_or(0)))
+    }
 }
 
 impl<'a> Layout<'a> {
@@ -22,7 +42,31 @@ impl<'a> Layout<'a> {
                 .iter()
                 .map(move |partition| (name(partition.partition), partition.replicas.clone()))
         });
+        let racks = nodes.iter().map(|node| (node.id, node.rack.as_deref())).collect();
+        let nodes = Nodes { racks, usable: nodes.iter().map(|node| node.id).collect() };
         Self { nodes, partitions: partitions.collect() }
+    }
+
+    /// Gives these nodes no further replicas.
+    pub(crate) fn exclude(&mut self, ids: &[i32]) {
+        self.nodes.usable.retain(|id| !ids.contains(id));
+    }
+
+    /// Returns the number of nodes that can get replicas.
+    pub(crate) fn usable_nodes(&self) -> usize {
+        self.nodes.usable.len()
+    }
+
+    /// Returns the number of racks that each partition is in.
+    pub(crate) fn rack_counts(&self) -> Vec<usize> {
+        let racks = |replicas: &Vec<i32>| -> BTreeSet<_> {
+            replicas.iter().filter_map(|id| self.nodes.racks.get(id)).collect()
+        };
+        self.partitions.values().map(|replicas| racks(replicas).len()).collect()
+    }
+
+    pub(crate) fn into_partitions(self) -> BTreeMap<TopicPartition, Vec<i32>> {
+        self.partitions
     }
 
     /// Adds replicas to each partition until it has `count`, if there are enough nodes.
@@ -30,7 +74,7 @@ impl<'a> Layout<'a> {
         let mut load = self.load(|replicas| replicas);
         for replicas in self.partitions.values_mut() {
             while replicas.len() < count
-                && let Some(id) = choose(self.nodes, &load, replicas)
+                && let Some(id) = self.nodes.choose(&load, replicas)
             {
                 replicas.push(id);
                 *load.entry(id).or_default() += 1;
@@ -38,16 +82,18 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Replaces all replicas on nodes that are not in `nodes` by others.
+    /// Replaces all replicas on the `drained` nodes, which must be excluded, by others.
     ///
     /// # Errors
     /// A partition for which there are too few nodes.
-    pub(crate) fn drain(&mut self, drained: &BTreeSet<i32>) -> Result<(), TopicPartition> {
+    pub(crate) fn drain(&mut self, drained: &[i32]) -> Result<(), TopicPartition> {
         let mut load = self.load(|replicas| replicas);
         for (partition, replicas) in &mut self.partitions {
             for index in 0..replicas.len() {
                 if drained.contains(&replicas[index]) {
-                    let id = choose(self.nodes, &load, replicas).ok_or_else(|| partition.clone())?;
+                    let staying: Vec<i32> =
+                        replicas.iter().copied().filter(|id| !drained.contains(id)).collect();
+                    let id = self.nodes.choose(&load, &staying).ok_or_else(|| partition.clone())?;
                     replicas[index] = id;
                     *load.entry(id).or_default() += 1;
                 }
@@ -56,22 +102,38 @@ impl<'a> Layout<'a> {
         Ok(())
     }
 
+    /// Moves replicas out of racks that have more of a partition than necessary.
+    pub(crate) fn spread_over_racks(&mut self) {
+        let mut load = self.load(|replicas| replicas);
+        let nodes = &self.nodes;
+        for replicas in self.partitions.values_mut() {
+            // Of the replicas in the fullest rack, a follower is moved, because it comes last.
+            while let Some(index) =
+                (0..replicas.len()).max_by_key(|index| nodes.in_rack(replicas[*index], replicas))
+                && let Some(to) = nodes.choose(&load, replicas)
+                && nodes.in_rack(to, replicas) < nodes.in_rack(replicas[index], replicas)
+            {
+                load.entry(replicas[index]).and_modify(|count| *count -= 1);
+                *load.entry(to).or_default() += 1;
+                replicas[index] = to;
+            }
+        }
+    }
+
     /// Moves replicas, and then preferred leadership, from the nodes with the most to those with the fewest.
     pub(crate) fn even_out(&mut self) {
-        let nodes = self.nodes;
         self.exchange(
             |replicas| replicas,
-            |replicas, from, to| {
+            |nodes, replicas, from, to| {
                 let index = replicas.iter().position(|id| *id == from).filter(|_| !replicas.contains(&to))?;
                 let mut others = replicas.clone();
                 others.remove(index);
-                let keeps_racks = shares_rack(nodes, from, &others) || !shares_rack(nodes, to, &others);
-                keeps_racks.then(|| replicas[index] = to)
+                (nodes.in_rack(to, &others) <= nodes.in_rack(from, &others)).then(|| replicas[index] = to)
             },
         );
         self.exchange(
             |replicas| replicas.get(..1).unwrap_or_default(),
-            |replicas, from, to| {
+            |_, replicas, from, to| {
                 let index = replicas.iter().position(|id| *id == to)?;
                 (replicas.first() == Some(&from)).then(|| replicas.swap(0, index))
             },
@@ -80,7 +142,7 @@ impl<'a> Layout<'a> {
 
     /// Returns how many of the ids that `counted` selects belong to each node.
     fn load(&self, counted: impl Fn(&[i32]) -> &[i32]) -> BTreeMap<i32, usize> {
-        let mut load: BTreeMap<i32, usize> = self.nodes.iter().map(|node| (node.id, 0)).collect();
+        let mut load: BTreeMap<i32, usize> = self.nodes.usable.iter().map(|id| (*id, 0)).collect();
         for id in self.partitions.values().flat_map(|replicas| counted(replicas)) {
             if let Some(count) = load.get_mut(id) {
                 *count += 1;
@@ -94,7 +156,7 @@ impl<'a> Layout<'a> {
     fn exchange(
         &mut self,
         counted: impl Fn(&[i32]) -> &[i32],
-        change: impl Fn(&mut Vec<i32>, i32, i32) -> Option<()>,
+        change: impl Fn(&Nodes<'_>, &mut Vec<i32>, i32, i32) -> Option<()>,
     ) {
         let mut load = self.load(counted);
         // Pairs of nodes between which nothing could be moved. An attempt is slow with many partitions, so these are
@@ -115,7 +177,8 @@ impl<'a> Layout<'a> {
                 stuck.clear();
                 continue;
             };
-            if self.partitions.values_mut().any(|replicas| change(replicas, from, to).is_some()) {
+            if self.partitions.values_mut().any(|replicas| change(&self.nodes, replicas, from, to).is_some())
+            {
                 load.entry(from).and_modify(|count| *count -= 1);
                 load.entry(to).and_modify(|count| *count += 1);
                 has_changed = true;
@@ -127,28 +190,13 @@ impl<'a> Layout<'a> {
 
     /// Returns the partitions whose replicas differ from those in `topics`, with their new replicas.
     pub(crate) fn changes(&self, topics: &[TopicDescription]) -> BTreeMap<TopicPartition, Vec<i32>> {
-        let before = Layout::new(self.nodes, topics).partitions;
+        let before = Layout::new(&[], topics).partitions;
         let changed = self
             .partitions
             .iter()
             .filter(|(partition, replicas)| before.get(*partition).is_some_and(|before| before != *replicas));
         changed.map(|(partition, replicas)| (partition.clone(), replicas.clone())).collect()
     }
-}
-
-/// Returns the node with the fewest replicas, preferring racks that have no replica of this partition yet.
-fn choose(nodes: &[Node], load: &BTreeMap<i32, usize>, replicas: &[i32]) -> Option<i32> {
-    let free = nodes.iter().filter(|node| !replicas.contains(&node.id));
-    let rank = |node: &&Node| {
-        (shares_rack(nodes, node.id, replicas), load.get(&node.id).copied().unwrap_or(0), node.id)
-    };
-    free.min_by_key(rank).map(|node| node.id)
-}
-
-/// Returns whether one of `others` is in the same rack as the node.
-fn shares_rack(nodes: &[Node], id: i32, others: &[i32]) -> bool {
-    let rack = |id: i32| nodes.iter().find(|node| node.id == id)?.rack.as_deref();
-    rack(id).is_some_and(|own| others.iter().any(|other| rack(*other) == Some(own)))
 }
 
 #[cfg(test)]
@@ -219,6 +267,19 @@ mod tests {
     }
 
     #[test]
+    fn replicas_in_one_rack_are_spread_even_if_the_load_is_even() {
+        let nodes = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")]
+            .map(|(id, rack)| node(id, Some(rack)));
+        let topics = topic(&[&[1, 2, 3], &[4, 5, 6], &[1, 3, 5], &[2, 4, 6]]);
+        let mut layout = Layout::new(&nodes, &topics);
+        layout.spread_over_racks();
+        assert_eq!(layout.changes(&topics).len(), 2);
+        layout.even_out();
+        assert_eq!(layout.rack_counts(), [3; 4]);
+        assert_eq!(layout.load(|replicas| replicas).into_values().collect::<Vec<_>>(), [2; 6]);
+    }
+
+    #[test]
     fn many_partitions_are_distributed_quickly() {
         let nodes = [(1, "a"), (2, "b"), (3, "c"), (4, "c")].map(|(id, rack)| node(id, Some(rack)));
         let topics = topic(&vec![&[1, 2, 3][..]; 10_000]);
@@ -232,9 +293,9 @@ mod tests {
         let nodes = [1, 2, 3].map(|id| node(id, None));
         let topics = topic(&[&[1, 2, 4], &[4, 1, 3]]);
         let mut layout = Layout::new(&nodes, &topics);
-        layout.drain(&BTreeSet::from([4])).unwrap();
+        layout.drain(&[4]).unwrap();
         assert_eq!(layout.changes(&topics).into_values().collect::<Vec<_>>(), [[1, 2, 3], [2, 1, 3]]);
         let mut layout = Layout::new(&nodes[..2], &topics);
-        assert_eq!(layout.drain(&BTreeSet::from([4])), Err(TopicPartition::new("t", 0)));
+        assert_eq!(layout.drain(&[4]), Err(TopicPartition::new("t", 0)));
     }
 }

@@ -1,7 +1,10 @@
 //! `headwater cluster …`
 
 pub(crate) mod layout;
+mod progress;
 mod rebalance;
+mod recover;
+pub(crate) mod settings;
 mod status;
 mod unregister;
 
@@ -16,7 +19,7 @@ use crate::arguments::examples;
 use crate::failure::Failure;
 use crate::session::Session;
 
-/// Show the state of a cluster, balance it, and remove nodes
+/// Show the state of a cluster, balance it, remove nodes, and recover its quorum
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true, after_help = examples!("headwater cluster status"))]
 pub(crate) struct Cluster {
@@ -29,6 +32,7 @@ enum Action {
     Status(status::Status),
     Rebalance(rebalance::Rebalance),
     Unregister(unregister::Unregister),
+    Recover(recover::Recover),
 }
 
 impl Cluster {
@@ -37,6 +41,7 @@ impl Cluster {
             Action::Status(status) => status.run(session).await,
             Action::Rebalance(rebalance) => rebalance.run(session).await,
             Action::Unregister(unregister) => unregister.run(session).await,
+            Action::Recover(recover) => recover.run(session).await,
         }
     }
 }

@@ -6,10 +6,12 @@ use crate::arguments::examples;
 use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
+use crate::table::counted;
 
 /// Remove a stopped node from the cluster permanently
 ///
 /// Move its replicas to other nodes first, with `headwater cluster rebalance --drain NODE`. Its node id becomes free.
+/// A node that has the only complete copy of a partition cannot be removed, not even with `--force`.
 #[derive(Debug, Args)]
 #[command(after_help = examples!("headwater cluster unregister 3"))]
 pub(crate) struct Unregister {
@@ -26,24 +28,36 @@ pub(crate) struct Unregister {
 impl Unregister {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.connect.admin(session).await?;
+        let node = self.node;
+        let cluster = admin.describe_cluster_with_fenced().await?;
+        let topics = super::all_topics(&admin).await?;
+        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        let replicas = partitions.filter(|partition| partition.replicas.contains(&node)).count();
+        let drain = format!("`headwater cluster rebalance --drain {node}`");
         if !self.force {
-            let cluster = admin.describe_cluster_with_fenced().await?;
-            if cluster.nodes.iter().any(|node| node.id == self.node) && !cluster.fenced.contains(&self.node) {
-                let message = format!("node {} is running", self.node);
+            if cluster.nodes.iter().any(|other| other.id == node) && !cluster.fenced.contains(&node) {
+                let message = format!("node {node} is running");
                 return Err(Failure::new(message).hint("stop it first, or use `--force`"));
             }
-            let topics = super::all_topics(&admin).await?;
-            let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
-            if partitions.any(|partition| partition.replicas.contains(&self.node)) {
-                let hint = format!(
-                    "move them with `headwater cluster rebalance --drain {}`, or use `--force`",
-                    self.node
-                );
-                return Err(Failure::new(format!("node {} has replicas", self.node)).hint(hint));
+            if replicas > 0 {
+                let hint = format!("move them with {drain}, or use `--force`");
+                return Err(Failure::new(format!("node {node} has replicas")).hint(hint));
             }
         }
-        admin.unregister_broker(self.node).await?;
-        print_to_stderr(&format!("removed node {}", self.node));
+        let voters = admin.quorum_members().await?.voters.len();
+        admin.unregister_broker(node).await?;
+        print_to_stderr(&format!("removed node {node}"));
+        if replicas > 0 {
+            let replicas = counted(replicas, "replica");
+            print_to_stderr(&format!("warning: the node had {replicas}; replace them with {drain}"));
+        }
+        match cluster.nodes.len() {
+            3 => print_to_stderr(
+                "warning: with two nodes left, metadata cannot change while their one voter is down",
+            ),
+            5 if voters > 3 => print_to_stderr("warning: with four nodes left, three vote instead of five"),
+            _ => {}
+        }
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ use clap::Args;
 use crate::arguments::examples;
 use crate::commands::all_or_failure;
 use crate::commands::cluster::layout::Layout;
+use crate::commands::cluster::settings::NodeSettings;
 use crate::commands::cluster::without_removed;
 use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
@@ -34,7 +35,10 @@ impl AddReplicas {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let factor = usize::try_from(self.replication_factor).unwrap_or(1);
         let admin = self.connect.admin(session).await?;
-        let nodes = admin.describe_cluster().await?.nodes;
+        let cluster = admin.describe_cluster_with_fenced().await?;
+        let drained = NodeSettings::read(&admin, &cluster).await?.drained;
+        let mut nodes = cluster.nodes;
+        nodes.retain(|node| !cluster.fenced.contains(&node.id) && !drained.contains(&node.id));
         if nodes.len() < factor {
             let message = format!("{factor} replicas need {factor} nodes, the cluster has {}", nodes.len());
             return Err(Failure::new(message).hint("`headwater cluster status` lists them"));
