@@ -131,6 +131,7 @@ nav:
       - Move from kafka-python: guides/kafka-python.md
       - Run a three-node cluster: guides/cluster.md
       - Run a cluster across three sites: guides/sites.md
+      - Copy topics from and to Apache Kafka: guides/mirror-maker.md
       - Monitor a server: guides/monitoring.md
       - Example programs: guides/examples.md
   - Reference:

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 KAFKA_HOME = Path(__file__).parents[1] / ".cache" / "apache-kafka"
+SECONDS_MAX = 120
 
 
 def java_command(*command: str, client: str = "") -> list[str]:
@@ -21,7 +25,36 @@ def java_command(*command: str, client: str = "") -> list[str]:
 def java(*command: str, client: str = "") -> str:
     """Runs a Java program and returns its output; fails on a nonzero exit code."""
     done = subprocess.run(
-        java_command(*command, client=client), capture_output=True, text=True, timeout=120, check=False
+        java_command(*command, client=client), capture_output=True, text=True, timeout=SECONDS_MAX, check=False
     )
     assert done.returncode == 0, done.stderr
     return done.stdout
+
+
+class Java:
+    """A Java process that is killed at the end of the test."""
+
+    def __init__(self, log: Path, *command: str) -> None:
+        self.log = log
+        with log.open("a") as file:
+            self.process = subprocess.Popen(java_command(*command), stdout=file, stderr=file)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def until(self, holds: Callable[[], bool]) -> None:
+        deadline = time.monotonic() + SECONDS_MAX
+        while not holds():
+            assert self.process.poll() is None, f"the process has exited: {self.log.read_text()[-4000:]}"
+            assert time.monotonic() < deadline, f"timed out: {self.log.read_text()[-4000:]}"
+            time.sleep(0.2)
+
+
+@contextmanager
+def java_process(log: Path, *command: str) -> Iterator[Java]:
+    process = Java(log, *command)
+    try:
+        yield process
+    finally:
+        process.kill()

@@ -2,46 +2,21 @@
 
 from __future__ import annotations
 
-import os
-import signal
-import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from apache_kafka import Kafka
 from cluster import until
 from headwater import Admin, BrokerError, Consumer
 from load import PARTITIONS, headwater_producer, under_load
-from server import free_port
 
-KAFKA_SH = Path(__file__).parents[1] / "kafka" / "kafka.sh"
 NODES = 3
-
-
-class Kafka:
-    """Three nodes of Apache Kafka with node ids from 1."""
-
-    def __init__(self, data: Path) -> None:
-        self.data = data
-        first_port = str(free_port(10 * NODES))
-        self.env = os.environ | {"KAFKA_DATA": str(data), "KAFKA_PORT": first_port, "KAFKA_QUICK": "1"}
-
-    def run(self, *arguments: str) -> str:
-        return subprocess.run(
-            [KAFKA_SH, *arguments], env=self.env, stdout=subprocess.PIPE, text=True, check=True
-        ).stdout
-
-    def start(self) -> str:
-        """Starts all stopped nodes and returns the addresses."""
-        return self.run("start", str(NODES)).split()[-1]
-
-    def kill(self, node_id: int) -> None:
-        os.kill(int((self.data / f"node{node_id}" / "pid").read_text()), signal.SIGKILL)
 
 
 @pytest.fixture
 def kafka(tmp_path: Path) -> Iterator[Kafka]:
-    kafka = Kafka(tmp_path / "kafka")
+    kafka = Kafka(tmp_path / "kafka", NODES)
     yield kafka
     kafka.run("stop")
 

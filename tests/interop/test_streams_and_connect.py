@@ -4,48 +4,14 @@ from __future__ import annotations
 
 import json
 import random
-import subprocess
-import time
 import urllib.request
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 
 import headwater
-from java import java_command
+from java import java_process
 from server import free_port
-
-SECONDS_MAX = 120
-
-
-class Java:
-    """A Java process that is killed at the end of the test."""
-
-    def __init__(self, log: Path, *command: str) -> None:
-        self.log = log
-        with log.open("a") as file:
-            self.process = subprocess.Popen(java_command(*command), stdout=file, stderr=file)
-
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    def until(self, holds: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + SECONDS_MAX
-        while not holds():
-            assert self.process.poll() is None, f"the process has exited: {self.log.read_text()[-4000:]}"
-            assert time.monotonic() < deadline, f"timed out: {self.log.read_text()[-4000:]}"
-            time.sleep(0.2)
-
-
-@contextmanager
-def java(log: Path, *command: str) -> Iterator[Java]:
-    process = Java(log, *command)
-    try:
-        yield process
-    finally:
-        process.kill()
 
 
 class Committed:
@@ -83,11 +49,11 @@ def test_kafka_streams_counts_every_word_once(bootstrap: str, fresh: Callable[[s
                 producer.produce(words, word)
 
     write(5000)
-    with java(tmp_path / "log", *command) as first:
+    with java_process(tmp_path / "log", *command) as first:
         first.until(lambda: bool(output.read()))
         # The application is killed while it processes these.
         write(5000)
-    with java(tmp_path / "log", *command) as second:
+    with java_process(tmp_path / "log", *command) as second:
         write(5000)
         second.until(
             lambda: (
@@ -142,13 +108,13 @@ def test_kafka_connect_copies_every_line_once(bootstrap: str, fresh: Callable[[s
         "exactly.once.support": "required",
     }
     writes = {"connector.class": "FileStreamSink", "file": str(sink), "topics": topic}
-    with java(tmp_path / "log", *worker) as first:
+    with java_process(tmp_path / "log", *worker) as first:
         first.until(lambda: put("source", reads))
         first.until(lambda: put("sink", writes))
         first.until(lambda: is_copied(499))
     with source.open("a") as more:
         more.writelines(f"line {number}\n" for number in range(500, 1000))
     output = Committed(bootstrap, topic, 1)
-    with java(tmp_path / "log", *worker) as second:
+    with java_process(tmp_path / "log", *worker) as second:
         second.until(lambda: is_copied(999) and len(output.read()) >= 1000)
     assert [record.value.decode() for record in output.read()] == [f"line {number}" for number in range(1000)]
