@@ -132,6 +132,7 @@ nav:
       - Run a three-node cluster: guides/cluster.md
       - Run a cluster across three sites: guides/sites.md
       - Copy topics from and to Apache Kafka: guides/mirror-maker.md
+      - Back up and restore: guides/backup.md
       - Monitor a server: guides/monitoring.md
       - Example programs: guides/examples.md
   - Reference:

@@ -11,8 +11,9 @@ use tokio_util::task::TaskTracker;
 pub enum BrokerFailure {
     /// The node was removed or replaced. Every node needs its own data directory and node id.
     #[error(
-        "node {0} was removed from the cluster or replaced by another machine: start this one with an empty data \
-         directory and another `--node-id`"
+        "node {0} was removed from the cluster or replaced by another machine: keep this data directory, which may \
+         have the newest records. If the other machine runs a copy of it, stop that one and start this one again; \
+         otherwise start with a new data directory and another `--node-id`"
     )]
     Replaced(i32),
     /// The metadata contains records of a newer version, or differs from that of the other nodes.

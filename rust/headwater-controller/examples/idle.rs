@@ -31,6 +31,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         rack: None,
         directories: Vec::new(),
         lost_page_cache: false,
+        last_run: headwater_controller::LastRun::default(),
+        accepts_data_loss: false,
         metadata_level_max: headwater_controller::METADATA_LEVEL_MAX,
     };
     controller.register_broker(broker).await?;

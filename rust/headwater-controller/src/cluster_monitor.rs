@@ -175,7 +175,7 @@ impl BrokerLiveness {
 }
 
 /// Returns whether the process of a broker has registered. A process that was restarted first opens its logs.
-async fn probe(transport: &dyn Transport, broker: &BrokerImage) -> Result<bool, TransportError> {
+pub(crate) async fn probe(transport: &dyn Transport, broker: &BrokerImage) -> Result<bool, TransportError> {
     let peer = Peer { node_id: broker.node_id, endpoints: broker.endpoints.clone() };
     let attempt = || transport.call(&peer, Lane::Command, PROBE_MESSAGE, PROBE_TIMEOUT);
     Ok(probe_until_certain(peer.node_id, PROBE_PAUSE, PROBE_TIMEOUT, attempt).await? == REGISTERED)
@@ -394,7 +394,7 @@ impl<E: Env> ClusterMonitor<E> {
             log_failure(self.submit(Command::Reassign(more)).await.map(drop));
         }
         if !self.prefers_leaders {
-            return;
+            return log_failure(self.submit(Command::ElectMissingLeaders).await.map(drop));
         }
         match self.submit(Command::PreferLeaders).await {
             Ok(Reply::Preferred(count)) if count > 0 => {

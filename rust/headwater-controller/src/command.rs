@@ -4,6 +4,7 @@
 //! replies have an encoding: a version byte, then postcard. A released variant never changes; a new format is a new
 //! variant at the end.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use headwater_record::Uuid;
@@ -18,6 +19,7 @@ use crate::decide::members::{self, JoiningNode, Membership};
 use crate::decide::producer_ids;
 use crate::decide::reassign::{self, Reassignment};
 use crate::decide::recovery;
+use crate::decide::restore::{self, TakeOver};
 use crate::decide::topics::{self, NewPartitions, NewTopic, TopicRef, TopicSummary};
 use crate::draft::Draft;
 use crate::error::{
@@ -51,6 +53,9 @@ pub(crate) enum Command {
     UpdateFeature { name: String, level: i16 },
     ElectLeaders { election: Election, partitions: Vec<(String, i32)> },
     Rejoin(JoiningNode),
+    Activate { node_id: i32, epoch: i64, behind: BTreeSet<(Uuid, i32)> },
+    TakeOver { node_id: i32, broker_epoch: i64, requests: Vec<TakeOver> },
+    ElectMissingLeaders,
 }
 
 /// The reply to a command.
@@ -160,6 +165,22 @@ impl Command {
             Command::ElectLeaders { election, partitions } => {
                 Reply::Elections(each(draft, partitions, false, |draft, (topic, index)| {
                     draft.take(vec![election::requested(draft.image(), *election, topic, *index)?]);
+                    Ok(())
+                }))
+            }
+            Command::ElectMissingLeaders => {
+                draft.take(election::elect_missing(draft.image(), draft.policy()));
+                Reply::Broker(Ok(()))
+            }
+            Command::Activate { node_id, epoch, behind } => {
+                let broker = BrokerEpoch { node_id: *node_id, epoch: *epoch };
+                let decided = restore::activate(draft.image(), draft.policy(), broker, behind);
+                Reply::Broker(decided.map(|records| draft.take(records)))
+            }
+            Command::TakeOver { node_id, broker_epoch, requests } => {
+                let broker = BrokerEpoch { node_id: *node_id, epoch: *broker_epoch };
+                Reply::Partitions(each(draft, requests, false, |draft, request| {
+                    draft.take(restore::take_over(draft.image(), broker, request)?.into_iter().collect());
                     Ok(())
                 }))
             }

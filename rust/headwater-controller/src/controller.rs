@@ -6,6 +6,7 @@
 //! ```
 
 mod recovery;
+mod restore;
 mod submit;
 
 use std::ops::Range;
@@ -38,6 +39,7 @@ use crate::error::{
 use crate::image::{BrokerState, MetadataImage};
 use crate::peer::{self, Message, PeerError, QuorumView, Session, SessionReply};
 use crate::quorum::{Quorum, QuorumLeader, QuorumOptions};
+use crate::records::RecordError;
 use crate::transport::{Lane, NoTransport, Transport};
 
 /// The metadata folder in a data directory. It cannot conflict with a topic partition, whose folder name ends with `-`
@@ -70,6 +72,9 @@ pub struct ControllerOptions {
     pub prefers_leaders: bool,
     /// The number of voters, 3 or 5, unless [`VOTERS_SETTING`](crate::VOTERS_SETTING) is set for the whole cluster.
     pub voters: usize,
+    /// Whether this node only takes part in elections as far as [`Controller::guard_vote`] allows, until its broker
+    /// has registered. False by default.
+    pub guards_vote: bool,
 }
 
 impl ControllerOptions {
@@ -85,6 +90,7 @@ impl ControllerOptions {
             session_timeout: Duration::from_secs(9),
             prefers_leaders: true,
             voters: crate::decide::voters::VOTERS,
+            guards_vote: false,
         }
     }
 }
@@ -203,6 +209,7 @@ impl<E: Env> Controller<E> {
             snapshot_bytes: options.snapshot_bytes,
             snapshot_entries: options.snapshot_entries,
             transport: options.transport.clone(),
+            guards_vote: options.guards_vote,
         };
         let quorum = Arc::new(Quorum::open(env.clone(), directory, quorum_options).await?);
         let (commands, queue) = mpsc::channel(QUEUED_COMMANDS_MAX);
@@ -331,6 +338,7 @@ impl<E: Env> Controller<E> {
             Message::Command(forwarded) => command::encode(&self.execute_forwarded(forwarded).await),
             Message::Session(session) => command::encode(&self.heard_from(session).await),
             Message::Describe => command::encode(&self.inner.quorum.view()),
+            Message::History(node_id) => command::encode(&self.inner.quorum.history(node_id)),
             Message::Probe => return Ok(self.inner.liveness.answer_probe()),
         };
         answer.map(Bytes::from).map_err(|error| PeerError::Stopped(error.to_string()))
@@ -428,7 +436,14 @@ impl<E: Env> Controller<E> {
         match self.image().brokers.get(node_id) {
             Some(broker) if broker.incarnation == incarnation => {
                 self.inner.liveness.registered(node_id);
+                if node_id == self.inner.quorum.identity().node_id {
+                    self.inner.quorum.release_vote();
+                }
                 Ok(broker.epoch)
+            }
+            // This node has another entry at the index of the registration.
+            Some(broker) if broker.epoch <= image.index.cast_signed() => {
+                Err(BrokerError::Invalid(RecordError::LeaderIsBehind(image.index).to_string()))
             }
             Some(broker) => Err(BrokerError::StaleEpoch { node_id, current: broker.epoch, given: -1 }),
             None => Err(BrokerError::NotRegistered(node_id)),

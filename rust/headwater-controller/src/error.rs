@@ -327,8 +327,8 @@ pub enum BrokerError {
     Last(i32),
     /// The node was removed from the cluster, or a newer data directory has taken over its id.
     #[error(
-        "node {0} was removed from the cluster or replaced by another machine: start this one with an empty data \
-         directory and another `--node-id`"
+        "node {0} was removed from the cluster or replaced by another machine: keep this data directory until you are \
+         sure that its records are not needed, and start with a new one and another `--node-id`"
     )]
     Replaced(i32),
     /// The quorum could not commit it.
@@ -345,17 +345,55 @@ pub enum BrokerError {
         /// One of the partitions that would lose records.
         partition: String,
     },
+    /// The node is running, so the request comes from a copy of its data directory.
+    #[error(
+        "node {node_id} is already running at {address}, and this data directory is a copy of its directory: to move \
+         the node, stop it and copy its directory again; to add a node, start with a new data directory and `--join`"
+    )]
+    Running {
+        /// The node.
+        node_id: i32,
+        /// Where it listens.
+        address: String,
+    },
+    /// The data directory has gone back in time, and no other node has the records that it lacks.
+    #[error(
+        "node {node_id} has run since this copy of its data directory was made, and had the only complete copy of \
+         `{partition}`: start with the directory that it used last, or once with `headwater.accept.data.loss=true` if \
+         that is lost"
+    )]
+    OutdatedDirectory {
+        /// The node.
+        node_id: i32,
+        /// One of the partitions.
+        partition: String,
+    },
+    /// The metadata of the cluster has gone back in time, but the data directory has not.
+    #[error(
+        "the data directory of node {0} is newer than the metadata of the cluster, which was probably restored from a \
+         backup: put the newer `__cluster_metadata` back, or restore this whole directory from the same backup; to \
+         continue without the newer topics and settings, start once with `headwater.accept.data.loss=true`"
+    )]
+    OutdatedMetadata(i32),
 }
 
 impl BrokerError {
+    /// Returns whether a registration can never succeed with this data directory.
+    pub fn rejects_directory(&self) -> bool {
+        use BrokerError::{OutdatedDirectory, OutdatedMetadata, Replaced, Running};
+        matches!(self, Replaced(_) | Running { .. } | OutdatedDirectory { .. } | OutdatedMetadata(_))
+    }
+
     /// Returns the Kafka error code for clients.
     pub fn kafka_code(&self) -> i16 {
         match self {
-            BrokerError::Invalid(_) => INVALID_REGISTRATION,
+            BrokerError::Invalid(_)
+            | BrokerError::OutdatedDirectory { .. }
+            | BrokerError::OutdatedMetadata(_) => INVALID_REGISTRATION,
             BrokerError::NotRegistered(_) => BROKER_ID_NOT_REGISTERED,
             BrokerError::StaleEpoch { .. } => STALE_BROKER_EPOCH,
             BrokerError::Last(_) | BrokerError::OnlyCopy { .. } => INVALID_REQUEST,
-            BrokerError::Replaced(_) => DUPLICATE_BROKER_REGISTRATION,
+            BrokerError::Replaced(_) | BrokerError::Running { .. } => DUPLICATE_BROKER_REGISTRATION,
             BrokerError::Propose(error) => error.kafka_code(),
         }
     }

@@ -50,6 +50,7 @@ pub use decide::members::{JoiningNode, Membership};
 pub use decide::names::check as check_topic_name;
 pub use decide::producer_ids::PRODUCER_ID_BLOCK_SIZE;
 pub use decide::reassign::{Reassignment, ReplicaTarget};
+pub use decide::restore::{LastRun, TakeOver};
 pub use decide::topics::{
     NewPartitions, NewTopic, PARTITIONS_PER_REQUEST_MAX, PartitionAssignment, TopicRef, TopicSummary,
 };

@@ -7,6 +7,7 @@
 //!     SESSION  heartbeat of a broker          ──▶ SessionReply
 //!     PROBE    is there a process?            ──▶ whether its broker has registered
 //!     DESCRIBE the state of the quorum        ──▶ QuorumView, if the node leads
+//!     HISTORY  node id of the sender          ──▶ what the node knows, see `quorum::vote_guard`
 //! ```
 //!
 //! The broker sends these bytes over its own connections and has already checked the cluster id.
@@ -26,6 +27,7 @@ const COMMAND: u8 = 2;
 const SESSION: u8 = 3;
 const PROBE: u8 = 4;
 const DESCRIBE: u8 = 5;
+const HISTORY: u8 = 6;
 
 /// Checks whether a process listens at an address. Any answer means that it does.
 pub(crate) const PROBE_MESSAGE: Bytes = Bytes::from_static(&[PROBE]);
@@ -131,6 +133,7 @@ pub(crate) enum Message {
     Session(Session),
     Probe,
     Describe,
+    History(i32),
 }
 
 fn encode<T: Serialize>(kind: u8, body: &T) -> Result<Bytes, ProposeError> {
@@ -151,6 +154,11 @@ impl Session {
     }
 }
 
+/// Returns the message with which the node `node_id` asks what another node knows about its past.
+pub(crate) fn history_message(node_id: i32) -> Result<Bytes, ProposeError> {
+    encode(HISTORY, &node_id)
+}
+
 /// Decodes a message of another controller.
 pub(crate) fn decode(message: &Bytes) -> Result<Message, PeerError> {
     let malformed = || PeerError::Malformed("unknown kind or version".to_owned());
@@ -161,6 +169,7 @@ pub(crate) fn decode(message: &Bytes) -> Result<Message, PeerError> {
         SESSION => command::decode(body).map(Message::Session).ok_or_else(malformed),
         PROBE => Ok(Message::Probe),
         DESCRIBE => Ok(Message::Describe),
+        HISTORY => command::decode(body).map(Message::History).ok_or_else(malformed),
         _ => Err(malformed()),
     }
 }

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use headwater_controller::{BrokerError, BrokerRegistration, Endpoint};
+use headwater_controller::{BrokerError, BrokerRegistration, Endpoint, LastRun};
 use headwater_env::{Env, net};
 
 use crate::cluster::Cluster;
@@ -171,6 +171,8 @@ pub(crate) async fn register_reached<E: Env>(
         directories: broker.directories.clone(),
         lost_page_cache: false,
         metadata_level_max: broker.metadata_level_max,
+        last_run: LastRun::default(),
+        accepts_data_loss: false,
     };
     cluster.controller.register_broker(registration).await.map(drop)
 }

@@ -55,6 +55,8 @@ pub(crate) struct TopicSettings {
     pub(crate) throttled_as_leader: Throttled,
     /// `follower.replication.throttled.replicas`.
     pub(crate) throttled_as_follower: Throttled,
+    /// `unclean.leader.election.enable`.
+    pub(crate) allows_unclean_election: bool,
 }
 
 impl TopicSettings {
@@ -112,6 +114,8 @@ impl TopicSettings {
         };
         let max_message_bytes = rules.batch_size_max;
         let throttled = |name| Throttled::parse(&values.text(name), broker.node_id());
+        let allows_unclean_election =
+            values.text("unclean.leader.election.enable").eq_ignore_ascii_case("true");
         TopicSettings {
             log,
             max_message_bytes,
@@ -119,6 +123,7 @@ impl TopicSettings {
             compression: values.compression(),
             throttled_as_leader: throttled("leader.replication.throttled.replicas"),
             throttled_as_follower: throttled("follower.replication.throttled.replicas"),
+            allows_unclean_election,
         }
     }
 }

@@ -18,7 +18,9 @@ use crate::cluster::Cluster;
 use crate::cluster::addresses;
 use crate::config::BrokerConfig;
 use crate::coordinator::TransactionCoordinator;
+use crate::partition::LocalPartitions;
 use crate::peers::{Hello, Kind, decode, encode};
+use crate::replication::log_ends;
 use crate::request::call::Call;
 use crate::request::reply::HandlerError;
 
@@ -31,6 +33,7 @@ pub(crate) async fn handle<E: Env>(
     request: PeerRequest,
     config: &BrokerConfig,
     cluster: &Cluster<E>,
+    partitions: &LocalPartitions<E>,
     transactions: &TransactionCoordinator<E>,
 ) -> HandlerResult<E> {
     let own_cluster = cluster.cluster_id;
@@ -75,6 +78,11 @@ pub(crate) async fn handle<E: Env>(
             let registration =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed registration"))?;
             encode(&register(cluster, registration).await)
+        }
+        Kind::LogEnds => {
+            let requested: Vec<_> =
+                decode(&request.body).ok_or(HandlerError::Disconnect("malformed request for log ends"))?;
+            encode(&log_ends(cluster, partitions, &requested))
         }
     };
     call.reply(&PeerResponse { error_code: ErrorCode::None.code(), body })

@@ -33,7 +33,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_controller::{
-    BrokerError, BrokerRegistration, BrokerState, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
+    BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
 };
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
@@ -49,6 +49,7 @@ use crate::coordinator::Leadership;
 use crate::lifecycle::membership::{self, NodeIdentity};
 use crate::lifecycle::node::Node;
 use crate::lifecycle::recovery::{self, RecoveryWatch};
+use crate::lifecycle::{copies, last_run};
 use crate::metrics::Metrics;
 use crate::network::{accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::partition::LocalReplica;
@@ -60,6 +61,8 @@ use crate::tasks::BrokerFailure;
 
 /// Logs opened concurrently per configured recovery thread. Opening a log mostly waits for the disk.
 const LOGS_PER_RECOVERY_THREAD: usize = 8;
+/// The subject of the problem that this node cannot vote.
+const VOTE: &str = "vote in the metadata quorum";
 
 /// Starts brokers.
 pub struct Broker;
@@ -187,6 +190,7 @@ async fn bring_up<E: Env>(
     is_new: bool,
 ) -> Result<(), StartError> {
     let Node { env, tasks, config, cluster, partitions, .. } = node;
+    copies::check_not_running(env, cluster, &endpoints).await?;
     let registration = BrokerRegistration {
         node_id: cluster.node_id,
         raft_id: cluster.controller.raft_id(),
@@ -196,15 +200,21 @@ async fn bring_up<E: Env>(
         directories: vec![partitions.log_dir.directory_id()],
         lost_page_cache: membership::has_lost_page_cache(env, config, &partitions.log_dir).await?,
         metadata_level_max: METADATA_LEVEL_MAX,
+        last_run: last_run::begin(env, config, cluster.incarnation).await?,
+        accepts_data_loss: config.flag("headwater.accept.data.loss"),
     };
     let recovery = RecoveryWatch::new(env, config.clone(), cluster.clone());
     recovery.check_at_start(&registration.listeners).await?;
+    let report_vote = |message| cluster.problems.report(VOTE.to_owned(), message);
     let epoch = tokio::select! { biased;
         error = recovery.while_starting(&registration.listeners) => return Err(error),
         epoch = with_quorum(|| cluster.controller.register_broker(registration.clone())) => epoch?,
         error = membership::send_hellos(config, cluster, &registration) => return Err(error.into()),
+        error = cluster.controller.guard_vote(&registration, report_vote) => return Err(error.into()),
     };
+    cluster.problems.clear(VOTE);
     cluster.set_broker_epoch(epoch);
+    last_run::update(env, config, cluster).await?;
     // Only after the registration: if it fails, the next start must detect the lost page cache again.
     membership::remember_boot(env, config).await?;
     let created = {
@@ -213,7 +223,8 @@ async fn bring_up<E: Env>(
         loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
     };
     let reconciler = open_partitions(node.reconcile_context(), created).await?;
-    with_quorum(|| cluster.controller.set_broker_state(cluster.node_id, epoch, BrokerState::Active)).await?;
+    let behind = replication::find_shorter_logs(cluster, partitions).await;
+    with_quorum(|| cluster.controller.activate_broker(cluster.node_id, epoch, behind.clone())).await?;
     tasks.spawn("reconcile-partitions", reconciler.run());
     tasks.spawn("change-roles", node.roles.clone().run());
     replication::start(node.replication_context(), &node.replication);
@@ -414,6 +425,9 @@ impl<E: Env> BrokerHandle<E> {
         node.tasks.join().await;
         node.cluster.controller.shutdown().await;
         node.replication.stop();
+        if let Err(error) = last_run::update(&node.env, &node.config, &node.cluster).await {
+            tracing::warn!(%error, "cannot record the stop");
+        }
         *stopped = true;
         node.partitions.log_dir.close().await
     }

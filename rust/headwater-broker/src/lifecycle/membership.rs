@@ -139,8 +139,8 @@ pub(crate) fn listener_between_nodes(config: &BrokerConfig) -> String {
 }
 
 /// Regularly asks the other nodes to register this one, until the future is dropped. If this node has a new address,
-/// the leader of the metadata quorum cannot reach it, so it does not know the leader. Returns an error if another
-/// machine has replaced this one.
+/// the leader of the metadata quorum cannot reach it, so it does not know the leader. Returns an error if the
+/// cluster rejects this data directory.
 pub(crate) async fn send_hellos<E: Env>(
     config: &BrokerConfig,
     cluster: &Cluster<E>,
@@ -156,7 +156,7 @@ pub(crate) async fn send_hellos<E: Env>(
         });
         for answer in join_all(calls).await.into_iter().flatten() {
             match decode::<Result<i64, BrokerError>>(&answer) {
-                Some(Err(error @ BrokerError::Replaced(_))) => return error,
+                Some(Err(error)) if error.rejects_directory() => return error,
                 Some(Err(error @ BrokerError::Invalid(_))) if reported.insert(error.to_string()) => {
                     tracing::warn!(%error, "another node cannot register this one");
                 }

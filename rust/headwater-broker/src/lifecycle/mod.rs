@@ -3,7 +3,9 @@
 //! Only this module sees the whole node. No other module imports it.
 
 mod broker;
+mod copies;
 mod joining;
+mod last_run;
 mod membership;
 mod node;
 mod real;

@@ -68,6 +68,7 @@ impl<E: Env> Node<E> {
             session_timeout,
             prefers_leaders: config.flag("auto.leader.rebalance.enable"),
             voters: config.count(VOTERS_SETTING),
+            guards_vote: true,
             snapshot_bytes: config.count("metadata.log.max.record.bytes.between.snapshots") as u64,
             ..ControllerOptions::new(node_id)
         };

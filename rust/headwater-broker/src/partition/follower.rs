@@ -119,11 +119,16 @@ impl<E: Env> Partition<E> {
         Some(header.base_offset).filter(|base_offset| *base_offset < log_end)
     }
 
+    /// Returns the offset up to which this log agrees with the leader's, given the `end` of an epoch in that log.
+    pub(crate) fn common_end(&self, end: EpochEnd) -> i64 {
+        end.end_offset.min(self.log.end_offset_for_epoch(end.epoch).end_offset).max(0)
+    }
+
     /// Removes records that the leader does not have, given the `end` of an epoch in its log. Blocking.
     pub(crate) fn truncate(&self, position: &Position, end: EpochEnd) -> Result<(), FollowError> {
         let _guard = hold_role(&self.role_lock);
         self.check(position)?;
-        let target = end.end_offset.min(self.log.end_offset_for_epoch(end.epoch).end_offset).max(0);
+        let target = self.common_end(end);
         let high_watermark = self.log.high_watermark();
         if target < high_watermark {
             tracing::warn!(partition = %self.id, target, high_watermark, "truncating committed records");

@@ -25,10 +25,12 @@ pub(crate) enum Kind {
     Standing,
     /// Like `Join`, for a node that was a member before the quorum was recovered.
     Rejoin,
+    /// Topic ids and partition indexes, answered with the ends of their logs, or `None` while they are being opened.
+    LogEnds,
 }
 
 impl Kind {
-    const ALL: [Kind; 7] = [
+    const ALL: [Kind; 8] = [
         Kind::Controller,
         Kind::Hello,
         Kind::Join,
@@ -36,6 +38,7 @@ impl Kind {
         Kind::Transaction,
         Kind::Standing,
         Kind::Rejoin,
+        Kind::LogEnds,
     ];
 
     pub(crate) fn code(self) -> i8 {
@@ -47,6 +50,7 @@ impl Kind {
             Kind::Register => 5,
             Kind::Standing => 16,
             Kind::Rejoin => 17,
+            Kind::LogEnds => 6,
         }
     }
 

@@ -53,6 +53,8 @@ pub(crate) enum Purpose {
     Transaction,
     /// Transaction markers, whose responses wait for replication.
     Markers,
+    /// The comparison of logs when a broker starts.
+    LogEnds,
 }
 
 /// The sender of a message, included in every message.

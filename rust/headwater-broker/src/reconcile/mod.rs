@@ -73,7 +73,8 @@ pub(crate) async fn open_partitions<E: Env>(
         .log_dir
         .set_compaction_check_interval(context.config.compaction_check_interval(&image));
     // Metadata that was lost with a quorum may have moved replicas here. These may be the only copies.
-    let may_delete = {
+    // The same holds for metadata that was restored from a backup.
+    let may_delete = !context.config.flag("headwater.accept.data.loss") && {
         let old = metadata_before_recovery(&context.config.data_dir().join(METADATA_DIRECTORY));
         let env = context.env.clone();
         context.env.blocking(move || env.disk().exists(&old).is_ok_and(|exists| !exists)).await
@@ -91,6 +92,7 @@ pub(crate) async fn open_partitions<E: Env>(
                 }
                 // The topic id matches, so this replica has moved to other brokers and can be deleted.
                 Some(_) if found.topic_id.is_some() && may_delete => Placement::Delete,
+                _ if found.topic_id.is_some_and(|id| image.topics.was_deleted(id)) => Placement::Delete,
                 // The partition is unknown, or the folder has no topic id. It may be the only copy, so keep it.
                 _ => Placement::Stray,
             }

@@ -21,6 +21,7 @@ use headwater_protocol::messages::fetch::{FetchRequest, FetchResponse, Partition
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::conflicts::Conflicts;
 use super::session::{FetchParameters, FetchSession, Key, SessionRequest};
 use super::{Followed, ReplicationContext};
 use crate::partition::{FollowError, Partition, Position};
@@ -35,6 +36,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const FLUSH_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often appending is tried again while the disk is full.
 const FULL_RETRY: Duration = Duration::from_secs(1);
+/// How often a log that conflicts with the leader's is compared again.
+const CONFLICT_RETRY: Duration = Duration::from_secs(1);
 /// The shortest time between two checks of the positions of all partitions. In between, only partitions that received a
 /// response are checked, so a busy partition does not cause work for thousands of idle ones.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -55,6 +58,7 @@ pub(super) struct Fetcher<E: Env> {
     full: BTreeMap<Key, Instant>,
     /// Notified when a followed partition was flushed.
     flushed: Arc<Notify>,
+    conflicts: Conflicts<E>,
 }
 
 impl<E: Env> Fetcher<E> {
@@ -66,7 +70,19 @@ impl<E: Env> Fetcher<E> {
     ) -> Self {
         let (session, check_at) = (FetchSession::default(), context.env.now());
         let (to_check, backoff_until, full) = (BTreeSet::new(), BTreeMap::new(), BTreeMap::new());
-        Fetcher { context, leader, followed, session, check_at, to_check, backoff_until, full, flushed }
+        let conflicts = Conflicts::new(context.clone(), leader);
+        Fetcher {
+            context,
+            leader,
+            followed,
+            session,
+            check_at,
+            to_check,
+            backoff_until,
+            full,
+            flushed,
+            conflicts,
+        }
     }
 
     /// Follows until the broker stops.
@@ -137,6 +153,7 @@ impl<E: Env> Fetcher<E> {
             self.check_at = now + CHECK_INTERVAL;
             followed.iter().for_each(|(key, partition)| check(key, partition));
             self.session.retain(|key| followed.contains_key(key));
+            self.conflicts.retain(|key| followed.contains_key(key));
         } else {
             let partitions = to_check.iter().filter_map(|key| followed.get_key_value(key));
             partitions.for_each(|(key, partition)| check(key, partition));
@@ -223,6 +240,10 @@ impl<E: Env> Fetcher<E> {
                 };
                 let Some(partition) = self.followed.borrow().get(&key).cloned() else { continue };
                 self.to_check.insert(key);
+                if self.conflicts.check(&partition, &position, &data) {
+                    self.backoff_until.insert(key, self.context.env.now() + CONFLICT_RETRY);
+                    continue;
+                }
                 match self.apply_partition_response(partition.clone(), position, data, &mut log_starts).await
                 {
                     Applied::Done => written.push(partition),
@@ -235,6 +256,7 @@ impl<E: Env> Fetcher<E> {
                 }
             }
         }
+        self.conflicts.take_over().await;
         self.move_log_starts(log_starts).await;
         if response.error_code != ErrorCode::None.code() {
             let code = ErrorCode::from_wire(response.error_code);

@@ -17,8 +17,10 @@
 //!
 //! `docs/tasks.md` lists the tasks. In a single-node cluster, all of them sleep.
 
+mod conflicts;
 mod fetcher;
 mod in_sync;
+mod longest_log;
 mod session;
 mod throttle;
 
@@ -27,6 +29,7 @@ use std::sync::Arc;
 
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard};
+pub(crate) use longest_log::{find_shorter_logs, log_ends};
 use session::Key;
 pub(crate) use throttle::Throttle;
 use tokio::sync::{Notify, watch};
@@ -132,6 +135,7 @@ pub(crate) fn start<E: Env>(context: ReplicationContext<E>, replication: &Arc<Re
     context
         .tasks
         .spawn("keep-in-sync-replicas", in_sync::maintain_isrs(context.clone(), replication.caught_up()));
+    context.tasks.spawn("save-high-watermarks", conflicts::save_high_watermarks(context.clone()));
     context.tasks.spawn("replication", follow_leaders(context.clone(), replication.clone()));
 }
 

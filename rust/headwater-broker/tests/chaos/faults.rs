@@ -13,6 +13,7 @@ use headwater_env::{Disk, Env};
 use tokio::time::Instant;
 
 use super::clients::{Clients, EVENTS};
+use super::copies::Copies;
 use super::nodes::{DATA, DISK_DELAY_MS_MAX, Node, Nodes};
 use super::{Plan, millis_below, one_in, pick, runner};
 
@@ -56,6 +57,10 @@ faults! {
     LostDisk,
     /// The folder of one partition disappears while the broker is down.
     LostLog,
+    /// The directory is copied while the broker is down, and put back after it has run again.
+    RestoredBackup,
+    /// A copy of the directory is started on another machine.
+    CopyBesideOriginal,
 }
 
 use Fault::*;
@@ -83,6 +88,7 @@ pub(super) struct Faults {
     /// Whether a fault is still to last for [`LONG_OUTAGE`].
     owes_long_outage: bool,
     injected: Vec<Injected>,
+    copies: Copies,
 }
 
 impl Faults {
@@ -98,6 +104,7 @@ impl Faults {
             may_lose_data: plan.loses_data,
             owes_long_outage: plan.has_long_outage,
             injected: Vec::new(),
+            copies: Copies::default(),
         }
     }
 
@@ -114,7 +121,9 @@ impl Faults {
             let fault = self.choose();
             self.inject(fault, nodes).await;
         }
-        self.remaining > 0 || !self.injected.is_empty()
+        let affected: Vec<i32> = self.injected.iter().map(|injected| nodes.all[injected.node].id).collect();
+        let has_copies = self.copies.step(&self.env, nodes, |id| affected.contains(&id)).await;
+        self.remaining > 0 || !self.injected.is_empty() || has_copies
     }
 
     /// Returns a fault that the cluster promises to survive.
@@ -125,7 +134,7 @@ impl Faults {
         let loses_data = match fault {
             PowerCutOfAll if !self.flushes => return KillAll,
             PowerCut | PowerCutWhileWriting | FailedSync => !self.flushes,
-            LostDisk | LostLog => true,
+            LostDisk | LostLog | RestoredBackup => true,
             _ => false,
         };
         if loses_data && !std::mem::take(&mut self.may_lose_data) { Kill } else { fault }
@@ -189,6 +198,8 @@ impl Faults {
             }
             LostDisk => lose(node, Path::new(DATA), duration).await,
             LostLog => lose(node, &Path::new(DATA).join(format!("{EVENTS}-0")), duration).await,
+            RestoredBackup => self.copies.back_up(node, duration).await,
+            CopyBesideOriginal => self.copies.start_beside(node),
         }
         self.injected.push(Injected { fault, node: index, peers, until: env.now() + duration });
     }

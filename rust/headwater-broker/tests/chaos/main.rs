@@ -9,7 +9,10 @@
 //! A run has three phases: overlapping faults, repair of all faults, and a quiet period. `make sim SEEDS=17..18`
 //! repeats seed 17, and `RUST_LOG=info` adds the faults and the logs of all nodes.
 
+#[path = "../it/backup.rs"]
+mod backup;
 mod clients;
+mod copies;
 mod faults;
 mod invariants;
 mod milestones;

@@ -55,9 +55,9 @@ pub(super) struct Node {
     pub(super) id: i32,
     /// Whether the disk has returned an error after which the broker may stop.
     pub(super) may_fail: bool,
-    config: BrokerConfig,
+    pub(super) config: BrokerConfig,
     process: Process,
-    starts: u32,
+    pub(super) starts: u32,
     start_at: Instant,
 }
 

@@ -1,6 +1,8 @@
 //! Three brokers on simulated machines.
 
 mod administration;
+mod copied_directories;
+mod deleted_topics;
 mod failing_disks;
 mod isolated_brokers;
 mod lagging_replicas;
@@ -9,6 +11,7 @@ mod nearby_replicas;
 mod outdated_leaders;
 mod recovery;
 mod replaced_disks;
+mod restored_backups;
 mod settings;
 mod silent_brokers;
 mod voters;

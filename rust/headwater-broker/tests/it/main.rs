@@ -1,6 +1,7 @@
 //! Tests of the broker through the Kafka protocol, over TCP and in memory, on real and simulated disks.
 
 mod administration;
+mod backup;
 mod client;
 mod cluster;
 mod compression;

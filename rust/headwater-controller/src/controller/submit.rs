@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::{Controller, FORWARD_TIMEOUT, Inner};
 use crate::command::{self, Command, Reply, RequestId};
 use crate::decider::{Decided, Submission};
-use crate::error::{BrokerError, ProposeError};
+use crate::error::ProposeError;
 use crate::peer::{Forwarded, Outcome};
 use crate::quorum::QuorumLeader;
 use crate::transport::{Lane, Peer, TransportError};
@@ -65,9 +65,14 @@ impl<E: Env> Controller<E> {
         request_id: RequestId,
         command: Arc<Command>,
     ) -> Result<Decided, ProposeError> {
-        if let Command::SetBrokerState { node_id, .. } = *command {
+        if let Command::SetBrokerState { node_id, .. } | Command::Activate { node_id, .. } = *command {
             // Start the session now, because the broker's first heartbeat may come much later.
             self.inner.liveness.start_session(node_id, self.inner.env.now());
+        }
+        if let Command::RegisterBroker(request) = &*command
+            && let Err(error) = self.check_not_running(request).await
+        {
+            return Ok(Decided { index: 0, reply: Reply::Broker(Err(error)) });
         }
         if let Some(leaving) = command.leaving_broker() {
             let Inner { env, transport, liveness, .. } = &*self.inner;
@@ -76,7 +81,12 @@ impl<E: Env> Controller<E> {
         let (answer, answered) = oneshot::channel();
         let submission = Submission { request_id, command, answer };
         self.inner.commands.send(submission).await.map_err(|_| ProposeError::Stopped)?;
-        answered.await.map_err(|_| ProposeError::Stopped)?
+        let decided = answered.await.map_err(|_| ProposeError::Stopped)??;
+        // A rejection commits nothing, so a leader that was replaced could make it with outdated metadata.
+        if rejects_directory(&decided.reply) && !self.is_confirmed_leader().await {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+        Ok(decided)
     }
 
     async fn forward(
@@ -116,9 +126,8 @@ impl<E: Env> Controller<E> {
 
     /// Returns the reply once the image here has reached its index.
     async fn wait_for(&self, Decided { index, reply }: Decided) -> Result<Reply, ProposeError> {
-        // A machine that was replaced receives no more images.
-        let is_replaced = matches!(reply, Reply::Broker(Err(BrokerError::Replaced(_))));
-        if is_replaced || self.image().index >= index {
+        // A machine that was rejected may receive no more images.
+        if rejects_directory(&reply) || self.image().index >= index {
             return Ok(reply);
         }
         if let Some(defect) = self.defect() {
@@ -133,4 +142,8 @@ impl<E: Env> Controller<E> {
             }
         }
     }
+}
+
+fn rejects_directory(reply: &Reply) -> bool {
+    matches!(reply, Reply::Broker(Err(error)) if error.rejects_directory())
 }

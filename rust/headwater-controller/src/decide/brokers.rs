@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::configs::ConfigPolicy;
 use super::election::{self, Loss};
 use super::isr::move_directory;
+use super::members::has_only_copy;
 use super::recovery::Generation;
+use super::restore::{self, LastRun};
 use crate::error::BrokerError;
 use crate::image::{
     BrokerImage, BrokerState, ConfigResource, Endpoint, MetadataImage, PartitionImage, TopicImage,
@@ -41,6 +43,10 @@ pub struct BrokerRegistration {
     pub lost_page_cache: bool,
     /// The newest metadata level that its version supports.
     pub metadata_level_max: i16,
+    /// What its data directory remembers of earlier registrations.
+    pub last_run: LastRun,
+    /// Whether it may start although its data directory, or the metadata, is outdated and records are lost.
+    pub accepts_data_loss: bool,
 }
 
 /// Registers a broker, fenced. Partitions that it led before get other leaders.
@@ -83,8 +89,13 @@ pub(crate) fn register(
         metadata_level_max: request.metadata_level_max,
     })];
     if repeated.is_none() {
-        let loss =
-            |topic: &TopicImage, partition: &PartitionImage| loss(image, policy, request, topic, partition);
+        let is_outdated = restore::check_directory(image, request)?;
+        let loss = |topic: &TopicImage, partition: &PartitionImage| match is_outdated
+            && !has_only_copy(image, request.node_id, partition)
+        {
+            true => Loss::All,
+            false => loss(image, policy, request, topic, partition),
+        };
         records.extend(remove_from_partitions(image, policy, (request.node_id, silent), false, loss));
         records.extend(new_directories(image, request));
     }
@@ -282,6 +293,8 @@ mod tests {
             directories: vec![uuid(100 + node_id as u8)],
             lost_page_cache: false,
             metadata_level_max: 1,
+            last_run: LastRun::default(),
+            accepts_data_loss: false,
         }
     }
 

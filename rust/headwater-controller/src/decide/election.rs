@@ -7,7 +7,7 @@
 //!   the ISR from then on still has all committed records, and becomes an eligible leader replica.
 //! * If ISR and ELR are empty, the last known leader can lead again when it returns. Otherwise, a power cut of a whole
 //!   cluster that does not flush would leave the topic without a leader.
-//! * A replica whose disk was replaced is empty. It is in none of these lists until it has caught up.
+//! * A replica whose disk was replaced, or restored from a backup, is in none of these lists until it has caught up.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +78,8 @@ pub(crate) fn decide_change(
     let is_enough = next.has_enough_in_sync(topic.min_insync_replicas);
     let isr = next.isr;
     // After an unclean election, the records of the other replicas may differ from the leader's.
-    let elr = match is_enough || matches!(leader, Leader::Unclean(_)) {
+    let is_unclean = matches!(leader, Leader::Unclean(_));
+    let elr = match is_enough || is_unclean {
         true => Vec::new(),
         false => {
             let mut elr = without(&partition.elr, &isr);
@@ -105,7 +106,9 @@ pub(crate) fn decide_change(
         Leader::None => NO_LEADER,
     };
     let leader_epoch = partition.leader_epoch + i32::from(leader != partition.leader);
-    let next = PartitionImage { isr, elr, last_known_elr, leader, leader_epoch, ..partition.clone() };
+    let unclean_epoch = if is_unclean { Some(leader_epoch) } else { partition.unclean_epoch };
+    let next =
+        PartitionImage { isr, elr, last_known_elr, leader, leader_epoch, unclean_epoch, ..partition.clone() };
     let next = reassign::complete(next, topic.min_insync_replicas, event.can_lead);
     PartitionChangeRecord::between(topic.id, index, partition, &next)
 }
@@ -139,7 +142,7 @@ fn elect(partition: &PartitionImage, isr: &[i32], eligible: &[i32], event: &Even
     }
     let is_last = isr.is_empty() && eligible.is_empty();
     if let Some(id) = first(&|id| is_last && partition.last_known_elr.contains(&id)) {
-        return Leader::Is(id);
+        return Leader::Unclean(id);
     }
     let is_usable = |id: i32| event.unclean && event.lost != Some((id, Loss::All));
     // New replicas may have copied almost nothing yet.
@@ -183,11 +186,14 @@ pub(crate) fn on_arrival(
     policy: &dyn ConfigPolicy,
     node_id: i32,
 ) -> Vec<MetadataRecord> {
-    let can_lead = |id| id == node_id || image.brokers.is_active(id);
     each(image, &BTreeSet::from([node_id]), |topic, index, partition| {
-        if partition.leader != NO_LEADER {
+        // An eligible replica that is active and does not lead waits for one with a longer log; see `restore::activate`.
+        let is_waiting = |id: &i32| partition.elr.contains(id) && image.brokers.is_active(*id);
+        let is_awaited = partition.elr.contains(&node_id);
+        if partition.leader != NO_LEADER || (partition.elr.iter().any(is_waiting) && !is_awaited) {
             return None;
         }
+        let can_lead = |id| id == node_id || (image.brokers.is_active(id) && !is_waiting(&id));
         elect_if_leaderless(topic, index, partition, &can_lead, allows_unclean(image, policy, &topic.name))
     })
 }
@@ -218,6 +224,18 @@ fn each(
         records.extend(ours.filter_map(|(index, partition)| decide(topic, index, partition)));
     }
     records.into_iter().map(MetadataRecord::PartitionChange).collect()
+}
+
+/// Elects leaders for the partitions that have none, where a replica can lead by now.
+pub(crate) fn elect_missing(image: &MetadataImage, policy: &dyn ConfigPolicy) -> Vec<MetadataRecord> {
+    let is_active = |id| image.brokers.is_active(id);
+    let brokers = image.brokers.unfenced().map(|broker| broker.node_id).collect();
+    each(image, &brokers, |topic, index, partition| {
+        if partition.leader != NO_LEADER {
+            return None;
+        }
+        elect_if_leaderless(topic, index, partition, &is_active, allows_unclean(image, policy, &topic.name))
+    })
 }
 
 /// Moves leadership back to the preferred leaders (the first replicas), for at most `count_max` partitions. Partitions

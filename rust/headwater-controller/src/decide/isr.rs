@@ -102,7 +102,7 @@ pub(crate) fn report_lost(
     Ok(election::decide_change(topic, lost.partition, partition, event).map(MetadataRecord::PartitionChange))
 }
 
-fn find(
+pub(super) fn find(
     image: &MetadataImage,
     topic_id: Uuid,
     partition: i32,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::features::METADATA_FEATURE;
 use crate::error::JoinError;
-use crate::image::{Endpoint, MetadataImage};
+use crate::image::{Endpoint, MetadataImage, PartitionImage};
 use crate::records::{MetadataRecord, RaftIdRecord};
 
 /// The raft id of the first node of a new cluster.
@@ -92,6 +92,19 @@ fn choose_node_id(image: &MetadataImage, joining_node: &JoiningNode) -> Result<i
 /// Checks that other nodes have all committed records of a node. Its data directory may still exist, for example on a
 /// disk that is not mounted, and could not be used again after a replacement.
 fn check_replaceable(image: &MetadataImage, node_id: i32) -> Result<(), JoinError> {
+    find_only_copy(image, node_id).map_or(Ok(()), |partition| Err(JoinError::OnlyCopy { node_id, partition }))
+}
+
+/// Returns the name of a partition whose only complete copy is on this node.
+pub(super) fn find_only_copy(image: &MetadataImage, node_id: i32) -> Option<String> {
+    image.topics.iter().find_map(|topic| {
+        let index = topic.partitions.iter().position(|partition| has_only_copy(image, node_id, partition))?;
+        Some(format!("{}-{index}", topic.name))
+    })
+}
+
+/// Returns whether this node has the committed records of a partition, and no other one has.
+pub(super) fn has_only_copy(image: &MetadataImage, node_id: i32, partition: &PartitionImage) -> bool {
     // The metadata lists a replaced node in ISRs and ELRs until its replacement registers. Its records are already
     // gone, so it does not count as a copy.
     let is_replaced = |id: &i32| {
@@ -99,15 +112,8 @@ fn check_replaceable(image: &MetadataImage, node_id: i32) -> Result<(), JoinErro
         let mut later = fenced.into_iter().flat_map(|broker| image.raft_ids.range(broker.raft_id + 1..));
         *id == node_id || later.any(|(_, owner)| owner.node_id == *id && !owner.retired)
     };
-    for topic in image.topics.iter() {
-        for (index, partition) in topic.partitions.iter().enumerate() {
-            let mut complete = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
-            if complete.clone().any(|id| *id == node_id) && complete.all(is_replaced) {
-                return Err(JoinError::OnlyCopy { node_id, partition: format!("{}-{index}", topic.name) });
-            }
-        }
-    }
-    Ok(())
+    let mut complete = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
+    complete.clone().any(|id| *id == node_id) && complete.all(is_replaced)
 }
 
 /// Checks that a node id is free, or that its broker is fenced and can be replaced.

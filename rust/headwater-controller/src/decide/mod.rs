@@ -14,6 +14,7 @@ pub(crate) mod placement;
 pub(crate) mod producer_ids;
 pub(crate) mod reassign;
 pub(crate) mod recovery;
+pub(crate) mod restore;
 pub(crate) mod topics;
 pub(crate) mod voters;
 

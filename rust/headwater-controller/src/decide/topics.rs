@@ -261,6 +261,7 @@ fn new_partition(brokers: &BrokersImage, topic_id: Uuid, index: i32, replicas: V
         replicas,
         elr: Vec::new(),
         last_known_elr: Vec::new(),
+        unclean_epoch: None,
         adding: Vec::new(),
         removing: Vec::new(),
         leader_epoch: 0,
@@ -340,7 +341,8 @@ pub(crate) fn delete(
         }
         TopicRef::Id(id) => image.topics.by_id(*id).ok_or(TopicError::UnknownId(*id))?,
     };
-    Ok((vec![MetadataRecord::RemoveTopic { id: topic.id }], topic.clone()))
+    let id = topic.id;
+    Ok((vec![MetadataRecord::RemoveTopic { id }, MetadataRecord::DeletedTopic { id }], topic.clone()))
 }
 
 #[cfg(test)]

@@ -128,6 +128,10 @@ impl MetadataImage {
                 }
                 Ok(())
             }
+            MetadataRecord::DeletedTopic { id } => {
+                Arc::make_mut(&mut self.topics).replay_deleted(*id);
+                Ok(())
+            }
             MetadataRecord::Config(record) => {
                 Arc::make_mut(&mut self.configs).replay(record);
                 Ok(())
@@ -258,6 +262,7 @@ mod tests {
             leader_epoch: 0,
             partition_epoch: 0,
             directories: vec![Uuid::ZERO],
+            unclean_epoch: None,
         });
         assert!(matches!(image.replay(&skipped, 2), Err(RecordError::Mismatch(_))));
     }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use headwater_record::Uuid;
-use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use imbl::{OrdMap, Vector};
 
 use crate::decide::names::normalized;
 use crate::records::{
@@ -13,6 +13,8 @@ use crate::records::{
 
 /// The leader of a partition that has none.
 pub const NO_LEADER: i32 = -1;
+/// The number of deleted topics that are remembered.
+const DELETED_TOPICS_MAX: usize = 10_000;
 
 /// One partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +39,8 @@ pub struct PartitionImage {
     pub partition_epoch: i32,
     /// The data directory of each replica, in the order of `replicas`; zero if its broker has not selected one.
     pub directories: Vec<Uuid>,
+    /// The last leader epoch whose leader was elected although it may lack committed records.
+    pub unclean_epoch: Option<i32>,
 }
 
 impl PartitionImage {
@@ -100,6 +104,8 @@ pub struct TopicsImage {
     by_id: OrdMap<Uuid, Arc<TopicImage>>,
     /// Names with a `.` or `_`, by the normalized form that colliding names share.
     by_normalized: OrdMap<String, Arc<str>>,
+    /// The ids of the most recently deleted topics, oldest first.
+    deleted: Vector<Uuid>,
 }
 
 impl TopicsImage {
@@ -131,6 +137,12 @@ impl TopicsImage {
             DiffItem::Update { old: (_, old), new: (_, new) } => (Some(old), Some(new)),
             DiffItem::Remove(_, topic) => (Some(topic), None),
         })
+    }
+
+    /// Returns whether the topic is known to be deleted. That a topic does not exist proves nothing: the metadata may
+    /// have been restored from a backup.
+    pub fn was_deleted(&self, id: Uuid) -> bool {
+        self.deleted.contains(&id)
     }
 
     /// Returns the number of topics.
@@ -224,6 +236,7 @@ impl TopicsImage {
                 leader_epoch: record.leader_epoch,
                 partition_epoch: record.partition_epoch,
                 directories: record.directories.clone(),
+                unclean_epoch: record.unclean_epoch,
             }));
             Ok(())
         })
@@ -246,6 +259,7 @@ impl TopicsImage {
             set(&mut partition.adding, &record.adding);
             set(&mut partition.removing, &record.removing);
             set(&mut partition.directories, &record.directories);
+            partition.unclean_epoch = record.unclean_epoch.or(partition.unclean_epoch);
             if let Some(leader) = record.leader {
                 partition.leader = leader;
                 partition.leader_epoch = partition.leader_epoch.wrapping_add(1);
@@ -265,7 +279,15 @@ impl TopicsImage {
         Ok(removed)
     }
 
+    pub(super) fn replay_deleted(&mut self, id: Uuid) {
+        if self.deleted.len() == DELETED_TOPICS_MAX {
+            self.deleted.pop_front();
+        }
+        self.deleted.push_back(id);
+    }
+
     pub(super) fn push_records(&self, records: &mut Vec<MetadataRecord>) {
+        records.extend(self.deleted.iter().map(|id| MetadataRecord::DeletedTopic { id: *id }));
         for topic in self.by_name.values() {
             records.push(MetadataRecord::Topic(TopicRecord {
                 name: topic.name.to_string(),
@@ -286,6 +308,7 @@ impl TopicsImage {
                     leader_epoch: partition.leader_epoch,
                     partition_epoch: partition.partition_epoch,
                     directories: partition.directories.clone(),
+                    unclean_epoch: partition.unclean_epoch,
                 })
             }));
         }

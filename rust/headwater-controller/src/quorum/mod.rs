@@ -36,6 +36,7 @@ mod state_machine;
 #[cfg(test)]
 mod tests;
 mod types;
+mod vote_guard;
 mod wal;
 
 use std::collections::BTreeMap;
@@ -66,6 +67,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use types::{Applied, LeaderId, Proposal, TypeConfig, Voter};
+use vote_guard::VoteGuard;
 use wal::Wal;
 
 use crate::controller::Status;
@@ -108,6 +110,7 @@ pub(crate) struct QuorumOptions {
     pub(crate) snapshot_bytes: u64,
     pub(crate) snapshot_entries: u64,
     pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) guards_vote: bool,
 }
 
 /// This node's member of the metadata quorum.
@@ -123,6 +126,8 @@ pub(crate) struct Quorum<E: Env> {
     limits: Limits,
     grown: Arc<Notify>,
     incoming: IncomingSnapshot,
+    /// `None` once this node votes without restrictions.
+    vote_guard: Mutex<Option<VoteGuard>>,
     stop: CancellationToken,
     _stop_on_drop: DropGuard,
 }
@@ -174,7 +179,7 @@ impl<E: Env> Quorum<E> {
         let published = Arc::new(Published::new(MetadataImage::empty(identity.cluster_id)));
         let machine = StateMachine::new(snapshots.clone(), published.clone());
         let network = Network { transport: options.transport.clone(), published: published.clone() };
-        let raft = match start(&identity, &wal, machine, network).await {
+        let raft = match start(&identity, &wal, machine, network, options.guards_vote).await {
             Ok(raft) => raft,
             Err(reason) => {
                 wal.close().await;
@@ -193,6 +198,7 @@ impl<E: Env> Quorum<E> {
             limits,
             grown: Arc::new(Notify::new()),
             incoming: IncomingSnapshot::default(),
+            vote_guard: Mutex::new(options.guards_vote.then(VoteGuard::default)),
             stop,
             _stop_on_drop: stop_on_drop,
         };
@@ -467,6 +473,8 @@ fn config(identity: &Identity) -> Config {
         // entry with the same term and index, so it leads again only after an election, in a new term.
         enable_leader_restore: Some(false),
         enable_tick: false,
+        // A member that was restored from a backup gets the entries again that it had acknowledged.
+        allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()
@@ -480,13 +488,15 @@ async fn start<E: Env>(
     wal: &Wal<E>,
     machine: StateMachine<E>,
     network: Network,
+    guards_vote: bool,
 ) -> Result<MetadataRaft<E>, String> {
-    let config = config(identity).validate().map_err(|error| error.to_string())?;
+    let config = Config { enable_elect: !guards_vote, ..config(identity) };
+    let config = config.validate().map_err(|error| error.to_string())?;
     let log = LogStore::new(wal.clone());
     let raft = Raft::new(identity.raft_id, Arc::new(config), network, log, machine)
         .await
         .map_err(|error| error.to_string())?;
-    let started = take_part(identity, wal, &raft).await;
+    let started = take_part(identity, wal, &raft, guards_vote).await;
     if started.is_err() {
         // Ignore errors of the shutdown: the first error is the one to report.
         let _ = raft.shutdown().await;
@@ -494,7 +504,12 @@ async fn start<E: Env>(
     started.map(|()| raft)
 }
 
-async fn take_part<E: Env>(identity: &Identity, wal: &Wal<E>, raft: &MetadataRaft<E>) -> Result<(), String> {
+async fn take_part<E: Env>(
+    identity: &Identity,
+    wal: &Wal<E>,
+    raft: &MetadataRaft<E>,
+    guards_vote: bool,
+) -> Result<(), String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let is_initialized = raft.is_initialized().await.map_err(|error| text(&error))?;
     let (votes_alone, has_others) = match is_initialized {
@@ -502,13 +517,15 @@ async fn take_part<E: Env>(identity: &Identity, wal: &Wal<E>, raft: &MetadataRaf
         false => (identity.origin == Origin::Founder, false),
     };
     raft.runtime_config().tick(!votes_alone || has_others);
+    // A learner may have newer metadata, so even a single voter asks the others first.
+    let leads_at_once = votes_alone && !(guards_vote && has_others);
     if !is_initialized && identity.origin == Origin::Founder {
         let own = Voter { node_id: identity.node_id, directory: identity.directory, endpoints: Vec::new() };
         raft.initialize(BTreeMap::from([(identity.raft_id, own)])).await.map_err(|error| text(&error))?;
-    } else if votes_alone {
+    } else if leads_at_once {
         raft.trigger().elect(false).await.map_err(|error| text(&error))?;
     }
-    if votes_alone {
+    if leads_at_once {
         raft.wait_for_recovery(Some(START_TIMEOUT)).await.map_err(|error| text(&error))?;
     } else {
         let committed = wal.committed().map(|id| id.index);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use headwater_env::sync::Mutex;
 use headwater_env::{Env, is_full};
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::SnapshotResponse;
+use openraft::raft::{SnapshotResponse, VoteResponse};
 use openraft::storage::Snapshot;
 
 use super::Quorum;
@@ -72,7 +72,13 @@ impl<E: Env> Quorum<E> {
         let own_term = self.raft.server_metrics().borrow_watched().vote.leader_id.term;
         check_terms(&request, own_term)?;
         let stopped = |error: &dyn std::fmt::Display| PeerError::Stopped(error.to_string());
+        self.check_leader(&request).map_err(|error| stopped(&self.published.record_defect(error)))?;
         match request {
+            Request::Vote(vote) | Request::PreVote(vote) if !self.may_vote_for(&vote) => {
+                let vote = self.raft.server_metrics().borrow_watched().vote;
+                let last_log_id = self.wal.status().last;
+                Ok(encode_vote_response(&VoteResponse { vote, vote_granted: false, last_log_id }))
+            }
             Request::Append(append) => {
                 let size = bytes.len() + append.entries.len() * FRAME_HEADER_SIZE;
                 if !append.entries.is_empty() && lacks_space(self.wal.reserve(size)) {

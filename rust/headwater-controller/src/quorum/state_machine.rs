@@ -105,7 +105,7 @@ impl Published {
     }
 
     /// Stores why a record was not replayed, and returns it as the error type of openraft.
-    fn record_defect(&self, error: RecordError) -> io::Error {
+    pub(super) fn record_defect(&self, error: RecordError) -> io::Error {
         let text = error.to_string();
         self.defect.lock().get_or_insert(error);
         io::Error::new(io::ErrorKind::InvalidData, text)

@@ -255,6 +255,7 @@ fn a_record_of_a_newer_version_stops_the_start() {
             snapshot_bytes: u64::MAX,
             snapshot_entries: u64::MAX,
             transport: std::sync::Arc::new(crate::NoTransport),
+            guards_vote: false,
         };
         let quorum = super::Quorum::open(env.clone(), directory.clone(), options.clone()).await.unwrap();
         let last = quorum.status().last_index;

@@ -10,8 +10,10 @@ use crate::image::{BrokerState, ConfigResource, ConfigResourceKind, Endpoint};
 /// The size of type, version and length.
 pub(super) const RECORD_SIZE_MIN: usize = 7;
 
-/// All types are at their first version.
+/// The first version of every type.
 const VERSION: u8 = 1;
+/// The version of partitions and their changes that end with the epoch of an unclean election.
+const WITH_UNCLEAN_EPOCH: u8 = 2;
 
 const NO_OP: u16 = 0;
 const FEATURE_LEVEL: u16 = 1;
@@ -28,6 +30,7 @@ const PRODUCER_IDS: u16 = 11;
 const MIN_INSYNC: u16 = 12;
 const COMPLETED: u16 = 13;
 const CHECKSUM: u16 = 14;
+const DELETED_TOPIC: u16 = 15;
 
 /// The encoded epoch of a broker record that uses the index of its entry.
 const EPOCH_OF_ENTRY: i64 = -1;
@@ -45,6 +48,7 @@ impl MetadataRecord {
             MetadataRecord::Partition(_) => PARTITION,
             MetadataRecord::PartitionChange(_) => PARTITION_CHANGE,
             MetadataRecord::RemoveTopic { .. } => REMOVE_TOPIC,
+            MetadataRecord::DeletedTopic { .. } => DELETED_TOPIC,
             MetadataRecord::Config(_) => CONFIG,
             MetadataRecord::ProducerIds(_) => PRODUCER_IDS,
             MetadataRecord::MinInsync(_) => MIN_INSYNC,
@@ -53,9 +57,20 @@ impl MetadataRecord {
         }
     }
 
+    /// Returns the oldest version that can hold the record. The checksums in existing logs depend on this.
+    fn version(&self) -> u8 {
+        match self {
+            MetadataRecord::Partition(PartitionRecord { unclean_epoch: Some(_), .. })
+            | MetadataRecord::PartitionChange(PartitionChangeRecord { unclean_epoch: Some(_), .. }) => {
+                WITH_UNCLEAN_EPOCH
+            }
+            _ => VERSION,
+        }
+    }
+
     pub(super) fn encode(&self, encoder: &mut Encoder) {
         encoder.u16(self.record_type());
-        encoder.u8(VERSION);
+        encoder.u8(self.version());
         let opened = encoder.open_length();
         match self {
             MetadataRecord::NoOp => {}
@@ -91,7 +106,7 @@ impl MetadataRecord {
             }
             MetadataRecord::Partition(record) => encode_partition(record, encoder),
             MetadataRecord::PartitionChange(record) => encode_partition_change(record, encoder),
-            MetadataRecord::RemoveTopic { id } => encoder.uuid(*id),
+            MetadataRecord::RemoveTopic { id } | MetadataRecord::DeletedTopic { id } => encoder.uuid(*id),
             MetadataRecord::Config(record) => {
                 encoder.u8(record.resource.kind.code());
                 encoder.string(&record.resource.name);
@@ -117,7 +132,10 @@ impl MetadataRecord {
         let version = decoder.u8()?;
         let length = decoder.u32()? as usize;
         let mut body = Decoder::new(decoder.raw(length)?);
-        if version != VERSION {
+        if !matches!(
+            (record_type, version),
+            (_, VERSION) | (PARTITION | PARTITION_CHANGE, WITH_UNCLEAN_EPOCH)
+        ) {
             return Err(RecordError::Newer { record_type, version });
         }
         let record = match record_type {
@@ -148,9 +166,10 @@ impl MetadataRecord {
                 topic_id: body.uuid()?,
                 min_insync_replicas: body.i32()?,
             }),
-            PARTITION => MetadataRecord::Partition(decode_partition(&mut body)?),
-            PARTITION_CHANGE => MetadataRecord::PartitionChange(decode_partition_change(&mut body)?),
+            PARTITION => MetadataRecord::Partition(decode_partition(&mut body, version)?),
+            PARTITION_CHANGE => MetadataRecord::PartitionChange(decode_partition_change(&mut body, version)?),
             REMOVE_TOPIC => MetadataRecord::RemoveTopic { id: body.uuid()? },
+            DELETED_TOPIC => MetadataRecord::DeletedTopic { id: body.uuid()? },
             CONFIG => MetadataRecord::Config(decode_config(&mut body, record_type)?),
             PRODUCER_IDS => MetadataRecord::ProducerIds(ProducerIdsRecord {
                 node_id: body.i32()?,
@@ -260,9 +279,12 @@ fn encode_partition(record: &PartitionRecord, encoder: &mut Encoder) {
     encoder.i32(record.leader_epoch);
     encoder.i32(record.partition_epoch);
     encode_directories(encoder, &record.directories);
+    if let Some(epoch) = record.unclean_epoch {
+        encoder.i32(epoch);
+    }
 }
 
-fn decode_partition(body: &mut Decoder<'_>) -> Result<PartitionRecord, RecordError> {
+fn decode_partition(body: &mut Decoder<'_>, version: u8) -> Result<PartitionRecord, RecordError> {
     Ok(PartitionRecord {
         topic_id: body.uuid()?,
         partition: body.i32()?,
@@ -276,6 +298,7 @@ fn decode_partition(body: &mut Decoder<'_>) -> Result<PartitionRecord, RecordErr
         leader_epoch: body.i32()?,
         partition_epoch: body.i32()?,
         directories: decode_directories(body)?,
+        unclean_epoch: (version >= WITH_UNCLEAN_EPOCH).then(|| body.i32()).transpose()?,
     })
 }
 
@@ -290,9 +313,15 @@ fn encode_partition_change(record: &PartitionChangeRecord, encoder: &mut Encoder
     encoder.option(record.removing.as_deref(), encode_ids);
     encoder.option(record.leader, Encoder::i32);
     encoder.option(record.directories.as_deref(), encode_directories);
+    if let Some(epoch) = record.unclean_epoch {
+        encoder.i32(epoch);
+    }
 }
 
-fn decode_partition_change(body: &mut Decoder<'_>) -> Result<PartitionChangeRecord, RecordError> {
+fn decode_partition_change(
+    body: &mut Decoder<'_>,
+    version: u8,
+) -> Result<PartitionChangeRecord, RecordError> {
     Ok(PartitionChangeRecord {
         topic_id: body.uuid()?,
         partition: body.i32()?,
@@ -304,5 +333,6 @@ fn decode_partition_change(body: &mut Decoder<'_>) -> Result<PartitionChangeReco
         removing: body.option(decode_ids)?,
         leader: body.option(Decoder::i32)?,
         directories: body.option(decode_directories)?,
+        unclean_epoch: (version >= WITH_UNCLEAN_EPOCH).then(|| body.i32()).transpose()?,
     })
 }

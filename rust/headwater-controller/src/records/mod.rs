@@ -53,6 +53,13 @@ pub(crate) enum RecordError {
         /// The checksum of the leader's image.
         leaders: u32,
     },
+    /// The leader of the quorum lacks an entry that is committed here.
+    #[error(
+        "this node has committed metadata up to index {0} that the leader of the metadata quorum lacks, probably \
+         because other nodes were restored from older backups: to keep it, stop all nodes and run `headwater cluster \
+         recover` on this data directory; otherwise keep the directory, and start the node with a new one"
+    )]
+    LeaderIsBehind(u64),
 }
 
 /// Creates a topic; its partitions follow in [`PartitionRecord`]s.
@@ -89,6 +96,7 @@ pub(crate) struct PartitionRecord {
     pub(crate) partition_epoch: i32,
     /// One per replica, in the order of `replicas`; zero if the broker has not selected one yet.
     pub(crate) directories: Vec<Uuid>,
+    pub(crate) unclean_epoch: Option<i32>,
 }
 
 /// Changes a partition: fields that are `None` stay the same. The partition epoch increases by one. The leader epoch
@@ -105,6 +113,7 @@ pub(crate) struct PartitionChangeRecord {
     pub(crate) removing: Option<Vec<i32>>,
     pub(crate) leader: Option<i32>,
     pub(crate) directories: Option<Vec<Uuid>>,
+    pub(crate) unclean_epoch: Option<i32>,
 }
 
 impl PartitionChangeRecord {
@@ -121,6 +130,7 @@ impl PartitionChangeRecord {
             removing: None,
             leader: None,
             directories: None,
+            unclean_epoch: None,
         }
     }
 
@@ -145,6 +155,7 @@ impl PartitionChangeRecord {
             removing: changed(&before.removing, &after.removing),
             leader: (before.leader_epoch != after.leader_epoch).then_some(after.leader),
             directories: changed(&before.directories, &after.directories),
+            unclean_epoch: changed(&before.unclean_epoch, &after.unclean_epoch).flatten(),
         };
         (change != PartitionChangeRecord::of(topic_id, partition)).then_some(change)
     }
@@ -235,6 +246,10 @@ pub(crate) enum MetadataRecord {
     PartitionChange(PartitionChangeRecord),
     /// Deletes a topic with its partitions and configurations.
     RemoveTopic {
+        id: Uuid,
+    },
+    /// Remembers that a topic was deleted, for nodes that still have its folders.
+    DeletedTopic {
         id: Uuid,
     },
     Config(ConfigRecord),

@@ -28,13 +28,13 @@ fn partitions() -> impl Strategy<Value = PartitionRecord> {
     (
         (uuids(), any::<i32>(), ids(), ids(), ids(), ids()),
         (ids(), ids()),
-        (any::<i32>(), any::<i32>(), any::<i32>(), vec(uuids(), 0..4)),
+        (any::<i32>(), any::<i32>(), any::<i32>(), vec(uuids(), 0..4), option::of(any::<i32>())),
     )
         .prop_map(
             |(
                 (topic_id, partition, replicas, isr, elr, last_known_elr),
                 (adding, removing),
-                (leader, leader_epoch, partition_epoch, directories),
+                (leader, leader_epoch, partition_epoch, directories, unclean_epoch),
             )| {
                 PartitionRecord {
                     topic_id,
@@ -49,6 +49,7 @@ fn partitions() -> impl Strategy<Value = PartitionRecord> {
                     leader_epoch,
                     partition_epoch,
                     directories,
+                    unclean_epoch,
                 }
             },
         )
@@ -59,14 +60,14 @@ fn changes() -> impl Strategy<Value = PartitionChangeRecord> {
         (uuids(), any::<i32>()),
         (option::of(ids()), option::of(ids()), option::of(ids()), option::of(ids())),
         (option::of(ids()), option::of(ids())),
-        (option::of(any::<i32>()), option::of(vec(uuids(), 0..3))),
+        (option::of(any::<i32>()), option::of(vec(uuids(), 0..3)), option::of(any::<i32>())),
     )
         .prop_map(
             |(
                 (topic_id, partition),
                 (replicas, isr, elr, last_known_elr),
                 (adding, removing),
-                (leader, directories),
+                (leader, directories, unclean_epoch),
             )| {
                 PartitionChangeRecord {
                     topic_id,
@@ -79,6 +80,7 @@ fn changes() -> impl Strategy<Value = PartitionChangeRecord> {
                     removing,
                     leader,
                     directories,
+                    unclean_epoch,
                 }
             },
         )
@@ -136,6 +138,7 @@ fn records() -> impl Strategy<Value = MetadataRecord> {
         partitions().prop_map(MetadataRecord::Partition),
         changes().prop_map(MetadataRecord::PartitionChange),
         uuids().prop_map(|id| MetadataRecord::RemoveTopic { id }),
+        uuids().prop_map(|id| MetadataRecord::DeletedTopic { id }),
         (kinds(), ".*", ".*", option::of(".*")).prop_map(|(kind, name, key, value)| MetadataRecord::Config(
             ConfigRecord { resource: ConfigResource { kind, name }, key, value }
         )),

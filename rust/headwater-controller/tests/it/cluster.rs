@@ -116,6 +116,8 @@ impl Node {
             rack: None,
             directories: vec![Uuid::from_bytes([100 + self.id as u8; 16])],
             lost_page_cache: false,
+            last_run: headwater_controller::LastRun::default(),
+            accepts_data_loss: false,
             metadata_level_max: headwater_controller::METADATA_LEVEL_MAX,
         }
     }

@@ -32,6 +32,8 @@ fn registration(incarnation: u8) -> BrokerRegistration {
         rack: None,
         directories: vec![Uuid::from_bytes([100; 16])],
         lost_page_cache: false,
+        last_run: headwater_controller::LastRun::default(),
+        accepts_data_loss: false,
         metadata_level_max: headwater_controller::METADATA_LEVEL_MAX,
     }
 }

@@ -36,7 +36,7 @@ pub enum Placement {
     Open(LogIdentity, LogConfig),
     /// Rename it to `….<uuid>-stray`, because its topic does not exist.
     Stray,
-    /// Delete it, because other brokers have the partition now.
+    /// Delete it, because its topic was deleted or other brokers have the partition now.
     Delete,
     /// Ignore it.
     Ignore,

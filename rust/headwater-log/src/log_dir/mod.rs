@@ -359,6 +359,14 @@ impl<E: Env> LogDir<E> {
         self.0.update_checkpoints(true)
     }
 
+    /// Writes only the checkpoint files, including the high watermarks, if they have changed. Blocking.
+    ///
+    /// # Errors
+    /// [`StorageError`].
+    pub fn save_high_watermarks(&self) -> Result<(), StorageError> {
+        self.0.update_checkpoints(true)
+    }
+
     /// Applies retention to every log. Blocking. Also runs periodically.
     pub fn apply_retention(&self, now_ms: i64) {
         self.0.apply_retention(now_ms);

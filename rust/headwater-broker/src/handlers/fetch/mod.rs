@@ -76,11 +76,13 @@ enum Rejection {
     /// The offset is not in the log. Followers need the log start offset.
     OutOfRange {
         log_start: i64,
+        high_watermark: i64,
     },
     /// The logs diverge here, and the client must truncate its log first.
     Diverging {
         end: EpochEnd,
         log_start: i64,
+        high_watermark: i64,
     },
     /// The consumer should read from another replica.
     Redirect {
@@ -345,19 +347,19 @@ fn read<E: Env>(
             return Err(ErrorCode::NotLeaderOrFollower.into());
         }
     }
-    let log_start = partition.log().log_start();
+    let Progress { log_start, high_watermark, .. } = partition.log().progress();
     // The logs may diverge below the leader's log start offset, where they cannot be compared. A follower that has
     // records must then discard them and copy the whole log.
     let is_empty = requested.log_start == requested.offset;
     let may_differ =
         params.follower.is_some() && requested.last_epoch < epoch && requested.offset >= log_start;
     if may_differ && !is_empty && partition.log().begins_after_epoch(requested.last_epoch) {
-        return Err(Rejection::OutOfRange { log_start });
+        return Err(Rejection::OutOfRange { log_start, high_watermark });
     }
     if let Some(end) = partition.diverging_epoch(requested.last_epoch, requested.offset) {
         return Err(match end.end_offset {
-            ..0 => Rejection::OutOfRange { log_start },
-            _ => Rejection::Diverging { end, log_start },
+            ..0 => Rejection::OutOfRange { log_start, high_watermark },
+            _ => Rejection::Diverging { end, log_start, high_watermark },
         });
     }
     if let Location::OtherRack(rack) = &params.location
@@ -374,7 +376,7 @@ fn read<E: Env>(
             tracing::warn!(partition = %partition.id(), offset = requested.offset, %error, "cannot read partition");
         }
         match error_codes::read(&error) {
-            ErrorCode::OffsetOutOfRange => Rejection::OutOfRange { log_start },
+            ErrorCode::OffsetOutOfRange => Rejection::OutOfRange { log_start, high_watermark },
             code => code.into(),
         }
     })?;
@@ -499,13 +501,15 @@ fn partition_data<E: Env>(
             PartitionData { preferred_read_replica: *node_id, ..offsets(progress) }
         }
         Err(Rejection::Error(code)) => PartitionData { error_code: code.code(), ..nothing },
-        Err(Rejection::OutOfRange { log_start }) => PartitionData {
+        Err(Rejection::OutOfRange { log_start, high_watermark }) => PartitionData {
             error_code: ErrorCode::OffsetOutOfRange.code(),
             log_start_offset: *log_start,
+            high_watermark: *high_watermark,
             ..nothing
         },
-        Err(Rejection::Diverging { end, log_start }) => PartitionData {
+        Err(Rejection::Diverging { end, log_start, high_watermark }) => PartitionData {
             log_start_offset: *log_start,
+            high_watermark: *high_watermark,
             diverging_epoch: EpochEndOffset { epoch: end.epoch, end_offset: end.end_offset },
             ..nothing
         },
