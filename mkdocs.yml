@@ -133,6 +133,7 @@ nav:
       - Run a cluster across three sites: guides/sites.md
       - Copy topics from and to Apache Kafka: guides/mirror-maker.md
       - Back up and restore: guides/backup.md
+      - Check the health of a cluster: guides/health.md
       - Monitor a server: guides/monitoring.md
       - Example programs: guides/examples.md
   - Reference:

@@ -16,7 +16,8 @@ USER 1000
 VOLUME /data
 
 EXPOSE 9092
-HEALTHCHECK --interval=10s --timeout=10s --start-period=30s CMD ["headwater", "cluster", "status"]
+# Not `cluster status`, which also fails when another node does.
+HEALTHCHECK --interval=10s --timeout=10s --start-period=30s CMD ["headwater", "topic", "list"]
 
 # Clients must be able to reach the advertised address. This one is for clients on the Docker host.
 ENTRYPOINT ["headwater"]

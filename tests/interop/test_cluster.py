@@ -332,8 +332,8 @@ def test_all_nodes_stop_at_once(tmp_path: Path) -> None:
         cluster.stop()
         cluster.start()
         cluster.until_in_sync()
-        # A node that misses the result of the election logs this after its first command has timed out.
-        assert "waiting for more than half of the nodes" not in cluster.log_text()
+        # A node that misses the result of the election waits for 15 seconds, until its first command has timed out.
+        assert not re.search(r"waited_s=(1[2-9]|[2-9]\d)", cluster.log_text())
 
 
 def test_a_wrong_clock_is_reported(tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from apache_kafka import Kafka
 from cluster import until
 from headwater import Admin, BrokerError, Consumer
 from load import PARTITIONS, headwater_producer, under_load
+from test_status import DEGRADED, HEALTHY, UNAVAILABLE, until_status
 
 NODES = 3
 
@@ -54,3 +55,15 @@ def test_a_leader_is_killed(kafka: Kafka, fresh: Callable[[str], str]) -> None:
             loads.until_progress()
         read_until(loads.all[0].sent)
     assert len(seen) == len(set(seen)) == loads.all[0].sent
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_cluster_status_follows_failures(kafka: Kafka) -> None:
+    bootstrap = kafka.start()
+    Admin(bootstrap).create_topic("numbers", partitions=3, replication_factor=NODES)
+    assert "leader" in until_status(bootstrap, HEALTHY, "healthy: 3 nodes, 3 partitions")
+    kafka.kill(1)
+    until_status(bootstrap, DEGRADED, "degraded: node 1 is unreachable")
+    kafka.kill(2)
+    until_status(bootstrap, UNAVAILABLE, "unavailable: the metadata quorum has no leader")

@@ -15,6 +15,7 @@
 //!   peers/           connections to the other nodes
 //!   metrics/         counters and gauges
 //!   start_error.rs   why a broker cannot start
+//!   startup.rs       what a starting broker waits for
 //!   config/          the table of config keys, and the settings in effect
 //!   tasks.rs         spawns and stops background tasks
 //! ```
@@ -39,6 +40,7 @@ mod replication;
 mod request;
 mod server;
 mod start_error;
+mod startup;
 mod tasks;
 
 pub use config::{BrokerConfig, ConfigError, Listener};

@@ -3,8 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
-use headwater_controller::{BrokerError, JoinError, METADATA_DIRECTORY, Membership};
-use headwater_log::OpenDirError;
+use headwater_controller::{BrokerError, JoinError, METADATA_DIRECTORY, Membership, OpenError, ProposeError};
+use headwater_env::{LockError, is_full};
+use headwater_log::{OpenDirError, StorageError};
 use headwater_record::Uuid;
 
 use crate::config::ConfigError;
@@ -20,7 +21,7 @@ pub enum StartError {
     Directory(#[from] OpenDirError),
     /// The metadata in the data directory cannot be opened.
     #[error("cannot open the metadata: {0}")]
-    Metadata(#[from] headwater_controller::OpenError),
+    Metadata(#[from] OpenError),
     /// The metadata was deleted, or Apache Kafka wrote the data directory.
     #[error(
         "{} contains partitions, but no metadata in `{METADATA_DIRECTORY}`: restore that folder, or start with an empty data directory",
@@ -56,6 +57,85 @@ pub enum StartError {
         /// The error of the operating system.
         source: io::Error,
     },
+}
+
+const FREE_SPACE: &str = "free some disk space or raise the limit, then start again";
+const CHECK_ACCESS: &str =
+    "check that the disk is mounted and works, and that this user may read and write the data directory";
+const STOP_OTHER: &str = "stop the process that uses the data directory, or choose another directory";
+const REPLACE: &str = "restore the data directory from a backup; if other nodes have its replicas, move it aside \
+                       and start with an empty one and `--join` instead";
+const UPGRADE: &str = "start with the version of Headwater that last used the data directory, or a newer one";
+
+impl StartError {
+    /// Returns the way out, unless the message already has it.
+    pub fn hint(&self) -> Option<&'static str> {
+        Some(match self {
+            StartError::Directory(error) => directory_hint(error),
+            StartError::Metadata(error) => metadata_hint(error),
+            StartError::Listen { source, .. } => match source.kind() {
+                io::ErrorKind::AddrInUse => {
+                    "stop the process that listens there; `--listen HOST:0` picks a free port"
+                }
+                _ => "choose an address of this machine and a port above 1023 with `--listen`",
+            },
+            StartError::Register(BrokerError::Propose(error))
+            | StartError::Join(JoinFailure::Rejected(JoinError::Propose(error))) => match error {
+                ProposeError::NoSpace(_) => FREE_SPACE,
+                ProposeError::Storage(_) => CHECK_ACCESS,
+                _ => "check the other nodes with `headwater cluster status`, then start again",
+            },
+            StartError::Register(BrokerError::StaleEpoch { .. } | BrokerError::NotRegistered(_)) => {
+                "another process has registered or removed this node id: check with `headwater cluster status`"
+            }
+            StartError::Register(BrokerError::Invalid(_)) => {
+                "check `--node-id` and the listeners of this node"
+            }
+            StartError::Join(JoinFailure::ListsDiffer { .. } | JoinFailure::Address(_)) => {
+                "start all nodes with the same `--join HOST:PORT,HOST:PORT,...`"
+            }
+            StartError::File { source, .. } => io_hint(source),
+            _ => return None,
+        })
+    }
+}
+
+fn io_hint(error: &io::Error) -> &'static str {
+    match error.kind() {
+        _ if is_full(error) => FREE_SPACE,
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => REPLACE,
+        _ => CHECK_ACCESS,
+    }
+}
+
+fn directory_hint(error: &OpenDirError) -> &'static str {
+    match error {
+        OpenDirError::Lock(LockError::Held { .. }) => STOP_OTHER,
+        OpenDirError::Lock(LockError::Io { source, .. }) => io_hint(source),
+        OpenDirError::Foreign { what: "node.id", .. } => {
+            "start without `--node-id`, or choose the directory of that node with `--data`"
+        }
+        OpenDirError::Foreign { .. } => "choose another directory with `--data`",
+        OpenDirError::Malformed { .. } | OpenDirError::Storage(StorageError::Damaged(_)) => REPLACE,
+        OpenDirError::Storage(StorageError::StorageFull { .. }) => FREE_SPACE,
+        OpenDirError::Missing { .. } | OpenDirError::Storage(_) => CHECK_ACCESS,
+    }
+}
+
+fn metadata_hint(error: &OpenError) -> &'static str {
+    match error {
+        OpenError::InUse { .. } => STOP_OTHER,
+        OpenError::WrongNode { .. } | OpenError::WrongCluster { .. } => {
+            "start without `--node-id`, and with a data directory whose files all come from one node"
+        }
+        OpenError::Newer { .. } | OpenError::NewerRecord { .. } => UPGRADE,
+        OpenError::Damaged { .. } => REPLACE,
+        OpenError::Io { source, .. } => io_hint(source),
+        OpenError::Quorum { .. } => {
+            "check that the disk works and has free space; if the files are damaged, restore the data directory from \
+             a backup, or start with an empty one and `--join` if other nodes have its replicas"
+        }
+    }
 }
 
 /// An error that prevents a node from joining a cluster.

@@ -16,8 +16,11 @@ pub enum BrokerFailure {
          otherwise start with a new data directory and another `--node-id`"
     )]
     Replaced(i32),
-    /// The metadata contains records of a newer version, or differs from that of the other nodes.
-    #[error("this node can no longer apply the metadata of the cluster: {0}")]
+    /// The metadata contains records of a newer version, differs from that of the other nodes, or cannot be written.
+    #[error(
+        "this node can no longer apply the metadata in `__cluster_metadata`: {0}; upgrade it if other nodes run a \
+         newer version, or else check its disk and start it again"
+    )]
     Metadata(String),
     /// The metadata quorum was recovered on another node.
     #[error(

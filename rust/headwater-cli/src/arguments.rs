@@ -21,7 +21,7 @@ pub(crate) use examples;
         `headwater start` runs a server. The other commands work with any server that speaks the Kafka protocol, \
         including Apache Kafka; `verify` and `export --data` read the data directory of a stopped server.\n\n\
         Data goes to stdout, everything else to stderr. Exit codes: 0 success, 1 failure, 2 invalid usage, \
-        130 interrupted.",
+        130 interrupted; `cluster status` has two more.",
     after_help = examples!(
         "headwater start --data ./data",
         "headwater topic create flights --partitions 6",

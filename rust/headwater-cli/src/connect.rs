@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use headwater_client::admin::Verdict;
 use headwater_client::{Admin, AdminConfig, Bootstrap, Client, ClientError, ConsumerConfig, ProducerConfig};
 
 use crate::arguments::key_value;
-use crate::failure::Failure;
+use crate::escape::printable;
+use crate::failure::{Failure, print_error, print_to_stderr};
 use crate::session::Session;
 
 /// How long to wait for the first response. Long enough for a server that is just starting.
@@ -45,13 +47,36 @@ impl Connect {
         base.iter().copied().chain(given).collect()
     }
 
-    /// Returns an admin client after checking that the cluster is reachable.
+    /// Returns an admin client after checking that the cluster is reachable and has a metadata quorum. Without one, a
+    /// change would wait until it times out and might still take effect later, no node would coordinate groups, and
+    /// leaders and ISRs would be outdated.
     pub(crate) async fn admin(&self, session: &Session) -> Result<Admin, Failure> {
+        let admin = self.unchecked_admin(session)?;
+        let has_quorum = async {
+            let Some(why) = admin.missing_quorum().await else { return Ok(()) };
+            // Printed here, because it needs no further explanation.
+            print_error(
+                &why,
+                Some("start the missing nodes or reconnect them; `headwater cluster status` shows each node"),
+            );
+            Err(Failure::AlreadyPrinted)
+        };
+        tokio::try_join!(has_quorum, self.check_reachable(session, admin.client()))?;
+        Ok(admin)
+    }
+
+    /// Returns an admin client for questions that a node can answer without a metadata quorum.
+    pub(crate) async fn reading_admin(&self, session: &Session) -> Result<Admin, Failure> {
+        let admin = self.unchecked_admin(session)?;
+        self.check_reachable(session, admin.client()).await?;
+        Ok(admin)
+    }
+
+    /// Returns an admin client that has not connected yet.
+    pub(crate) fn unchecked_admin(&self, session: &Session) -> Result<Admin, Failure> {
         let config =
             AdminConfig::from_pairs(self.settings(&[("default.api.timeout.ms", OPERATION_TIMEOUT_MS)]))?;
-        let admin = Admin::new(session.runtime(), self.servers()?, config)?;
-        self.check_reachable(admin.client()).await?;
-        Ok(admin)
+        Ok(Admin::new(session.runtime(), self.servers()?, config)?)
     }
 
     pub(crate) fn producer_config(&self, base: &[(&str, &str)]) -> Result<ProducerConfig, Failure> {
@@ -65,7 +90,9 @@ impl Connect {
     }
 
     /// Fails within seconds if no server responds. The operations themselves would retry for much longer.
-    pub(crate) async fn check_reachable(&self, client: &Client) -> Result<(), Failure> {
+    pub(crate) async fn check_reachable(&self, session: &Session, client: &Client) -> Result<(), Failure> {
+        let servers = self.servers()?;
+        session.cluster.get_or_init(|| servers);
         match client.refresh_metadata(&[], ANSWER_WAIT).await {
             Ok(_) => Ok(()),
             Err(error) => Err(self.unreachable(&error)),
@@ -81,4 +108,15 @@ impl Connect {
         Failure::new(format!("no server answers at `{}`: {why}", self.bootstrap))
             .hint("`headwater start` runs a server; `--bootstrap HOST:PORT` selects another one")
     }
+}
+
+/// Adds the state of the cluster to the error of a command that has waited in vain, unless it is healthy.
+pub(crate) async fn explain_outage(session: &Session) -> Result<(), Failure> {
+    let Some(servers) = session.cluster.get() else { return Ok(()) };
+    let health =
+        Admin::new(session.runtime(), servers.clone(), AdminConfig::default())?.cluster_health().await;
+    if health.verdict != Verdict::Healthy && !health.nodes.is_empty() {
+        print_to_stderr(&format!("hint: the cluster is {}", printable(&health.headline(), &[])));
+    }
+    Ok(())
 }

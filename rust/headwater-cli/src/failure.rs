@@ -11,6 +11,10 @@ pub(crate) const EXIT_SUCCESS: i32 = 0;
 pub(crate) const FAILED: i32 = 1;
 /// Exit code for invalid arguments.
 pub(crate) const USAGE: i32 = 2;
+/// Exit code of `cluster status` for a degraded cluster.
+pub(crate) const DEGRADED: i32 = 3;
+/// Exit code of `cluster status` for an unavailable cluster.
+pub(crate) const UNAVAILABLE: i32 = 4;
 /// Exit code after Ctrl-C or SIGTERM.
 pub(crate) const INTERRUPTED: i32 = 130;
 
@@ -23,6 +27,8 @@ pub(crate) enum Failure {
     Usage { message: String, hint: Option<String> },
     /// The failure has already been printed; only the exit code is left.
     AlreadyPrinted,
+    /// The command has printed a result that has its own exit code.
+    Exit(i32),
     /// A signal interrupted the command.
     Interrupted,
     /// The reader of stdout closed the pipe, for example `head`. Not an error.
@@ -66,6 +72,7 @@ impl Failure {
         match self {
             Self::Failed { .. } | Self::AlreadyPrinted => FAILED,
             Self::Usage { .. } => USAGE,
+            Self::Exit(code) => *code,
             Self::Interrupted => INTERRUPTED,
             Self::OutputClosed => EXIT_SUCCESS,
         }

@@ -1,7 +1,7 @@
 //! The `headwater` command: arguments in, tables and records out.
 //!
 //! ```text
-//!  run(arguments) ─ arguments.rs (clap) ─ session.rs (runtime, signals, log) ─ commands/<name>.rs
+//!  run(arguments) ─ arguments.rs (clap) ─ session.rs (runtime, signals) ─ commands/<name>.rs
 //!                                                       │
 //!           stdin ─ input.rs ─► records ─► client       └─ failure.rs ─► `error: …`, `hint: …`, exit code
 //!           client ─► record_text/ ─► output.rs ─► stdout
@@ -19,6 +19,7 @@ mod connect;
 mod escape;
 mod failure;
 mod input;
+mod logging;
 mod output;
 mod properties;
 mod record_text;
@@ -30,9 +31,11 @@ mod values;
 use std::ffi::OsString;
 
 use clap::{CommandFactory, Parser};
+pub use logging::log_to_stderr;
 
 /// Runs the command with `arguments` (without the program's name) and returns its exit code: 0 success, 1 failure,
-/// 2 invalid usage, 130 interrupted by Ctrl-C or SIGTERM. `start` returns 0 after a signal and a clean shutdown.
+/// 2 invalid usage, 130 interrupted by Ctrl-C or SIGTERM. `start` returns 0 after a signal and a clean shutdown, and
+/// `cluster status` 3 or 4 for a cluster that is not healthy.
 ///
 /// Creates a tokio runtime and shuts it down before returning, so it must not be called from inside another runtime.
 /// Installs handlers for SIGINT and SIGTERM; existing handlers are still called. A host with its own handler, like

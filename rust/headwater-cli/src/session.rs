@@ -7,21 +7,21 @@
 //!
 //! stdin and stdout are read and written on blocking threads, so signals are handled even while a pipe is full.
 
-use std::io::IsTerminal;
 use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use headwater_client::Bootstrap;
 use headwater_env::Env;
 use headwater_env::real::RealEnv;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use tracing_subscriber::EnvFilter;
 
 use crate::arguments::{Arguments, Command};
 use crate::commands::PreparedCommand;
 use crate::failure::{EXIT_SUCCESS, Failure};
+use crate::logging::log_to_stderr;
 use crate::output::Output;
 
 /// How long shutdown waits for blocking threads. A thread that reads a terminal never ends by itself.
@@ -34,6 +34,8 @@ pub(crate) struct Session {
     pub(crate) interrupt: CancellationToken,
     /// Name of the first signal.
     pub(crate) signal: Arc<OnceLock<&'static str>>,
+    /// The cluster that the command uses.
+    pub(crate) cluster: OnceLock<Bootstrap>,
 }
 
 impl Session {
@@ -64,7 +66,7 @@ impl Session {
 
 /// Runs one command to its end and returns its exit code.
 pub(crate) fn run(arguments: Arguments) -> i32 {
-    log_to_stderr(&arguments);
+    log_to_stderr(log_filter(&arguments));
     match prepare_and_run(arguments.command) {
         Ok(()) => EXIT_SUCCESS,
         Err(failure) => {
@@ -86,8 +88,12 @@ fn prepare_and_run(command: Command) -> Result<(), Failure> {
         .build()
         .map_err(|error| Failure::io("cannot start the runtime", &error))?;
     let outcome = runtime.block_on(async {
-        let session =
-            Session { env: RealEnv::new(), interrupt: CancellationToken::new(), signal: Arc::default() };
+        let session = Session {
+            env: RealEnv::new(),
+            interrupt: CancellationToken::new(),
+            signal: Arc::default(),
+            cluster: OnceLock::new(),
+        };
         let force = CancellationToken::new();
         listen_to_signals(&session, force.clone())?;
         tokio::select! {
@@ -122,26 +128,10 @@ fn listen_to_signals(session: &Session, force: CancellationToken) -> Result<(), 
     Ok(())
 }
 
-/// Logs to stderr, unless this process already has a log subscriber.
-fn log_to_stderr(arguments: &Arguments) {
-    let level = arguments.log.as_deref().unwrap_or(match arguments.command {
-        // openraft logs a warning for the first election of a single node.
-        Command::Start(_) => "info,openraft=error",
+fn log_filter(arguments: &Arguments) -> &str {
+    arguments.log.as_deref().unwrap_or(match arguments.command {
+        // openraft logs errors for elections and for nodes that have stopped cleanly. The broker reports its failures.
+        Command::Start(_) => "info,openraft=off",
         Command::Tool(_) => "warn",
-    });
-    let filter = EnvFilter::builder().parse(level).unwrap_or_else(|error| {
-        crate::failure::print_to_stderr(&format!(
-            "warning: invalid `--log {level}`, logging warnings only: {error}"
-        ));
-        EnvFilter::new("warn")
-    });
-    let subscriber = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(
-            std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|set| set.is_empty()),
-        )
-        .finish();
-    // Fails if an earlier run or the host has installed a subscriber, which then receives the log lines.
-    drop(tracing::subscriber::set_global_default(subscriber));
+    })
 }

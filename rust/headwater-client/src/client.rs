@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use headwater_env::net::first_success;
+use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use headwater_protocol::{ErrorCode, Request};
 use tokio::sync::watch;
@@ -367,9 +368,30 @@ impl Client {
         if let Bootstrap::Memory(_) = self.inner.bootstrap {
             return Some(Address::Memory(node));
         }
-        let image = self.metadata();
-        let node = image.nodes.get(&node)?;
-        Some(Address::Tcp { host: node.host.clone(), port: u16::try_from(node.port).ok()? })
+        self.address_of(self.metadata().nodes.get(&node)?)
+    }
+
+    /// Returns the address at which this client reaches a broker.
+    pub(crate) fn address_of(&self, node: &Node) -> Option<Address> {
+        Some(match self.inner.bootstrap {
+            Bootstrap::Memory(_) => Address::Memory(node.id),
+            Bootstrap::Servers(_) => {
+                Address::Tcp { host: node.host.clone(), port: u16::try_from(node.port).ok()? }
+            }
+        })
+    }
+
+    /// Returns the addresses of the known brokers and the bootstrap servers.
+    pub(crate) fn known_addresses(&self) -> BTreeSet<Address> {
+        self.candidates(Lane::General).into_iter().map(|(_, address)| address).collect()
+    }
+
+    /// Opens a connection outside the pool, and returns it with the status that a Headwater node reports.
+    pub(crate) async fn connect_as_monitor(
+        &self,
+        address: &Address,
+    ) -> Result<(Connection, Option<NodeStatus>), ClientError> {
+        self.inner.pool.connect_as_monitor(address).await
     }
 
     async fn controller_connection(&self, lane: Lane) -> Result<Arc<Connection>, ClientError> {

@@ -279,7 +279,10 @@ impl<E: Env> ClusterMonitor<E> {
         let command = Command::SetBrokerState { node_id, epoch, state: BrokerState::Fenced };
         match self.submit(command).await {
             Ok(_) => {
-                tracing::warn!(node_id, reason, "broker fenced");
+                match image.brokers.get(node_id).map(|broker| broker.state) {
+                    Some(BrokerState::Active) => tracing::warn!(node_id, reason, "broker fenced"),
+                    _ => tracing::info!(node_id, reason, "broker fenced during its stop"),
+                }
                 // The broker must apply this change before its heartbeats count again.
                 if let Some(session) = self.liveness.state().sessions.get_mut(&node_id) {
                     session.metadata_index = self.quorum.published().load().index;

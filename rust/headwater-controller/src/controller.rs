@@ -279,10 +279,10 @@ impl<E: Env> Controller<E> {
     /// Returns the state of the quorum, which only its leader knows.
     ///
     /// # Errors
-    /// [`ProposeError::NoQuorum`] if no leader has answered.
+    /// [`ProposeError::NoQuorum`] if no leader with a majority has answered.
     pub async fn describe_quorum(&self) -> Result<QuorumView, ProposeError> {
         let view: Option<QuorumView> = match self.inner.quorum.leader() {
-            QuorumLeader::Here { .. } => self.inner.quorum.view(),
+            QuorumLeader::Here { .. } => self.confirmed_view().await,
             QuorumLeader::Unknown => None,
             QuorumLeader::At(peer) => {
                 let message = peer::DESCRIBE_MESSAGE;
@@ -292,6 +292,11 @@ impl<E: Env> Controller<E> {
             }
         };
         view.ok_or(ProposeError::NoQuorum)
+    }
+
+    /// Returns the state of the quorum if this node leads it. A leader that has lost its majority does not step down.
+    async fn confirmed_view(&self) -> Option<QuorumView> {
+        if self.inner.quorum.has_majority().await { self.inner.quorum.view() } else { None }
     }
 
     /// Returns the raft id of this node's metadata directory.
@@ -337,8 +342,8 @@ impl<E: Env> Controller<E> {
             Message::Quorum(message) => return self.inner.quorum.receive(message).await,
             Message::Command(forwarded) => command::encode(&self.execute_forwarded(forwarded).await),
             Message::Session(session) => command::encode(&self.heard_from(session).await),
-            Message::Describe => command::encode(&self.inner.quorum.view()),
             Message::History(node_id) => command::encode(&self.inner.quorum.history(node_id)),
+            Message::Describe => command::encode(&self.confirmed_view().await),
             Message::Probe => return Ok(self.inner.liveness.answer_probe()),
         };
         answer.map(Bytes::from).map_err(|error| PeerError::Stopped(error.to_string()))

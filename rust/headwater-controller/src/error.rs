@@ -79,9 +79,12 @@ pub enum OpenError {
     },
     /// A newer version wrote one of the records. Use that version.
     #[error(
-        "metadata record type {record_type} version {version} was written by a newer version of this program"
+        "{} contains record type {record_type} version {version}, which a newer version of this program wrote",
+        path.display()
     )]
     NewerRecord {
+        /// The directory.
+        path: PathBuf,
         /// Its type.
         record_type: u16,
         /// Its version.
@@ -108,8 +111,13 @@ pub enum OpenError {
         source: std::io::Error,
     },
     /// The quorum did not start.
-    #[error("the metadata quorum did not start: {0}")]
-    Quorum(String),
+    #[error("cannot replay the metadata in {}: {reason}", path.display())]
+    Quorum {
+        /// The directory.
+        path: PathBuf,
+        /// What went wrong.
+        reason: String,
+    },
 }
 
 /// Why a decision could not be committed. It did not take effect, except for `Stopped` and `Storage`, after which the

@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
+use headwater_env::sync::Mutex;
 use headwater_env::{Disk, Env, OpenMode, is_full, is_out_of_descriptors};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::descriptors::DescriptorCache;
 use crate::error::{DirectoryFailure, StorageError};
@@ -106,7 +108,9 @@ impl<E: Env> Context<E> {
         error: io::Error,
     ) -> StorageError {
         if is_full(&error) {
-            StorageError::StorageFull { path: path.to_owned(), error: Arc::new(error) }
+            let error = StorageError::StorageFull { path: path.to_owned(), error: Arc::new(error) };
+            *self.health.last_lack_of_space.lock() = Some((self.env.now(), error.clone()));
+            error
         } else {
             self.health.fail(path, operation, error)
         }
@@ -133,6 +137,8 @@ pub(crate) struct Health {
     directory: PathBuf,
     failure: OnceLock<Arc<DirectoryFailure>>,
     failed: watch::Sender<bool>,
+    /// The last write that failed for lack of space, and its time.
+    pub(crate) last_lack_of_space: Mutex<Option<(Instant, StorageError)>>,
 }
 
 impl Health {
@@ -141,6 +147,7 @@ impl Health {
             directory: directory.to_owned(),
             failure: OnceLock::new(),
             failed: watch::Sender::new(false),
+            last_lack_of_space: Mutex::default(),
         }
     }
 

@@ -111,6 +111,16 @@ impl Prepared {
     }
 }
 
+/// Logs what `HEADWATER_LOG` selects. By default, a program only gets what would otherwise leave its user guessing:
+/// what a slow start waits for, and the lasting problems of a broker.
+fn start_log() {
+    const DEFAULT: &str = "off,headwater_broker::startup=info,headwater_broker::cluster::problems=error";
+    static STARTED: std::sync::Once = std::sync::Once::new();
+    STARTED.call_once(|| {
+        headwater_cli::log_to_stderr(std::env::var("HEADWATER_LOG").as_deref().unwrap_or(DEFAULT))
+    });
+}
+
 /// Starts the brokers that do not run yet. No broker of a cluster is ready before a majority has started, so they start
 /// together. If one fails, the others are stopped.
 fn start(py: Python<'_>, prepared: Vec<Prepared>) -> PyResult<Vec<Broker>> {
@@ -118,6 +128,7 @@ fn start(py: Python<'_>, prepared: Vec<Prepared>) -> PyResult<Vec<Broker>> {
     let running = prepared.iter().find_map(|broker| broker.running.as_ref());
     let memory = running.map_or_else(MemoryNetwork::new, |broker| broker.inner.memory.clone());
     let env = env()?;
+    start_log();
     let started = Mutex::new(Vec::new());
     let starting = prepared.iter().filter(|broker| broker.running.is_none()).map(|broker| {
         let start =
@@ -362,7 +373,10 @@ impl IntoPyErr for StartError {
                     true,
                 )
             }
-            _ => ExceptionClass::Storage.error(py, &message, None, false, true),
+            other => {
+                let message = other.hint().map_or(message.clone(), |hint| format!("{message}; {hint}"));
+                ExceptionClass::Storage.error(py, &message, None, false, true)
+            }
         }
     }
 }

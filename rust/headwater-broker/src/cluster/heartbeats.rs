@@ -100,7 +100,7 @@ impl<E: Env> Heartbeats<E> {
             return;
         }
         match cluster.controller.set_broker_state(cluster.node_id, cluster.broker_epoch(), state).await {
-            Ok(()) => tracing::warn!(?state, "changed the state of this broker"),
+            Ok(()) => tracing::info!(?state, "changed the state of this broker"),
             Err(error) => tracing::debug!(%error, ?state, "cannot change the state of this broker yet"),
         }
     }

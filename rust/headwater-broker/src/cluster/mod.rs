@@ -9,7 +9,9 @@ pub(crate) mod isolation;
 pub(crate) mod problems;
 pub(crate) mod producer_ids;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use headwater_controller::{Controller, Peer};
 use headwater_env::Env;
@@ -17,6 +19,9 @@ use headwater_record::{TopicPartition, Uuid};
 
 use crate::cluster::problems::Problems;
 use crate::peers::{Peers, Sender};
+
+/// How long the leader of the metadata quorum may take to confirm that it leads.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The identity of this broker, and its access to the rest of the cluster.
 pub(crate) struct Cluster<E: Env> {
@@ -62,6 +67,18 @@ impl<E: Env> Cluster<E> {
     pub(crate) fn is_in_sync(&self, id: &TopicPartition) -> bool {
         let image = self.controller.image();
         image.topics.partition(&id.topic, id.partition).is_some_and(|found| found.isr.contains(&self.node_id))
+    }
+
+    /// Returns the leader of the metadata quorum, if it answers promptly and has a majority.
+    pub(crate) async fn confirmed_leader(&self) -> Option<i32> {
+        let view = tokio::time::timeout(CONFIRMATION_TIMEOUT, self.controller.describe_quorum()).await;
+        Some(view.ok()?.ok()?.leader)
+    }
+
+    /// Returns the node ids of the voters of the metadata quorum, sorted.
+    pub(crate) fn voters(&self) -> Vec<i32> {
+        let voters = self.controller.members().into_iter().filter(|member| member.is_voter);
+        voters.map(|member| member.node_id).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Returns whether this broker leads partitions that others could lead.

@@ -2,22 +2,25 @@
 //!
 //! A request of an unknown version gets a version 0 response with UNSUPPORTED_VERSION and the supported range of
 //! ApiVersions, so that newer clients can downgrade. Headwater's own client on the same machine also gets the name of
-//! the socket for local reads; other clients never see this field.
+//! the socket for local reads; other clients never see this field. A monitor gets the [`node_status`].
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_controller::Controller;
 use headwater_env::Env;
 use headwater_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Str};
 
-use super::{HandlerResult, advertised};
+use super::{HandlerResult, advertised, node_status};
+use crate::cluster::Cluster;
+use crate::partition::LocalPartitions;
+use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 use crate::request::context::{ConnectionContext, RequestContext};
 use crate::request::reply::{HandlerError, Reply};
+use crate::startup::Startup;
 
 /// From this version on clients send the name and version of their software.
 const SOFTWARE_NAME_SINCE: i16 = 3;
@@ -31,13 +34,22 @@ const FEATURES_FROM_ZERO_SINCE: i16 = 4;
 /// The feature (and its level) that makes producers bump their epoch after each transaction (KIP-890).
 const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
 
+/// The parts of the broker that ApiVersions uses.
+pub(crate) struct Parts<'a, E: Env> {
+    pub(super) env: &'a E,
+    pub(super) cluster: &'a Cluster<E>,
+    pub(super) partitions: &'a LocalPartitions<E>,
+    pub(super) startup: &'a Startup,
+    pub(super) local_name: Option<&'a str>,
+}
+
 /// Handles an ApiVersions request.
 pub(crate) async fn handle<E: Env>(
     call: Call,
     request: ApiVersionsRequest,
-    controller: &Controller<E>,
-    local_name: Option<&str>,
+    parts: &Parts<'_, E>,
 ) -> HandlerResult<E> {
+    let Parts { env, cluster, partitions, startup, local_name } = *parts;
     let names = [&request.client_software_name, &request.client_software_version];
     if call.version() >= SOFTWARE_NAME_SINCE && !names.into_iter().all(|name| is_software_name(name)) {
         let response = ApiVersionsResponse {
@@ -57,16 +69,22 @@ pub(crate) async fn handle<E: Env>(
     let name = Str::from_static(feature);
     let supported = SupportedFeatureKey { name: name.clone(), min_version: 0, max_version: level };
     let is_understood = call.version() >= FEATURES_FROM_ZERO_SINCE;
+    let node_status =
+        match request.is_monitor && authorize(&call.context, Operation::Describe, Resource::Cluster) {
+            true => Some(node_status::describe(env, cluster, partitions, startup).await),
+            false => None,
+        };
     call.reply(&ApiVersionsResponse {
         api_keys,
         supported_features: is_understood.then_some(supported).into_iter().collect(),
-        finalized_features_epoch: i64::try_from(controller.image().index).unwrap_or(i64::MAX),
+        finalized_features_epoch: i64::try_from(cluster.controller.image().index).unwrap_or(i64::MAX),
         finalized_features: vec![FinalizedFeatureKey {
             name,
             max_version_level: level,
             min_version_level: level,
         }],
         local_name,
+        node_status,
         throttle_time_ms: call.throttle_ms(),
         ..ApiVersionsResponse::default()
     })

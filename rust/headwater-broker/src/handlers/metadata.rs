@@ -50,10 +50,14 @@ pub(crate) async fn handle<E: Env>(
     let illegal =
         create_missing(&call, config, &cluster.controller, partitions, requested.unwrap_or_default(), create)
             .await;
-    if is_ahead(&cluster.controller, partitions, requested) {
-        partitions.caught_up().await;
+    if !call.context.connection.is_from_monitor() {
+        // A fenced broker leads nothing, and may still be opening its logs.
+        let is_fenced = !cluster.controller.image().brokers.is_unfenced(cluster.node_id);
+        if !is_fenced && is_ahead(&cluster.controller, partitions, requested) {
+            partitions.caught_up().await;
+        }
+        failed_brokers.wait_for_new_leaders().await;
     }
-    failed_brokers.wait_for_new_leaders().await;
     let image = cluster.controller.image();
     let describe = |topic: &Arc<TopicImage>| describe(&call, cluster, partitions, topic, &request);
     let mut occurrences = Occurrences::of(

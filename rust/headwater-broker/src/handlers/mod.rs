@@ -44,6 +44,7 @@ mod list_config_resources;
 mod list_offsets;
 mod list_partition_reassignments;
 mod metadata;
+mod node_status;
 mod offset_for_leader_epoch;
 mod peer;
 mod produce;

@@ -94,7 +94,7 @@ impl<E: Env> Table<E> {
         SyncGroup                0..=5  => sync_group(groups);
         DescribeGroups           0..=6  => describe_groups(controller, groups);
         ListGroups               0..=5  => list_groups(groups);
-        ApiVersions              0..=4  => api_versions(controller, local_name);
+        ApiVersions              0..=4  => api_versions { env, cluster, partitions, startup, local_name };
         CreateTopics             2..=7  => create_topics(config, controller, partitions);
         DeleteTopics             1..=6  => delete_topics(config, controller, partitions);
         DeleteRecords            0..=2  => delete_records(env, partitions);

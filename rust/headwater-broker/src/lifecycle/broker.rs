@@ -29,7 +29,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_controller::{
@@ -37,7 +36,7 @@ use headwater_controller::{
 };
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
-use headwater_log::{COMPACTION_KEY_BYTES, Log, LogDir, LogDirOptions, StorageError};
+use headwater_log::{COMPACTION_KEY_BYTES, Log, LogDir, LogDirOptions, OpenDirError, StorageError};
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_record::Uuid;
 
@@ -49,9 +48,9 @@ use crate::coordinator::Leadership;
 use crate::lifecycle::membership::{self, NodeIdentity};
 use crate::lifecycle::node::Node;
 use crate::lifecycle::recovery::{self, RecoveryWatch};
-use crate::lifecycle::{copies, last_run};
+use crate::lifecycle::{copies, last_run, slow_start};
 use crate::metrics::Metrics;
-use crate::network::{accept_local, accept_memory, accept_tcp, disconnect_clients};
+use crate::network::{Entrance, accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::partition::LocalReplica;
 use crate::reconcile::{CreatedPartitions, open_partitions};
 use crate::replication;
@@ -103,54 +102,89 @@ impl Broker {
                 "accepted settings that have no effect on this broker"
             );
         }
-        let sockets = bind(&env, config.listeners()).await?;
-        let identity = membership::find(&env, config, &sockets).await?;
-        let config = &identity.config;
-        let log_dir = {
-            let (env, path) = (env.clone(), config.data_dir().to_owned());
-            let millis = |name| config.duration(name).max(Duration::from_millis(1));
-            let options = LogDirOptions {
-                cluster_id: identity.cluster_id,
-                retention_check_interval: millis("log.retention.check.interval.ms"),
-                compaction_check_interval: config
-                    .flag("log.cleaner.enable")
-                    .then(|| millis("log.cleaner.backoff.ms")),
-                compaction_keys_max: config.count("log.cleaner.dedupe.buffer.size") / COMPACTION_KEY_BYTES,
-                checkpoint_interval: millis("log.flush.offset.checkpoint.interval.ms"),
-                parallel_opens_max: config.count("num.recovery.threads.per.data.dir").max(1)
-                    * LOGS_PER_RECOVERY_THREAD,
-                ..LogDirOptions::new(config.node_id())
-            };
-            env.clone().blocking(move || LogDir::open(env, &path, options)).await?
+        let entrance = Arc::new(Entrance::new(env.clone(), &config));
+        // Closes the listeners if the caller gives up.
+        let stop_on_drop = entrance.tasks.stop.clone().drop_guard();
+        let started = tokio::select! { biased;
+            started = start_behind(&entrance, config, memory) => started,
+            never = entrance.startup.log_waits(&env) => match never {},
         };
-        match start_in(env, identity, memory, log_dir.clone(), sockets).await {
-            Ok(handle) => Ok(handle),
-            Err(error) => {
-                if let Err(error) = log_dir.close().await {
-                    tracing::warn!(%error, "cannot close the data directory");
-                }
-                Err(error)
-            }
+        let stop = stop_on_drop.disarm();
+        if started.is_err() {
+            stop.cancel();
+            entrance.tasks.join().await;
         }
+        started
     }
 }
 
+async fn start_behind<E: Env>(
+    entrance: &Arc<Entrance<E>>,
+    config: BrokerConfig,
+    memory: Option<MemoryNetwork>,
+) -> Result<BrokerHandle<E>, StartError> {
+    let env = entrance.tasks.env();
+    let sockets = bind(env, config.listeners()).await?;
+    // Simulated machines have no local sockets.
+    let has_tcp = sockets.iter().any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_)));
+    let local = if has_tcp { bind_local(env, &config) } else { None };
+    let mut addresses = Vec::new();
+    for (listener, socket, address) in sockets {
+        tracing::info!(listener = listener.name, %address, "listening");
+        entrance
+            .tasks
+            .spawn("accept-tcp", accept_tcp(entrance.clone(), listener.name.as_str().into(), socket));
+        addresses.push((listener, address));
+    }
+    let local_name = local.map(|(name, listener)| {
+        entrance.tasks.spawn("accept-local", accept_local(entrance.clone(), PLAINTEXT.into(), listener));
+        name
+    });
+    let opening = format!("the data directory {} to open", config.data_dir().display());
+    entrance.startup.wait_for(&opening);
+    let identity = membership::find(entrance, config, &addresses).await?;
+    entrance.startup.wait_for(opening);
+    let log_dir = open_log_dir(env, &identity).await?;
+    let started = start_in(entrance, identity, memory, log_dir.clone(), addresses, local_name).await;
+    if started.is_err()
+        && let Err(error) = log_dir.close().await
+    {
+        tracing::warn!(%error, "cannot close the data directory");
+    }
+    started
+}
+
+async fn open_log_dir<E: Env>(env: &E, identity: &NodeIdentity) -> Result<LogDir<E>, OpenDirError> {
+    let config = &identity.config;
+    let (env, path) = (env.clone(), config.data_dir().to_owned());
+    let millis = |name| config.duration(name).max(Duration::from_millis(1));
+    let options = LogDirOptions {
+        cluster_id: identity.cluster_id,
+        retention_check_interval: millis("log.retention.check.interval.ms"),
+        compaction_check_interval: config
+            .flag("log.cleaner.enable")
+            .then(|| millis("log.cleaner.backoff.ms")),
+        compaction_keys_max: config.count("log.cleaner.dedupe.buffer.size") / COMPACTION_KEY_BYTES,
+        checkpoint_interval: millis("log.flush.offset.checkpoint.interval.ms"),
+        parallel_opens_max: config.count("num.recovery.threads.per.data.dir").max(1)
+            * LOGS_PER_RECOVERY_THREAD,
+        ..LogDirOptions::new(config.node_id())
+    };
+    env.clone().blocking(move || LogDir::open(env, &path, options)).await
+}
+
 async fn start_in<E: Env>(
-    env: E,
+    entrance: &Arc<Entrance<E>>,
     identity: NodeIdentity,
     memory: Option<MemoryNetwork>,
     log_dir: LogDir<E>,
-    sockets: Vec<Bound>,
+    addresses: Vec<(Listener, SocketAddr)>,
+    local_name: Option<Arc<str>>,
 ) -> Result<BrokerHandle<E>, StartError> {
     let NodeIdentity { config, incarnation, is_new, .. } = identity;
     let node_id = config.node_id();
-    // Simulated machines have no local sockets.
-    let has_tcp = sockets.iter().any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_)));
-    let local = if has_tcp { bind_local(&env, &config) } else { None };
-    let node = Arc::new(Node::open(env, config, incarnation, log_dir).await?);
-    let server = Arc::new(node.server(local.as_ref().map(|(name, _)| name.clone())));
-    let addresses: Vec<(Listener, SocketAddr)> =
-        sockets.iter().map(|(listener, _, address)| (listener.clone(), *address)).collect();
+    let node = Arc::new(Node::open(entrance, config, incarnation, log_dir).await?);
+    let server = Arc::new(node.server(local_name));
     let inner = Inner {
         node: node.clone(),
         memory: memory.clone(),
@@ -158,25 +192,26 @@ async fn start_in<E: Env>(
         stopped: tokio::sync::Mutex::new(false),
     };
     let handle = BrokerHandle { inner: Arc::new(inner) };
-    for (listener, socket, address) in sockets {
-        tracing::info!(node_id, listener = listener.name, %address, "listening");
-        // Accept before registering: other nodes must reach this one first. Clients are rejected until it is ready.
-        node.tasks.spawn("accept-tcp", accept_tcp(server.clone(), listener.name.into(), socket));
-    }
+    // Before registering: other nodes must reach this one first.
+    entrance.open_to_nodes(server.clone());
+    node.startup.wait_for("other nodes to accept a connection, which reveals the address of this one");
     let endpoints =
         addresses::to_register(&node.env, &node.config, &node.cluster, &handle.inner.addresses).await;
-    if let Err(error) = bring_up(&node, &server, endpoints, is_new).await {
+    let brought_up = tokio::select! { biased;
+        outcome = bring_up(&node, &server, endpoints, is_new) => outcome,
+        never = slow_start::assist(&node.cluster, entrance, is_new) => match never {},
+    };
+    if let Err(error) = brought_up {
         node.tasks.stop.cancel();
         node.tasks.join().await;
         node.cluster.controller.shutdown().await;
         return Err(error);
     }
-    if let Some((_, listener)) = local {
-        node.tasks.spawn("accept-local", accept_local(server.clone(), PLAINTEXT.into(), listener));
-    }
+    node.startup.finish();
+    entrance.open_to_clients();
     if let Some(memory) = memory {
         let listener = memory.listen(node_id);
-        node.tasks.spawn("accept-memory", accept_memory(server.clone(), PLAINTEXT.into(), listener));
+        node.tasks.spawn("accept-memory", accept_memory(entrance.clone(), PLAINTEXT.into(), listener));
     }
     Ok(handle)
 }
@@ -190,7 +225,11 @@ async fn bring_up<E: Env>(
     is_new: bool,
 ) -> Result<(), StartError> {
     let Node { env, tasks, config, cluster, partitions, .. } = node;
+    node.startup.wait_for(
+        "the process at the last address of this node to answer, because it may still be this node",
+    );
     copies::check_not_running(env, cluster, &endpoints).await?;
+    node.startup.wait_for("the cluster to register this node and send it the latest metadata");
     let registration = BrokerRegistration {
         node_id: cluster.node_id,
         raft_id: cluster.controller.raft_id(),
@@ -215,6 +254,7 @@ async fn bring_up<E: Env>(
     cluster.problems.clear(VOTE);
     cluster.set_broker_epoch(epoch);
     last_run::update(env, config, cluster).await?;
+    node.startup.wait_for(format!("the logs in {} to be opened and recovered", config.data_dir().display()));
     // Only after the registration: if it fails, the next start must detect the lost page cache again.
     membership::remember_boot(env, config).await?;
     let created = {
@@ -223,7 +263,9 @@ async fn bring_up<E: Env>(
         loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
     };
     let reconciler = open_partitions(node.reconcile_context(), created).await?;
+    node.startup.wait_for("the leaders to compare their logs with those of this node");
     let behind = replication::find_shorter_logs(cluster, partitions).await;
+    node.startup.wait_for("the cluster to unfence this node");
     with_quorum(|| cluster.controller.activate_broker(cluster.node_id, epoch, behind.clone())).await?;
     tasks.spawn("reconcile-partitions", reconciler.run());
     tasks.spawn("change-roles", node.roles.clone().run());
@@ -235,13 +277,14 @@ async fn bring_up<E: Env>(
     );
     tasks.spawn("disconnect-clients", disconnect_clients(server.clone()));
     tasks.spawn_until_stop("note-departures", server.departures.clone().run());
+    node.startup.wait_for("the replicas to catch up with the latest metadata");
     partitions.caught_up().await;
     warn_of_rejected_settings(&cluster.controller.image());
     if is_new {
+        node.startup.wait_for("the other nodes of the `--join` list to become voters of the metadata quorum");
         membership::wait_for_voters(config, cluster).await;
     }
     Leadership::start(server.groups.clone(), server.transactions.clone());
-    server.is_ready.store(true, Ordering::Release);
     Ok(())
 }
 
@@ -249,15 +292,9 @@ async fn bring_up<E: Env>(
 async fn with_quorum<T, F: Future<Output = Result<T, BrokerError>>>(
     operation: impl Fn() -> F,
 ) -> Result<T, BrokerError> {
-    let mut has_warned = false;
     loop {
         match operation().await {
-            Err(BrokerError::Propose(ProposeError::NoQuorum | ProposeError::NotLeader { .. })) => {
-                if !has_warned {
-                    tracing::warn!("waiting for more than half of the nodes of the metadata quorum");
-                    has_warned = true;
-                }
-            }
+            Err(BrokerError::Propose(ProposeError::NoQuorum | ProposeError::NotLeader { .. })) => {}
             outcome => return outcome,
         }
     }

@@ -11,20 +11,18 @@
 //! Only the first node can create a cluster, and only if no other node belongs to one. If the first node loses its
 //! disk, it therefore rejoins the existing cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_controller::{Endpoint, JoinError, JoiningNode, METADATA_LEVEL_MAX, Membership};
-use headwater_env::{Disk, Env, crashsafe, net};
+use headwater_env::{Disk, Env, crashsafe};
 use headwater_record::Uuid;
 
 use crate::cluster::addresses::{Address, own_address};
-use crate::network::answer_hellos;
+use crate::network::Entrance;
 use crate::peers::{Hello, Kind, Peers, decode, encode};
-use crate::server::limits::Limits;
 use crate::start_error::{JoinFailure, StartError};
 
 /// How long to wait for the `Hello` of a node.
@@ -55,7 +53,7 @@ pub(crate) struct Search<'a, E: Env> {
     /// The new metadata directory.
     pub(crate) metadata: PathBuf,
     pub(crate) peers: &'a Peers<E>,
-    pub(crate) limits: Limits,
+    pub(crate) entrance: &'a Entrance<E>,
     /// A random id of this process.
     pub(crate) incarnation: Uuid,
     /// The configured node id, if any.
@@ -69,62 +67,65 @@ pub(crate) struct Search<'a, E: Env> {
 }
 
 impl<E: Env> Search<'_, E> {
-    /// Searches until the node has a cluster. Meanwhile it answers other nodes on `listeners`.
-    pub(crate) async fn run(self, listeners: &[&net::Listener]) -> Result<SearchOutcome, StartError> {
+    /// Searches until the node has a cluster. Meanwhile it answers other nodes.
+    pub(crate) async fn run(self) -> Result<SearchOutcome, StartError> {
         let addresses = self.addresses.iter().map(ToString::to_string).collect();
         let hello = Hello { incarnation: self.incarnation, cluster_id: None, node_id: None, addresses };
-        tokio::select! { biased;
-            found = self.search(&hello) => found,
-            () = answer_hellos(self.env, listeners, &self.limits, &hello) => unreachable!("answers until dropped"),
-        }
+        self.entrance.startup.wait_for(format!("other nodes to answer at {}", hello.addresses.join(", ")));
+        self.entrance.set_hello(Some(hello.clone()));
+        let found = self.search(&hello).await;
+        self.entrance.set_hello(None);
+        found
     }
 
     async fn search(&self, hello: &Hello) -> Result<SearchOutcome, StartError> {
-        let (mut silent, mut reported) = (BTreeSet::new(), BTreeSet::new());
+        let startup = &self.entrance.startup;
+        // Why the last attempt to join has failed.
+        let mut obstacle = None;
         loop {
             let answers =
                 join_all(self.addresses.iter().map(|address| greet(self.peers, address, hello))).await;
-            let mut answered = Vec::new();
-            let mut missing = BTreeMap::new();
+            let (mut answered, mut missing) = (Vec::new(), Vec::new());
             for (address, answer) in self.addresses.iter().zip(answers) {
                 match answer {
                     Ok(other) => answered.push((address, other)),
-                    Err(reason) => drop(missing.insert(address, reason)),
+                    Err(reason) => missing.push(format!("{address} ({reason})")),
                 }
             }
             for (address, _) in answered.iter().filter(|(_, other)| other.cluster_id.is_some()) {
-                if let Some(outcome) = self.join(address, &mut reported).await? {
-                    return Ok(outcome);
+                startup.wait_for("the cluster to accept this node");
+                startup.set_obstacle(
+                    obstacle.take().or_else(|| Some(format!("{address} has not answered yet"))),
+                );
+                match self.join(address).await? {
+                    Ok(outcome) => return Ok(outcome),
+                    Err(reason) => obstacle = Some(reason),
                 }
+                startup.set_obstacle(obstacle.clone());
             }
             check_lists(hello, &answered)?;
-            let is_first = answered.first().is_some_and(|(_, first)| first.incarnation == self.incarnation);
-            let has_cluster = answered.iter().any(|(_, other)| other.cluster_id.is_some());
-            if missing.is_empty() && is_first && !has_cluster {
-                tracing::info!(nodes = %hello.addresses.join(", "), "creating a cluster");
-                return Ok(SearchOutcome::Founder);
+            match answered.first() {
+                _ if answered.iter().any(|(_, other)| other.cluster_id.is_some()) => {}
+                Some((_, first)) if missing.is_empty() && first.incarnation == self.incarnation => {
+                    tracing::info!(nodes = %hello.addresses.join(", "), "creating a cluster");
+                    return Ok(SearchOutcome::Founder);
+                }
+                Some((first, _)) if missing.is_empty() => {
+                    startup.wait_for(format!(
+                        "the node at {first} to create the cluster; its log says what it lacks"
+                    ));
+                }
+                _ => startup.wait_for(format!(
+                    "other nodes: start them, or correct the `--join` list; missing={}",
+                    missing.join(", ")
+                )),
             }
-            let now_silent: BTreeSet<&Address> = missing.keys().copied().collect();
-            if now_silent != silent && !missing.is_empty() {
-                let names: Vec<String> =
-                    missing.iter().map(|(address, reason)| format!("{address} ({reason})")).collect();
-                tracing::info!(
-                    missing = %names.join(", "),
-                    "waiting for other nodes: start them, or correct the `--join` list"
-                );
-            }
-            silent = now_silent;
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Joins the cluster of the node at `address`. Returns `None` if the search should continue.
-    /// `reported` contains the reasons for this that were already logged.
-    async fn join(
-        &self,
-        address: &Address,
-        reported: &mut BTreeSet<String>,
-    ) -> Result<Option<SearchOutcome>, StartError> {
+    /// Joins the cluster of the node at `address`. The inner error says why the search must continue.
+    async fn join(&self, address: &Address) -> Result<Result<SearchOutcome, String>, StartError> {
         let directory = self.joining_id().await?;
         let own = own_address(self.env, std::slice::from_ref(address)).await;
         let mut endpoints = self.endpoints.clone();
@@ -143,23 +144,16 @@ impl<E: Env> Search<'_, E> {
         match answer.map(|answer| decode::<Result<Membership, JoinError>>(&answer)) {
             Ok(Some(Ok(membership))) => {
                 tracing::info!(cluster_id = %membership.cluster_id, node_id = membership.node_id, "joined the cluster");
-                Ok(Some(SearchOutcome::Joined { directory, membership }))
+                Ok(Ok(SearchOutcome::Joined { directory, membership }))
             }
             Ok(Some(Err(error @ (JoinError::Propose(_) | JoinError::NotFencedYet { .. })))) => {
-                if reported.insert(error.to_string()) {
-                    tracing::info!(%address, %error, "the cluster cannot accept this node yet, retrying");
-                }
-                Ok(None)
+                Ok(Err(error.to_string()))
             }
             Ok(Some(Err(error))) => Err(JoinFailure::from(error).into()),
             Ok(None) => {
-                tracing::warn!(%address, "cannot decode the answer: the cluster may run another version");
-                Ok(None)
+                Ok(Err(format!("cannot decode the answer of {address}, which may run another version")))
             }
-            Err(error) => {
-                tracing::debug!(%address, %error, "no answer");
-                Ok(None)
-            }
+            Err(error) => Ok(Err(format!("{address} has not answered: {error}"))),
         }
     }
 

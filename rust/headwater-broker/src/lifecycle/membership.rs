@@ -15,12 +15,12 @@ use headwater_record::{TopicPartition, Uuid};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
-use crate::cluster::addresses::{self, Bound};
+use crate::cluster::addresses;
 use crate::config::{BrokerConfig, Listener, PLAINTEXT};
 use crate::lifecycle::joining::{Search, SearchOutcome, check_cluster};
+use crate::network::Entrance;
 use crate::partition::LocalPartitions;
 use crate::peers::{Kind, Peers, Sender, decode, encode};
-use crate::server::limits::Limits;
 use crate::start_error::StartError;
 
 /// Contains the boot id of the machine when the broker last started.
@@ -54,10 +54,11 @@ pub(crate) struct NodeIdentity {
 /// Determines the node id and the cluster. An existing data directory decides both. A new node searches for a cluster
 /// at the configured addresses, or creates one if there are none.
 pub(crate) async fn find<E: Env>(
-    env: &E,
+    entrance: &Entrance<E>,
     mut config: BrokerConfig,
-    sockets: &[Bound],
+    bound: &[(Listener, SocketAddr)],
 ) -> Result<NodeIdentity, StartError> {
+    let env = entrance.tasks.env();
     let incarnation = Uuid::random(|bytes| env.fill_random(bytes));
     let addresses = addresses::configured(&config)?;
     let (owner, node_id) = {
@@ -79,8 +80,6 @@ pub(crate) async fn find<E: Env>(
     if addresses.is_empty() {
         return Ok(NodeIdentity { config, cluster_id, incarnation, is_new: false });
     }
-    let bound: Vec<(Listener, SocketAddr)> =
-        sockets.iter().map(|(listener, _, address)| (listener.clone(), *address)).collect();
     let sender = Sender { cluster_id: Uuid::ZERO, node_id: -1, incarnation };
     let searching = CancellationToken::new();
     let _end_on_drop = searching.clone().drop_guard();
@@ -94,15 +93,14 @@ pub(crate) async fn find<E: Env>(
         env,
         metadata: metadata.clone(),
         peers: &peers,
-        limits: Limits::new(&config),
+        entrance,
         incarnation,
         node_id: names_node(&config).then(|| config.node_id()),
         accepts_data_loss: config.flag("headwater.accept.data.loss"),
-        endpoints: addresses::endpoints(&config, &bound),
+        endpoints: addresses::endpoints(&config, bound),
         addresses,
     };
-    let listeners: Vec<_> = sockets.iter().map(|(_, socket, _)| socket).collect();
-    match search.run(&listeners).await? {
+    match search.run().await? {
         SearchOutcome::Founder => Ok(NodeIdentity { config, cluster_id, incarnation, is_new: true }),
         SearchOutcome::Joined { directory, membership } => {
             config.set("node.id", &membership.node_id.to_string())?;
@@ -244,6 +242,12 @@ pub(crate) async fn hand_over<E: Env>(cluster: &Cluster<E>, partitions: &LocalPa
     };
     match tokio::time::timeout(HAND_OVER_TIMEOUT, handing_over).await {
         Ok(Ok(())) => {}
+        // Normal when all nodes stop at once.
+        Ok(Err(BrokerError::Propose(ProposeError::NoQuorum))) => {
+            tracing::info!(
+                "stopping without a handover of leadership, because the metadata quorum has no leader"
+            );
+        }
         Ok(Err(error)) => tracing::warn!(%error, "stopping without a handover of leadership"),
         Err(_) => tracing::warn!("stopping before other brokers have taken over leadership"),
     }

@@ -10,6 +10,7 @@ mod membership;
 mod node;
 mod real;
 mod recovery;
+mod slow_start;
 
 pub use broker::{Broker, BrokerHandle};
 pub use recovery::{Recovery, RecoveryError};

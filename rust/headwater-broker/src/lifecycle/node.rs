@@ -22,6 +22,7 @@ use crate::coordinator::{CoordinatorContext, GroupCoordinator, PendingMarkers, T
 use crate::fetch_sessions::FetchSessions;
 use crate::lifecycle::membership;
 use crate::metrics::Metrics;
+use crate::network::Entrance;
 use crate::partition::LocalPartitions;
 use crate::peers::{Peers, Sender};
 use crate::reconcile::{ReconcileContext, RoleChanges};
@@ -30,17 +31,20 @@ use crate::server::Server;
 use crate::server::compute_pool::ComputePool;
 use crate::server::limits::Limits;
 use crate::server::tcp_clients::TcpClients;
+use crate::startup::Startup;
 use crate::tasks::Tasks;
 
 /// The parts of a running broker.
 pub(crate) struct Node<E: Env> {
     pub(crate) env: E,
     pub(crate) tasks: Arc<Tasks<E>>,
+    pub(crate) startup: Arc<Startup>,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) cluster: Arc<Cluster<E>>,
     pub(crate) replication: Arc<Replication<E>>,
     pub(crate) roles: Arc<RoleChanges<E>>,
     pub(crate) metrics: Metrics,
+    limits: Limits,
     session_expiry: Arc<SessionExpiry<E>>,
     failed_brokers: Arc<FailedBrokers<E>>,
     /// Dropped last, because it holds the lock of the data directory.
@@ -50,13 +54,13 @@ pub(crate) struct Node<E: Env> {
 impl<E: Env> Node<E> {
     /// Opens the metadata and creates the parts. The broker is not registered yet, and has no partitions.
     pub(crate) async fn open(
-        env: E,
+        entrance: &Entrance<E>,
         config: BrokerConfig,
         incarnation: Uuid,
         log_dir: LogDir<E>,
     ) -> Result<Self, OpenError> {
         let node_id = config.node_id();
-        let tasks = Arc::new(Tasks::new(env.clone()));
+        let (env, tasks) = (entrance.tasks.env().clone(), entrance.tasks.clone());
         let sender = Sender { cluster_id: log_dir.cluster_id(), node_id, incarnation };
         let peers =
             Peers::new(env.clone(), sender, membership::listener_between_nodes(&config), tasks.stop.clone());
@@ -73,6 +77,7 @@ impl<E: Env> Node<E> {
             ..ControllerOptions::new(node_id)
         };
         let directory = config.data_dir().join(METADATA_DIRECTORY);
+        entrance.startup.wait_for(format!("the metadata in {} to be replayed", directory.display()));
         let controller = Controller::open(env.clone(), directory, options).await?;
         let cluster = Arc::new(Cluster::new(sender, controller.clone(), peers));
         let partitions = Arc::new(LocalPartitions::new(log_dir, controller.clone(), tasks.stop.clone()));
@@ -88,7 +93,9 @@ impl<E: Env> Node<E> {
             session_expiry: Arc::new(SessionExpiry::new(env.clone(), cluster.clone(), session_timeout)),
             failed_brokers: Arc::new(FailedBrokers::new(env.clone(), tasks.clone(), cluster.clone())),
             config: Arc::new(config),
-            metrics: Metrics::new(),
+            metrics: entrance.metrics.clone(),
+            limits: entrance.limits.clone(),
+            startup: entrance.startup.clone(),
             env,
             tasks,
             cluster,
@@ -114,6 +121,7 @@ impl<E: Env> Node<E> {
         let transactions =
             TransactionCoordinator::of_transactions(&context, &self.metrics.transaction_coordinator);
         Server {
+            startup: self.startup.clone(),
             env: self.env.clone(),
             tasks: self.tasks.clone(),
             config: self.config.clone(),
@@ -135,8 +143,8 @@ impl<E: Env> Node<E> {
             fetch_sessions: FetchSessions::new(
                 self.config.count("max.incremental.fetch.session.cache.slots"),
             ),
-            limits: Limits::new(&self.config),
             connections_per_address: Arc::default(),
+            limits: self.limits.clone(),
             compute_pool: ComputePool::new(self.env.clone()),
             local_name,
             tcp_clients: TcpClients::new(self.tasks.stop.clone()),

@@ -57,7 +57,7 @@ impl<E: Env, T> AddressLimited<E, T> {
     }
 
     /// Passes a frame on, unless it is the first request of a client for which there is still no room.
-    fn check(&mut self, frame: Option<Frame>) -> Result<Option<Frame>, ConnectionError> {
+    pub(super) fn check(&mut self, frame: Option<Frame>) -> Result<Option<Frame>, ConnectionError> {
         let Some(frame) = frame else { return Ok(None) };
         let Some((address, _)) = self.unidentified.take() else { return Ok(Some(frame)) };
         if dispatch::has_key(&frame.bytes, ApiKey::Peer) {

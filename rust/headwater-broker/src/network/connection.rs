@@ -26,16 +26,18 @@ use crate::server::Server;
 
 /// Serves a connection until it ends. Pending requests are then dropped.
 ///
-/// `client_stop` closes the connection unless it comes from another node. The stop of the broker must cancel it.
+/// `first` is a request that was already read. `client_stop` closes the connection unless it comes from another node or
+/// a monitor. The stop of the broker must cancel it.
 pub(super) async fn run<E: Env>(
     server: &Arc<Server<E>>,
     context: &Arc<ConnectionContext>,
     transport: impl Transport<E>,
+    first: Option<Frame>,
     client_stop: CancellationToken,
 ) -> Result<(), ConnectionError> {
     let stop = async {
         client_stop.cancelled().await;
-        if context.is_from_node() {
+        if context.is_from_node() || context.is_from_monitor() {
             server.tasks.stop.cancelled().await;
         }
     };
@@ -48,7 +50,7 @@ pub(super) async fn run<E: Env>(
     tokio::select! { biased;
         () = stop => Ok(()),
         error = handlers => Err(error),
-        outcome = exchange(server, &requests, transport) => outcome,
+        outcome = exchange(server, &requests, transport, first) => outcome,
     }
 }
 
@@ -57,8 +59,8 @@ async fn exchange<E: Env>(
     server: &Server<E>,
     requests: &Mutex<Requests<E>>,
     mut transport: impl Transport<E>,
+    mut received: Option<Frame>,
 ) -> Result<(), ConnectionError> {
-    let mut received = None;
     loop {
         let start = |task: &mut Context<'_>| {
             Poll::Ready(start_received(&mut requests.lock(), received.take(), &mut transport, task))

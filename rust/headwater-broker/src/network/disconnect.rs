@@ -23,6 +23,10 @@ pub(crate) async fn disconnect_clients<E: Env>(server: Arc<Server<E>>) {
     let work = async {
         loop {
             server.session_expiry.isolation_changed(false).await;
+            tracing::warn!(
+                "this node has lost the metadata quorum: more than half of the voters are down, or it is cut off from \
+                 them; `headwater cluster status` shows which"
+            );
             let mut backoff = Backoff::new(FIRST_PAUSE, PAUSE_MAX);
             while tokio::time::timeout(backoff.next_pause(), server.session_expiry.isolation_changed(true))
                 .await
@@ -33,6 +37,7 @@ pub(crate) async fn disconnect_clients<E: Env>(server: Arc<Server<E>>) {
                     server.tcp_clients.reject_for(REJECTION).await;
                 }
             }
+            tracing::info!("this node has reached the metadata quorum again");
         }
     };
     tokio::select! { biased;

@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use headwater_env::{Env, panic_message};
+use headwater_protocol::frame::decode_request;
+use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::{ApiKey, Reader, RequestHeader, Str};
 
 use super::{ConnectionError, Frame};
@@ -52,7 +54,10 @@ async fn handle<E: Env>(
     let HeaderStart { key, version } = peek(&frame.bytes)?;
     let api_key =
         ApiKey::from_i16(key).ok_or(HandlerError::Disconnect("the request has an unknown API key"))?;
-    if api_key != ApiKey::Peer {
+    if is_from_monitor(&frame.bytes) {
+        connection.set_monitor();
+    }
+    if !is_always_served(&connection, api_key) {
         check_serving(&server, &connection)?;
     }
     if handlers::is_rejected_produce(api_key, version) {
@@ -65,6 +70,19 @@ async fn handle<E: Env>(
     }
     let (call, reader) = open(&server.metrics, connection, api_key, version, frame, order)?;
     (row.handle)(server, call, reader).await
+}
+
+/// Returns whether a request is also served while the broker starts or is cut off.
+fn is_always_served(connection: &ConnectionContext, api_key: ApiKey) -> bool {
+    match api_key {
+        ApiKey::Peer => true,
+        ApiKey::ApiVersions
+        | ApiKey::DescribeCluster
+        | ApiKey::DescribeConfigs
+        | ApiKey::ListPartitionReassignments
+        | ApiKey::Metadata => connection.is_from_monitor(),
+        _ => false,
+    }
 }
 
 /// Fails if the broker does not serve Kafka requests on this connection now.
@@ -105,6 +123,12 @@ fn open(
 /// Returns whether the frame is a request of this API.
 pub(super) fn has_key(frame: &Bytes, key: ApiKey) -> bool {
     peek(frame).is_ok_and(|start| start.key == key as i16)
+}
+
+/// Returns whether the frame is the request with which a monitor asks for the status of this node.
+pub(super) fn is_from_monitor(frame: &Bytes) -> bool {
+    has_key(frame, ApiKey::ApiVersions)
+        && decode_request::<ApiVersionsRequest>(frame.clone()).is_ok_and(|(_, request)| request.is_monitor)
 }
 
 /// The first fields in all versions of the request header.

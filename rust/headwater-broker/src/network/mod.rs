@@ -12,10 +12,10 @@
 //! only in their [`Transport`]. Deliberately absent: TLS and SASL.
 
 mod address_limit;
-mod before_joining;
 mod connection;
 mod disconnect;
 mod dispatch;
+mod entrance;
 mod frame;
 mod listener;
 mod local;
@@ -26,9 +26,9 @@ mod tcp;
 
 use std::io;
 
-pub(crate) use before_joining::answer_hellos;
 use bytes::Bytes;
 pub(crate) use disconnect::disconnect_clients;
+pub(crate) use entrance::Entrance;
 use headwater_env::Env;
 pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
 

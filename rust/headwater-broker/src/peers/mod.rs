@@ -11,7 +11,7 @@
 
 mod messages;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The only version of `Peer` requests.
-pub(crate) const PEER_VERSION: i16 = 0;
+const PEER_VERSION: i16 = 0;
 /// The timeout for connecting. A machine that is down does not answer at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an attempt may take before the next endpoint of the node is tried as well.
@@ -85,8 +85,8 @@ struct Shared<E: Env> {
     /// The name of the listener for connections between nodes.
     listener: String,
     slots: Mutex<Slots>,
-    /// Nodes that were logged as unreachable.
-    down: Mutex<HashSet<i32>>,
+    /// The nodes that were logged as unreachable, with the latest error.
+    down: Mutex<BTreeMap<i32, TransportError>>,
     recycler: Recycler,
     stop: CancellationToken,
 }
@@ -187,6 +187,11 @@ impl<E: Env> Peers<E> {
         anonymous.connect(peer).await.map(drop)
     }
 
+    /// Returns why the last attempt to connect has failed, for each node where it did.
+    pub(crate) fn failures(&self) -> Vec<String> {
+        self.0.down.lock().values().map(ToString::to_string).collect()
+    }
+
     /// Closes the connection for a purpose. The next call opens a new one.
     pub(crate) fn disconnect(&self, node_id: i32, purpose: Purpose) {
         self.0.slots.lock().remove(&(node_id, purpose));
@@ -224,15 +229,16 @@ impl<E: Env> Peers<E> {
             Ok(link) => {
                 let link = Arc::new(link);
                 *slot = Slot { link: Some((link.clone(), peer.endpoints.clone())), ..Slot::default() };
-                if self.0.down.lock().remove(&peer.node_id) {
+                if self.0.down.lock().remove(&peer.node_id).is_some() {
                     tracing::info!(node_id = peer.node_id, "node is reachable again");
                 }
                 Ok(link)
             }
             Err(error) => {
                 slot.failure = Some((self.0.env.now() + slot.backoff.next_pause(), error.clone()));
-                if self.0.down.lock().insert(peer.node_id) {
-                    tracing::warn!(%error, "node is unreachable, retrying");
+                if self.0.down.lock().insert(peer.node_id, error.clone()).is_none() {
+                    // No warning: the node may have stopped cleanly. If it has failed, the quorum's leader warns.
+                    tracing::info!(%error, "node is unreachable, retrying");
                 }
                 Err(error)
             }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use headwater_protocol::{ApiKey, Str};
@@ -53,7 +53,7 @@ impl fmt::Display for PeerAddress {
 }
 
 /// The properties of a connection, shared by all its requests.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct ConnectionContext {
     /// The principal of the client.
     pub(crate) principal: Principal,
@@ -67,6 +67,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) peer_node: OnceLock<(i32, Uuid)>,
     /// Whether the client is based on librdkafka, once it has named its software.
     pub(crate) is_librdkafka: OnceLock<bool>,
+    /// Whether the client has asked for the status of this node.
+    pub(crate) is_monitor: AtomicBool,
 }
 
 impl ConnectionContext {
@@ -90,6 +92,17 @@ impl ConnectionContext {
     /// Returns whether the client has named software that is based on librdkafka.
     pub(crate) fn is_from_librdkafka(&self) -> bool {
         self.is_librdkafka.get() == Some(&true)
+    }
+
+    /// Records that the client is a monitor, such as `headwater cluster status`.
+    pub(crate) fn set_monitor(&self) {
+        self.is_monitor.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the client is a monitor. It needs the view of this node at once, even an outdated one, so it is
+    /// exempt from the delays and disconnections that send other clients to the right broker.
+    pub(crate) fn is_from_monitor(&self) -> bool {
+        self.is_monitor.load(Ordering::Relaxed)
     }
 
     /// Returns whether this is a TCP connection from this machine: both ends then have the same address.

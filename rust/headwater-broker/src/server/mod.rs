@@ -25,12 +25,14 @@ use crate::server::address_counts::AddressCounts;
 use crate::server::compute_pool::ComputePool;
 use crate::server::limits::Limits;
 use crate::server::tcp_clients::TcpClients;
+use crate::startup::Startup;
 use crate::tasks::Tasks;
 
 /// Serves the requests of clients and of other nodes.
 pub(crate) struct Server<E: Env> {
     pub(crate) env: E,
     pub(crate) tasks: Arc<Tasks<E>>,
+    pub(crate) startup: Arc<Startup>,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) cluster: Arc<Cluster<E>>,
     pub(crate) partitions: Arc<LocalPartitions<E>>,

@@ -4,6 +4,7 @@ mod administration;
 mod copied_directories;
 mod deleted_topics;
 mod failing_disks;
+mod health;
 mod isolated_brokers;
 mod lagging_replicas;
 mod librdkafka;
@@ -14,6 +15,7 @@ mod replaced_disks;
 mod restored_backups;
 mod settings;
 mod silent_brokers;
+mod starting;
 mod voters;
 
 use std::collections::BTreeMap;

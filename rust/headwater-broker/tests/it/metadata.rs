@@ -32,6 +32,7 @@ async fn api_versions_supports_old_clients() {
         let request = ApiVersionsRequest {
             client_software_name: Str::from("test"),
             client_software_version: Str::from("1.0"),
+            is_monitor: false,
         };
         let response = client.call(&request, version).await;
         let range = |key: ApiKey| {

@@ -73,7 +73,7 @@ impl Config {
 
 impl Describe {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.connect.reading_admin(session).await?;
         let resource = match &self.topic {
             Some(topic) => ConfigResource::Topic(topic.clone()),
             None => ConfigResource::Broker(self.broker),

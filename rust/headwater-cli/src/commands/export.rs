@@ -176,7 +176,7 @@ impl Export {
             return Ok(Origin::Directory(data.clone(), config.isolation_level.into()));
         }
         let cluster = Cluster { runtime: session.runtime(), servers: self.connect.servers()?, config };
-        self.connect.check_reachable(cluster.consumer()?.client()).await?;
+        self.connect.check_reachable(session, cluster.consumer()?.client()).await?;
         Ok(Origin::Cluster(Box::new(cluster)))
     }
 

@@ -10,12 +10,19 @@ pub(crate) mod start;
 pub(crate) mod topic;
 pub(crate) mod verify;
 
+use std::time::Duration;
+
 use headwater_client::ErrorCode;
 use headwater_client::admin::ItemResults;
+use headwater_env::Env;
 
 use crate::arguments::{Command, ToolCommand};
+use crate::connect::explain_outage;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
+
+/// A command that fails after this time has probably waited for the cluster.
+const SLOW_FAILURE: Duration = Duration::from_secs(2);
 
 /// A command after the checks that need no runtime.
 pub(crate) enum PreparedCommand {
@@ -44,7 +51,17 @@ impl PreparedCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         match self {
             Self::Serve(server) => server.run(session).await,
-            Self::Tool(command) => run_tool(command, session).await,
+            Self::Tool(command) => {
+                let began = session.env.now();
+                match run_tool(command, session).await {
+                    Err(failure @ Failure::Failed { .. }) if session.env.now() - began >= SLOW_FAILURE => {
+                        failure.print();
+                        session.unless_interrupted(explain_outage(session)).await?;
+                        Err(Failure::AlreadyPrinted)
+                    }
+                    outcome => outcome,
+                }
+            }
         }
     }
 }

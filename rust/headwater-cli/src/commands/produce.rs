@@ -147,7 +147,7 @@ impl Produce {
         let tally = Arc::new(Tally::default());
         let sink: Arc<dyn DeliverySink> = Arc::clone(&tally) as _;
         let producer = Producer::with_sink(session.runtime(), self.connect.servers()?, config, sink)?;
-        session.unless_interrupted(self.connect.check_reachable(producer.client())).await?;
+        session.unless_interrupted(self.connect.check_reachable(session, producer.client())).await?;
 
         let bytes = |argument: &Option<Unescaped>| argument.clone().map(|Unescaped(bytes)| bytes);
         let format = LineFormat { key_separator: bytes(&self.key_separator), null: bytes(&self.null) };

@@ -10,8 +10,7 @@ use clap::Args;
 use headwater_broker::config::{is_loopback, settings_without_file};
 use headwater_broker::{Broker, BrokerConfig, ConfigError, Listener, StartError};
 use headwater_env::real::RealDisk;
-use headwater_env::{Disk, DiskFile, LockError, OpenMode};
-use headwater_log::{OpenDirError, StorageError};
+use headwater_env::{Disk, DiskFile, OpenMode};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -162,8 +161,10 @@ impl Server {
         prepare_process();
         let data = self.config.data_dir().to_owned();
         let started = Broker::start_real(session.env.clone(), self.config, None);
-        let broker = session.unless_interrupted(async { started.await.map_err(start_failure) }).await?;
-        tracing::info!(data = %data.display(), cluster_id = %broker.cluster_id(), "started");
+        let broker = session
+            .unless_interrupted(async { started.await.map_err(|error| start_failure(&error, &data)) })
+            .await?;
+        tracing::info!(node_id = broker.node_id(), data = %data.display(), cluster_id = %broker.cluster_id(), "started");
         if let Some(address) = broker.local_address() {
             // Ignore a closed stdout.
             drop(session.print(format!("headwater is serving at {address}\n")).await);
@@ -181,7 +182,9 @@ impl Server {
                 .hint("the next start recovers it")
         })?;
         tracing::info!("stopped");
-        failure.map_or(Ok(()), |failure| Err(Failure::new(format!("the server has stopped: {failure}"))))
+        let stopped =
+            |failure| Failure::new(format!("{}: the server has stopped: {failure}", data.display()));
+        failure.map(stopped).map_or(Ok(()), Err)
     }
 }
 
@@ -194,25 +197,13 @@ fn prepare_process() {
     }
 }
 
-fn start_failure(error: StartError) -> Failure {
-    let hint = match &error {
-        StartError::Directory(OpenDirError::Lock(LockError::Held { .. })) => {
-            Some("stop that process, or choose another directory with `--data`")
-        }
-        StartError::Directory(OpenDirError::Storage(StorageError::StorageFull { .. })) => {
-            Some("free some disk space, or choose another directory with `--data`")
-        }
-        StartError::Directory(OpenDirError::Foreign { what: "node.id", .. }) => {
-            Some("start without `--node-id`, or choose the directory of that node with `--data`")
-        }
-        StartError::Directory(OpenDirError::Foreign { .. }) => Some("choose another directory with `--data`"),
-        StartError::Listen { source, .. } if source.kind() == io::ErrorKind::AddrInUse => {
-            Some("`--listen HOST:0` picks a free port")
-        }
-        _ => None,
+fn start_failure(error: &StartError, data: &Path) -> Failure {
+    let failure = match error {
+        // These concern the whole node, and name no file.
+        StartError::Join(_) | StartError::Register(_) => Failure::new(format!("{}: {error}", data.display())),
+        _ => Failure::new(error),
     };
-    let failure = Failure::new(error);
-    match hint {
+    match error.hint() {
         Some(hint) => failure.hint(hint),
         None => failure,
     }

@@ -13,7 +13,7 @@ use crate::support::{CommandResult, Server, TIMEOUT, run};
 fn status_when(server: &Server, is_reached: impl Fn(&Value) -> bool) -> Value {
     let start = Instant::now();
     loop {
-        let status = server.run(&["cluster", "status", "--json"]).ok().json();
+        let status = server.run(&["cluster", "status", "--json"]).json();
         if is_reached(&status) {
             return status;
         }
@@ -52,12 +52,10 @@ fn status_replicas_and_verification_of_a_cluster() {
         assert_eq!(failed.code, Some(1));
         assert!(failed.stderr.contains(message), "{failed:?}");
     }
-    let is_in_sync =
-        |status: &Value| status["under_replicated"] == json!([]) && status["leaderless"] == json!([]);
-    status_when(&servers[0], is_in_sync);
+    status_when(&servers[0], |status| status["verdict"] == "healthy" && status["moves"] == json!([]));
 
     servers.pop().unwrap().end(Signal::TERM);
-    let status = status_when(&servers[0], |status| states(status).contains(&"fenced"));
+    let status = status_when(&servers[0], |status| states(status).contains(&"unreachable"));
     let lacking = status["under_replicated"].as_array().unwrap();
     assert!(lacking.iter().any(|partition| partition["topic"] == json!("t")), "{status:#}");
     for server in servers {

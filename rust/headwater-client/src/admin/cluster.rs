@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use headwater_protocol::messages::describe_cluster::DescribeClusterRequest;
+use headwater_protocol::Str;
+use headwater_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use headwater_protocol::messages::metadata::MetadataResponse;
 use headwater_protocol::messages::unregister_broker::UnregisterBrokerRequest;
 
 use super::{Admin, ClusterDescription};
 use crate::client::Destination;
 use crate::error::ClientError;
-use crate::metadata::Node;
+use crate::metadata::{Node, Scope};
 
 /// The first version of DescribeCluster that can report fenced brokers.
 const FENCED_SINCE: i16 = 2;
@@ -42,42 +44,54 @@ impl Admin {
     }
 
     async fn describe_once(&self, with_fenced: bool) -> Result<ClusterDescription, ClientError> {
-        let request = |version| DescribeClusterRequest {
-            include_fenced_brokers: with_fenced && version >= FENCED_SINCE,
-            ..DescribeClusterRequest::default()
-        };
+        let request = |version| describe_request(with_fenced, version);
         let timeout = self.client.config().request_timeout();
-        let answer = match self.client.send_versioned(&Destination::Any, i16::MAX, timeout, request).await {
-            Err(ClientError::Unsupported { .. }) => return self.describe_by_metadata().await,
-            answer => answer?.1,
-        };
-        let message = answer.error_message.as_deref();
-        ClientError::check_with(answer.error_code, message, || "the cluster".to_owned())?;
-        let node = |broker: &headwater_protocol::messages::describe_cluster::DescribeClusterBroker| Node {
-            id: broker.broker_id,
-            host: broker.host.to_string(),
-            port: broker.port,
-            rack: broker.rack.as_deref().map(str::to_owned),
-        };
-        let mut nodes: Vec<Node> = answer.brokers.iter().map(node).collect();
-        nodes.sort_by_key(|node| node.id);
-        let cluster_id = answer.cluster_id.to_string();
-        let mut fenced: Vec<i32> =
-            answer.brokers.iter().filter(|broker| broker.is_fenced).map(|broker| broker.broker_id).collect();
-        fenced.sort_unstable();
-        Ok(ClusterDescription { cluster_id, controller_id: answer.controller_id, nodes, fenced })
+        match self.client.send_versioned(&Destination::Any, i16::MAX, timeout, request).await {
+            Err(ClientError::Unsupported { .. }) => {
+                let metadata = self.client.request_metadata(&Scope::Topics(BTreeSet::new()), false).await?;
+                Ok(description_of_metadata(&metadata))
+            }
+            answer => description_of_cluster(&answer?.1),
+        }
     }
+}
 
-    async fn describe_by_metadata(&self) -> Result<ClusterDescription, ClientError> {
-        let image =
-            self.client.fetch_metadata(crate::metadata::Scope::Topics(BTreeSet::new()), self.limit()).await?;
-        let mut nodes: Vec<Node> = image.nodes.values().cloned().collect();
-        nodes.sort_by_key(|node| node.id);
-        Ok(ClusterDescription {
-            cluster_id: image.cluster_id.clone().unwrap_or_default(),
-            controller_id: image.controller.unwrap_or(-1),
-            nodes,
-            fenced: Vec::new(),
-        })
+pub(super) fn describe_request(with_fenced: bool, version: i16) -> DescribeClusterRequest {
+    let include_fenced_brokers = with_fenced && version >= FENCED_SINCE;
+    DescribeClusterRequest { include_fenced_brokers, ..DescribeClusterRequest::default() }
+}
+
+pub(super) fn description_of_cluster(
+    answer: &DescribeClusterResponse,
+) -> Result<ClusterDescription, ClientError> {
+    let message = answer.error_message.as_deref();
+    ClientError::check_with(answer.error_code, message, || "the cluster".to_owned())?;
+    let nodes =
+        answer.brokers.iter().map(|broker| node(broker.broker_id, &broker.host, broker.port, &broker.rack));
+    let mut fenced: Vec<i32> =
+        answer.brokers.iter().filter(|broker| broker.is_fenced).map(|broker| broker.broker_id).collect();
+    fenced.sort_unstable();
+    let cluster_id = answer.cluster_id.to_string();
+    Ok(ClusterDescription { cluster_id, controller_id: answer.controller_id, nodes: sorted(nodes), fenced })
+}
+
+pub(super) fn description_of_metadata(answer: &MetadataResponse) -> ClusterDescription {
+    let nodes =
+        answer.brokers.iter().map(|broker| node(broker.node_id, &broker.host, broker.port, &broker.rack));
+    ClusterDescription {
+        cluster_id: answer.cluster_id.as_deref().unwrap_or_default().to_owned(),
+        controller_id: answer.controller_id,
+        nodes: sorted(nodes),
+        fenced: Vec::new(),
     }
+}
+
+fn node(id: i32, host: &str, port: i32, rack: &Option<Str>) -> Node {
+    Node { id, host: host.to_owned(), port, rack: rack.as_deref().map(str::to_owned) }
+}
+
+fn sorted(nodes: impl Iterator<Item = Node>) -> Vec<Node> {
+    let mut nodes: Vec<Node> = nodes.collect();
+    nodes.sort_by_key(|node| node.id);
+    nodes
 }

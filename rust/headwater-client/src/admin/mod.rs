@@ -8,6 +8,7 @@
 mod cluster;
 mod configs;
 mod groups;
+mod health;
 mod quorum;
 mod reassignments;
 mod records;
@@ -15,14 +16,18 @@ mod topics;
 mod types;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::sync::Mutex;
+pub use health::{ClusterHealth, Move, NodeHealth, NodeState, PartitionHealth, TopicHealth, Verdict};
 pub use quorum::QuorumMembers;
 pub use types::*;
 
 use crate::client::Client;
 use crate::config::AdminConfig;
 use crate::error::ClientError;
+use crate::metadata::Node;
 use crate::net::Bootstrap;
 use crate::runtime::Runtime;
 
@@ -34,6 +39,8 @@ pub type ItemResults<K, T> = BTreeMap<K, Result<T, ClientError>>;
 pub struct Admin {
     client: Client,
     config: AdminConfig,
+    /// The nodes that the last check of the health has found, including fenced ones.
+    monitored: Arc<Mutex<Vec<Node>>>,
 }
 
 impl Admin {
@@ -41,12 +48,12 @@ impl Admin {
     pub fn new(runtime: Runtime, bootstrap: Bootstrap, config: AdminConfig) -> Result<Self, ClientError> {
         config.validate()?;
         let client = Client::new(runtime, bootstrap, config.client.clone())?;
-        Ok(Self { client, config })
+        Ok(Self::with_client(client, config))
     }
 
     /// Creates an admin client that shares the connections of `client`; [`close`](Self::close) closes them.
     pub fn with_client(client: Client, config: AdminConfig) -> Self {
-        Self { client, config }
+        Self { client, config, monitored: Arc::default() }
     }
 
     /// Returns the underlying client, for metadata and raw requests.

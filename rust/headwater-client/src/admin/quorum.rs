@@ -26,9 +26,7 @@ impl Admin {
     pub async fn quorum_members(&self) -> Result<QuorumMembers, ClientError> {
         let operation = || "describing the metadata quorum".to_owned();
         let attempt = || async {
-            let partitions = vec![RequestPartitionData { partition_index: 0 }];
-            let topics = vec![RequestTopicData { topic_name: Str::from_static(METADATA_TOPIC), partitions }];
-            let answer = self.client.send(&Destination::Controller, DescribeQuorumRequest { topics }).await?;
+            let answer = self.client.send(&Destination::Controller, request()).await?;
             let subject = || "the metadata quorum".to_owned();
             ClientError::check_with(answer.error_code, answer.error_message.as_deref(), subject)?;
             let mut members = QuorumMembers::default();
@@ -41,5 +39,13 @@ impl Admin {
             Ok(members)
         };
         self.client.retrying(self.limit(), &operation, attempt).await
+    }
+}
+
+/// Returns the request that describes the metadata quorum.
+pub(super) fn request() -> DescribeQuorumRequest {
+    let partitions = vec![RequestPartitionData { partition_index: 0 }];
+    DescribeQuorumRequest {
+        topics: vec![RequestTopicData { topic_name: Str::from_static(METADATA_TOPIC), partitions }],
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headwater_env::net::Frame;
 use headwater_env::sync::{Mutex, MutexGuard};
-use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse, NodeStatus};
 use headwater_protocol::{ErrorCode, Message, Request, Str, Writer, frame};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -120,14 +120,24 @@ impl Connection {
         parent: &CancellationToken,
     ) -> Result<Self, ClientError> {
         let mut connection = Self::start(runtime, config, node, streams, parent);
-        let offer = connection.handshake(config.request_timeout()).await?;
+        connection.negotiate(config.request_timeout(), false).await?;
+        Ok(connection)
+    }
+
+    /// Performs the version handshake. A monitor also gets the status of a Headwater node, even of one that is starting.
+    pub(crate) async fn negotiate(
+        &mut self,
+        timeout: Duration,
+        is_monitor: bool,
+    ) -> Result<Option<NodeStatus>, ClientError> {
+        let offer = self.handshake(timeout, is_monitor).await?;
         let keys = offer.api_keys.iter();
-        connection.versions = keys.map(|key| (key.api_key, key.min_version..=key.max_version)).collect();
+        self.versions = keys.map(|key| (key.api_key, key.min_version..=key.max_version)).collect();
         let mut features = offer.finalized_features.iter();
         let transactions = features.find(|feature| *feature.name == *"transaction.version");
-        connection.transaction_version = transactions.map_or(0, |feature| feature.max_version_level);
-        connection.local_name = offer.local_name.as_ref().map(Str::detach);
-        Ok(connection)
+        self.transaction_version = transactions.map_or(0, |feature| feature.max_version_level);
+        self.local_name = offer.local_name.as_ref().map(Str::detach);
+        Ok(offer.node_status)
     }
 
     /// Starts the tasks of a new connection without a version handshake.
@@ -161,10 +171,15 @@ impl Connection {
         }
     }
 
-    async fn handshake(&self, timeout: Duration) -> Result<ApiVersionsResponse, ClientError> {
+    async fn handshake(
+        &self,
+        timeout: Duration,
+        is_monitor: bool,
+    ) -> Result<ApiVersionsResponse, ClientError> {
         let request = ApiVersionsRequest {
             client_software_name: Str::from_static("headwater"),
             client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
+            is_monitor,
         };
         let mut version = ApiVersionsRequest::MAX_VERSION;
         let mut frame = self.enqueue(&request, version, timeout)?.await?;

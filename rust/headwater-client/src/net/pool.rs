@@ -7,6 +7,7 @@ use std::time::Duration;
 use headwater_env::net::{self, MemoryConnection, MemoryNetwork, connect_local};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
+use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_record::Recycler;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -50,7 +51,7 @@ pub(crate) enum Target {
 }
 
 /// The address of a target.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Address {
     Tcp { host: String, port: u16 },
     Memory(i32),
@@ -206,6 +207,22 @@ impl Pool {
             outcome = tokio::time::timeout(limit, connecting) =>
                 outcome.unwrap_or_else(|_| Err(unreachable(format!("no connection within {limit:?}")))),
         }
+    }
+
+    /// Opens a connection that the pool does not keep, without a timeout; see [`Connection::negotiate`].
+    pub(crate) async fn connect_as_monitor(
+        &self,
+        address: &Address,
+    ) -> Result<(Connection, Option<NodeStatus>), ClientError> {
+        let node = address.to_string();
+        let unreachable = |error: std::io::Error| ClientError::Unreachable {
+            node: node.clone(),
+            reason: error.to_string(),
+        };
+        let streams = self.connect_to(address).await.map_err(unreachable)?.streams;
+        let mut connection = Connection::start(&self.runtime, &self.config, node, streams, &self.closed);
+        let status = connection.negotiate(self.config.request_timeout(), true).await?;
+        Ok((connection, status))
     }
 
     async fn open(&self, address: &Address, streams: FrameStreams) -> Result<Connection, ClientError> {

@@ -164,7 +164,7 @@ impl<E: Env> Quorum<E> {
         options: QuorumOptions,
     ) -> Result<Quorum<E>, OpenError> {
         let stored = {
-            let (env, options) = (env.clone(), options.clone());
+            let (env, options, directory) = (env.clone(), options.clone(), directory.clone());
             env.clone()
                 .blocking(move || {
                     let new = identity::first(&env, options.node_id, options.cluster_id);
@@ -183,7 +183,7 @@ impl<E: Env> Quorum<E> {
             Ok(raft) => raft,
             Err(reason) => {
                 wal.close().await;
-                return Err(start_error(&published, reason));
+                return Err(start_error(&published, directory, reason));
             }
         };
         let limits = Limits { bytes: options.snapshot_bytes, entries: options.snapshot_entries };
@@ -539,10 +539,12 @@ async fn take_part<E: Env>(
     live.await.map_err(|error| text(&error))
 }
 
-fn start_error(published: &Published, reason: String) -> OpenError {
+fn start_error(published: &Published, path: PathBuf, reason: String) -> OpenError {
     match published.defect() {
-        Some(RecordError::Newer { record_type, version }) => OpenError::NewerRecord { record_type, version },
-        _ => OpenError::Quorum(reason),
+        Some(RecordError::Newer { record_type, version }) => {
+            OpenError::NewerRecord { path, record_type, version }
+        }
+        _ => OpenError::Quorum { path, reason },
     }
 }
 

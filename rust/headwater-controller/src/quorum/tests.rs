@@ -269,7 +269,7 @@ fn a_record_of_a_newer_version_stops_the_start() {
         LogStore::new(wal.clone()).blocking_append([entry]).await.unwrap();
         wal.close().await;
         let opened = super::Quorum::open(env.clone(), directory, options).await;
-        assert!(matches!(opened.err(), Some(OpenError::NewerRecord { record_type: 0x7777, version: 1 })));
+        assert!(matches!(opened.err(), Some(OpenError::NewerRecord { record_type: 0x7777, version: 1, .. })));
     });
 }
 

@@ -273,6 +273,12 @@ impl<E: Env> LogDir<E> {
         self.0.health.failure()
     }
 
+    /// Returns the error of the last write that lacked disk space or file descriptors, if it is newer than `age_max`.
+    pub fn lack_of_space_within(&self, age_max: Duration) -> Option<StorageError> {
+        let (failed_at, error) = self.0.health.last_lack_of_space.lock().clone()?;
+        (self.0.env.now() - failed_at < age_max).then_some(error)
+    }
+
     /// Returns a channel that becomes true when the directory goes offline.
     pub fn watch_failure(&self) -> watch::Receiver<bool> {
         self.0.health.watch()

@@ -14,6 +14,10 @@ pub struct ApiVersionsRequest {
     pub client_software_name: Str,
     /// Versions 3-4.
     pub client_software_version: Str,
+    /// Headwater only: asks for `node_status`, which a node also reports while it starts or is cut off.
+    ///
+    /// Versions 3-4.
+    pub is_monitor: bool,
 }
 
 impl Message for ApiVersionsRequest {
@@ -24,12 +28,20 @@ impl Message for ApiVersionsRequest {
     fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
         check_decode::<Self>(version)?;
         let flexible = version >= 3;
-        let value = Self {
+        let mut value = Self {
             client_software_name: if version >= 3 { reader.string(flexible)? } else { Str::new() },
             client_software_version: if version >= 3 { reader.string(flexible)? } else { Str::new() },
+            is_monitor: false,
         };
         if flexible {
-            reader.skip_tags()?;
+            for _ in 0..reader.tags()? {
+                let tag = reader.begin_tag()?;
+                match tag.number {
+                    9092 => value.is_monitor = reader.bool()?,
+                    _ => reader.skip_tag(),
+                }
+                reader.end_tag(&tag)?;
+            }
         }
         Ok(value)
     }
@@ -44,7 +56,12 @@ impl Message for ApiVersionsRequest {
             writer.put_string(flexible, &self.client_software_version)?;
         }
         if flexible {
-            writer.put_unsigned_varint(0);
+            writer.put_unsigned_varint(u32::from(self.is_monitor));
+            if self.is_monitor {
+                let mut content = Writer::new();
+                content.put_bool(self.is_monitor);
+                writer.put_tag(9092, content)?;
+            }
         }
         Ok(())
     }
@@ -78,6 +95,10 @@ pub struct ApiVersionsResponse {
     ///
     /// Versions 3-4, default null.
     pub local_name: Option<Str>,
+    /// Headwater only: the health of this node, for monitors.
+    ///
+    /// Versions 3-4, default null.
+    pub node_status: Option<NodeStatus>,
 }
 
 impl Default for ApiVersionsResponse {
@@ -91,6 +112,7 @@ impl Default for ApiVersionsResponse {
             finalized_features: Vec::new(),
             zk_migration_ready: false,
             local_name: None,
+            node_status: None,
         }
     }
 }
@@ -112,6 +134,7 @@ impl Message for ApiVersionsResponse {
             finalized_features: Vec::new(),
             zk_migration_ready: false,
             local_name: None,
+            node_status: None,
         };
         if flexible {
             for _ in 0..reader.tags()? {
@@ -122,6 +145,7 @@ impl Message for ApiVersionsResponse {
                     2 => value.finalized_features = reader.structs(true, version)?,
                     3 => value.zk_migration_ready = reader.bool()?,
                     9092 => value.local_name = reader.nullable_string(true)?,
+                    9093 => value.node_status = reader.tagged_nullable_struct(version)?,
                     _ => reader.skip_tag(),
                 }
                 reader.end_tag(&tag)?;
@@ -144,7 +168,8 @@ impl Message for ApiVersionsResponse {
                     + u32::from(self.finalized_features_epoch != -1)
                     + u32::from(!self.finalized_features.is_empty())
                     + u32::from(self.zk_migration_ready)
-                    + u32::from(self.local_name.is_some()),
+                    + u32::from(self.local_name.is_some())
+                    + u32::from(self.node_status.is_some()),
             );
             if !self.supported_features.is_empty() {
                 let mut content = Writer::new();
@@ -170,6 +195,11 @@ impl Message for ApiVersionsResponse {
                 let mut content = Writer::new();
                 content.put_nullable_string(true, self.local_name.as_deref())?;
                 writer.put_tag(9092, content)?;
+            }
+            if self.node_status.is_some() {
+                let mut content = Writer::new();
+                content.put_tagged_nullable_struct(version, self.node_status.as_ref())?;
+                writer.put_tag(9093, content)?;
             }
         }
         Ok(())
@@ -261,6 +291,79 @@ impl Part for FinalizedFeatureKey {
         writer.put_string(true, &self.name)?;
         writer.put_int16(self.max_version_level);
         writer.put_int16(self.min_version_level);
+        writer.put_unsigned_varint(0);
+        Ok(())
+    }
+}
+
+/// Part of `ApiVersionsResponse`, versions 3-4.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NodeStatus {
+    /// -1 until the node has opened its metadata; it answers no other request until then.
+    ///
+    /// Default -1.
+    pub node_id: i32,
+    /// What the start waits for; null once the node has started.
+    ///
+    /// Default null.
+    pub waiting_for: Option<Str>,
+    /// Lasting conditions that an operator should know about.
+    pub problems: Vec<Str>,
+    /// Whether the data directory is full or has failed.
+    pub rejects_writes: bool,
+    /// How much metadata the node has applied.
+    pub metadata_index: i64,
+    /// -1 unless a leader with a majority has just answered.
+    ///
+    /// Default -1.
+    pub quorum_leader: i32,
+    pub voters: Vec<i32>,
+    /// The nodes that get no new replicas.
+    pub drained: Vec<i32>,
+}
+
+impl Default for NodeStatus {
+    fn default() -> Self {
+        Self {
+            node_id: -1,
+            waiting_for: None,
+            problems: Vec::new(),
+            rejects_writes: false,
+            metadata_index: 0,
+            quorum_leader: -1,
+            voters: Vec::new(),
+            drained: Vec::new(),
+        }
+    }
+}
+
+impl Part for NodeStatus {
+    const MIN_SIZE: usize = 22;
+
+    fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
+        let value = Self {
+            node_id: reader.int32()?,
+            waiting_for: reader.nullable_string(true)?,
+            problems: reader.strings(true)?,
+            rejects_writes: reader.bool()?,
+            metadata_index: reader.int64()?,
+            quorum_leader: reader.int32()?,
+            voters: reader.int32s(true)?,
+            drained: reader.int32s(true)?,
+        };
+        reader.skip_tags()?;
+        Ok(value)
+    }
+
+    fn encode(&self, writer: &mut Writer, _version: i16) -> Result<(), EncodeError> {
+        writer.put_int32(self.node_id);
+        writer.put_nullable_string(true, self.waiting_for.as_deref())?;
+        writer.put_strings(true, &self.problems)?;
+        writer.put_bool(self.rejects_writes);
+        writer.put_int64(self.metadata_index);
+        writer.put_int32(self.quorum_leader);
+        writer.put_int32s(true, &self.voters)?;
+        writer.put_int32s(true, &self.drained)?;
         writer.put_unsigned_varint(0);
         Ok(())
     }

@@ -57,8 +57,12 @@ const DATA_LEFT_OUT: [(&str, &str); 5] = [
 ];
 
 /// Tagged fields that only Headwater has. Kafka's clients skip them.
-const OURS: [(&str, &str); 2] =
-    [("ApiVersionsResponse", "local_name"), ("FetchResponse.responses.partitions", "replicated_offset")];
+const OURS: [(&str, &str); 4] = [
+    ("ApiVersionsRequest", "is_monitor"),
+    ("ApiVersionsResponse", "local_name"),
+    ("ApiVersionsResponse", "node_status"),
+    ("FetchResponse.responses.partitions", "replicated_offset"),
+];
 
 /// Messages that only Headwater has, between the nodes of a cluster.
 const OUR_MESSAGES: [&str; 2] = ["PeerRequest", "PeerResponse"];

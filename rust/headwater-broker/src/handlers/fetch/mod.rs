@@ -372,7 +372,9 @@ fn read<E: Env>(
     // A follower whose disk is full requests 0 bytes.
     let at_least_one = is_first && (requested.bytes_max > 0 || params.follower.is_none());
     let slice = partition.read(requested.offset, bytes_max, at_least_one, params.isolation).map_err(|error| {
-        if let headwater_log::ReadError::Storage(error) = &error {
+        if let headwater_log::ReadError::Storage(error) = &error
+            && !matches!(error, headwater_log::StorageError::Closed)
+        {
             tracing::warn!(partition = %partition.id(), offset = requested.offset, %error, "cannot read partition");
         }
         match error_codes::read(&error) {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use headwater_env::Env;
-use headwater_log::{AppendError, Appended};
+use headwater_log::{AppendError, Appended, StorageError};
 use headwater_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
     TopicProduceResponse,
@@ -52,7 +52,9 @@ impl From<ErrorCode> for Rejection {
 
 impl From<WriteError> for Rejection {
     fn from(error: WriteError) -> Rejection {
-        if let WriteError::Append(AppendError::Storage(error)) = &error {
+        if let WriteError::Append(AppendError::Storage(error)) = &error
+            && !matches!(error, StorageError::Closed)
+        {
             tracing::warn!(%error, "cannot append to partition");
         }
         Rejection::new(error_codes::write(&error), error.to_string())

@@ -14,6 +14,7 @@ async fn connect(broker: &BrokerHandle<SimEnv>, software: &str) -> Client {
     let request = ApiVersionsRequest {
         client_software_name: Str::from(software),
         client_software_version: Str::from("1"),
+        is_monitor: false,
         ..Default::default()
     };
     assert_eq!(client.call(&request, 3).await.error_code, 0);

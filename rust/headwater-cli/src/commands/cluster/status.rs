@@ -1,148 +1,181 @@
-//! `headwater cluster status`
+//! `headwater cluster status`: prints what [`Admin::cluster_health`] has found.
+
+use std::fmt::Write as _;
+use std::io::IsTerminal;
+use std::time::Duration;
 
 use clap::Args;
-use headwater_client::admin::{ClusterDescription, TopicDescription};
-use serde::Serialize;
+use headwater_client::Admin;
+use headwater_client::admin::{ClusterHealth, NodeHealth, TopicHealth, Verdict};
+use headwater_env::Env;
 
-use super::all_topics;
 use crate::arguments::examples;
 use crate::connect::Connect;
-use crate::failure::{Failure, print_to_stderr};
+use crate::escape::printable;
+use crate::failure::{DEGRADED, Failure, UNAVAILABLE};
 use crate::session::Session;
 use crate::table::{self, Table, comma_separated, counted, or_dash, text_or_dash};
 
-/// Show nodes, and partitions without a leader or with replicas out of sync
+/// The number of topics and of moves in the text. JSON has all of them.
+const ROWS_MAX: usize = 20;
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
+/// Show whether the cluster is healthy, degraded or unavailable, and why
 ///
-/// The controller is the node that leads the metadata quorum; Apache Kafka reports an arbitrary broker instead.
-/// `fenced` nodes are registered but not serving. The exit code is 0 even if partitions have problems.
+/// Asks the metadata quorum and every node, and answers within 5 seconds whichever nodes are down. Degraded: something
+/// has failed, but clients can use every partition. Unavailable: no node serves, the metadata quorum has no leader, or
+/// a partition cannot be read or written.
+///
+/// Exit codes: 0 healthy, 3 degraded, 4 unavailable.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater cluster status",
+    "headwater cluster status --watch",
     "headwater cluster status --json | jq '.under_replicated[]'",
 ))]
 pub(crate) struct Status {
-    /// Print JSON
+    /// Print JSON; with `--watch`, one line per check
     #[arg(long)]
     json: bool,
+    /// Check again after each pause until Ctrl-C [default pause: 2]
+    #[arg(
+        short,
+        long,
+        value_name = "SECONDS",
+        num_args = 0..=1,
+        default_missing_value = "2",
+        value_parser = clap::value_parser!(u32).range(1..)
+    )]
+    watch: Option<u32>,
     #[command(flatten)]
     connect: Connect,
 }
 
-#[derive(Serialize)]
-struct Report {
-    cluster_id: String,
-    controller: Option<i32>,
-    nodes: Vec<NodeRow>,
-    partitions: usize,
-    /// Partitions without a leader.
-    leaderless: Vec<PartitionRow>,
-    /// Partitions with a leader and fewer in-sync replicas than assigned ones.
-    under_replicated: Vec<PartitionRow>,
-}
-
-#[derive(Serialize)]
-struct NodeRow {
-    id: i32,
-    address: String,
-    state: &'static str,
-    rack: Option<String>,
-    controller: bool,
-}
-
-#[derive(Serialize)]
-struct PartitionRow {
-    topic: String,
-    partition: i32,
-    leader: Option<i32>,
-    replicas: Vec<i32>,
-    isr: Vec<i32>,
-}
-
 impl Status {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
-        let cluster = admin.describe_cluster_with_fenced().await?;
-        let report = Report::new(cluster, &all_topics(&admin).await?);
-        session.print(if self.json { table::json(&report) } else { show(&report) }).await?;
-        if !self.json {
-            print_to_stderr(&summary(&report));
+        let admin = self.connect.unchecked_admin(session)?;
+        if let Some(seconds) = self.watch {
+            return self.watch(session, &admin, Duration::from_secs(seconds.into())).await;
         }
-        Ok(())
+        let health = admin.cluster_health().await;
+        let printed = session.print(if self.json { table::json(&health) } else { show(&health) }).await;
+        // The verdict also decides the exit code if `head -1` has closed the pipe.
+        match health.verdict {
+            Verdict::Healthy => printed,
+            Verdict::Degraded => Err(Failure::Exit(DEGRADED)),
+            Verdict::Unavailable => Err(Failure::Exit(UNAVAILABLE)),
+        }
     }
-}
 
-impl Report {
-    fn new(cluster: ClusterDescription, topics: &[TopicDescription]) -> Report {
-        let (mut leaderless, mut under_replicated) = (Vec::new(), Vec::new());
-        for topic in topics {
-            for partition in &topic.partitions {
-                let rows = match partition.leader {
-                    None => &mut leaderless,
-                    Some(_) if partition.isr.len() < partition.replicas.len() => &mut under_replicated,
-                    Some(_) => continue,
-                };
-                rows.push(PartitionRow {
-                    topic: topic.name.clone(),
-                    partition: partition.partition,
-                    leader: partition.leader,
-                    replicas: partition.replicas.clone(),
-                    isr: partition.isr.clone(),
-                });
+    /// Redraws a terminal after each check. Other readers get the text when it has changed.
+    async fn watch(&self, session: &Session, admin: &Admin, pause: Duration) -> Result<(), Failure> {
+        let mut shown = String::new();
+        loop {
+            let health = admin.cluster_health().await;
+            let now = jiff::Timestamp::from_second(session.env.wall_ms() / 1000).unwrap_or_default();
+            let text = show(&health);
+            if self.json {
+                session.print(serde_json::to_string(&health).unwrap_or_default() + "\n").await?;
+            } else if std::io::stdout().is_terminal() {
+                session.print(format!("{CLEAR_SCREEN}{text}\nchecked at {now}\n")).await?;
+            } else if text != shown {
+                session.print(format!("{text}\nchecked at {now}\n\n")).await?;
             }
-        }
-        let controller = Some(cluster.controller_id).filter(|id| *id >= 0);
-        let nodes = cluster.nodes.into_iter().map(|node| NodeRow {
-            id: node.id,
-            address: format!("{}:{}", node.host, node.port),
-            state: if cluster.fenced.contains(&node.id) { "fenced" } else { "active" },
-            rack: node.rack,
-            controller: Some(node.id) == controller,
-        });
-        Report {
-            cluster_id: cluster.cluster_id,
-            controller,
-            nodes: nodes.collect(),
-            partitions: topics.iter().map(|topic| topic.partitions.len()).sum(),
-            leaderless,
-            under_replicated,
+            shown = text;
+            tokio::time::sleep(pause).await;
         }
     }
 }
 
-fn show(report: &Report) -> String {
-    let mut nodes = Table::new(&["NODE", "ADDRESS", "STATE", "RACK", "CONTROLLER"]);
-    for node in &report.nodes {
-        nodes.row([
-            node.id.to_string(),
+fn show(health: &ClusterHealth) -> String {
+    let sections = [line(&health.headline()), nodes(health), notes(health), topics(health), moves(health)];
+    sections.into_iter().filter(|section| !section.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+/// Formats text that a server has sent.
+fn line(text: &str) -> String {
+    printable(text, &[]) + "\n"
+}
+
+fn nodes(health: &ClusterHealth) -> String {
+    if health.nodes.is_empty() {
+        return String::new();
+    }
+    let mut table = Table::new(&["NODE", "ADDRESS", "STATE", "RACK", "QUORUM"]);
+    for node in &health.nodes {
+        let role = match node {
+            NodeHealth { controller: true, voter: true, .. } => "leader",
+            NodeHealth { voter: true, .. } => "voter",
+            _ => "-",
+        };
+        table.row([
+            or_dash(node.id),
             node.address.clone(),
-            node.state.to_owned(),
+            format!("{}{}", node.state, if node.drained { ", drained" } else { "" }),
             text_or_dash(node.rack.as_deref().unwrap_or_default()),
-            if node.controller { "yes" } else { "-" }.to_owned(),
+            role.to_owned(),
         ]);
     }
-    let mut text = nodes.render();
-    if !report.leaderless.is_empty() || !report.under_replicated.is_empty() {
-        let mut partitions = Table::new(&["TOPIC", "PARTITION", "LEADER", "REPLICAS", "ISR"]);
-        for row in report.leaderless.iter().chain(&report.under_replicated) {
-            partitions.row([
-                row.topic.clone(),
-                row.partition.to_string(),
-                or_dash(row.leader),
-                comma_separated(&row.replicas),
-                comma_separated(&row.isr),
-            ]);
-        }
-        text.push('\n');
-        text.push_str(&partitions.render());
+    let mut text = table.render();
+    // The controllers of Apache Kafka need not be brokers.
+    if health.voters.iter().any(|id| health.nodes.iter().all(|node| node.id != Some(*id))) {
+        let _ = writeln!(
+            text,
+            "voters: {}; leader: {}",
+            comma_separated(&health.voters),
+            or_dash(health.controller)
+        );
     }
     text
 }
 
-fn summary(report: &Report) -> String {
-    let (leaderless, under_replicated) = (report.leaderless.len(), report.under_replicated.len());
-    let verdict = match leaderless + under_replicated {
-        0 => "all replicas are in sync".to_owned(),
-        _ => format!("without a leader: {leaderless}, with replicas out of sync: {under_replicated}"),
+fn notes(health: &ClusterHealth) -> String {
+    let of_node = |node: &NodeHealth| -> String {
+        node.detail
+            .iter()
+            .chain(&node.problems)
+            .map(|note| line(&format!("{}: {note}", node.name())))
+            .collect()
     };
-    format!("cluster {}, {}; {verdict}", report.cluster_id, counted(report.partitions, "partition"))
+    health.nodes.iter().map(of_node).collect()
+}
+
+fn topics(health: &ClusterHealth) -> String {
+    let counts =
+        |topic: &TopicHealth| [topic.leaderless, topic.below_min_isr, topic.under_replicated, topic.moving];
+    let mut topics: Vec<&TopicHealth> = health.topics.iter().collect();
+    topics.sort_by_key(|topic| std::cmp::Reverse(counts(topic).map(|count| count > 0)));
+    let mut table =
+        Table::new(&["TOPIC", "PARTITIONS", "LEADERLESS", "BELOW-MIN-ISR", "UNDER-REPLICATED", "MOVING"]);
+    for topic in topics.iter().take(ROWS_MAX) {
+        let [leaderless, below_min_isr, under_replicated, moving] =
+            counts(topic).map(|count| count.to_string());
+        table.row([
+            topic.name.clone(),
+            topic.partitions.to_string(),
+            leaderless,
+            below_min_isr,
+            under_replicated,
+            moving,
+        ]);
+    }
+    limited(&table, topics.len(), "more topic")
+}
+
+fn moves(health: &ClusterHealth) -> String {
+    let mut table = Table::new(&["MOVING", "TO", "FROM"]);
+    for one in health.moves.iter().take(ROWS_MAX) {
+        let name = format!("{}-{}", one.topic, one.partition);
+        table.row([name, comma_separated(&one.adding), comma_separated(&one.removing)]);
+    }
+    limited(&table, health.moves.len(), "more move")
+}
+
+/// Renders a table that has the first [`ROWS_MAX`] of `count` rows.
+fn limited(table: &Table, count: usize, noun: &str) -> String {
+    match count {
+        0 => String::new(),
+        1..=ROWS_MAX => table.render(),
+        _ => format!("{}and {}; `--json` lists all\n", table.render(), counted(count - ROWS_MAX, noun)),
+    }
 }

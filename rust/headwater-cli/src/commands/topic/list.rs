@@ -37,7 +37,7 @@ struct Row {
 
 impl List {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.connect.reading_admin(session).await?;
         let listed = admin.list_topics(self.internal).await?;
         let names: Vec<&str> = listed.iter().map(|topic| topic.name.as_str()).collect();
         let described =

@@ -1,0 +1,177 @@
+//! The first request of a connection that arrives while the node starts.
+//!
+//! Scripts wait for an open port and then expect an answer, so a client's request is held until the node serves.
+//! Other nodes and monitors must not wait for that: the start may depend on the former, and the latter ask why it
+//! takes so long.
+//!
+//! | sender | until the metadata is open | until the node serves |
+//! |---|---|---|
+//! | client | held | held |
+//! | monitor | learns what the start waits for | served |
+//! | node | gets a `Hello` during the search for a cluster, otherwise held | served; Kafka's APIs close the connection |
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use headwater_env::Env;
+use headwater_env::sync::Mutex;
+use headwater_protocol::messages::api_versions::{ApiVersionsResponse, NodeStatus};
+use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
+use headwater_protocol::{ApiKey, Reader, RequestHeader, Str, frame};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{ConnectionError, Frame, Transport, dispatch};
+use crate::config::BrokerConfig;
+use crate::metrics::Metrics;
+use crate::peers::{Hello, Kind, decode, encode};
+use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::context::{ConnectionContext, RequestContext};
+use crate::request::reply::{HandlerError, Reply};
+use crate::server::Server;
+use crate::server::limits::Limits;
+use crate::startup::Startup;
+use crate::tasks::Tasks;
+
+/// Requests are held until this long after the start began: the default `request.timeout.ms` of clients.
+const HOLD_AFTER_START: Duration = Duration::from_secs(30);
+/// How long later requests are held. The start may then take much longer, and the client may know other brokers.
+const HOLD_MIN: Duration = Duration::from_secs(5);
+
+/// What the listeners need from the moment that they are bound, when the other parts of the node do not exist yet.
+pub(crate) struct Entrance<E: Env> {
+    pub(crate) tasks: Arc<Tasks<E>>,
+    pub(crate) startup: Arc<Startup>,
+    pub(crate) limits: Limits,
+    pub(crate) metrics: Metrics,
+    began: Instant,
+    /// The answer to other nodes while this one searches for a cluster.
+    hello: Mutex<Option<Hello>>,
+    /// `None` until the metadata is open. Also notifies when the server begins to serve clients.
+    server: watch::Sender<Option<Arc<Server<E>>>>,
+}
+
+/// A connection's way to the server.
+pub(super) struct Admission<E: Env> {
+    pub(super) server: Arc<Server<E>>,
+    /// A request that has been read but not answered.
+    pub(super) first: Option<Frame>,
+}
+
+impl<E: Env> Entrance<E> {
+    /// Creates the entrance of a node that begins to start.
+    pub(crate) fn new(env: E, config: &BrokerConfig) -> Self {
+        Entrance {
+            began: env.now(),
+            tasks: Arc::new(Tasks::new(env)),
+            startup: Arc::new(Startup::new("the addresses of the listeners to resolve".to_owned())),
+            limits: Limits::new(config),
+            metrics: Metrics::new(),
+            hello: Mutex::default(),
+            server: watch::Sender::new(None),
+        }
+    }
+
+    /// Sets the answer to other nodes for the time of the search for a cluster.
+    pub(crate) fn set_hello(&self, hello: Option<Hello>) {
+        *self.hello.lock() = hello;
+    }
+
+    /// Passes the connections of nodes and monitors to `server` from now on.
+    pub(crate) fn open_to_nodes(&self, server: Arc<Server<E>>) {
+        self.server.send_replace(Some(server));
+    }
+
+    /// Passes all connections to the server from now on.
+    pub(crate) fn open_to_clients(&self) {
+        self.server.send_modify(|server| {
+            server.iter().for_each(|server| server.is_ready.store(true, Ordering::Release));
+        });
+    }
+
+    /// Waits until the server can take a connection. Returns `None` if the sender disconnects first.
+    pub(super) async fn admit(
+        &self,
+        connection: &Arc<ConnectionContext>,
+        transport: &mut impl Transport<E>,
+    ) -> Result<Option<Admission<E>>, ConnectionError> {
+        loop {
+            let received = tokio::select! { biased;
+                server = self.server_for(true) => return Ok(Some(Admission { server, first: None })),
+                received = transport.receive() => received?,
+            };
+            let Some(request) = received else { return Ok(None) };
+            let is_node = dispatch::has_key(&request.bytes, ApiKey::Peer);
+            let is_monitor = dispatch::is_from_monitor(&request.bytes);
+            let hello = self.hello.lock().clone().filter(|_| is_node);
+            let reply = if let Some(hello) = hello {
+                answer_hello(connection, &request, &hello)?
+            } else if is_monitor && self.server.borrow().is_none() {
+                self.answer_monitor(connection, &request)?
+            } else {
+                let until = (self.began + HOLD_AFTER_START).max(self.tasks.env().now() + HOLD_MIN);
+                let held = tokio::time::timeout_at(until, self.server_for(!is_node && !is_monitor)).await;
+                let server = held.map_err(|_| HandlerError::NotRunning)?;
+                return Ok(Some(Admission { server, first: Some(request) }));
+            };
+            transport.send(reply.chunks.into_iter().collect()).await?;
+        }
+    }
+
+    /// Waits until there is a server, and for a client until it serves clients.
+    async fn server_for(&self, is_client: bool) -> Arc<Server<E>> {
+        let mut servers = self.server.subscribe();
+        loop {
+            let server = servers.borrow_and_update().clone();
+            match server.filter(|server| !is_client || server.is_ready.load(Ordering::Acquire)) {
+                Some(server) => return server,
+                // Cannot fail: `self` owns the sender.
+                None => drop(servers.changed().await),
+            }
+        }
+    }
+
+    fn answer_monitor(
+        &self,
+        connection: &Arc<ConnectionContext>,
+        request: &Frame,
+    ) -> Result<Reply<E>, HandlerError> {
+        let header = RequestHeader::decode(&mut Reader::new(request.bytes.clone()))?;
+        let context = context(connection, ApiKey::ApiVersions, &header);
+        if !authorize(&context, Operation::Describe, Resource::Cluster) {
+            return Err(HandlerError::NotRunning);
+        }
+        let waiting_for = self.startup.waiting_for().map(Str::from);
+        let node_status = Some(NodeStatus { waiting_for, ..NodeStatus::default() });
+        Reply::message(&context, &ApiVersionsResponse { node_status, ..ApiVersionsResponse::default() }, 0)
+    }
+}
+
+fn answer_hello<E: Env>(
+    connection: &Arc<ConnectionContext>,
+    request: &Frame,
+    hello: &Hello,
+) -> Result<Reply<E>, HandlerError> {
+    let (header, request): (RequestHeader, PeerRequest) = frame::decode_request(request.bytes.clone())?;
+    if request.kind != Kind::Hello.code() {
+        return Err(HandlerError::NotRunning);
+    }
+    let differs = |other: &Hello| other.cluster_id.is_none() && other.addresses != hello.addresses;
+    if let Some(other) = decode(&request.body).filter(differs) {
+        let (own, other) = (hello.addresses.join(","), other.addresses.join(","));
+        tracing::warn!(own, other, "another node was started with a different list of addresses to join");
+    }
+    let response = PeerResponse { error_code: 0, body: encode(hello) };
+    Reply::message(&context(connection, ApiKey::Peer, &header), &response, 0)
+}
+
+fn context(connection: &Arc<ConnectionContext>, api_key: ApiKey, header: &RequestHeader) -> RequestContext {
+    RequestContext {
+        connection: Arc::clone(connection),
+        api_key,
+        api_version: header.api_version,
+        correlation_id: header.correlation_id,
+        client_id: None,
+    }
+}
