@@ -62,7 +62,7 @@ pub enum StartError {
 const FREE_SPACE: &str = "free some disk space or raise the limit, then start again";
 const CHECK_ACCESS: &str =
     "check that the disk is mounted and works, and that this user may read and write the data directory";
-const STOP_OTHER: &str = "stop the process that uses the data directory, or choose another directory";
+const STOP_OTHER: &str = "stop that process, or choose another directory with `--data`";
 const REPLACE: &str = "restore the data directory from a backup; if other nodes have its replicas, move it aside \
                        and start with an empty one and `--join` instead";
 const UPGRADE: &str = "start with the version of Headwater that last used the data directory, or a newer one";
@@ -74,9 +74,7 @@ impl StartError {
             StartError::Directory(error) => directory_hint(error),
             StartError::Metadata(error) => metadata_hint(error),
             StartError::Listen { source, .. } => match source.kind() {
-                io::ErrorKind::AddrInUse => {
-                    "stop the process that listens there; `--listen HOST:0` picks a free port"
-                }
+                io::ErrorKind::AddrInUse => "`--listen HOST:0` picks a free port",
                 _ => "choose an address of this machine and a port above 1023 with `--listen`",
             },
             StartError::Register(BrokerError::Propose(error))

@@ -263,7 +263,7 @@ async fn bring_up<E: Env>(
         loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
     };
     let reconciler = open_partitions(node.reconcile_context(), created).await?;
-    node.startup.wait_for("the leaders to compare their logs with those of this node");
+    node.startup.wait_for("the other replicas of leaderless partitions to report their logs");
     let behind = replication::find_shorter_logs(cluster, partitions).await;
     node.startup.wait_for("the cluster to unfence this node");
     with_quorum(|| cluster.controller.activate_broker(cluster.node_id, epoch, behind.clone())).await?;
