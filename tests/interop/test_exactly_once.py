@@ -116,6 +116,7 @@ def test_the_coordinator_of_the_group_leaves_the_metadata_of_an_idle_producer(cl
 
     def commit(offset: int) -> None:
         producer.begin_transaction()
+        producer.produce("target", b"copy")
         producer.send_offsets_to_transaction([TopicPartition("source", 0, offset)], group)
         producer.commit_transaction()
 

@@ -6,8 +6,8 @@
 //! (confluentinc/librdkafka#5511).
 //!
 //! * Metadata lists a fenced broker for one more session timeout. The failing attempts to connect wake the producer.
-//! * A producer that was idle during that time hangs later, right after AddOffsetsToTxn. If nothing follows this
-//!   request, the broker closes the connection, which wakes the producer too.
+//! * A producer that was idle during that time hangs later, right after AddOffsetsToTxn. If it is silent between
+//!   this request and EndTxn, the broker closes the connection, which wakes the producer too.
 //!
 //! Both only apply to librdkafka. Other clients ask every listed broker for its groups, or abandon their requests to a
 //! paused broker when it is no longer listed.

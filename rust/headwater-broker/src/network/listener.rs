@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryConnection, MemoryListener, SendFileError};
+use headwater_env::sync::Mutex;
 
 use super::address_limit::AddressLimited;
 use super::connection;
@@ -115,6 +116,7 @@ fn context(listener: &Arc<str>, peer: PeerAddress, local: Option<IpAddr>) -> Arc
         peer_node: OnceLock::new(),
         is_librdkafka: OnceLock::new(),
         is_monitor: AtomicBool::new(false),
+        idle_max: Mutex::default(),
     })
 }
 

@@ -47,8 +47,6 @@ pub(super) struct Requests<E: Env> {
     /// The size of `outbox` in memory, in bytes.
     outbox_bytes: usize,
     muted_until: Option<Instant>,
-    /// The [`Reply::idle_max`] of the last reply.
-    idle_max: Option<Duration>,
 }
 
 /// Everything that decides what the connection does next.
@@ -78,7 +76,6 @@ impl<E: Env> Requests<E> {
             outbox: Vec::new(),
             outbox_bytes: 0,
             muted_until: None,
-            idle_max: None,
         }
     }
 
@@ -89,11 +86,12 @@ impl<E: Env> Requests<E> {
             && self.outbox.len() < READY_REPLIES_MAX
             && self.bytes_in_flight + self.outbox_bytes < limits.connection_bytes_max;
         let can_start = has_room && self.deferred.is_none() && !self.order.is_held();
+        let is_idle = can_start && self.pending.is_empty();
         Status {
             has_replies: !self.outbox.is_empty(),
             has_room,
             can_start,
-            idle_max: self.idle_max.or(limits.idle_max).filter(|_| can_start && self.pending.is_empty()),
+            idle_max: if is_idle { self.context.idle_max.lock().or(limits.idle_max) } else { None },
             muted_until: self.muted_until,
         }
     }
@@ -156,7 +154,6 @@ impl<E: Env> Requests<E> {
         if let Ok(throttle_ms @ 1..) = u64::try_from(reply.throttle_ms) {
             self.muted_until = Some(self.server.env.now() + Duration::from_millis(throttle_ms));
         }
-        self.idle_max = reply.idle_max;
         self.outbox_bytes += bytes_in_memory(&reply);
         self.outbox.extend(reply.chunks);
         Ok(())

@@ -4,7 +4,9 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use headwater_env::sync::Mutex;
 use headwater_protocol::{ApiKey, Str};
 use headwater_record::Uuid;
 
@@ -69,6 +71,8 @@ pub(crate) struct ConnectionContext {
     pub(crate) is_librdkafka: OnceLock<bool>,
     /// Whether the client has asked for the status of this node.
     pub(crate) is_monitor: AtomicBool,
+    /// Replaces `connections.max.idle.ms` while it is set.
+    pub(crate) idle_max: Mutex<Option<Duration>>,
 }
 
 impl ConnectionContext {

@@ -6,7 +6,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_env::{Disk, DiskFile, Env};
@@ -76,8 +75,6 @@ pub(crate) struct Reply<E: Env> {
     pub(crate) chunks: Option<Vec<Chunk<E>>>,
     /// How long the connection stops reading after this reply, in milliseconds (KIP-219).
     pub(crate) throttle_ms: i32,
-    /// Replaces `connections.max.idle.ms` until the next reply.
-    pub(crate) idle_max: Option<Duration>,
 }
 
 /// An error that closes the connection instead of producing a response.
@@ -106,7 +103,7 @@ pub(crate) type HandlerResult<E> = Result<Reply<E>, HandlerError>;
 impl<E: Env> Reply<E> {
     /// Returns the reply to a request that expects no response.
     pub(crate) fn none() -> Reply<E> {
-        Reply { chunks: None, throttle_ms: 0, idle_max: None }
+        Reply { chunks: None, throttle_ms: 0 }
     }
 
     /// Encodes `response` in the version of the request.
@@ -131,6 +128,6 @@ impl<E: Env> Reply<E> {
     /// Turns the contents of `writer` into a reply.
     pub(crate) fn from_writer(writer: Writer, throttle_ms: i32) -> Reply<E> {
         let chunks = writer.into_chunks().into_iter().map(Chunk::Bytes).collect();
-        Reply { chunks: Some(chunks), throttle_ms, idle_max: None }
+        Reply { chunks: Some(chunks), throttle_ms }
     }
 }

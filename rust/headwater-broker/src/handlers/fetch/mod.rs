@@ -460,7 +460,7 @@ fn respond<E: Env>(
         Piece::Bytes(bytes) => Some(Chunk::Bytes(bytes)),
         Piece::Detached(_) => ranges.next(),
     });
-    Ok(Reply { chunks: Some(chunks.collect()), throttle_ms: call.throttle_ms(), idle_max: None })
+    Ok(Reply { chunks: Some(chunks.collect()), throttle_ms: call.throttle_ms() })
 }
 
 /// Adds a partition to the response. Reuses the last topic entry if the partition belongs to that topic.

@@ -27,13 +27,11 @@ pub(crate) async fn handle<E: Env>(
     departures: &Departures<E>,
 ) -> HandlerResult<E> {
     let outcome = add(&call, controller, groups, transactions, &request).await;
-    let response =
-        AddOffsetsToTxnResponse { throttle_time_ms: call.throttle_ms(), error_code: code(&outcome) };
-    let mut reply = call.reply(&response)?;
     if call.context.connection.is_from_librdkafka() {
-        reply.idle_max = departures.silence_max();
+        // Until EndTxn, not only until the next request: a producer that hangs still adds partitions.
+        *call.context.connection.idle_max.lock() = departures.silence_max();
     }
-    Ok(reply)
+    call.reply(&AddOffsetsToTxnResponse { throttle_time_ms: call.throttle_ms(), error_code: code(&outcome) })
 }
 
 async fn add<E: Env>(

@@ -21,6 +21,8 @@ pub(crate) async fn handle<E: Env>(
     request: EndTxnRequest,
     transactions: &TransactionCoordinator<E>,
 ) -> HandlerResult<E> {
+    // AddOffsetsToTxn may have set it.
+    *call.context.connection.idle_max.lock() = None;
     let end = Change::End {
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         commit: request.committed,

@@ -1,7 +1,9 @@
 //! The workarounds for librdkafka's transactions apply after a broker was fenced, and affect no other client.
 
 use headwater_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
+use headwater_protocol::messages::add_partitions_to_txn::AddPartitionsToTxnRequest;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
+use headwater_protocol::messages::end_txn::EndTxnRequest;
 use headwater_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 
 use super::*;
@@ -53,11 +55,12 @@ fn only_its_producers_see_a_fenced_broker_and_only_for_one_session_timeout() {
 }
 
 /// Adds offsets to a transaction, and returns whether the broker closes the connection soon afterwards.
-async fn is_disconnected(cluster: &Cluster, software: &str, continues: bool) -> bool {
+async fn is_disconnected(cluster: &Cluster, software: &str, ends: bool) -> bool {
     let mut client = connect(cluster.broker(0), software).await;
     client.call(&AddOffsetsToTxnRequest::default(), 0).await;
-    if continues {
-        client.call(&all_topics(), 12).await;
+    client.call(&AddPartitionsToTxnRequest::default(), 0).await;
+    if ends {
+        client.call(&EndTxnRequest::default(), 0).await;
     }
     timeout(Duration::from_secs(4), client.is_closed()).await.is_ok()
 }
