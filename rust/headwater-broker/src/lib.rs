@@ -25,6 +25,9 @@
 //! [`Broker::start`] runs a broker in the caller's runtime. There is no global state: one process can run several
 //! brokers. Deliberately absent: TLS and SASL.
 
+// The futures that start and stop a broker are nested too deeply for the default.
+#![recursion_limit = "256"]
+
 mod cluster;
 pub mod config;
 mod coordinator;

@@ -9,6 +9,9 @@
 //! A run has three phases: overlapping faults, repair of all faults, and a quiet period. `make sim SEEDS=17..18`
 //! repeats seed 17, and `RUST_LOG=info` adds the faults and the logs of all nodes.
 
+// The futures that start and stop a broker are nested too deeply for the default.
+#![recursion_limit = "256"]
+
 #[path = "../it/backup.rs"]
 mod backup;
 mod clients;

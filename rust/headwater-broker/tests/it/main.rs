@@ -1,5 +1,8 @@
 //! Tests of the broker through the Kafka protocol, over TCP and in memory, on real and simulated disks.
 
+// The futures that start and stop a broker are nested too deeply for the default.
+#![recursion_limit = "256"]
+
 mod administration;
 mod backup;
 mod client;
