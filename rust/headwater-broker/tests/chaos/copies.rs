@@ -74,6 +74,7 @@ impl Copies {
             // Without the original, the copy would rightly take its place.
             copy.machine.kill().await;
         }
+        self.backup.take_if(|(_, id)| nodes.by_id(*id).is_removed);
         if let Some((_, id)) = self.backup
             && self.is_known_to_be_outdated(nodes, id)
             && !has_fault(id)
@@ -102,6 +103,6 @@ impl Copies {
             self.backup_index = nodes.observe().find(|node| node.id == id).map_or(0, |node| node.image.index);
         }
         let informed = nodes.observe().filter(|node| node.image.index >= self.backup_index);
-        self.backup_index > 0 && informed.count() == nodes.all.len()
+        self.backup_index > 0 && informed.count() == nodes.all.iter().filter(|node| !node.is_removed).count()
     }
 }

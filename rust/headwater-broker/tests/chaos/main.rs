@@ -18,6 +18,7 @@ mod clients;
 mod copies;
 mod faults;
 mod invariants;
+mod membership;
 mod milestones;
 mod nodes;
 mod runner;
@@ -29,6 +30,7 @@ use faults::Faults;
 use headwater_env::Env;
 use headwater_env::sim::{self, SimEnv};
 use invariants::{Invariant, Violation};
+use membership::Membership;
 use milestones::{Coverage, Milestone};
 use nodes::Nodes;
 use tokio::time::sleep;
@@ -88,13 +90,15 @@ async fn run(env: SimEnv) -> History {
     tracing::info!(?plan);
     let nodes = Nodes::start(&env, pick(&env, &[3, 3, 3, 4, 5])).await;
     let clients = Clients::start(&env, &nodes, plan).await;
+    let membership = Membership::start(&env, &nodes);
     let mut faults = Faults::new(&env, &clients, plan);
-    let mut run = Run { env: env.clone(), nodes, clients, invariants, history: Vec::new() };
+    let mut run = Run { env: env.clone(), nodes, clients, membership, invariants, history: Vec::new() };
 
     while faults.step(&mut run.nodes).await {
         run.step().await;
     }
     tracing::info!("all faults are repaired");
+    run.until(|run| run.membership.check_finished()).await;
     run.clients.finish();
     run.until(|run| run.clients.check_finished()).await;
     run.until(|run| invariants::check_nothing_lags(&run.nodes)).await;
@@ -108,6 +112,7 @@ struct Run {
     env: SimEnv,
     nodes: Nodes,
     clients: Clients,
+    membership: Membership,
     invariants: Vec<Box<dyn Invariant>>,
     history: History,
 }
@@ -116,6 +121,7 @@ impl Run {
     /// Lets some time pass, and checks the invariants.
     async fn step(&mut self) {
         sleep(STEP).await;
+        self.membership.step(&mut self.nodes).await;
         self.nodes.supervise().await;
         while let Some(event) = self.clients.next_event() {
             tracing::debug!(?event);

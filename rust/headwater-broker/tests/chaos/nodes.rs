@@ -8,7 +8,7 @@ use std::time::Duration;
 use headwater_broker::{Broker, BrokerConfig, BrokerHandle, Listener, LocalReplica, StartError};
 use headwater_controller::MetadataImage;
 use headwater_env::sim::SimEnv;
-use headwater_env::{Env, TaskHandle};
+use headwater_env::{Disk, Env, TaskHandle, crashsafe};
 use headwater_log::verify::verify_directory;
 use tokio::time::{Instant, sleep};
 
@@ -30,6 +30,7 @@ const SETTINGS: &[(&str, &[&str])] = &[
     ("headwater.connection.bytes.max", &["1048576", "134217728"]),
     ("headwater.connection.requests.max", &["16", "1024", "1024"]),
     ("headwater.coordinator.log.records.min", &["10", "50000"]),
+    ("headwater.quorum.voters", &["3", "3", "5"]),
     ("headwater.request.memory.bytes", &["4194304", "536870912"]),
     ("log.cleaner.backoff.ms", &["3000"]),
     ("log.flush.offset.checkpoint.interval.ms", &["2000", "60000"]),
@@ -55,6 +56,8 @@ pub(super) struct Node {
     pub(super) id: i32,
     /// Whether the disk has returned an error after which the broker may stop.
     pub(super) may_fail: bool,
+    /// Whether the node is being removed from the cluster. It is not restarted then.
+    pub(super) is_removed: bool,
     pub(super) config: BrokerConfig,
     process: Process,
     pub(super) starts: u32,
@@ -107,6 +110,20 @@ impl Nodes {
         nodes
     }
 
+    /// Adds a machine that joins the cluster.
+    pub(super) fn add(&mut self, id: i32) {
+        let (env, mut config) = (self.all[0].env.new_machine(), self.all[0].config.clone());
+        config.set("node.id", &id.to_string()).unwrap();
+        if config.values().contains_key("broker.rack") {
+            config.set("broker.rack", pick(&env, &["a", "b", "c", "d"])).unwrap();
+        }
+        self.all.push(Node::new(env, id, config));
+    }
+
+    pub(super) fn by_id(&mut self, id: i32) -> &mut Node {
+        self.all.iter_mut().find(|node| node.id == id).unwrap()
+    }
+
     /// Detects brokers that have started or exited, and restarts those whose downtime is over.
     pub(super) async fn supervise(&mut self) {
         for node in &mut self.all {
@@ -147,7 +164,16 @@ impl Node {
     fn new(env: SimEnv, id: i32, mut config: BrokerConfig) -> Node {
         config.listen(vec![Listener::plaintext(env.ip().to_string(), PORT)]);
         env.set_blocking_delay_max(pick(&env, &[0, DISK_DELAY_MS_MAX]));
-        Node { id, may_fail: false, config, process: Process::Ended, starts: 0, start_at: env.now(), env }
+        Node {
+            id,
+            may_fail: false,
+            is_removed: false,
+            config,
+            process: Process::Ended,
+            starts: 0,
+            start_at: env.now(),
+            env,
+        }
     }
 
     /// Kills the broker. It is restarted after `downtime`.
@@ -172,6 +198,22 @@ impl Node {
         self.start_at = self.env.now() + downtime;
     }
 
+    /// Kills the broker, and does not restart it.
+    pub(super) async fn remove(&mut self) {
+        self.is_removed = true;
+        self.kill(Duration::ZERO).await;
+    }
+
+    /// Starts a node that was removed again, with an empty data directory.
+    pub(super) async fn start_empty(&mut self) {
+        self.cut_power(Duration::ZERO).await;
+        self.is_removed = false;
+        self.config.set("node.id", &self.id.to_string()).unwrap();
+        if self.env.disk().exists(Path::new(DATA)).unwrap() {
+            crashsafe::remove_dir_durably(self.env.disk(), Path::new(DATA)).unwrap();
+        }
+    }
+
     /// Returns whether the broker runs and is not about to stop.
     pub(super) fn is_running(&self) -> bool {
         matches!(self.process, Process::Running(_))
@@ -187,7 +229,7 @@ impl Node {
             return self.cut_power(RESTART_PAUSE).await;
         }
         match mem::replace(&mut self.process, Process::Ended) {
-            Process::Ended if self.start_at <= self.env.now() => {
+            Process::Ended if !self.is_removed && self.start_at <= self.env.now() => {
                 self.starts += 1;
                 let mut config = self.config.clone();
                 // Later, the data directory or the address identifies the node.
