@@ -107,10 +107,15 @@ pub(super) fn find_only_copy(image: &MetadataImage, node_id: i32) -> Option<Stri
 pub(super) fn has_only_copy(image: &MetadataImage, node_id: i32, partition: &PartitionImage) -> bool {
     // The metadata lists a replaced node in ISRs and ELRs until its replacement registers. Its records are already
     // gone, so it does not count as a copy.
+    // A survivor that joins a recovered quorum has a new raft id, but the same directory.
     let is_replaced = |id: &i32| {
-        let fenced = image.brokers.get(*id).filter(|broker| broker.is_fenced());
-        let mut later = fenced.into_iter().flat_map(|broker| image.raft_ids.range(broker.raft_id + 1..));
-        *id == node_id || later.any(|(_, owner)| owner.node_id == *id && !owner.retired)
+        let Some(broker) = image.brokers.get(*id).filter(|broker| broker.is_fenced()) else {
+            return *id == node_id;
+        };
+        let directory = image.raft_ids.get(&broker.raft_id).map(|owner| owner.directory);
+        let mut later = image.raft_ids.range(broker.raft_id + 1..).map(|(_, owner)| owner);
+        *id == node_id
+            || later.any(|owner| owner.node_id == *id && !owner.retired && Some(owner.directory) != directory)
     };
     let mut complete = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
     complete.clone().any(|id| *id == node_id) && complete.all(is_replaced)
