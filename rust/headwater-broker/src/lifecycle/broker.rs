@@ -81,7 +81,7 @@ impl Broker {
         memory: Option<MemoryNetwork>,
     ) -> Result<BrokerHandle<E>, StartError> {
         loop {
-            match Broker::start_once(env.clone(), config.clone(), memory.clone()).await {
+            match Box::pin(Broker::start_once(env.clone(), config.clone(), memory.clone())).await {
                 Err(StartError::Recovered(membership)) => {
                     recovery::replace_metadata(&env, config.data_dir(), membership).await?;
                 }
@@ -198,7 +198,8 @@ async fn start_in<E: Env>(
     let endpoints =
         addresses::to_register(&node.env, &node.config, &node.cluster, &handle.inner.addresses).await;
     let brought_up = tokio::select! { biased;
-        outcome = bring_up(&node, &server, endpoints, is_new) => outcome,
+        // Boxed, or the future of a start is nested too deeply for the compiler.
+        outcome = Box::pin(bring_up(&node, &server, endpoints, is_new)) => outcome,
         never = slow_start::assist(&node.cluster, entrance, is_new) => match never {},
     };
     if let Err(error) = brought_up {
