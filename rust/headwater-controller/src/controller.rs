@@ -541,6 +541,12 @@ impl<E: Env> Controller<E> {
         }
     }
 
+    /// Waits until the image is as new as that of the node that leads the quorum, as far as this one knows.
+    pub async fn catch_up(&self) -> Result<(), ProposeError> {
+        // A command without effect writes nothing.
+        self.submit(Command::AlterPartitions(Vec::new())).await.map(drop)
+    }
+
     /// Changes the ISR of partitions. The image contains the result when this returns.
     pub async fn alter_partitions(&self, requests: Vec<AlterPartition>) -> Vec<Result<(), PartitionError>> {
         self.partitions(requests.len(), Command::AlterPartitions(requests)).await

@@ -20,6 +20,9 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 
+/// How long a request waits for [`SessionExpiry::confirm_metadata`].
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// When the session of this broker expires, as far as it knows.
 pub(crate) struct SessionExpiry<E: Env> {
     env: E,
@@ -40,7 +43,22 @@ impl<E: Env> SessionExpiry<E> {
         self.expires_at.borrow().is_some_and(|expires_at| expires_at <= self.env.now())
     }
 
-    /// Returns whether no other broker can have taken over a partition from this one.
+    /// Learns of all changes of leaders until now. Returns false if the quorum does not answer promptly.
+    ///
+    /// A reassignment or a preferred election can replace a leader during its session, so [`Self::still_leads`] is only
+    /// certain after this call. It costs two round trips, and is therefore reserved for answers that reset a consumer.
+    pub(crate) async fn confirm_metadata(&self) -> bool {
+        let (controller, node_id, epoch) =
+            (&self.cluster.controller, self.cluster.node_id, self.cluster.broker_epoch());
+        // Only a leader that has a majority answers the heartbeat.
+        let confirmed = async {
+            controller.keep_session(node_id, epoch, CONFIRM_TIMEOUT).await.is_ok()
+                && controller.catch_up().await.is_ok()
+        };
+        tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await.unwrap_or(false)
+    }
+
+    /// Returns whether this broker leads a partition, and cannot have been fenced without learning it.
     pub(crate) fn still_leads(&self, topic: &str, index: i32) -> bool {
         // In this order, because a session is renewed only after the metadata was updated. The roles of the replicas
         // follow later.

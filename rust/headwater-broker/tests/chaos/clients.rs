@@ -113,6 +113,13 @@ pub(super) enum Event {
         to: Option<i64>,
         cause: &'static str,
     },
+    /// A node has named the end of a partition, which was asked for after `known` had been committed.
+    EndListed {
+        partition: TopicPartition,
+        node_id: i32,
+        known: i64,
+        listed: i64,
+    },
     /// A producer that may not be fenced yet requests the commit of the transaction whose records have this value.
     Committing(String),
     Committed(String),

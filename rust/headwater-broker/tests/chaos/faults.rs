@@ -140,10 +140,12 @@ impl Faults {
         if loses_data && !std::mem::take(&mut self.may_lose_data) { Kill } else { fault }
     }
 
-    /// Returns how long the next fault lasts.
-    fn choose_duration(&mut self) -> Duration {
+    /// Returns how long a fault lasts.
+    fn choose_duration(&mut self, fault: Fault) -> Duration {
         let duration = millis_below(&self.env, pick(&self.env, &[500, 5000, 20_000]));
-        if !self.owes_long_outage || !one_in(&self.env, self.remaining + 1) {
+        let is_outage =
+            matches!(fault, Kill | KillAll | Stop | Pause | PowerCut | PowerCutOfAll | Isolation | HungDisk);
+        if !is_outage || !self.owes_long_outage || !one_in(&self.env, self.remaining / 2 + 1) {
             return duration;
         }
         self.owes_long_outage = false;
@@ -153,7 +155,7 @@ impl Faults {
     }
 
     async fn inject(&mut self, fault: Fault, nodes: &mut Nodes) {
-        let duration = self.choose_duration();
+        let duration = self.choose_duration(fault);
         let env = &self.env;
         let index = env.random_below(nodes.all.len() as u64) as usize;
         let ip = nodes.all[index].env.ip();

@@ -165,7 +165,9 @@ pub(crate) async fn handle<E: Env>(
         }
         None => {
             let found = read_or_wait(&call, parts, requested, &params, wait).await;
-            found.into_iter().map(|found| withhold_if_outdated(parts, found)).collect()
+            let is_confirmed = !found.iter().any(|found| needs_confirmation(parts, found))
+                || parts.session_expiry.confirm_metadata().await;
+            found.into_iter().map(|found| withhold_if_outdated(parts, found, is_confirmed)).collect()
         }
     };
     let answers: Vec<(PartitionFetch, Answer)> =
@@ -215,12 +217,31 @@ async fn read_or_wait<E: Env>(
     }
 }
 
+/// Returns whether the answer resets a consumer, which would be wrong if another replica had become the leader.
+fn needs_confirmation<E: Env>(parts: &Parts<'_, E>, found: &PartitionRead<E>) -> bool {
+    let is_beyond_end = match &found.outcome {
+        Err(Rejection::OutOfRange { log_start, .. }) => found.requested.offset >= *log_start,
+        outcome => matches!(outcome, Err(Rejection::Diverging { .. })),
+    };
+    let is_replicated = |partition: &Arc<Partition<E>>| {
+        let (image, id) = (parts.cluster.controller.image(), partition.id());
+        let known = image.topics.partition(&id.topic, id.partition);
+        known.is_some_and(|known| known.leader == parts.cluster.node_id && known.replicas.len() > 1)
+    };
+    is_beyond_end && found.partition.as_ref().is_some_and(is_replicated)
+}
+
 /// Replaces an answer that moves a consumer, or that tells it that it has read everything, with a retriable error if
 /// this broker may not have all committed records. Records are returned in any case, because they are committed.
-fn withhold_if_outdated<E: Env>(parts: &Parts<'_, E>, found: PartitionRead<E>) -> PartitionRead<E> {
+fn withhold_if_outdated<E: Env>(
+    parts: &Parts<'_, E>,
+    found: PartitionRead<E>,
+    is_confirmed: bool,
+) -> PartitionRead<E> {
     let Some(partition) = &found.partition else { return found };
     let still_leads = || parts.session_expiry.still_leads(&partition.id().topic, partition.id().partition);
     let code = match &found.outcome {
+        _ if !is_confirmed && needs_confirmation(parts, &found) => Some(ErrorCode::NotLeaderOrFollower),
         Ok(slice) if !slice.is_empty() => None,
         Ok(slice) if partition.leader_followed().is_some() => {
             (slice.progress.high_watermark < found.requested.offset).then_some(ErrorCode::OffsetNotAvailable)

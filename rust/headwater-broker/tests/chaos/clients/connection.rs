@@ -1,6 +1,8 @@
 //! Single connections for requests that Headwater's client would not send. Unlike that client, they never give up on a
 //! response, so a request that hangs in a broker is noticed. `None` means that the connection has failed.
 
+use std::net::IpAddr;
+
 use bytes::Bytes;
 use headwater_env::Env;
 use headwater_env::net::{self, MemoryConnection};
@@ -60,6 +62,11 @@ impl Client {
 }
 
 impl Connection {
+    /// Returns the address of the node.
+    pub(super) fn ip(&self) -> IpAddr {
+        self.frames.peer_addr().unwrap().ip()
+    }
+
     pub(super) async fn send<R: Request>(&mut self, request: &R, version: i16) -> Option<()> {
         self.correlation_id += 1;
         let encoded = frame::encode_request(request, version, self.correlation_id, None).unwrap();

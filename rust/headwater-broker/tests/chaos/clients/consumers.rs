@@ -91,8 +91,6 @@ impl Client {
         self.finishing.run_until_cancelled(sleep(millis_below(&self.env, 15_000))).await;
 
         let from = self.acknowledged.lock().get(&partition)? + 1;
-        let moved =
-            |to, cause| self.record_event(Event::Moved { partition: partition.clone(), from, to, cause });
         connection
             .send(&FetchRequest { rack_id: self.rack().into(), ..fetch(&partition, from) }, FETCH)
             .await?;
@@ -102,11 +100,13 @@ impl Client {
             self.reach(Milestone::RedirectedToFollower);
         }
         if fetched.error_code == ErrorCode::OffsetOutOfRange.code() {
-            moved(None, "OFFSET_OUT_OF_RANGE");
+            let (partition, cause) = (partition.clone(), "OFFSET_OUT_OF_RANGE");
+            self.record_event(Event::Moved { partition, from, to: None, cause });
         }
         let listed = &connection.receive::<ListOffsetsRequest>(5).await?.topics[0].partitions[0];
         if listed.error_code == 0 {
-            moved(Some(listed.offset), "the end offset");
+            let (node_id, _) = *self.nodes.iter().find(|(_, ip)| *ip == connection.ip())?;
+            self.record_event(Event::EndListed { partition, node_id, known: from, listed: listed.offset });
             self.reach(Milestone::ProbeAnswered);
         }
         Some(())

@@ -63,7 +63,7 @@ pub(super) fn all(env: &SimEnv, plan: Plan) -> Vec<Box<dyn Invariant>> {
         Box::new(transactions_are_atomic::TransactionsAreAtomic::new(plan)),
         Box::<group_offsets_survive::GroupOffsetsSurvive>::default(),
         Box::<records_are_copied_once::RecordsAreCopiedOnce>::default(),
-        Box::new(positions_never_move_back::PositionsNeverMoveBack),
+        Box::<positions_never_move_back::PositionsNeverMoveBack>::default(),
         Box::<deleted_records_stay_deleted::DeletedRecordsStayDeleted>::default(),
         Box::new(settings_take_effect::SettingsTakeEffect),
     ]

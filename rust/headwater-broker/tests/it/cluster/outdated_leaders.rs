@@ -62,6 +62,42 @@ fn requests_that_waited_during_a_pause_get_a_retriable_error() {
 }
 
 #[test]
+fn a_leader_that_was_removed_during_its_session_resets_no_consumer() {
+    // One of the leaders leads the metadata quorum as well.
+    for former in 0..3 {
+        sim::run(1, |env| async move {
+            let cluster = Cluster::with(&env, 3, &[("broker.session.timeout.ms", "60000")]).await;
+            cluster.create_topic_with(3).await;
+            sleep(Duration::from_secs(2)).await;
+            let partition = (0..3).find(|partition| cluster.leader(*partition) == Some(former)).unwrap();
+            let mut client = connect(&env, &cluster, former).await;
+            let beyond_end = fetch_request(TOPIC, partition, 2);
+            let fetched = client.call(&beyond_end, FETCH).await;
+            assert_eq!(fetched.responses[0].partitions[0].error_code, ErrorCode::OffsetOutOfRange.code());
+
+            cluster.machines[former].env.pause();
+            sleep(Duration::from_secs(10)).await;
+            let others = [(former + 1) % 3, (former + 2) % 3];
+            let partitions = vec![ReassignablePartition {
+                partition_index: partition,
+                replicas: Some(cluster.node_ids(others)),
+            }];
+            let topics = vec![ReassignableTopic { name: Str::from(TOPIC), partitions }];
+            let mut successor = Client::memory(cluster.broker(others[0])).await;
+            successor.call(&AlterPartitionReassignmentsRequest { topics, ..Default::default() }, 1).await;
+            sleep(Duration::from_secs(2)).await;
+            produce_ok(&mut successor, TOPIC, partition, batch(&["a", "b"])).await;
+
+            client.send(&beyond_end, FETCH).await;
+            sleep(Duration::from_millis(100)).await;
+            cluster.machines[former].env.resume();
+            let fetched = client.receive::<FetchRequest>(FETCH).await.1;
+            assert_eq!(fetched.responses[0].partitions[0].error_code, NOT_LEADER);
+        });
+    }
+}
+
+#[test]
 fn an_isolated_leader_returns_its_records_but_not_its_end() {
     sim::run(1, |env| async move {
         let cluster = Cluster::found(&env).await;

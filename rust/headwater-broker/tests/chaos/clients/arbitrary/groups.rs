@@ -109,7 +109,8 @@ impl Sender {
                 .iter()
                 .flat_map(|member| self.list(assign(self.name(&member.member_id))))
                 .collect(),
-            ..Default::default()
+            protocol_type: Some(self.name("consumer")),
+            protocol_name: Some(self.name("range")),
         };
         if self.call(GROUP, request).await?.error_code == 0 && self.member.instance_id.is_some() {
             self.client.reach(Milestone::ArbitraryStaticMemberSynced);
