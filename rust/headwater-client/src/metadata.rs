@@ -326,6 +326,10 @@ pub(crate) fn read_topic(
             reason: format!("the partitions of {name} are not numbered from 0"),
         });
     }
+    // A lagging broker may not know the newest partitions. Without an id, the topic may have been created again.
+    if let Some(known) = known.filter(|known| known.id != Uuid::ZERO) {
+        partitions.extend(known.partitions.iter().skip(partitions.len()).cloned());
+    }
     Ok(Arc::new(TopicMetadata { name, id: topic.topic_id, internal: topic.is_internal, partitions }))
 }
 
@@ -368,6 +372,18 @@ mod tests {
         assert_eq!(image.version, 2);
         assert_eq!(image.leader("t", 2), None);
         assert_eq!(image.leader("t", -1), None);
+    }
+
+    #[test]
+    fn a_topic_with_the_same_id_never_loses_partitions() {
+        let cache = MetadataCache::new();
+        let count = |id, partitions| {
+            let mut answer = answer("t", &vec![(1, 0); partitions]);
+            answer.topics[0].topic_id = Uuid::from_bytes([id; 16]);
+            cache.publish(&answer, true).topic("t").unwrap().partitions.len()
+        };
+        assert_eq!([count(1, 3), count(1, 2), count(2, 2)], [3, 3, 2]);
+        assert_eq!([count(0, 3), count(0, 2)], [3, 2], "an old broker reports no id");
     }
 
     #[test]
