@@ -1,7 +1,7 @@
 //! DeleteRecords: moves the log start offset of partitions forward.
 //!
-//! The response is sent once all live followers have done the same, so the records do not reappear if another broker
-//! becomes the leader.
+//! The response is sent once all live followers have done the same and `min.insync.replicas` is met, so the records
+//! do not reappear if another broker becomes the leader.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -237,6 +237,10 @@ impl ReplicaState {
     /// Returns the offset below which all live followers have deleted their records. A follower outside the ISR that
     /// has never fetched from this leader has no usable log.
     pub(crate) fn followers_start(&self) -> i64 {
+        if self.members.isr.len() < self.members.needed {
+            // A replica that is not running is eligible to lead, and would bring the records back.
+            return -1;
+        }
         let has_log = |id, one: &Follower| one.log_start >= 0 || self.members.isr.contains(id);
         let live =
             self.followers.iter().filter(|(id, one)| self.members.active.contains(id) && has_log(id, one));

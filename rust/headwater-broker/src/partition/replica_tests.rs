@@ -251,6 +251,9 @@ async fn records_are_deleted_once_all_live_followers_have_deleted_them() {
     let without_3 = Members { active: vec![1, 2], ..members(&[1, 2, 3], 1, 1) };
     one.state.apply(Event::MembersChanged(without_3), one.now);
     assert_eq!(one.state.followers_start(), 7);
+    let alone = Members { active: vec![1], ..members(&[1], 2, 2) };
+    one.state.apply(Event::MembersChanged(alone), one.now);
+    assert!(one.state.followers_start() < 7, "too few replicas are in sync");
 }
 
 #[tokio::test]

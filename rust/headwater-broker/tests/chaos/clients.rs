@@ -321,8 +321,10 @@ impl Client {
 
     /// Returns a producer that retries for longer than the faults last.
     fn producer(&self, settings: &[(&str, &str)]) -> Producer {
-        let patient = [("delivery.timeout.ms", "900000"), ("max.block.ms", "900000"), self.client_id()];
-        let config = ProducerConfig::from_pairs([&patient, settings].concat()).unwrap();
+        let patient = [("delivery.timeout.ms", "900000"), ("max.block.ms", "900000")];
+        let has_id = settings.iter().any(|(name, _)| *name == "client.id");
+        let id = (!has_id).then(|| self.client_id());
+        let config = ProducerConfig::from_pairs([&patient, settings, id.as_slice()].concat()).unwrap();
         Producer::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), config).unwrap()
     }
 

@@ -22,7 +22,6 @@ const TOPIC_SETTINGS: &[(&str, &[&str])] = &[
     ("index.interval.bytes", &["0", "4096"]),
     ("leader.replication.throttled.replicas", &["*"]),
     ("message.timestamp.type", &["CreateTime", "LogAppendTime"]),
-    ("min.insync.replicas", &["2", "3"]),
     ("segment.index.bytes", &["64", "10485760"]),
     ("segment.ms", &["1000", "2500", "7000"]),
 ];
@@ -100,6 +99,8 @@ impl Client {
             1 => (ConfigResource::Broker(Some(pick(env, &self.nodes).0)), pick(env, BROKER_SETTINGS)),
             // The faults of such a run allow for both values.
             2 if !self.plan.flushes => (topic, ("headwater.flush", &["fsync", "none"][..])),
+            // A change clears the eligible leader replicas, after which one disk may have the only trusted copy.
+            3 if !self.plan.loses_data => (topic, ("min.insync.replicas", &["2", "3"][..])),
             _ => (topic, pick(env, TOPIC_SETTINGS)),
         };
         let change = match one_in(env, 4) {

@@ -4,14 +4,19 @@ use headwater_client::{ClientError, DeliveryHandle, ProduceRecord, Producer, Rec
 use headwater_env::Env;
 use headwater_record::TopicPartition;
 
-use super::{BULK, Client, EXPIRING, Event, Record};
+use super::{BULK, CHANGING, Client, EXPIRING, Event, Record};
 use crate::pick;
 
 impl Client {
     /// Writes records with several requests in flight, also to partitions that are added later. None may fail.
     pub(super) async fn produce(self, topic: &'static str, name: &'static str) {
         let codec = pick(&self.env, &["none", "none", "lz4", "snappy"]);
-        let producer = self.producer(&[("compression.type", codec), ("metadata.max.age.ms", "5000")]);
+        let mut settings = vec![("compression.type", codec)];
+        if topic == CHANGING {
+            // Without topic ids, the metadata of a lagging node would take the new partitions away again.
+            settings.extend([("metadata.max.age.ms", "3000"), ("client.id", "current")]);
+        }
+        let producer = self.producer(&settings);
         let mut numbers = 0..;
         loop {
             let is_last = self.pause(600).await;

@@ -1,9 +1,10 @@
 //! After a quiet period, the replicas of a partition hold the same bytes, above what retention and compaction have
-//! changed.
+//! changed. Temporary topics are exempt: if compaction is turned off, a new replica cannot know how far it had come.
 
 use std::collections::BTreeMap;
 
 use super::{Invariant, Nodes, Violation, id_of, name_of, read_batches};
+use crate::clients::TEMPORARY;
 
 pub(super) struct ReplicasAreIdentical;
 
@@ -11,7 +12,8 @@ impl Invariant for ReplicasAreIdentical {
     fn at_end(&self, nodes: &Nodes) -> Result<(), Violation> {
         let mut partitions: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for node in nodes.observe() {
-            for log in node.replicas.iter().map(|replica| &replica.log) {
+            let logs = node.replicas.iter().map(|replica| &replica.log);
+            for log in logs.filter(|log| !log.identity().topic.starts_with(TEMPORARY)) {
                 partitions.entry(id_of(log)).or_default().push((name_of(&node, log), log.clone()));
             }
         }
