@@ -3,6 +3,7 @@
 
 use futures_util::future::join_all;
 use headwater_env::Env;
+use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::fetch::FetchRequest;
 use headwater_protocol::messages::init_producer_id::InitProducerIdRequest;
 use headwater_protocol::messages::list_offsets::ListOffsetsRequest;
@@ -18,8 +19,9 @@ use crate::{one_in, pick};
 const GROUP: &str = "bursts";
 /// A version of all these requests, except for InitProducerId.
 const VERSION: i16 = 8;
-/// Commits in a burst that is larger than one turn of a coordinator.
-const COMMITS_MANY: usize = 150;
+/// A burst of commits needs many connections to fill a turn of the coordinator, because each one yields regularly.
+const COMMITTERS: usize = 14;
+const COMMITS_EACH: usize = 60;
 
 #[derive(Debug, Clone, Copy)]
 enum Kind {
@@ -64,9 +66,10 @@ impl Client {
     async fn burst(&self, round: u32, of_commits: bool) -> bool {
         let (env, partition) = (&self.env, self.any_partition(BURSTS));
         let target = if of_commits { Target::Group(GROUP) } else { Target::Leader(partition.clone()) };
-        let connections = join_all((0..if of_commits { 6 } else { 2 }).map(|_| self.connect(&target))).await;
+        let connections =
+            join_all((0..if of_commits { COMMITTERS } else { 2 }).map(|_| self.connect(&target))).await;
         let bursts = connections.into_iter().enumerate().map(|(index, connection)| {
-            let mut kinds = vec![Kind::Commit; COMMITS_MANY];
+            let mut kinds = vec![Kind::Commit; COMMITS_EACH];
             if !of_commits {
                 let chosen = [pick(env, &OF_PARTITIONS), pick(env, &OF_PARTITIONS)];
                 kinds = (0..pick(env, &[20, 200])).map(|_| pick(env, &chosen)).collect();
@@ -112,16 +115,22 @@ impl Client {
             }?;
         }
         self.pause(pick(&self.env, &[1, 2000])).await;
-        let mut has_succeeded = true;
+        let mut error_codes = Vec::new();
         for (number, kind) in (0..).zip(kinds) {
             let (error_code, offset) = receive(&mut connection, *kind).await?;
-            has_succeeded &= error_code == 0;
+            error_codes.push(error_code);
             if let Some(offset) = offset.filter(|_| error_code == 0) {
                 let record = Record { partition: partition.clone(), offset, value: value_of(number) };
                 self.record_event(Event::Acknowledged(record));
             }
         }
-        Some(has_succeeded)
+        // A coordinator that moves fails all its pending requests, and not a single one.
+        let dropped = [0, 0, ErrorCode::NotCoordinator.code(), 0, 0];
+        assert!(
+            !error_codes.windows(dropped.len()).any(|codes| codes == dropped),
+            "a coordinator has dropped a request"
+        );
+        Some(error_codes.iter().all(|code| *code == 0))
     }
 }
 

@@ -126,7 +126,7 @@ impl Client {
             if records.is_empty() {
                 continue;
             }
-            if !is_finishing && one_in(&self.env, 15) {
+            if !is_finishing && one_in(&self.env, 6) {
                 // The other worker takes over meanwhile, and only the group's generation fences this one.
                 sleep(Duration::from_secs(pick(&self.env, &[8, 20]))).await;
             }
