@@ -129,6 +129,7 @@ nav:
       - Use Headwater with asyncio: guides/asyncio.md
       - Run in several processes: guides/processes.md
       - Move from kafka-python: guides/kafka-python.md
+      - Repair damaged data: guides/repair.md
       - Run a three-node cluster: guides/cluster.md
       - Run a cluster across three sites: guides/sites.md
       - Copy topics from and to Apache Kafka: guides/mirror-maker.md

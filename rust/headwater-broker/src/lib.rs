@@ -39,6 +39,7 @@ mod network;
 mod partition;
 mod peers;
 mod reconcile;
+mod repair;
 mod replication;
 mod request;
 mod server;

@@ -19,7 +19,8 @@ pub(crate) use examples;
     about = "An event log that speaks the Kafka protocol",
     long_about = "An event log that speaks the Kafka protocol\n\n\
         `headwater start` runs a server. The other commands work with any server that speaks the Kafka protocol, \
-        including Apache Kafka; `verify` and `export --data` read the data directory of a stopped server.\n\n\
+        including Apache Kafka; `verify`, `repair` and `export --data` use the data directory of a stopped \
+        server.\n\n\
         Data goes to stdout, everything else to stderr. Exit codes: 0 success, 1 failure, 2 invalid usage, \
         130 interrupted; `cluster status` has two more.",
     after_help = examples!(
@@ -69,6 +70,7 @@ pub(crate) enum ToolCommand {
     Consume(commands::consume::Consume),
     Export(commands::export::Export),
     Verify(commands::verify::Verify),
+    Repair(commands::repair::Repair),
 }
 
 /// Reads `KEY=VALUE`.

@@ -132,6 +132,9 @@ pub(crate) fn larger_record(setting: &str) -> String {
 
 fn hint(error: &ClientError) -> Option<&'static str> {
     Some(match error {
+        ClientError::CorruptBatch { .. } | ClientError::Rejected { code: ErrorCode::CorruptMessage, .. } => {
+            "`headwater cluster status` shows the damage; if there is no intact copy, `headwater repair` skips it"
+        }
         ClientError::Unreachable { .. } | ClientError::Disconnected { .. } => {
             "`headwater start` runs a server; `--bootstrap HOST:PORT` selects another one"
         }

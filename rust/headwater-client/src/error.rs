@@ -168,6 +168,8 @@ impl ClientError {
     /// Returns whether the same call may succeed later.
     pub fn retriable(&self) -> bool {
         match self {
+            // The log of the partition is damaged.
+            Self::Rejected { code: ErrorCode::CorruptMessage, .. } => false,
             Self::Rejected { code, .. } => code.is_retriable(),
             Self::Unreachable { .. } | Self::Disconnected { .. } | Self::TimedOut { .. } => true,
             _ => false,

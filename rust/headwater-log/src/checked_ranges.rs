@@ -1,7 +1,8 @@
 //! Tracks which bytes of a segment have passed a CRC check in this process.
 //!
 //! Data that this process appended is trusted. Data from earlier processes is checked on the first read. Recovery does
-//! not check data below the recovery point, so this is where bit rot there is found.
+//! not check data below the recovery point, so this is where bit rot there is found. Later damage is found by the
+//! background check, and by reads that check again (see `log_dir::damage`).
 
 use std::ops::Range;
 

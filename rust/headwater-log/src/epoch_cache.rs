@@ -25,6 +25,12 @@ impl EpochCache {
         &self.entries
     }
 
+    /// Returns the epoch of the record at `offset`; `None` below the first entry.
+    pub(crate) fn epoch_at(&self, offset: i64) -> Option<i32> {
+        let above = self.entries.partition_point(|entry| entry.start_offset <= offset);
+        above.checked_sub(1).map(|index| self.entries[index].epoch)
+    }
+
     /// Records that `epoch` begins at `start`. Returns whether this changed anything.
     pub(crate) fn assign(&mut self, epoch: i32, start: i64) -> bool {
         if epoch < 0 || start < 0 {

@@ -69,6 +69,26 @@ pub enum StorageError {
     },
 }
 
+impl StorageError {
+    /// Returns the damage that this error shows: wrong bytes, a bad sector, or a file that is too short or missing.
+    pub fn as_damage(&self) -> Option<Damage> {
+        match self {
+            StorageError::Damaged(damage) => Some(damage.clone()),
+            StorageError::Read { path, error } if is_damage(error) => {
+                Some(Damage { file: path.clone(), position: 0, reason: error.to_string() })
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether a failed read means that data is lost. It does not if a permission is missing, for example.
+pub(crate) fn is_damage(error: &io::Error) -> bool {
+    const EIO: i32 = 5;
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof)
+        || error.raw_os_error() == Some(EIO)
+}
+
 /// Why a log could not be opened. Other logs of the directory are not affected.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum OpenError {

@@ -8,17 +8,19 @@
 //!   log-start-offset-checkpoint        00000000000000000000.txnindex   aborted transactions
 //!   replication-offset-checkpoint      00000000000000004711.snapshot   producer state
 //!   cleaner-offset-checkpoint          leader-epoch-checkpoint  partition.metadata
-//!   headwater-<number>.journal
+//!   headwater-<number>.journal         headwater-<first>-<last>.segments  which segments must exist
 //! ```
 //!
 //! - [`Log`] appends, reads, truncates, recovers, deletes and compacts the records of one partition.
 //! - [`LogDir`] opens, creates and deletes logs, writes checkpoints, and flushes new records of all logs together.
 //! - [`ReadOnlyDir`] reads the directory of a stopped broker without writing to it.
+//! - [`SegmentRebuild`] repairs a damaged segment with the batches of another replica.
 //! - [`verify`] checks the files of a stopped broker.
 //!
 //! Deliberately absent: requests and error codes, replication (the caller sets the high watermark), and validation of
 //! a producer's records (see `headwater-record`).
 
+mod buffered;
 mod checked_ranges;
 mod checkpoint;
 mod config;
@@ -34,8 +36,10 @@ mod log;
 mod log_dir;
 mod offset_index;
 mod producer_state;
+mod rebuild;
 mod scan;
 mod segment;
+mod segment_range;
 mod sparse_index;
 mod time_index;
 mod transaction_index;
@@ -52,6 +56,7 @@ pub use log_dir::{
     COMPACTION_KEY_BYTES, FlushCounters, FoundLog, LIVENESS_MARK, LOCK_FILE, LoadFailure, LoadedLogs, LogDir,
     LogDirOptions, OpenDirError, Placement, ReadOnlyDir, ReadOnlyLog, lock_to_keep,
 };
+pub use rebuild::{CopiedBatches, Hole, LogFiles, SegmentRebuild};
 pub use types::{
     Appended, Confirmation, Cut, DiskFileOf, EpochEnd, EpochStart, Isolation, LogListener, Origin,
     ProducerView, Progress, RecoveryReport, Retired, Slice, TimestampOffset,

@@ -4,9 +4,12 @@
 //! read, and large ones need one each. A walk does not allocate; a CRC check uses a bounded buffer.
 
 use std::io;
+use std::ops::Range;
 
-use headwater_env::DiskFile;
 use headwater_record::{BATCH_OVERHEAD, BatchHeader};
+
+use crate::buffered::Source;
+use crate::epoch_cache::EpochCache;
 
 /// Bytes read at once while walking headers.
 const WINDOW_SIZE: usize = 4096;
@@ -46,15 +49,30 @@ pub(crate) struct Walk<'f, F> {
     file: &'f F,
     position: u64,
     end: u64,
+    /// The offset after the previous batch.
+    offset: i64,
     window: [u8; WINDOW_SIZE],
     window_start: u64,
     window_length: usize,
 }
 
-impl<'f, F: DiskFile> Walk<'f, F> {
+impl<'f, F: Source> Walk<'f, F> {
     /// Creates a walk over `position..end`, where `position` is the first byte of a batch.
     pub(crate) fn new(file: &'f F, position: u64, end: u64) -> Walk<'f, F> {
-        Walk { file, position, end, window: [0; WINDOW_SIZE], window_start: position, window_length: 0 }
+        Walk {
+            file,
+            position,
+            end,
+            offset: 0,
+            window: [0; WINDOW_SIZE],
+            window_start: position,
+            window_length: 0,
+        }
+    }
+
+    /// Rejects a first batch that begins below `offset`.
+    pub(crate) fn starting_at(self, offset: i64) -> Walk<'f, F> {
+        Walk { offset, ..self }
     }
 
     /// Returns the next batch; `None` exactly at the end.
@@ -85,7 +103,11 @@ impl<'f, F: DiskFile> Walk<'f, F> {
                 header.base_offset, header.last_offset_delta
             )));
         }
+        if header.base_offset < self.offset {
+            return Err(bad(format!("offset {} after {}", header.base_offset, self.offset - 1)));
+        }
         self.position += header.size() as u64;
+        self.offset = header.next_offset();
         Ok(Some(Found { position, header }))
     }
 
@@ -100,7 +122,7 @@ impl<'f, F: DiskFile> Walk<'f, F> {
         let size = (self.end - self.position).min(WINDOW_SIZE as u64) as usize;
         while self.window_length < size {
             let from = self.position + self.window_length as u64;
-            match self.file.read_at(&mut self.window[self.window_length..size], from)? {
+            match self.file.fill(&mut self.window[self.window_length..size], from)? {
                 0 => break,
                 count => self.window_length += count,
             }
@@ -109,12 +131,37 @@ impl<'f, F: DiskFile> Walk<'f, F> {
     }
 }
 
-/// Checks the CRC of a batch. The buffer can be reused between calls.
-pub(crate) fn verify_crc<F: DiskFile>(
+/// Checks the CRC of a batch, and the fields that the CRC does not cover. `offsets` reaches from the end of the previous
+/// batch to the end of the segment, whose file has `size` bytes.
+pub(crate) fn check_batch<F: Source>(
     file: &F,
     found: &Found,
+    size: u64,
+    offsets: Range<i64>,
+    epochs: Option<&EpochCache>,
     buffer: &mut Vec<u8>,
 ) -> Result<(), WalkError> {
+    verify_crc(file, found, buffer)?;
+    let (base, end) = (found.header.base_offset, found.header.next_offset());
+    let bad = |reason| Err(WalkError::Bad { position: found.position, reason });
+    // Compaction leaves gaps, too. A base offset that is too high shows in an overlap with the next batch.
+    let next =
+        (base > offsets.start).then(|| Walk::new(file, found.end(), size).next().ok().flatten()).flatten();
+    if base < offsets.start || end > next.map_or(offsets.end, |next| next.header.base_offset.min(offsets.end))
+    {
+        return bad(format!("the offsets {base}..{end} overlap those of another batch"));
+    }
+    let epoch = found.header.partition_leader_epoch;
+    match epochs.and_then(|epochs| epochs.epoch_at(end - 1)) {
+        Some(expected) if epoch != expected && epoch != -1 => {
+            bad(format!("leader epoch {epoch} at offset {base}, but the epoch checkpoint has {expected}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks the CRC of a batch. The buffer can be reused between calls.
+pub(crate) fn verify_crc<F: Source>(file: &F, found: &Found, buffer: &mut Vec<u8>) -> Result<(), WalkError> {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
     let mut position = found.position + CRC_COVERS_FROM;
     // Most batches are much smaller than a chunk, and recovery begins each log with an empty buffer.
@@ -122,7 +169,7 @@ pub(crate) fn verify_crc<F: DiskFile>(
     while position < found.end() {
         let size = (found.end() - position).min(CHUNK_SIZE as u64) as usize;
         let chunk = &mut buffer[..size];
-        file.read_exact_at(chunk, position).map_err(WalkError::Read)?;
+        file.fill_exact(chunk, position).map_err(WalkError::Read)?;
         digest.update(chunk);
         position += size as u64;
     }
@@ -138,9 +185,9 @@ pub(crate) fn verify_crc<F: DiskFile>(
 }
 
 /// Reads one complete batch into `buffer`, replacing its content.
-pub(crate) fn read_batch<F: DiskFile>(file: &F, found: &Found, buffer: &mut Vec<u8>) -> io::Result<()> {
+pub(crate) fn read_batch<F: Source>(file: &F, found: &Found, buffer: &mut Vec<u8>) -> io::Result<()> {
     // The walk has compared the size with the file, so a forged length cannot cause a large allocation.
     buffer.clear();
     buffer.resize(found.header.size(), 0);
-    file.read_exact_at(buffer, found.position)
+    file.fill_exact(buffer, found.position)
 }

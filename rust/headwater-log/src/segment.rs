@@ -337,6 +337,10 @@ impl<E: Env> Segment<E> {
         context.descriptors.forget(self.id);
     }
 
+    pub(crate) fn is_released(&self) -> bool {
+        self.is_released.load(Ordering::Acquire)
+    }
+
     /// Returns whether a batch with this last offset fits into the relative offsets of this segment.
     pub(crate) fn can_hold(&self, last_offset: i64) -> bool {
         last_offset - self.base_offset <= RELATIVE_OFFSET_MAX
@@ -382,20 +386,17 @@ impl<E: Env> Segment<E> {
         let file = self.log_file(context)?;
         if let Some(entry) = entry {
             let position = u64::from(entry.position);
-            if position >= limit {
-                return Ok(None);
-            }
             let expected = self.base_offset + i64::from(entry.relative_offset);
             let mut walk = Walk::new(&*file, position, limit);
             // If the index is wrong, scan the log from the beginning.
             if let Ok(Some(found)) = walk.next()
                 && found.header.last_offset() == expected
             {
-                return self.walk_to(walk, Some(found), offset);
+                return self.walk_to(&file, walk, Some(found), offset);
             }
-            tracing::warn!(segment = %self.path(FileKind::OffsetIndex).display(), position, "index entry does not point to a batch");
+            tracing::debug!(segment = %self.path(FileKind::OffsetIndex).display(), position, "index entry does not point to a batch");
         }
-        self.walk_to(Walk::new(&*file, 0, limit), None, offset)
+        self.walk_to(&file, Walk::new(&*file, 0, limit).starting_at(self.base_offset), None, offset)
     }
 
     /// Finds the first batch with records at or after `first`, within the first `limit` bytes.
@@ -415,28 +416,28 @@ impl<E: Env> Segment<E> {
                 return Ok(Some(found));
             }
             // Report damage in a skipped batch instead of passing over it.
-            self.verify(&file, found.position, found.end())?;
+            verify_crc(&*file, &found, &mut Vec::new()).map_err(|error| self.walk_failed(error))?;
         }
         Ok(None)
     }
 
     fn walk_to(
         &self,
+        file: &DiskFileOf<E>,
         mut walk: Walk<'_, DiskFileOf<E>>,
         mut found: Option<Found>,
         offset: i64,
     ) -> Result<Option<Found>, StorageError> {
-        loop {
-            if let Some(found) = found
-                && found.header.last_offset() >= offset
-            {
-                return Ok(Some(found));
+        while found.is_none_or(|found| found.header.last_offset() < offset) {
+            let next = walk.next().map_err(|error| self.walk_failed(error))?;
+            let Some(next) = next else { return Ok(None) };
+            if let Some(skipped) = found.filter(|_| next.header.base_offset > offset) {
+                // No batch seems to have the offset. A damaged header must not pass for compaction.
+                verify_crc(file, &skipped, &mut Vec::new()).map_err(|error| self.walk_failed(error))?;
             }
-            found = walk.next().map_err(|error| self.walk_failed(error))?;
-            if found.is_none() {
-                return Ok(None);
-            }
+            found = Some(next);
         }
+        Ok(found)
     }
 
     /// Converts an error of a walk over the log file.
@@ -531,43 +532,6 @@ impl<E: Env> Segment<E> {
         indexes.aborted.read_range(&*file, number, to).map_err(|error| read_failed(&path(), error))
     }
 
-    /// Checks the CRC of every complete batch in `from..to` that was not checked yet. Returns the end of the valid
-    /// bytes.
-    ///
-    /// # Errors
-    /// Damage in the first batch, since nothing can be served then.
-    pub(crate) fn verify(&self, file: &DiskFileOf<E>, from: u64, to: u64) -> Result<u64, StorageError> {
-        let mut position = from;
-        let mut buffer = Vec::new();
-        loop {
-            while position < to
-                && let Some(until) = self.checked_ranges().checked_until(position)
-            {
-                position = until;
-            }
-            if position >= to {
-                return Ok(to);
-            }
-            let mut walk = Walk::new(file, position, self.size());
-            let checked = walk.next().and_then(|found| match found {
-                Some(found) if found.end() <= to => {
-                    verify_crc(file, &found, &mut buffer).map(|()| Some(found))
-                }
-                // The byte limit cuts off the last batch. The reader ignores the part and fetches the batch again.
-                _ => Ok(None),
-            });
-            match checked {
-                Ok(Some(found)) => {
-                    self.checked_ranges().add(position, found.end());
-                    position = found.end();
-                }
-                Ok(None) => return Ok(to),
-                Err(error) if position == from => return Err(self.walk_failed(error)),
-                Err(_) => return Ok(position),
-            }
-        }
-    }
-
     /// Updates the index files. With `finish`, first adds the largest timestamp to the time index.
     pub(crate) fn write_indexes(&self, context: &Context<E>, finish: bool) -> Result<(), StorageError> {
         let mut indexes = self.indexes_mut();
@@ -625,7 +589,8 @@ impl<E: Env> Segment<E> {
 
     fn sync_file(&self, context: &Context<E>, kind: FileKind) -> Result<(), StorageError> {
         let path = self.path(kind);
-        let file = context.env.disk().open(&path, OpenMode::ReadWrite);
+        // A removed index is damage of one log, and must not take the directory offline.
+        let file = context.env.disk().open(&path, OpenMode::Create);
         file.and_then(|file| file.sync()).map_err(|error| context.sync_failed(&path, error))?;
         Counters::add(&context.counters.fsyncs, 1);
         Ok(())

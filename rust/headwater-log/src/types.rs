@@ -224,6 +224,9 @@ pub struct RecoveryReport {
     pub rebuilt_indexes: Vec<i64>,
     /// The truncated tail, if there was one.
     pub cut: Option<Cut>,
+    /// Whether records may be missing at the end that were on stable storage. Such a replica must not be elected. This
+    /// is reported by every open until [`Log::accept_as_complete`](crate::Log::accept_as_complete).
+    pub is_incomplete: bool,
     /// Harmless irregularities, such as a gap below the recovery point or an unreadable snapshot.
     pub warnings: Vec<String>,
 }

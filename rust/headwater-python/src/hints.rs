@@ -65,7 +65,7 @@ fn general(error: &ClientError) -> Option<&'static str> {
             Some("seek() before the first poll, or set auto_offset_reset=\"earliest\" or \"latest\"")
         }
         ClientError::CorruptBatch { .. } => {
-            Some("seek() past it, or run `headwater verify` to find the damage")
+            Some("seek() past it, or stop the server and run `headwater repair` to skip the damage")
         }
         ClientError::PolledTooLate(_) => Some("poll more often, or raise max_poll_interval_ms"),
         ClientError::Closed => Some("create a new one"),

@@ -56,6 +56,7 @@ pub(super) const BROKER_KEYS: &[Key] = &[
     Key::int("headwater.decompressed.bytes.max", "268435456", "The largest decompressed size of a produced batch, in bytes. Larger batches are rejected, because consumers cannot read them.").valid(Valid::Between { least: 1_048_576, most: DECOMPRESSED_BYTES_MAX as i64 }),
     Key::string("headwater.flush", "fsync", "The default for the topic setting of the same name.").valid(Valid::OneOf(&["fsync", "none"])).dynamic(),
     Key::boolean("headwater.local.reads.enable", "true", "Whether consumers of the same user on the same machine read segment files directly instead of receiving them over TCP. Turn this off if other processes of that user in the same network namespace (containers) must not open the broker's files. Linux only."),
+    Key::long("headwater.log.scrub.bytes.per.second", "8388608", "How many bytes per second the background check of the logs reads at most, to find damage; 0 turns it off.").at_least(0),
     Key::int("headwater.quorum.voters", "3", "How many nodes vote in the metadata quorum: 3 survive the loss of one, 5 the loss of two. At run time it can only be set for all brokers, and only that lowers the number.").valid(Valid::OneOf(&["3", "5"])).dynamic(),
     Key::long("headwater.request.memory.bytes", "536870912", "How many bytes of requests the broker holds in memory before it stops reading from connections. `queued.max.request.bytes` takes precedence.").at_least(1_048_576),
     Key::boolean("headwater.verify.reads", "true", "The default for the topic setting of the same name.").dynamic(),

@@ -90,7 +90,11 @@ fn load_led_partitions<E: Env, S: Shard, C>(
     let led = topic.into_iter().flat_map(|topic| topic.online());
     for partition in led.filter(|partition| partition.is_leader() && !partition.is_gone()) {
         let index = partition.id().partition;
-        let term = Term { topic_id: partition.topic_id(), leader_epoch: partition.leader_epoch() };
+        let term = Term {
+            topic_id: partition.topic_id(),
+            leader_epoch: partition.leader_epoch(),
+            log_instance: partition.log().instance(),
+        };
         if present.remove(&index) != Some(term) {
             let empty = coordinator.empty.clone();
             let log = LedLog { partition: partition.clone(), epoch: term.leader_epoch };

@@ -62,6 +62,8 @@ pub(crate) struct Term {
     pub(crate) topic_id: Uuid,
     /// The leader epoch.
     pub(crate) leader_epoch: i32,
+    /// Changes when a repair opens the log again.
+    pub(crate) log_instance: u64,
 }
 
 /// The state of a partition.

@@ -1,10 +1,11 @@
 //! Maps internal errors to Kafka error codes.
 
+use headwater_env::Env;
 use headwater_log::{AppendError, DeleteRecordsError, ReadError, StorageError};
 use headwater_protocol::ErrorCode;
 use headwater_record::{BatchError, ProduceError};
 
-use crate::partition::{Unavailable, WriteError};
+use crate::partition::{LocalPartitions, Unavailable, WriteError};
 
 /// Returns the code for a partition that cannot be used.
 pub(crate) fn unavailable(error: Unavailable) -> ErrorCode {
@@ -76,6 +77,18 @@ pub(crate) fn read(error: &ReadError) -> ErrorCode {
         ReadError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         ReadError::Storage(error) => storage(error),
     }
+}
+
+/// Returns the code for a reader whose request has failed with `code`. Clients retry a storage error silently, so they
+/// get CORRUPT_MESSAGE instead once it is known that the damage cannot be repaired.
+pub(crate) fn for_reader<E: Env>(
+    code: ErrorCode,
+    partitions: &LocalPartitions<E>,
+    topic: &str,
+    index: i32,
+) -> ErrorCode {
+    let is_final = code == ErrorCode::KafkaStorageError && partitions.leads_beyond_repair(topic, index);
+    if is_final { ErrorCode::CorruptMessage } else { code }
 }
 
 /// Returns the code for a failed deletion of records.

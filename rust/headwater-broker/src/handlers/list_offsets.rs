@@ -102,6 +102,9 @@ fn respond<E: Env>(
                 Occurrence::Only => {
                     let found =
                         look_up(&call.context, partitions, session_expiry, &topic.name, requested, isolation);
+                    let index = requested.partition_index;
+                    let found =
+                        found.map_err(|code| error_codes::for_reader(code, partitions, &topic.name, index));
                     answers.push(answer(&call.context, requested, found));
                 }
                 Occurrence::First => answers.push(ListOffsetsPartitionResponse {

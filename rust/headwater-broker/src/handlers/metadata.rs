@@ -284,7 +284,8 @@ pub(super) fn offline_replicas<E: Env>(
     let ours_is_offline = || {
         let table = partitions.table();
         let found = table.topic_by_id(topic.id).map(|entry| entry.partition(index).map(|_| ()));
-        found == Some(Err(Unavailable::Offline))
+        // Consumers must reach the leader to learn that its log is damaged.
+        found == Some(Err(Unavailable::Offline)) && !partitions.leads_beyond_repair(&topic.name, index)
     };
     let is_offline = |id: &i32| !brokers.is_unfenced(*id) || (*id == cluster.node_id && ours_is_offline());
     image.replicas.iter().copied().filter(|id| is_offline(id)).collect()

@@ -9,9 +9,10 @@ use headwater_controller::{
     BrokerError, BrokerRegistration, Endpoint, JoinError, JoiningNode, Membership, PeerError, ProposeError,
 };
 use headwater_env::Env;
+use headwater_log::CopiedBatches;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
-use headwater_record::Uuid;
+use headwater_record::{TopicPartition, Uuid};
 
 use super::HandlerResult;
 use crate::cluster::Cluster;
@@ -19,7 +20,7 @@ use crate::cluster::addresses;
 use crate::config::BrokerConfig;
 use crate::coordinator::TransactionCoordinator;
 use crate::partition::LocalPartitions;
-use crate::peers::{Hello, Kind, decode, encode};
+use crate::peers::{Hello, Kind, RecordsRequest, RecordsResponse, decode, encode};
 use crate::replication::log_ends;
 use crate::request::call::Call;
 use crate::request::reply::HandlerError;
@@ -31,6 +32,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn handle<E: Env>(
     call: Call,
     request: PeerRequest,
+    env: &E,
     config: &BrokerConfig,
     cluster: &Cluster<E>,
     partitions: &LocalPartitions<E>,
@@ -64,6 +66,11 @@ pub(crate) async fn handle<E: Env>(
             let answer = transactions.handle_check(check).await;
             encode(&answer.map_err(ErrorCode::code))
         }
+        Kind::Records => {
+            let request =
+                decode(&request.body).ok_or(HandlerError::Disconnect("malformed request for records"))?;
+            encode(&copy_records(env, partitions, request).await)
+        }
         Kind::Join => {
             let joining_node =
                 decode(&request.body).ok_or(HandlerError::Disconnect("malformed join request"))?;
@@ -96,6 +103,26 @@ fn hello<E: Env>(cluster: &Cluster<E>) -> Hello {
     let cluster_id = Some(cluster.cluster_id);
     let node_id = Some(cluster.node_id);
     Hello { incarnation: cluster.incarnation, cluster_id, node_id, addresses: Vec::new() }
+}
+
+/// Reads intact batches for the repair of another replica. Returns `None` if this node has no log of the partition.
+async fn copy_records<E: Env>(
+    env: &E,
+    partitions: &LocalPartitions<E>,
+    request: RecordsRequest,
+) -> Option<RecordsResponse> {
+    let RecordsRequest { topic_id, partition, offsets, cursor, wants_bytes } = request;
+    let topic = partitions.table().topic_by_id(topic_id)?.clone();
+    let is_open = topic.replica(partition).is_some_and(|replica| !replica.is_gone());
+    let log_dir = partitions.log_dir.clone();
+    let copy = move || {
+        let files = log_dir.files(&TopicPartition::new(topic.name.clone(), partition)).ok()?;
+        let CopiedBatches { bytes, next_offset, cursor } = files.copy(offsets, cursor).ok()?;
+        let bytes = if wants_bytes { bytes } else { Vec::new() };
+        Some(RecordsResponse { offsets: files.offsets(), is_open, next_offset, cursor, bytes })
+    };
+    // The topic may have been created again meanwhile, with the same name.
+    env.blocking(copy).await.filter(|_| partitions.table().topic_by_id(topic_id).is_some())
 }
 
 /// Adds a node to the cluster, if both nodes can reach each other.

@@ -127,7 +127,7 @@ impl<E: Env> Table<E> {
         ListConfigResources      0..=1  => list_config_resources(controller);
         DescribeTopicPartitions  0..=0  => describe_topic_partitions(config, cluster, partitions);
         // Only used between the nodes of a cluster, so not advertised.
-        Peer                     0..=0  => peer(config, cluster, partitions, transactions);
+        Peer                     0..=0  => peer(env, config, cluster, partitions, transactions);
     };
 }
 

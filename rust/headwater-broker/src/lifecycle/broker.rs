@@ -14,6 +14,7 @@
 //! | `accept-memory` | [`Broker::start`] | the broker stops, or another one takes the node id | starts connections |
 //! | `connection`, one each | the accepting tasks | the connection closes, is idle or fails; the broker stops | none |
 //! | `reconcile-partitions` | [`Broker::start`] | the broker stops | metadata images in, the applied index out |
+//! | `repair-replicas` | [`Broker::start`] | the broker stops | damage in, replacements of logs out |
 //! | `change-roles` | [`Broker::start`] | the broker stops | metadata images in |
 //! | `change-role` | a new leader epoch, while the log is truncated | the replica has its new role | none |
 //! | `keep-session` | [`Broker::start`] | the broker stops | metadata images in |
@@ -53,6 +54,7 @@ use crate::metrics::Metrics;
 use crate::network::{Entrance, accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::partition::LocalReplica;
 use crate::reconcile::{CreatedPartitions, open_partitions};
+use crate::repair::Repairs;
 use crate::replication;
 use crate::server::Server;
 use crate::start_error::StartError;
@@ -165,6 +167,7 @@ async fn open_log_dir<E: Env>(env: &E, identity: &NodeIdentity) -> Result<LogDir
             .flag("log.cleaner.enable")
             .then(|| millis("log.cleaner.backoff.ms")),
         compaction_keys_max: config.count("log.cleaner.dedupe.buffer.size") / COMPACTION_KEY_BYTES,
+        scrub_bytes_per_second: config.count("headwater.log.scrub.bytes.per.second") as u64,
         checkpoint_interval: millis("log.flush.offset.checkpoint.interval.ms"),
         parallel_opens_max: config.count("num.recovery.threads.per.data.dir").max(1)
             * LOGS_PER_RECOVERY_THREAD,
@@ -263,12 +266,18 @@ async fn bring_up<E: Env>(
         let loaded = node.env.blocking(move || CreatedPartitions::load(env.disk(), &path)).await;
         loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
     };
+    if !registration.lost_page_cache {
+        partitions.log_dir.assume_page_cache_survived();
+    }
     let reconciler = open_partitions(node.reconcile_context(), created).await?;
     node.startup.wait_for("the other replicas of leaderless partitions to report their logs");
     let behind = replication::find_shorter_logs(cluster, partitions).await;
     node.startup.wait_for("the cluster to unfence this node");
     with_quorum(|| cluster.controller.activate_broker(cluster.node_id, epoch, behind.clone())).await?;
-    tasks.spawn("reconcile-partitions", reconciler.run());
+    let (reconciling, replacements) = reconciler.start();
+    tasks.spawn("reconcile-partitions", reconciling);
+    let repairs = Repairs::new(env.clone(), cluster.clone(), partitions.clone(), replacements);
+    tasks.spawn_until_stop("repair-replicas", repairs.run());
     tasks.spawn("change-roles", node.roles.clone().run());
     replication::start(node.replication_context(), &node.replication);
     tasks.spawn_until_stop("keep-session", node.heartbeats().run());
@@ -416,6 +425,11 @@ impl<E: Env> BrokerHandle<E> {
         let table = self.inner.node.partitions.table();
         let working = table.topics().flat_map(|topic| topic.online()).filter(|replica| !replica.is_gone());
         working.map(|replica| replica.describe()).collect()
+    }
+
+    /// Returns the lasting conditions on this node that an operator should know about, such as damaged records.
+    pub fn problems(&self) -> Vec<String> {
+        self.inner.node.cluster.problems.messages()
     }
 
     /// Returns the metrics, with up-to-date fsync counters.

@@ -61,7 +61,7 @@ impl<E: Env> Partition<E> {
         let role = self.role.load();
         let is_followed =
             matches!(role.kind, RoleKind::Follower { leader: followed, .. } if followed == leader);
-        if !is_followed || self.is_gone() || self.is_flushing() {
+        if !is_followed || self.is_gone() || self.is_flushing() || self.is_paused.load(Ordering::Acquire) {
             return None;
         }
         let progress = self.log.progress();
@@ -76,6 +76,12 @@ impl<E: Env> Partition<E> {
             last_epoch: self.log.leader_epoch().unwrap_or(-1),
             high_watermark: self.has_follower_reads.load(Ordering::SeqCst).then_some(progress.high_watermark),
         })
+    }
+
+    /// Stops or continues fetching from the leader.
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.is_paused.store(is_paused, Ordering::Release);
+        self.notify_fetcher();
     }
 
     /// Returns whether this broker has recently resigned as the leader because its disk was full.

@@ -1,12 +1,15 @@
 //! The partitions of this broker, and how far they reflect the metadata. Only [`reconcile`](crate::reconcile) changes
 //! them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use headwater_controller::Controller;
 use headwater_env::Env;
+use headwater_env::sync::Mutex;
 use headwater_log::LogDir;
+use headwater_record::TopicPartition;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -18,6 +21,8 @@ pub(crate) struct LocalPartitions<E: Env> {
     pub(crate) log_dir: LogDir<E>,
     table: ArcSwap<PartitionTable<E>>,
     applied: watch::Sender<u64>,
+    /// The damaged replicas of which no intact copy was found.
+    beyond_repair: Mutex<BTreeSet<TopicPartition>>,
     stop: CancellationToken,
 }
 
@@ -28,6 +33,7 @@ impl<E: Env> LocalPartitions<E> {
             log_dir,
             table: ArcSwap::default(),
             applied: watch::Sender::new(0),
+            beyond_repair: Mutex::default(),
             controller,
             stop,
         }
@@ -69,6 +75,21 @@ impl<E: Env> LocalPartitions<E> {
 
     fn is_known(&self, topic: &str, index: i32) -> bool {
         self.controller.image().topics.partition(topic, index).is_some()
+    }
+
+    /// Records whether a replica has damage of which no intact copy was found.
+    pub(crate) fn set_beyond_repair(&self, id: &TopicPartition, is_beyond_repair: bool) {
+        let mut known = self.beyond_repair.lock();
+        _ = if is_beyond_repair { known.insert(id.clone()) } else { known.remove(id) };
+    }
+
+    /// Returns whether this broker leads a partition whose damage cannot be repaired. A retry does not help then.
+    pub(crate) fn leads_beyond_repair(&self, topic: &str, index: i32) -> bool {
+        let is_leader = || {
+            let image = self.controller.image();
+            image.topics.partition(topic, index).is_some_and(|found| found.leader == self.log_dir.node_id())
+        };
+        self.beyond_repair.lock().contains(&TopicPartition::new(topic, index)) && is_leader()
     }
 
     /// Waits until the partition table reflects all metadata that is committed now, or the broker stops.

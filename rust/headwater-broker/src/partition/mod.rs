@@ -77,6 +77,8 @@ pub(crate) struct Partition<E: Env> {
     lag_max: Duration,
     /// When an append last failed because the disk of this leader was full.
     full_at: Mutex<Option<Instant>>,
+    /// Set while the replica is repaired. It does not follow its leader then.
+    is_paused: AtomicBool,
     /// Set when the data directory fails, the replica is removed or the broker stops.
     gone: AtomicBool,
 }
@@ -143,6 +145,7 @@ impl<E: Env> Partition<E> {
             caught_up,
             lag_max,
             full_at: Mutex::default(),
+            is_paused: AtomicBool::new(false),
             gone: AtomicBool::new(false),
             log,
         });

@@ -1,6 +1,8 @@
 //! Headwater's own messages between nodes, sent in the body of `Peer` requests. They are encoded with postcard after a
 //! version byte, except for messages of the controller, which have their own format.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -17,6 +19,8 @@ pub(crate) enum Kind {
     Hello,
     /// [`TransactionCheck`], answered with a `Result<(), i16>` that contains a Kafka error code.
     Transaction,
+    /// [`RecordsRequest`], answered with an `Option<RecordsResponse>`.
+    Records,
     /// A `JoiningNode` that wants to join the cluster, answered with its `Membership` or a `JoinError`.
     Join,
     /// The `BrokerRegistration` of a member that does not know the leader, answered with a `Result<i64, BrokerError>`.
@@ -30,7 +34,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    const ALL: [Kind; 8] = [
+    const ALL: [Kind; 9] = [
         Kind::Controller,
         Kind::Hello,
         Kind::Join,
@@ -39,6 +43,7 @@ impl Kind {
         Kind::Standing,
         Kind::Rejoin,
         Kind::LogEnds,
+        Kind::Records,
     ];
 
     pub(crate) fn code(self) -> i8 {
@@ -46,6 +51,7 @@ impl Kind {
             Kind::Controller => 1,
             Kind::Hello => 2,
             Kind::Join => 3,
+            Kind::Records => 10,
             Kind::Transaction => 4,
             Kind::Register => 5,
             Kind::Standing => 16,
@@ -82,6 +88,31 @@ pub(crate) struct TransactionCheck {
     pub(crate) partitions: Vec<(String, i32)>,
     /// Whether to add the partitions to the transaction. Otherwise they must already be in it.
     pub(crate) joins: bool,
+}
+
+/// Sent by a damaged replica to another replica, to copy or check a part of its log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RecordsRequest {
+    pub(crate) topic_id: Uuid,
+    pub(crate) partition: i32,
+    pub(crate) offsets: Range<i64>,
+    /// From the previous response, or 0.
+    pub(crate) cursor: u64,
+    /// Whether to send the batches. Otherwise they are only checked.
+    pub(crate) wants_bytes: bool,
+}
+
+/// The first intact batches of a [`RecordsRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RecordsResponse {
+    /// The start and the end of the log.
+    pub(crate) offsets: Range<i64>,
+    /// Whether the log is open. Otherwise its end may be missing.
+    pub(crate) is_open: bool,
+    /// The batches are intact and complete up to this offset.
+    pub(crate) next_offset: i64,
+    pub(crate) cursor: u64,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// Encodes the body of a message.

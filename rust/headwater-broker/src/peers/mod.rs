@@ -26,7 +26,7 @@ use headwater_env::time::Backoff;
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_protocol::{ErrorCode, Request};
 use headwater_record::{Recycler, Uuid};
-pub(crate) use messages::{Hello, Kind, TransactionCheck, decode, encode};
+pub(crate) use messages::{Hello, Kind, RecordsRequest, RecordsResponse, TransactionCheck, decode, encode};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -49,6 +49,8 @@ pub(crate) enum Purpose {
     Controller(Lane),
     /// Long-polling fetches of followers.
     Fetch,
+    /// Records for the repair of damaged replicas.
+    Repair,
     /// Requests to transaction coordinators.
     Transaction,
     /// Transaction markers, whose responses wait for replication.

@@ -9,6 +9,7 @@
 //! over and the creation is retried.
 
 mod created_partitions;
+mod replace;
 mod role_changes;
 
 use std::collections::{BTreeSet, HashMap};
@@ -23,10 +24,13 @@ use headwater_controller::{
 };
 use headwater_env::{Disk, Env};
 use headwater_log::{
-    FoundLog, LoadedLogs, Log, LogIdentity, OpenDirError, OpenError, Placement, StorageError,
+    FoundLog, LoadedLogs, Log, LogIdentity, OpenDirError, OpenError, Placement, RecoveryReport,
 };
 use headwater_record::{TopicPartition, Uuid};
+use replace::Replacement;
+pub(crate) use replace::{NewLog, Replacements};
 pub(crate) use role_changes::RoleChanges;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
@@ -98,7 +102,7 @@ pub(crate) async fn open_partitions<E: Env>(
             }
         }
     };
-    let mut logs = log_load_failures(context.partitions.log_dir.load(placement_of).await?);
+    let mut logs = log_load_failures(&context, context.partitions.log_dir.load(placement_of).await?);
     let mut reconciler = Reconciler { context, created, image: image.clone(), incomplete: BTreeSet::new() };
     let mut topics = Vec::new();
     for topic in image.topics.iter() {
@@ -114,26 +118,40 @@ type Logs<E> = HashMap<TopicPartition, Loaded<E>>;
 /// The result of opening the log of a partition.
 enum Loaded<E: Env> {
     Log(Log<E>),
-    /// Durable records are damaged.
-    Damaged,
-    /// The log could not be opened, but its records may be intact.
-    Unreadable,
+    /// Records that were durable may be missing at its end.
+    Incomplete(Log<E>),
+    /// The log could not be opened. If it is damaged, [`repair`](crate::repair) takes over.
+    Unopened,
+}
+
+impl<E: Env> Loaded<E> {
+    fn new(
+        context: &ReconcileContext<E>,
+        id: &TopicPartition,
+        opened: Result<(Log<E>, RecoveryReport), OpenError>,
+    ) -> Self {
+        match opened {
+            Ok((log, report)) if report.is_incomplete => Loaded::Incomplete(log),
+            Ok((log, _)) => Loaded::Log(log),
+            Err(error) => {
+                if context.partitions.log_dir.damage(id).is_empty() {
+                    let message = format!(
+                        "{id} is offline on this node: {error}; remove the cause and restart the node"
+                    );
+                    context.cluster.problems.report(format!("log of {id}"), message);
+                }
+                Loaded::Unopened
+            }
+        }
+    }
 }
 
 /// Reports the logs that could not be opened, and returns all results by partition.
-fn log_load_failures<E: Env>(loaded: LoadedLogs<E>) -> Logs<E> {
-    let mut logs = HashMap::new();
-    for (log, _) in loaded.logs {
-        logs.insert(log.identity().topic_partition(), Loaded::Log(log));
-    }
-    for failure in loaded.failed {
-        tracing::error!(partition = %failure.topic_partition, error = %failure.error, "cannot open the log");
-        let found = match failure.error {
-            OpenError::Storage(StorageError::Damaged(_)) => Loaded::Damaged,
-            _ => Loaded::Unreadable,
-        };
-        logs.insert(failure.topic_partition, found);
-    }
+fn log_load_failures<E: Env>(context: &ReconcileContext<E>, loaded: LoadedLogs<E>) -> Logs<E> {
+    let opened = loaded.logs.into_iter().map(|opened| (opened.0.identity().topic_partition(), Ok(opened)));
+    let failed = loaded.failed.into_iter().map(|failure| (failure.topic_partition, Err(failure.error)));
+    let logs =
+        opened.chain(failed).map(|(id, opened)| (id.clone(), Loaded::new(context, &id, opened))).collect();
     for path in loaded.stray {
         tracing::warn!(path = %path.display(), "moved aside the folder of an unknown partition");
     }
@@ -141,8 +159,13 @@ fn log_load_failures<E: Env>(loaded: LoadedLogs<E>) -> Logs<E> {
 }
 
 impl<E: Env> Reconciler<E> {
-    /// Follows the metadata until the broker stops.
-    pub(crate) async fn run(mut self) {
+    /// Returns the task, which follows the metadata until the broker stops, and the way to have it replace logs.
+    pub(crate) fn start(self) -> (impl Future<Output = ()>, Replacements<E>) {
+        let (sender, replacements) = mpsc::channel(1);
+        (self.run(replacements), Replacements(sender))
+    }
+
+    async fn run(mut self, mut replacements: mpsc::Receiver<Replacement<E>>) {
         let mut images = self.context.cluster.controller.watch();
         // Outside the loop, because a busy cluster would otherwise postpone the retry forever.
         let mut retry_at = self.context.env.now() + CREATION_RETRY;
@@ -156,6 +179,7 @@ impl<E: Env> Reconciler<E> {
                     retry_at = self.context.env.now() + CREATION_RETRY;
                     retried.clone_from(&self.incomplete);
                 }
+                Some(replacement) = replacements.recv() => self.replace(replacement).await,
                 changed = images.changed() => if changed.is_err() { return },
             }
         }
@@ -307,14 +331,10 @@ impl<E: Env> Reconciler<E> {
         let settings = Arc::new(self.context.config.topic_settings(image, &topic.name));
         let mut requests = Vec::with_capacity(topic.partitions.len());
         for (index, partition) in (0..).zip(&topic.partitions) {
-            let mut complete = partition.isr.iter().chain(&partition.elr);
             requests.push(SlotRequest {
-                index,
-                is_ours: partition.replicas.contains(&self.context.cluster.node_id),
-                is_in_sync: complete.clone().any(|id| *id == self.context.cluster.node_id),
-                others_have_it: complete.any(|id| *id != self.context.cluster.node_id),
                 slot: entry.and_then(|entry| entry.slots.get(index as usize)).cloned(),
                 log: logs.remove(&TopicPartition::new(topic.name.clone(), index)),
+                ..SlotRequest::new(self.context.cluster.node_id, index, partition)
             });
         }
         let slots = requests.into_iter().map(|request| self.build_slot(image, topic, &settings, request));
@@ -337,8 +357,22 @@ impl<E: Env> Reconciler<E> {
         }
         let log = match request.log {
             Some(Loaded::Log(log)) => Some(log),
-            Some(Loaded::Unreadable) => {
-                // The log is kept: the next start may be able to open it. Until then, this replica must not lead.
+            Some(Loaded::Incomplete(log)) => {
+                // The replica keeps its records, and copies the rest as a follower.
+                if !(request.others_have_it && self.report_lost(topic, request.index).await) {
+                    if self.context.stop.is_cancelled() {
+                        return Slot::Offline;
+                    }
+                    let (topic, partition) = (&topic.name, request.index);
+                    tracing::error!(%topic, partition, "the newest records may be lost, and no other replica has them");
+                }
+                if let Err(error) = log.accept_as_complete() {
+                    tracing::warn!(%error, "cannot remove the mark of an incomplete log");
+                }
+                Some(log)
+            }
+            Some(Loaded::Unopened) => {
+                // The log is kept, but until it can be opened, this replica must not lead.
                 if request.is_in_sync && request.others_have_it {
                     self.report_lost(topic, request.index).await;
                 }
@@ -356,7 +390,7 @@ impl<E: Env> Reconciler<E> {
                 }
             }
             // Report the loss first, because the empty replica must not be elected leader.
-            Some(Loaded::Damaged) | None if request.others_have_it => {
+            None if request.others_have_it => {
                 if !self.report_lost(topic, request.index).await {
                     return Slot::Offline;
                 }
@@ -366,9 +400,15 @@ impl<E: Env> Reconciler<E> {
                     Err(reason) => return Slot::Missing(reason),
                 }
             }
-            Some(Loaded::Damaged) | None => {
-                let (topic, partition) = (&topic.name, request.index);
-                tracing::error!(%topic, partition, "the log is missing or damaged: the partition is offline");
+            None => {
+                let id = TopicPartition::new(topic.name.clone(), request.index);
+                let folder = self.context.partitions.log_dir.path().join(id.to_string());
+                let message = format!(
+                    "{} is missing, and no other replica has all its records: restore the folder, or create it empty to \
+                     give up the records, and restart the node",
+                    folder.display()
+                );
+                self.context.cluster.problems.report(format!("log of {id}"), message);
                 None
             }
         };
@@ -415,7 +455,7 @@ impl<E: Env> Reconciler<E> {
         let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
         let (log_dir, config) = (self.context.partitions.log_dir.clone(), settings.log.clone());
         let create = move || match log_dir.create_log(identity.clone(), config.clone()) {
-            // Left over from an incomplete creation, or damaged.
+            // Left over from an incomplete creation.
             Err(OpenError::Exists { .. }) => {
                 log_dir.set_aside(&identity.topic_partition())?;
                 log_dir.create_log(identity, config)
@@ -470,4 +510,19 @@ struct SlotRequest<E: Env> {
     slot: Option<Slot<E>>,
     /// The log that was found on disk.
     log: Option<Loaded<E>>,
+}
+
+impl<E: Env> SlotRequest<E> {
+    /// Creates the request of a replica that has neither a slot nor a log.
+    fn new(node_id: i32, index: i32, partition: &PartitionImage) -> SlotRequest<E> {
+        let mut complete = partition.isr.iter().chain(&partition.elr);
+        SlotRequest {
+            index,
+            is_ours: partition.replicas.contains(&node_id),
+            is_in_sync: complete.clone().any(|id| *id == node_id),
+            others_have_it: complete.any(|id| *id != node_id),
+            slot: None,
+            log: None,
+        }
+    }
 }

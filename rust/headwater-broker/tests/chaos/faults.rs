@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::clients::{Clients, EVENTS};
 use super::copies::Copies;
 use super::nodes::{DATA, DISK_DELAY_MS_MAX, Node, Nodes};
-use super::{Plan, millis_below, one_in, pick, runner};
+use super::{Plan, damage, millis_below, one_in, pick, runner};
 
 /// Longer than the cluster waits before it replaces a voter.
 const LONG_OUTAGE: Duration = Duration::from_secs(320);
@@ -61,6 +61,8 @@ faults! {
     RestoredBackup,
     /// A copy of the directory is started on another machine.
     CopyBesideOriginal,
+    FlippedBit,
+    RemovedSegment,
 }
 
 use Fault::*;
@@ -134,7 +136,7 @@ impl Faults {
         let loses_data = match fault {
             PowerCutOfAll if !self.flushes => return KillAll,
             PowerCut | PowerCutWhileWriting | FailedSync => !self.flushes,
-            LostDisk | LostLog | RestoredBackup => true,
+            LostDisk | LostLog | RestoredBackup | FlippedBit | RemovedSegment => true,
             _ => false,
         };
         if loses_data && !std::mem::take(&mut self.may_lose_data) { Kill } else { fault }
@@ -198,6 +200,8 @@ impl Faults {
                 let failure = sim::Fault::new(Operation::Sync, ErrorKind::Other);
                 node.env.disk().fail(failure.nth(1 + env.random_below(20)));
             }
+            FlippedBit => damage::flip_bit(node, duration).await,
+            RemovedSegment => damage::remove_segment(node, duration).await,
             LostDisk => lose(node, Path::new(DATA), duration).await,
             LostLog => lose(node, &Path::new(DATA).join(format!("{EVENTS}-0")), duration).await,
             RestoredBackup => self.copies.back_up(node, duration).await,

@@ -16,6 +16,7 @@
 mod backup;
 mod clients;
 mod copies;
+mod damage;
 mod faults;
 mod invariants;
 mod membership;
@@ -101,6 +102,7 @@ async fn run(env: SimEnv) -> History {
     run.until(|run| run.membership.check_finished()).await;
     run.clients.finish();
     run.until(|run| run.clients.check_finished()).await;
+    run.until(|run| damage::check_nothing_is_damaged(&run.nodes)).await;
     run.until(|run| invariants::check_nothing_lags(&run.nodes)).await;
     run.until(|run| run.invariants.iter().try_for_each(|invariant| invariant.at_end(&run.nodes))).await;
     run.history.extend(Milestone::of(&run.nodes).map(|milestone| (env.elapsed(), Event::Reached(milestone))));

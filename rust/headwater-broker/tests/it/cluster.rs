@@ -2,6 +2,7 @@
 
 mod administration;
 mod copied_directories;
+mod damage;
 mod deleted_topics;
 mod failing_disks;
 mod health;

@@ -6,6 +6,7 @@ pub(crate) mod consume;
 pub(crate) mod export;
 pub(crate) mod group;
 pub(crate) mod produce;
+pub(crate) mod repair;
 pub(crate) mod start;
 pub(crate) mod topic;
 pub(crate) mod verify;
@@ -75,6 +76,7 @@ async fn run_tool(command: ToolCommand, session: &Session) -> Result<(), Failure
         ToolCommand::Produce(produce) => produce.run(session).await,
         ToolCommand::Consume(consume) => consume.run(session).await,
         ToolCommand::Export(export) => export.run(session).await,
+        ToolCommand::Repair(repair) => session.unless_interrupted(repair.run(session)).await,
         ToolCommand::Verify(verify) => session.unless_interrupted(verify.run(session)).await,
     }
 }

@@ -12,7 +12,7 @@ fn help(command: &[&str]) -> String {
 
 #[test]
 fn help_texts() {
-    let commands: [&[&str]; 24] = [
+    let commands: [&[&str]; 25] = [
         &[],
         &["start"],
         &["topic"],
@@ -37,6 +37,7 @@ fn help_texts() {
         &["consume"],
         &["export"],
         &["verify"],
+        &["repair"],
     ];
     for command in commands {
         let name = if command.is_empty() { "headwater".to_owned() } else { command.join("-") };
@@ -49,7 +50,7 @@ fn every_command_has_a_snapshot() {
     fn count(command: &clap::Command) -> usize {
         1 + command.get_subcommands().map(count).sum::<usize>()
     }
-    assert_eq!(count(&headwater_cli::command()), 24, "add the new command to the snapshots");
+    assert_eq!(count(&headwater_cli::command()), 25, "add the new command to the snapshots");
 }
 
 #[test]

@@ -156,3 +156,38 @@ fn an_export_of_many_fetches_is_complete() {
     let report = server.run(&["export", "t", "--to", target.to_str().unwrap(), "--json"]).ok().json();
     assert_eq!(report["rows"], json!(80_000));
 }
+
+#[test]
+fn repair_skips_a_damaged_batch_after_confirmation() {
+    let (server, directory) = server();
+    server.create("t", "1");
+    for line in ["first\n", "second\n", "third\n"] {
+        server.run_with(&["produce", "t"], line.as_bytes()).ok();
+    }
+    let data = directory.path().join("data");
+    let (path, segment) = (data.to_str().unwrap(), data.join("t-0/00000000000000000000.log"));
+    assert!(run(&["repair", path]).stderr.contains("is in use"));
+    server.end(Signal::TERM);
+    let mut bytes = std::fs::read(&segment).unwrap();
+    let place = bytes.windows(6).position(|window| window == b"second").unwrap();
+    bytes[place..place + 6].fill(0);
+    std::fs::write(&segment, &bytes).unwrap();
+
+    let server = crate::support::Server::start(&data);
+    let done = server.run(&["consume", "t"]);
+    assert_eq!((done.code, done.text()), (Some(1), "first\n"));
+    assert!(
+        done.stderr.contains("offset 1 is damaged") && done.stderr.contains("headwater repair"),
+        "{done:?}"
+    );
+    server.end(Signal::TERM);
+
+    let done = run(&["repair", path]);
+    assert!(done.code == Some(1) && done.text().starts_with("t-0: offsets 1 to 1 are lost"), "{done:?}");
+    assert_eq!(std::fs::read(&segment).unwrap(), bytes);
+    let report = run(&["repair", path, "--yes", "--json"]).ok().json();
+    assert_eq!((&report["repaired"], &report["damage"][0]["lost_offsets"]), (&json!(true), &json!(1)));
+    run(&["verify", path]).ok();
+    let server = crate::support::Server::start(&data);
+    assert_eq!(server.run(&["consume", "t"]).ok().text(), "first\nthird\n");
+}

@@ -279,6 +279,13 @@ impl State {
         }
     }
 
+    /// Like [`State::fail`], for an error that is repeated until its cause is gone. A poll should not return old copies.
+    pub(super) fn fail_once(&mut self, error: ClientError) {
+        if self.errors.is_empty() {
+            self.fail(error);
+        }
+    }
+
     /// Sets the position of a partition, and drops queued errors about its old position. Returns false if it is not
     /// assigned.
     ///
@@ -299,6 +306,7 @@ impl State {
         partition.fetch_end = fetch_end;
         self.errors.retain(|error| match error {
             ClientError::NoOffset { topic, partition }
+            | ClientError::CorruptBatch { topic, partition, .. }
             | ClientError::OffsetOutOfRange { topic, partition, .. } => {
                 *topic != name.topic || *partition != name.partition
             }

@@ -99,7 +99,12 @@ pub(crate) fn report_lost(
         can_stay: &|_| false,
         unclean: election::allows_unclean(image, policy, &topic.name),
     };
-    Ok(election::decide_change(topic, lost.partition, partition, event).map(MetadataRecord::PartitionChange))
+    let change = election::decide_change(topic, lost.partition, partition, event);
+    let mut change = change.unwrap_or_else(|| PartitionChangeRecord::of(topic.id, lost.partition));
+    // Begin a new leader epoch in any case. The leader must forget what the replica has confirmed so far, and must not
+    // add it to the ISR because of that.
+    change.leader.get_or_insert(partition.leader);
+    Ok(Some(MetadataRecord::PartitionChange(change)))
 }
 
 pub(super) fn find(
@@ -297,7 +302,13 @@ mod tests {
         replay(&mut image, &[record]);
         let partition = image.topics.partition("a", 0).unwrap();
         assert!(partition.leader != node && !partition.isr.contains(&node) && !partition.elr.contains(&node));
-        assert_eq!(report_lost(&image, policy, BrokerEpoch { node_id: node, epoch }, &lost), Ok(None));
+        let before = partition.clone();
+        let record =
+            report_lost(&image, policy, BrokerEpoch { node_id: node, epoch }, &lost).unwrap().unwrap();
+        replay(&mut image, &[record]);
+        let after = image.topics.partition("a", 0).unwrap();
+        assert_eq!((after.leader, &after.isr), (before.leader, &before.isr));
+        assert_eq!(after.leader_epoch, before.leader_epoch + 1);
     }
 
     #[test]

@@ -310,7 +310,10 @@ impl<'a, W: World> Run<'a, W> {
         self.log().set_replicated_offset(self.log().high_watermark());
         let compacted = self.log().compact(now_ms, keys_max)?;
         self.report.compacted += compacted.segments as u64;
-        self.compacted();
+        // Removing temporary files ignores errors, including a power failure.
+        if self.world.is_powered() {
+            self.compacted();
+        }
         Ok(())
     }
 

@@ -9,7 +9,7 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 
 /// A growing buffer whose address is aligned for direct I/O. Unlike a `Vec`, it reuses memory without zeroing it.
 #[derive(Debug, Default)]
-pub(super) struct AlignedBuffer {
+pub(crate) struct AlignedBuffer {
     memory: Vec<u8>,
     start: usize,
     length: usize,
@@ -17,7 +17,7 @@ pub(super) struct AlignedBuffer {
 
 impl AlignedBuffer {
     /// Adds `count` bytes and returns them. They may have old content, so the caller must overwrite them.
-    pub(super) fn grow(&mut self, count: usize) -> &mut [u8] {
+    pub(crate) fn grow(&mut self, count: usize) -> &mut [u8] {
         let before = self.length;
         if self.start + before + count > self.memory.len() {
             let mut memory = vec![0; (before + count).next_power_of_two() + DIRECT_BLOCK_BYTES];
@@ -29,12 +29,12 @@ impl AlignedBuffer {
         &mut self[before..]
     }
 
-    pub(super) fn push(&mut self, bytes: &[u8]) {
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.grow(bytes.len()).copy_from_slice(bytes);
     }
 
     /// Removes the content, and frees the memory if it is large.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         if self.memory.len() > KEPT_BYTES_MAX {
             *self = AlignedBuffer::default();
         }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Numbers are big-endian; `length` counts the bytes after it. The file number distinguishes current entries from stale
-//! data in reused disk space. The first invalid entry ends the file.
+//! data in reused disk space. Each write ends with a padding entry. An invalid entry in the last write ends the file,
+//! because a power failure can leave that write incomplete. In an earlier write, it is damage.
 
 use std::ops::Range;
 
@@ -40,7 +41,7 @@ pub(super) enum Entry<'a> {
     },
     /// All earlier entries of segments below this base offset are obsolete.
     Discard { folder: &'a str, below: i64 },
-    /// Fills the last block of a write.
+    /// Ends a write, and fills its last block.
     Padding,
     /// A valid entry that only a newer version understands.
     Unknown { kind: u8 },
@@ -64,14 +65,12 @@ pub(super) fn push_discard(buffer: &mut AlignedBuffer, number: u64, folder: &str
     finish(buffer, start);
 }
 
-/// Appends an [`Entry::Padding`], unless `buffer` already ends at a multiple of `block_bytes`.
+/// Appends an [`Entry::Padding`] that makes `buffer` end at a multiple of `block_bytes`.
 pub(super) fn pad(buffer: &mut AlignedBuffer, number: u64, block_bytes: usize) {
-    if !buffer.len().is_multiple_of(block_bytes) {
-        let start = begin(buffer, number, PADDING, "", 0, 0);
-        let missing = buffer.len().next_multiple_of(block_bytes) - buffer.len();
-        buffer.grow(missing).fill(0);
-        finish(buffer, start);
-    }
+    let start = begin(buffer, number, PADDING, "", 0, 0);
+    let missing = buffer.len().next_multiple_of(block_bytes) - buffer.len();
+    buffer.grow(missing).fill(0);
+    finish(buffer, start);
 }
 
 fn begin(
@@ -106,14 +105,33 @@ fn checksum(bytes: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
 }
 
-/// Returns the valid entries of a journal file with this number.
-pub(super) fn entries(file: &[u8], number: u64) -> impl Iterator<Item = Entry<'_>> {
-    let mut at = 0;
-    std::iter::from_fn(move || {
-        let (entry, end) = decode(file, at, number)?;
+/// Returns the valid entries of a journal file with this number, and the position of the first damaged one.
+pub(super) fn entries(file: &[u8], number: u64) -> (Vec<Entry<'_>>, Option<usize>) {
+    let (mut entries, mut at) = (Vec::new(), 0);
+    // The position of the first invalid entry, and the number of entries before it.
+    let mut invalid = None;
+    while let Some((start, entry, end)) = next_valid(file, at, number) {
+        if start > at {
+            invalid.get_or_insert((at, entries.len()));
+        }
+        entries.push(entry);
         at = end;
-        Some(entry)
-    })
+    }
+    let Some((position, count)) = invalid else { return (entries, None) };
+    let is_followed_by_write = entries[count..].iter().rev().skip(1).any(|entry| *entry == Entry::Padding);
+    if !is_followed_by_write {
+        entries.truncate(count);
+    }
+    (entries, is_followed_by_write.then_some(position))
+}
+
+/// Returns the first valid entry at or after `from`, with its start and its end.
+fn next_valid(file: &[u8], from: usize, number: u64) -> Option<(usize, Entry<'_>, usize)> {
+    let wanted = number.to_be_bytes();
+    let numbers = (from..).zip(file.get(from + LENGTH_END..)?.windows(wanted.len()));
+    numbers
+        .filter(|(_, found)| found[7] == wanted[7] && **found == wanted)
+        .find_map(|(start, _)| decode(file, start, number).map(|(entry, end)| (start, entry, end)))
 }
 
 fn decode(file: &[u8], start: usize, number: u64) -> Option<(Entry<'_>, usize)> {
@@ -154,7 +172,7 @@ mod tests {
     use headwater_env::real::RealDisk;
 
     use super::*;
-    use crate::journal::{file_path, read_patches};
+    use crate::journal::{Restore, file_path};
 
     fn example() -> (Vec<u8>, usize) {
         let mut file = AlignedBuffer::default();
@@ -169,7 +187,7 @@ mod tests {
     #[test]
     fn entries_round_trip() {
         let (file, second) = example();
-        let found: Vec<_> = entries(&file, 7).collect();
+        let found = entries(&file, 7).0;
         let write = Entry::Write {
             folder: "flights-0",
             base_offset: 42,
@@ -187,7 +205,7 @@ mod tests {
             pad(&mut file, 7, 64);
             assert_eq!(file.len() % 64, 0);
             push_discard(&mut file, 7, "last", 2);
-            assert_eq!(entries(&file, 7).last(), Some(Entry::Discard { folder: "last", below: 2 }));
+            assert_eq!(entries(&file, 7).0.pop(), Some(Entry::Discard { folder: "last", below: 2 }));
         }
     }
 
@@ -198,19 +216,19 @@ mod tests {
         finish(&mut file, start);
         let folder = tempfile::tempdir().unwrap();
         crashsafe::write_file(&RealDisk, &file_path(folder.path(), 7), &file).unwrap();
-        let error = read_patches(&RealDisk, folder.path()).err().unwrap();
+        let error = Restore::read(&RealDisk, folder.path()).err().unwrap();
         assert!(error.to_string().contains("unknown kind 99"), "{error}");
     }
 
     #[test]
-    fn the_first_invalid_entry_ends_the_file() {
+    fn an_invalid_entry_in_the_last_write_ends_the_file() {
         let (file, second) = example();
-        assert_eq!(entries(&file, 8).count(), 0, "entries of another file");
+        assert_eq!(entries(&file, 8).0.len(), 0, "entries of another file");
         for at in 0..file.len() {
             let mut damaged = file.clone();
             damaged[at] ^= 1;
-            assert_eq!(entries(&damaged, 7).count(), usize::from(at >= second), "byte {at}");
-            assert_eq!(entries(&file[..at], 7).count(), usize::from(at >= second), "length {at}");
+            assert_eq!(entries(&damaged, 7).0.len(), usize::from(at >= second), "byte {at}");
+            assert_eq!(entries(&file[..at], 7).0.len(), usize::from(at >= second), "length {at}");
         }
     }
 }

@@ -24,11 +24,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use buffer::AlignedBuffer;
+pub(crate) use buffer::AlignedBuffer;
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_env::{Disk, DiskFile, Env, OpenMode, is_full};
 use headwater_record::TopicPartition;
-pub(crate) use restore::{read_patches, restore_for_reading};
+pub(crate) use restore::{Restore, SegmentPatch, restore_for_reading};
 
 use crate::context::{Context, Counters};
 use crate::error::StorageError;

@@ -2,24 +2,33 @@
 //!
 //! After a power failure, the segments may lack bytes that the journal has. Restoring twice has the same result as
 //! restoring once.
+//!
+//! If a segment cannot be written, its entries move to a separate file, `<partition>.unrestored`. Only that log
+//! stays closed, and the next start tries again.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
+use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
 use headwater_record::TopicPartition;
 
-use super::entry::{Entry, entries};
-use super::{file_path, numbers};
+use super::entry::{self, Entry, entries};
+use super::{AlignedBuffer, Journal, file_path, numbers};
 use crate::descriptors::FileKind;
+use crate::error::{Damage, StorageError};
+use crate::log::mark_incomplete;
 use crate::segment;
 
 /// Upper bound for the size of a journal file. Larger files were not written by this program.
 const FILE_SIZE_MAX: usize = 1 << 30;
 /// Bytes copied at once.
 const CHUNK_SIZE: usize = 1 << 20;
+
+/// Suffix and file number of the entries that could not be restored.
+const UNRESTORED: (&str, u64) = (".unrestored", u64::MAX);
 
 /// Bytes of a journal file that belong to a segment.
 #[derive(Clone, Debug)]
@@ -31,51 +40,133 @@ struct Piece {
 
 /// The bytes that the journal has for one segment, in the order in which they were appended.
 pub(crate) struct SegmentPatch {
+    partition: TopicPartition,
+    base_offset: i64,
     path: PathBuf,
     pieces: Vec<Piece>,
 }
 
-/// Reads the journal of a directory. Returns one patch per segment.
-pub(crate) fn read_patches<D: Disk>(disk: &D, directory: &Path) -> io::Result<Vec<SegmentPatch>> {
-    let mut found: BTreeMap<(String, i64), Vec<Piece>> = BTreeMap::new();
-    for number in numbers(disk, directory)? {
-        let journal = file_path(directory, number);
-        let bytes = crashsafe::read_file(disk, &journal, FILE_SIZE_MAX)?;
-        for entry in entries(&bytes, number) {
-            match entry {
-                Entry::Write { folder, base_offset, position, data } => {
-                    let piece = Piece { journal: journal.clone(), data, position };
-                    found.entry((folder.to_owned(), base_offset)).or_default().push(piece);
-                }
-                Entry::Discard { folder, below } => {
-                    found.retain(|(of, base_offset), _| of != folder || *base_offset >= below);
-                }
-                Entry::Padding => {}
-                // Ignoring it, or the entries after it, could lose acknowledged records.
-                Entry::Unknown { kind } => {
-                    let (journal, hint) = (journal.display(), "use the version of Headwater that wrote it");
-                    let message = format!("{journal} has an entry of unknown kind {kind}; {hint}");
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+/// The content of the journal of a directory.
+#[derive(Default)]
+pub(crate) struct Restore {
+    /// One patch per segment.
+    pub(crate) patches: Vec<SegmentPatch>,
+    /// The first damaged entry. It is unknown which log it belonged to.
+    pub(crate) damage: Option<Damage>,
+    /// The partitions with entries that an earlier start could not restore.
+    unrestored: Vec<TopicPartition>,
+}
+
+impl Restore {
+    /// Reads the journal of a directory.
+    pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> io::Result<Restore> {
+        let partition_of = |name: &str| TopicPartition::from_folder_name(name.strip_suffix(UNRESTORED.0)?);
+        let unrestored: Vec<_> =
+            disk.read_dir(directory)?.iter().filter_map(|entry| partition_of(&entry.name)).collect();
+        let earlier =
+            unrestored.iter().map(|partition| (unrestored_path(directory, partition), UNRESTORED.1));
+        let current =
+            numbers(disk, directory)?.into_iter().map(|number| (file_path(directory, number), number));
+        let mut found: BTreeMap<(String, i64), Vec<Piece>> = BTreeMap::new();
+        let mut damage = None;
+        for (journal, number) in earlier.chain(current) {
+            let bytes = crashsafe::read_file(disk, &journal, FILE_SIZE_MAX)?;
+            let (entries, damaged_at) = entries(&bytes, number);
+            damage = damage.or(damaged_at.map(|position| Damage {
+                file: journal.clone(),
+                position: position as u64,
+                reason: "invalid entry, the newest records of any partition may be missing".to_owned(),
+            }));
+            for entry in entries {
+                match entry {
+                    Entry::Write { folder, base_offset, position, data } => {
+                        let piece = Piece { journal: journal.clone(), data, position };
+                        found.entry((folder.to_owned(), base_offset)).or_default().push(piece);
+                    }
+                    Entry::Discard { folder, below } => {
+                        found.retain(|(of, base_offset), _| of != folder || *base_offset >= below);
+                    }
+                    Entry::Padding => {}
+                    // Ignoring it, or the entries after it, could lose acknowledged records.
+                    Entry::Unknown { kind } => {
+                        let (journal, hint) =
+                            (journal.display(), "use the version of Headwater that wrote it");
+                        let message = format!("{journal} has an entry of unknown kind {kind}; {hint}");
+                        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+                    }
                 }
             }
         }
+        let patches = found.into_iter().filter_map(|((folder, base_offset), pieces)| {
+            // Accept only partition names, to prevent path traversal.
+            let partition = TopicPartition::from_folder_name(&folder).filter(|_| !folder.contains('/'))?;
+            let path = segment::file_path(&directory.join(folder), base_offset, FileKind::Log);
+            Some(SegmentPatch { partition, base_offset, path, pieces })
+        });
+        Ok(Restore { patches: patches.collect(), damage, unrestored })
     }
-    // Accept only partition names, to prevent path traversal.
-    let is_partition =
-        |folder: &str| !folder.contains('/') && TopicPartition::from_folder_name(folder).is_some();
-    let patches = found.into_iter().filter(|((folder, _), _)| is_partition(folder));
-    Ok(patches
-        .map(|((folder, base_offset), pieces)| SegmentPatch {
-            path: segment::file_path(&directory.join(folder), base_offset, FileKind::Log),
-            pieces,
-        })
-        .collect())
+}
+
+impl<E: Env> Journal<E> {
+    /// Removes the journal after its patches were applied, and keeps the entries of those that have `failed`. Returns
+    /// the logs that must stay closed.
+    pub(crate) fn finish_restore(
+        &self,
+        restore: &Restore,
+        failed: Vec<(SegmentPatch, io::Error)>,
+    ) -> Result<BTreeMap<TopicPartition, StorageError>, StorageError> {
+        let disk = self.context.env.disk();
+        if let Some(damage) = &restore.damage {
+            tracing::error!(%damage, "damaged journal");
+            let folders = disk.read_dir(&self.directory).into_iter().flatten();
+            for folder in folders.filter(|entry| TopicPartition::from_folder_name(&entry.name).is_some()) {
+                // Only matters if this process ends before it has reported the loss.
+                mark_incomplete(disk, &self.directory.join(folder.name)).ok();
+            }
+        }
+        let (mut kept, mut errors) = (BTreeMap::new(), BTreeMap::new());
+        for (patch, error) in failed {
+            let buffer: &mut AlignedBuffer = kept.entry(patch.partition.clone()).or_default();
+            patch
+                .encode(disk, buffer)
+                .map_err(|error| self.context.write_failed(&patch.path, "restore", error))?;
+            errors.insert(patch.partition, StorageError::Write { path: patch.path, error: Arc::new(error) });
+        }
+        for (partition, bytes) in &kept {
+            let path = unrestored_path(&self.directory, partition);
+            crashsafe::write_file(disk, &path, bytes)
+                .map_err(|error| self.context.write_failed(&path, "write", error))?;
+        }
+        let mut restored = restore.unrestored.iter().filter(|partition| !kept.contains_key(*partition));
+        restored.try_for_each(|partition| self.discard_unrestored(partition))?;
+        self.remove().map(|()| errors)
+    }
+
+    /// Durably removes the entries of a log that could not be restored, if there are any.
+    pub(crate) fn discard_unrestored(&self, partition: &TopicPartition) -> Result<(), StorageError> {
+        let (disk, path) = (self.context.env.disk(), unrestored_path(&self.directory, partition));
+        if !disk.exists(&path).unwrap_or(false) {
+            return Ok(());
+        }
+        crashsafe::remove_file_durably(disk, &path)
+            .map_err(|error| self.context.write_failed(&path, "remove", error))
+    }
+}
+
+fn unrestored_path(directory: &Path, partition: &TopicPartition) -> PathBuf {
+    directory.join(format!("{partition}{}", UNRESTORED.0))
 }
 
 impl SegmentPatch {
-    /// The segment's file.
-    pub(crate) fn path(&self) -> &Path {
-        &self.path
+    /// Appends the bytes to `buffer` as entries.
+    fn encode<D: Disk>(&self, disk: &D, buffer: &mut AlignedBuffer) -> io::Result<()> {
+        let folder = self.partition.to_string();
+        self.for_each_chunk(disk, |bytes, position| {
+            let start = entry::begin_write(buffer, UNRESTORED.1, &folder, self.base_offset, position);
+            buffer.push(bytes);
+            entry::finish(buffer, start);
+            Ok(())
+        })
     }
 
     /// Durably writes the bytes to the segment. Does nothing if the segment was deleted.
@@ -128,6 +219,9 @@ impl SegmentPatch {
 }
 
 /// Restores the segments of a directory for a reader, which does not need them to be durable. The journal remains.
-pub(crate) fn restore_for_reading<D: Disk>(disk: &D, directory: &Path) -> io::Result<()> {
-    read_patches(disk, directory)?.iter().try_for_each(|patch| patch.apply_missing(disk))
+/// Returns its first damaged entry.
+pub(crate) fn restore_for_reading<D: Disk>(disk: &D, directory: &Path) -> io::Result<Option<Damage>> {
+    let restore = Restore::read(disk, directory)?;
+    restore.patches.iter().try_for_each(|patch| patch.apply_missing(disk))?;
+    Ok(restore.damage)
 }

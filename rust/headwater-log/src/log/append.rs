@@ -19,12 +19,11 @@ use crate::descriptors::FileKind;
 use crate::error::{AppendError, StorageError};
 use crate::producer_state::Checked;
 use crate::segment::{PendingAppend, Segment};
+use crate::segment_range::FOLLOWER_SPAN_MAX;
 use crate::types::{Appended, Origin};
 
 /// Largest decompressed size of a control batch, which has one small record.
 const CONTROL_BATCH_SIZE_MAX: usize = 64 << 10;
-/// Largest offset range of one follower append, so that it always fits into the relative offsets of a segment.
-const FOLLOWER_SPAN_MAX: i64 = (i32::MAX / 2) as i64;
 
 /// Totals over the batches of an append, computed before the lock is taken.
 struct Summary {

@@ -70,6 +70,7 @@ impl<E: Env> Tail<E> {
 /// The work of one flush, collected under the lock.
 struct Work<E: Env> {
     target: i64,
+    active_base: i64,
     /// The active segment and its size.
     active: Option<(Arc<Segment<E>>, u64)>,
     sealed: Vec<Arc<Segment<E>>>,
@@ -186,6 +187,20 @@ impl<E: Env> Log<E> {
         Ok(())
     }
 
+    /// Syncs the batches of all segments, but no other files. This needs no space.
+    pub(crate) fn sync_segments(&self) -> Result<(), StorageError> {
+        let _flush_guard = self.0.lock_flushing();
+        self.sync_segments_locked()
+    }
+
+    pub(super) fn sync_segments_locked(&self) -> Result<(), StorageError> {
+        let unsynced = {
+            let state = self.0.state();
+            [state.unsynced.as_slice(), &[Arc::clone(&state.active)]].concat()
+        };
+        unsynced.iter().try_for_each(|segment| segment.sync_log(&self.0.context))
+    }
+
     /// Returns whether [`Log::flush_as_configured`] has anything to do.
     pub(crate) fn is_flush_due(&self) -> bool {
         let state = self.0.state();
@@ -222,6 +237,7 @@ impl<E: Env> Log<E> {
             crashsafe::write_file(context.env.disk(), &path, epochs.as_bytes())
                 .map_err(|error| context.write_failed(&path, "write", error))?;
         }
+        self.0.extend_range(work.active_base)?;
         Ok(self.finish_work(&work))
     }
 
@@ -235,6 +251,7 @@ impl<E: Env> Log<E> {
         }
         Work {
             target,
+            active_base: published.active_base,
             active: (include_active && needs_sync).then(|| (Arc::clone(&state.active), state.active.size())),
             sealed: state.unsynced.clone(),
             snapshots: state.unsynced_snapshots.clone(),

@@ -22,6 +22,7 @@ use headwater_env::{Disk, Env};
 use headwater_record::BatchView;
 
 use super::append::marker_of;
+use super::damage::INCOMPLETE_FILE;
 use super::recover::{OpenedSegment, Recovery};
 use crate::checkpoint::read_text;
 use crate::config::{LogConfig, OpenHints};
@@ -32,6 +33,7 @@ use crate::error::{Damage, OpenError, StorageError};
 use crate::producer_state::Producers;
 use crate::scan::{Walk, read_batch};
 use crate::segment::{Segment, snapshot_path};
+use crate::segment_range::{SegmentRange, missing_segment};
 use crate::types::{Cut, RecoveryReport};
 
 /// Upper bound for the size of a snapshot: about five million producers.
@@ -55,6 +57,7 @@ pub(crate) struct LoadedLog<E: Env> {
     pub(crate) epochs: EpochCache,
     /// Offset of the snapshot that was used; -1 if there was none.
     pub(crate) snapshot_offset: i64,
+    pub(crate) range: Option<SegmentRange>,
     pub(crate) report: RecoveryReport,
     pub(crate) repairs: Repairs<E>,
     pub(crate) unflushed: Unflushed<E>,
@@ -96,6 +99,8 @@ struct Listing {
     snapshots: BTreeSet<i64>,
     indexes: Vec<(i64, String)>,
     leftovers: Vec<String>,
+    range: Option<SegmentRange>,
+    is_incomplete: bool,
 }
 
 /// Splits `00000000000000000042.log` into its offset and suffix.
@@ -110,10 +115,13 @@ fn list<E: Env>(context: &Context<E>, folder: &Path) -> Result<Listing, OpenErro
         std::io::ErrorKind::NotFound => OpenError::Missing { folder: folder.to_owned() },
         _ => read_failed(folder, error).into(),
     })?;
-    let mut listing = Listing::default();
+    let range = SegmentRange::find(entries.iter().map(|entry| entry.name.as_str()));
+    let is_incomplete = entries.iter().any(|entry| entry.name == INCOMPLETE_FILE);
+    let mut listing = Listing { range, is_incomplete, ..Listing::default() };
     for entry in entries.into_iter().filter(|entry| !entry.is_dir) {
         let name = entry.name;
-        if [".deleted", ".cleaned", ".tmp"].iter().any(|suffix| name.ends_with(suffix)) {
+        let is_other_range = SegmentRange::parse(&name).is_some_and(|other| Some(other) != range);
+        if is_other_range || [".deleted", ".cleaned", ".tmp"].iter().any(|suffix| name.ends_with(suffix)) {
             listing.leftovers.push(name);
             continue;
         }
@@ -140,6 +148,7 @@ pub(crate) fn load<E: Env>(
 ) -> Result<LoadedLog<E>, OpenError> {
     let folder: Arc<Path> = Arc::from(folder);
     let listing = list(context, &folder)?;
+    let hints = listing.range.map_or(hints, |range| range.update(hints));
     let mut repairs = Repairs {
         drop_segments: Vec::new(),
         torn: None,
@@ -148,13 +157,14 @@ pub(crate) fn load<E: Env>(
         create: false,
         distrusted_above: -1,
     };
-    let mut report = RecoveryReport::default();
+    let mut report = RecoveryReport { is_incomplete: listing.is_incomplete, ..RecoveryReport::default() };
     let mut bases: Vec<i64> = listing.logs.iter().copied().collect();
     // Segments below the log start are removed by the next retention pass, not here.
     let indexed_to = indexed_to(context, &folder, &listing, hints)?;
     let recovery =
         Recovery { context, folder: &folder, config, hints, indexed_to, aborted: &listing.aborted };
     let mut opened = open_segments(&recovery, &bases, &mut repairs, &mut report)?;
+    check_no_segment_missing(&folder, &listing, &opened, hints.log_start)?;
     drop_remnants(&mut opened, hints.log_start, &mut repairs);
     let first_base = opened.first().map_or(0, |first| first.segment.base_offset());
     let log_end = opened.last().map(|last| last.end_offset);
@@ -194,6 +204,7 @@ pub(crate) fn load<E: Env>(
         epochs: EpochCache::default(),
         producers: Producers::default(),
         snapshot_offset: -1,
+        range: listing.range,
         folder,
         segments,
         active,
@@ -284,6 +295,20 @@ fn drop_remnants<E: Env>(opened: &mut Vec<OpenedSegment<E>>, log_start: i64, rep
             repairs.drop_segments.push(remnant.segment.base_offset());
         }
     }
+}
+
+fn check_no_segment_missing<E: Env>(
+    folder: &Path,
+    listing: &Listing,
+    opened: &[OpenedSegment<E>],
+    log_start: i64,
+) -> Result<(), StorageError> {
+    let Some(range) = listing.range else { return Ok(()) };
+    let bases: Vec<i64> = listing.logs.iter().copied().collect();
+    let ends = opened.iter().map(|opened| opened.end_offset).zip(bases.iter().skip(1));
+    let gaps = ends.filter(|(end, next)| range.is_gap(*end, **next, log_start)).map(|(end, _)| end);
+    let missing = range.missing_ends(&bases, log_start).chain(gaps).next();
+    missing.map_or(Ok(()), |base| Err(missing_segment(folder, base).into()))
 }
 
 fn check_nothing_lost(folder: &Path, hints: OpenHints) -> Result<(), StorageError> {

@@ -11,6 +11,7 @@
 
 mod append;
 mod compact;
+mod damage;
 mod flush;
 mod load;
 mod preallocate;
@@ -20,17 +21,20 @@ mod read;
 mod recover;
 mod repair;
 mod retain;
+mod scrub;
 mod search;
 mod truncate;
 mod write_back;
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 pub(crate) use append::marker_of;
 use arc_swap::ArcSwap;
 pub use compact::Compacted;
+pub(crate) use damage::{base_of, mark_incomplete};
 pub(crate) use flush::{FlushPlan, Tail};
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard};
@@ -38,16 +42,18 @@ pub(crate) use load::{LoadedLog, SNAPSHOT_SIZE_MAX, load, parse_name};
 use preallocate::Preallocation;
 pub(crate) use preallocate::TRIM_DELAY;
 pub(crate) use repair::{METADATA_FILE, read_topic_id};
+pub(crate) use scrub::Scrub;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::{LogConfig, LogIdentity, OpenHints};
 use crate::context::Context;
 use crate::epoch_cache::EpochCache;
-use crate::error::{OpenError, StorageError};
+use crate::error::{Damage, OpenError, StorageError};
 use crate::flusher::FlushState;
 use crate::producer_state::{Draft, Producers};
 use crate::segment::Segment;
+use crate::segment_range::SegmentRange;
 use crate::types::{Confirmation, EpochEnd, EpochStart, LogListener, ProducerView, Progress, RecoveryReport};
 
 /// The log of one partition. Clones refer to the same log.
@@ -62,6 +68,7 @@ impl<E: Env> Clone for Log<E> {
 pub(crate) struct Inner<E: Env> {
     pub(crate) context: Context<E>,
     pub(crate) identity: LogIdentity,
+    instance: u64,
     /// The folder when the log was opened. Deleting the log renames it.
     pub(crate) folder: Arc<Path>,
     config: ArcSwap<LogConfig>,
@@ -70,9 +77,12 @@ pub(crate) struct Inner<E: Env> {
     published: Mutex<Published>,
     /// Allows one flush, truncation, checkpoint or close at a time.
     flushing: Mutex<()>,
-    /// Allows one compaction at a time. The value becomes `true` when a pass finds damage, which disables compaction.
-    /// Take this lock before all others.
-    compacting: Mutex<bool>,
+    /// Allows one compaction at a time. Take this lock before all others.
+    compacting: Mutex<()>,
+    /// The first damage that was found in each file.
+    damage: Mutex<BTreeMap<PathBuf, Damage>>,
+    /// The segments that must exist, as the folder records it. Changes under the flush lock.
+    range: Mutex<Option<SegmentRange>>,
     /// The log has been compacted below this offset. The next compaction reads keys from here.
     cleaned: AtomicI64,
     /// The log end when the log was opened or last truncated. It is unknown which transactions below it have an
@@ -241,13 +251,16 @@ impl<E: Env> Log<E> {
         Log(Arc::new(Inner {
             context,
             identity,
+            instance: loaded.active.id(),
             folder: loaded.folder,
             config: ArcSwap::from_pointee(config),
             state: Mutex::new(state),
             segments: ArcSwap::from_pointee(loaded.segments),
             published: Mutex::new(published),
             flushing: Mutex::new(()),
-            compacting: Mutex::new(false),
+            compacting: Mutex::new(()),
+            damage: Mutex::default(),
+            range: Mutex::new(loaded.range),
             cleaned: AtomicI64::new(hints.cleaned.min(loaded.log_end)),
             reloaded_to: AtomicI64::new(loaded.log_end),
             replicated: AtomicI64::new(0),
@@ -266,6 +279,11 @@ impl<E: Env> Log<E> {
     /// Returns the partition of this log.
     pub fn identity(&self) -> &LogIdentity {
         &self.0.identity
+    }
+
+    /// Returns a number that is different each time a log is opened in this process.
+    pub fn instance(&self) -> u64 {
+        self.0.instance
     }
 
     /// Returns the partition's folder.

@@ -84,9 +84,11 @@ fn a_segment_is_truncated_while_compaction_reads_it() {
     let log = opened(folder.path());
     append(&log, &batch(4000, false), Origin::Client);
     let generation = log.0.published().generation;
-    let damage = Damage { file: folder.path().to_owned(), position: 0, reason: String::new() };
-    let error = StorageError::Damaged(damage);
-    assert!(log.is_damage(&error, generation));
+    let file = folder.path().join("00000000000000000000.log");
+    let error = StorageError::Damaged(Damage { file, position: 0, reason: String::new() });
     log.truncate_to(0).expect("truncated");
-    assert!(!log.is_damage(&error, generation));
+    log.0.note_damage(&error, generation);
+    assert_eq!(log.damage(), []);
+    log.0.note_damage(&error, log.0.generation());
+    assert_eq!(log.damage().len(), 1);
 }

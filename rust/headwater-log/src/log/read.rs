@@ -3,17 +3,19 @@
 //! A read does not take the locks of the append path. It copies the published offsets and the list of segments, looks
 //! up the offset in the index, and returns a file, a position and a length. One read never crosses a segment boundary.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use headwater_env::Env;
 use headwater_record::AbortedTransaction;
 
 use super::{Inner, Log, Published};
+use crate::buffered::Buffered;
 use crate::descriptors::FileKind;
 use crate::error::{ReadError, StorageError};
-use crate::scan::Found;
+use crate::scan::{Found, Walk, check_batch};
 use crate::segment::Segment;
-use crate::types::{Isolation, Slice};
+use crate::types::{DiskFileOf, Isolation, Slice};
 
 /// Maximum number of aborted transactions that one read returns (16 MiB).
 ///
@@ -39,7 +41,7 @@ impl<E: Env> Log<E> {
     /// an async thread; the first read of data from an earlier process also checks its CRCs.
     ///
     /// # Errors
-    /// [`ReadError::OffsetOutOfRange`] with the bounds, or [`StorageError::Damaged`].
+    /// [`ReadError::OffsetOutOfRange`] with the bounds, or [`StorageError::Damaged`], which [`Log::damage`] then reports.
     pub fn read(
         &self,
         offset: i64,
@@ -48,7 +50,12 @@ impl<E: Env> Log<E> {
         isolation: Isolation,
     ) -> Result<Slice<E>, ReadError> {
         self.0.check_open()?;
-        self.0.read(offset, max_bytes, at_least_one, isolation)
+        let generation = self.0.generation();
+        self.0.read(offset, max_bytes, at_least_one, isolation).inspect_err(|error| {
+            if let ReadError::Storage(error) = error {
+                self.0.note_damage(error, generation);
+            }
+        })
     }
 }
 
@@ -99,6 +106,11 @@ impl<E: Env> Inner<E> {
         };
         let length = length_of(&first, limit, max_bytes, at_least_one);
         let mut slice = self.slice(&segments[index], first.position, length, bound, &published)?;
+        if let Some(file) = slice.file.as_ref().filter(|_| self.config.load().verify_reads) {
+            let end_offset = segments.get(index + 1).map_or(progress.log_end, |next| next.base_offset());
+            let bytes = first.position..first.position + length;
+            slice.length = self.verify(&segments[index], file, bytes, end_offset)? - first.position;
+        }
         if isolation == Isolation::LastStable {
             slice.aborted = self.aborted(&segments, index, offset, &slice)?;
         }
@@ -114,12 +126,6 @@ impl<E: Env> Inner<E> {
         published: &Published,
     ) -> Result<Slice<E>, StorageError> {
         let file = (length > 0).then(|| segment.log_file(&self.context)).transpose()?;
-        let mut length = length;
-        if let Some(file) = &file
-            && self.config.load().verify_reads
-        {
-            length = segment.verify(file, position, position + length)? - position;
-        }
         Ok(Slice {
             file,
             path: segment.path(FileKind::Log),
@@ -131,6 +137,51 @@ impl<E: Env> Inner<E> {
             aborted: Vec::new(),
             progress: published.progress(),
         })
+    }
+
+    /// Checks the complete batches in `bytes`, unless they are trusted. Returns the end of the valid bytes.
+    ///
+    /// # Errors
+    /// Damage in the first batch, since nothing can be served then.
+    fn verify(
+        &self,
+        segment: &Segment<E>,
+        file: &Arc<DiskFileOf<E>>,
+        bytes: Range<u64>,
+        end_offset: i64,
+    ) -> Result<u64, StorageError> {
+        let (mut position, length) = (bytes.start, bytes.end - bytes.start);
+        if !self.context.directory.upgrade().is_some_and(|directory| directory.may_recheck(length)) {
+            while position < bytes.end
+                && let Some(until) = segment.checked_ranges().checked_until(position)
+            {
+                position = until;
+            }
+        }
+        if position >= bytes.end {
+            return Ok(bytes.end);
+        }
+        let (from, size, epochs) = (position, segment.size(), self.epochs());
+        let file = Buffered::new(Arc::clone(file), bytes.end - from);
+        let mut walk = Walk::new(&file, from, size);
+        let (mut offset, mut buffer) = (segment.base_offset(), Vec::new());
+        let mut check = || {
+            // The byte limit may cut off the last batch. The reader ignores the part and fetches the batch again.
+            while position < bytes.end
+                && let Some(found) = walk.next()?.filter(|found| found.end() <= bytes.end)
+            {
+                check_batch(&file, &found, size, offset..end_offset, Some(&epochs), &mut buffer)?;
+                (position, offset) = (found.end(), found.header.next_offset());
+            }
+            Ok(())
+        };
+        let checked = check();
+        segment.checked_ranges().add(from, position);
+        match checked {
+            Ok(()) => Ok(bytes.end),
+            Err(error) if position == bytes.start => Err(segment.walk_failed(error)),
+            Err(_) => Ok(position),
+        }
     }
 
     /// Returns how many bytes of the segment are visible.

@@ -277,6 +277,9 @@ impl<E: Env> Recovery<'_, E> {
             let step = walk.next().and_then(|found| {
                 let Some(found) = found else { return Ok(None) };
                 check_order(base, scan.end_offset, &found)?;
+                if !indexed {
+                    self.check_clean_end(scan.end_offset, &found)?;
+                }
                 if found.header.next_offset() > self.recovery_point() {
                     check_epoch(*last_epoch, &found)?;
                     verify_crc(log, &found, &mut buffer)?;
@@ -307,6 +310,16 @@ impl<E: Env> Recovery<'_, E> {
                 Err(error) => return Err(self.damage(base, error)),
             }
         }
+    }
+
+    /// Rejects a batch that crosses the log end of a clean shutdown. No later batch can reveal its wrong offsets.
+    fn check_clean_end(&self, end_offset: i64, found: &Found) -> Result<(), WalkError> {
+        let (log_end, end) = (self.hints.recovery_point, found.header.next_offset());
+        if self.hints.clean_shutdown && end_offset < log_end && end > log_end {
+            let reason = format!("a batch ends at offset {end}, but the log ended at {log_end}");
+            return Err(WalkError::Bad { position: found.position, reason });
+        }
+        Ok(())
     }
 
     /// Returns the entries of both sparse indexes that were synced, and the position from which the log must be read.

@@ -4,11 +4,13 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use headwater_env::{Disk, DiskFile, Env, crashsafe};
+use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
 use headwater_record::Uuid;
 
 use super::load::LoadedLog;
+use super::mark_incomplete;
 use super::truncate::TRUNCATION_FILE;
 use crate::checkpoint::read_text;
 use crate::config::LogIdentity;
@@ -68,6 +70,17 @@ pub(super) fn prepare_folder<E: Env>(
 
 /// Writes the repairs to disk.
 pub(super) fn apply<E: Env>(context: &Context<E>, loaded: &mut LoadedLog<E>) -> Result<(), StorageError> {
+    if has_cut_damage(context, loaded) {
+        loaded.report.is_incomplete = true;
+        if let Err(error) = mark_incomplete(context.env.disk(), &loaded.folder) {
+            tracing::warn!(folder = %loaded.folder.display(), %error, "cannot mark the log as incomplete");
+        }
+    }
+    if let Some(range) = loaded.range.take_if(|_| loaded.repairs.create) {
+        // All segments are about to be replaced.
+        remove_if_there(context, &range.path(&loaded.folder))?;
+        context.try_sync_dir(&loaded.folder)?;
+    }
     let repairs = &loaded.repairs;
     let folder = Arc::clone(&loaded.folder);
     for base in repairs.drop_segments.iter().rev() {
@@ -111,6 +124,21 @@ pub(super) fn apply<E: Env>(context: &Context<E>, loaded: &mut LoadedLog<E>) -> 
     }
     loaded.active.writable_file(context)?;
     Ok(())
+}
+
+/// Returns whether the invalid tail may contain records that were flushed. Unless the machine has restarted, a crash
+/// rarely leaves anything but preallocated zeros.
+fn has_cut_damage<E: Env>(context: &Context<E>, loaded: &LoadedLog<E>) -> bool {
+    const ZEROS_MAX: u64 = 1 << 20;
+    let Some(cut) = &loaded.report.cut else { return false };
+    let is_zeros = || {
+        let mut tail = vec![0; cut.bytes as usize];
+        let file = context.env.disk().open(&cut.at.file, OpenMode::Read);
+        file.and_then(|file| file.read_exact_at(&mut tail, cut.at.position)).is_ok()
+            && tail.iter().all(|byte| *byte == 0)
+    };
+    context.directory.upgrade().is_some_and(|directory| directory.page_cache_survived.load(Ordering::Relaxed))
+        && (cut.segments > 0 || cut.bytes > ZEROS_MAX || !is_zeros())
 }
 
 /// Removes the indexes and the log of a segment. The log is removed last, because index files without a log are

@@ -2,7 +2,7 @@
 //!
 //! First the log start is moved durably, then whole segments below it are deleted. After a crash in between, the next
 //! pass deletes them. If the disk is too full to write the new log start, the oldest segment is deleted without it:
-//! the first remaining segment then defines the log start.
+//! the range of segments, whose change needs no space, then defines the log start.
 
 use std::sync::Arc;
 
@@ -185,6 +185,8 @@ impl<E: Env> Log<E> {
         if pending_deletion.is_empty() {
             return Ok(());
         }
+        let first = self.0.segments.load().first().map_or(0, |first| first.base_offset());
+        self.0.shrink_range(first, i64::MAX)?;
         for segment in &pending_deletion {
             segment.release(context);
             remove_if_there(context, &segment.path(FileKind::Log))?;

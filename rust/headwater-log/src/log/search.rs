@@ -11,7 +11,7 @@ use super::{Inner, Log};
 use crate::context::read_failed;
 use crate::descriptors::FileKind;
 use crate::error::{Damage, ReadError, StorageError};
-use crate::scan::{Found, Walk, read_batch, verify_crc};
+use crate::scan::{Found, Walk, check_batch, read_batch};
 use crate::segment::Segment;
 use crate::types::TimestampOffset;
 
@@ -26,7 +26,11 @@ impl<E: Env> Log<E> {
     /// [`ReadError::Storage`].
     pub fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampOffset>, ReadError> {
         self.0.check_open()?;
-        Ok(self.0.offset_for_timestamp(timestamp)?)
+        let generation = self.0.generation();
+        Ok(self
+            .0
+            .offset_for_timestamp(timestamp)
+            .inspect_err(|error| self.0.note_damage(error, generation))?)
     }
 
     /// Returns the first record that has the largest timestamp of the log. Blocking.
@@ -35,6 +39,11 @@ impl<E: Env> Log<E> {
     /// [`ReadError::Storage`].
     pub fn max_timestamp_offset(&self) -> Result<Option<TimestampOffset>, ReadError> {
         self.0.check_open()?;
+        let generation = self.0.generation();
+        Ok(self.newest_record().inspect_err(|error| self.0.note_damage(error, generation))?)
+    }
+
+    fn newest_record(&self) -> Result<Option<TimestampOffset>, StorageError> {
         let segments = self.0.segments.load();
         // `max_by_key` returns the last maximum, which is the oldest segment in reverse order.
         let newest = segments.iter().rev().max_by_key(|segment| segment.indexes().max_timestamp);
@@ -47,7 +56,7 @@ impl<E: Env> Log<E> {
         };
         let limit = self.0.readable(segment);
         let Some(found) = segment.locate(&self.0.context, offset, limit)? else { return Ok(None) };
-        Ok(first_record(&self.0, segment, &found, timestamp, 0)?)
+        first_record(&self.0, segment, &found, timestamp, 0)
     }
 }
 
@@ -106,14 +115,15 @@ fn first_record<E: Env>(
 ) -> Result<Option<TimestampOffset>, StorageError> {
     let header = &found.header;
     let leader_epoch = header.partition_leader_epoch;
+    let file = segment.log_file(&log.context)?;
+    let (offsets, mut bytes) = (segment.base_offset()..log.published().log_end, Vec::new());
+    check_batch(&*file, found, segment.size(), offsets, Some(&log.epochs()), &mut bytes)
+        .map_err(|error| segment.walk_failed(error))?;
     if header.timestamp_type() == TimestampType::LogAppendTime {
         let offset = header.base_offset.max(offset);
         return Ok(Some(TimestampOffset { timestamp: header.max_timestamp, offset, leader_epoch }));
     }
     let path = segment.path(FileKind::Log);
-    let file = segment.log_file(&log.context)?;
-    let mut bytes = Vec::new();
-    verify_crc(&*file, found, &mut bytes).map_err(|error| segment.walk_failed(error))?;
     read_batch(&*file, found, &mut bytes).map_err(|error| read_failed(&path, error))?;
     let damaged = |error: headwater_record::BatchError| {
         StorageError::Damaged(Damage {

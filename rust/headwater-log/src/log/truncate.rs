@@ -85,6 +85,7 @@ impl<E: Env> Log<E> {
         let restored = self.producers_at(kept, end)?;
         let outdated: Vec<i64> = self.snapshots()?.into_iter().filter(|offset| *offset > end).collect();
         let sync_folder = self.0.context.open_folder(&self.0.folder)?;
+        self.0.shrink_range(0, active.base_offset())?;
         self.announce_truncation()?;
         self.record_truncation(state, end)?;
 
@@ -117,11 +118,7 @@ impl<E: Env> Log<E> {
         // The new segment may have the same name as one that is waiting for deletion.
         self.delete_pending_segments()?;
         // If the restart fails because the disk is full, the records must be in the segments. Syncing needs no space.
-        let unsynced = {
-            let state = self.0.state();
-            [state.unsynced.as_slice(), &[Arc::clone(&state.active)]].concat()
-        };
-        unsynced.iter().try_for_each(|segment| segment.sync_log(&self.0.context))?;
+        self.sync_segments_locked()?;
         self.0.discard_journal(i64::MAX)?;
         let mut guard = self.0.state();
         let state = &mut *guard;
@@ -133,6 +130,7 @@ impl<E: Env> Log<E> {
         // includes those of deleted records that a lower log start makes visible again.
         state.epochs_dirty = true;
         remove_if_there(&self.0.context, &self.0.folder.join(epoch_cache::FILE_NAME))?;
+        self.0.remove_range()?;
         sync_folder()?;
         // If the new offset is above the old end, the new log start alone makes the old records obsolete, and recovery
         // can finish an interrupted removal. Otherwise only the removal itself records the progress, so segments must

@@ -12,7 +12,7 @@ use headwater_env::{Disk, Env};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, sleep_until};
 
-use super::Shared;
+use super::{Shared, scrubbing};
 use crate::error::StorageError;
 use crate::log::TRIM_DELAY;
 
@@ -31,7 +31,13 @@ pub(super) fn start<E: Env>(shared: &Arc<Shared<E>>) {
     let trimming =
         trimming(Arc::downgrade(shared), shared.closing.subscribe(), Arc::clone(&shared.preallocated));
     let trimming = shared.env.spawn("log-trimming", trimming);
-    let tasks = [flushing, housekeeping, trimming].into_iter().chain(compacting);
+    let rate = shared.options.scrub_bytes_per_second;
+    let scrubbing = (rate > 0).then(|| {
+        let task =
+            scrubbing::run(Arc::downgrade(shared), shared.env.clone(), shared.closing.subscribe(), rate);
+        shared.env.spawn("log-scrubbing", task)
+    });
+    let tasks = [flushing, housekeeping, trimming].into_iter().chain(compacting).chain(scrubbing);
     shared.tasks.lock().extend(tasks);
 }
 

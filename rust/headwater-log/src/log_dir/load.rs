@@ -1,6 +1,6 @@
 //! Finding the logs of a directory and opening them, several at once.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use super::{LogDir, OpenDirError, background};
 use crate::config::{LogConfig, LogIdentity};
 use crate::context::{Context, FAILED_FSYNC_FILE, read_failed};
 use crate::error::{OpenError, StorageError};
-use crate::journal::read_patches;
+use crate::journal::{Restore, SegmentPatch};
 use crate::log::{Log, read_topic_id};
 use crate::types::RecoveryReport;
 
@@ -100,9 +100,15 @@ impl<E: Env> LogDir<E> {
         place: impl Fn(&FoundLog) -> Placement + Send + 'static,
     ) -> Result<LoadedLogs<E>, OpenDirError> {
         let shared = &self.0;
-        self.restore_journal().await?;
+        let (mut unrestored, is_journal_damaged) = self.restore_journal().await?;
         let this = self.clone();
         let (to_open, stray) = shared.env.blocking(move || this.place_folders(place)).await?;
+        let (failed, to_open): (Vec<_>, Vec<_>) =
+            to_open.into_iter().partition(|(found, ..)| unrestored.contains_key(&found.topic_partition));
+        let failed =
+            failed.into_iter().filter_map(|(found, ..)| unrestored.remove_entry(&found.topic_partition));
+        let failed =
+            failed.map(|(topic_partition, error)| Err(LoadFailure { topic_partition, error: error.into() }));
         let context = shared.context();
         let hints = shared.checkpoints().carried.clone();
         let marker = shared.directory.join(FAILED_FSYNC_FILE);
@@ -112,16 +118,15 @@ impl<E: Env> LogDir<E> {
         })
         .await;
         let mut loaded = LoadedLogs { logs: Vec::new(), failed: Vec::new(), stray };
-        for outcome in opened {
+        for outcome in opened.into_iter().chain(failed) {
             match outcome {
-                Ok((log, report)) => {
-                    let partition = log.identity().topic_partition();
-                    shared.checkpoints().carried.remove(&partition);
-                    shared.logs().insert(partition, log.clone());
+                Ok((log, mut report)) => {
+                    report.is_incomplete |= is_journal_damaged;
+                    shared.add_opened(&log);
                     loaded.logs.push((log, report));
                 }
                 Err(failure) => {
-                    shared.checkpoints().failed = true;
+                    shared.note_failure(failure.topic_partition.clone(), &failure.error);
                     loaded.failed.push(failure);
                 }
             }
@@ -141,28 +146,25 @@ impl<E: Env> LogDir<E> {
         Ok(loaded)
     }
 
-    /// Copies the journaled records to their segments, and removes the journal.
-    async fn restore_journal(&self) -> Result<(), StorageError> {
-        let shared = Arc::clone(&self.0);
+    /// Copies the journaled records to their segments, and removes the journal. Returns the logs for which this has
+    /// failed, and whether the journal was damaged.
+    async fn restore_journal(&self) -> Result<(BTreeMap<TopicPartition, StorageError>, bool), StorageError> {
+        let (shared, env) = (Arc::clone(&self.0), &self.0.env);
+        // After a clean shutdown, a journal can only come from another copy of the directory.
         let read = move || {
-            // After a clean shutdown, a journal can only come from another copy of the directory.
             if shared.was_closed {
-                Ok(Vec::new())
+                Ok(Restore::default())
             } else {
-                read_patches(shared.env.disk(), &shared.directory)
+                Restore::read(shared.env.disk(), &shared.directory)
             }
         };
-        let env = &self.0.env;
-        let patches = env.blocking(read).await.map_err(|error| read_failed(&self.0.directory, error))?;
-        let context = self.0.own_context();
-        let restored = in_parallel(env, self.0.options.parallel_opens_max, patches, move |patch| {
-            patch
-                .apply(context.env.disk())
-                .map_err(|error| context.write_failed(patch.path(), "restore", error))
-        });
-        restored.await.into_iter().collect::<Result<(), StorageError>>()?;
-        let journal = Arc::clone(&self.0.journal);
-        env.blocking(move || journal.remove()).await
+        let mut restore = env.blocking(read).await.map_err(|error| read_failed(&self.0.directory, error))?;
+        let (disk, patches) = (env.disk().clone(), std::mem::take(&mut restore.patches));
+        let apply = move |patch: SegmentPatch| patch.apply(&disk).err().map(|error| (patch, error));
+        let failed = in_parallel(env, self.0.options.parallel_opens_max, patches, apply).await;
+        let (journal, is_damaged) = (Arc::clone(&self.0.journal), restore.damage.is_some());
+        let finish = move || journal.finish_restore(&restore, failed.into_iter().flatten().collect());
+        Ok((env.blocking(finish).await?, is_damaged))
     }
 
     /// Calls `place` for each folder, deletes or sets aside those that are not needed, and returns the logs to open.

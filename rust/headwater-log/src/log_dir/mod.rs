@@ -6,6 +6,7 @@
 //!            marker removed, tasks started  task `log-delete`       empties a deleted folder, then ends
 //!                                           task `log-compaction`   compacts logs
 //!                                           task `log-trimming`     removes preallocated zeros
+//!                                           task `log-scrubbing`    checks segments for damage
 //!   close ─► tasks end, logs close, checkpoints, marker, lock released
 //! ```
 //!
@@ -13,10 +14,12 @@
 //! exist: the caller decides what to do with each folder.
 
 mod background;
+mod damage;
 mod load;
 mod metadata;
 mod offsets;
 mod read_only;
+mod scrubbing;
 mod temporary;
 
 use std::collections::BTreeMap;
@@ -39,7 +42,7 @@ use tokio::sync::{Notify, watch};
 use crate::config::{LogConfig, LogIdentity, OpenHints};
 use crate::context::{Context, Counters, Health};
 use crate::descriptors::{DescriptorCache, OPEN_FILES_MAX};
-use crate::error::{DirectoryFailure, OpenError, StorageError};
+use crate::error::{Damage, DirectoryFailure, OpenError, StorageError};
 use crate::flusher::Flusher;
 use crate::journal::Journal;
 use crate::log::Log;
@@ -63,6 +66,8 @@ pub struct LogDirOptions {
     pub compaction_check_interval: Option<Duration>,
     /// Maximum number of keys that one compaction pass handles, at about 48 bytes each. Default 2.8 million (128 MiB).
     pub compaction_keys_max: usize,
+    /// `headwater.log.scrub.bytes.per.second`: the rate of the background check; 0 disables it. Default 8 MiB.
+    pub scrub_bytes_per_second: u64,
     /// How often checkpoints are written, like `log.flush.offset.checkpoint.interval.ms` in Kafka. Default 1 minute.
     pub checkpoint_interval: Duration,
     /// Size at which the next file of the journal begins, in bytes. There are up to three. Default 32 MiB.
@@ -82,6 +87,7 @@ impl LogDirOptions {
             retention_check_interval: Duration::from_secs(5 * 60),
             compaction_check_interval: Some(Duration::from_secs(15)),
             compaction_keys_max: (128 << 20) / COMPACTION_KEY_BYTES,
+            scrub_bytes_per_second: 8 << 20,
             checkpoint_interval: Duration::from_secs(60),
             journal_file_bytes: 32 << 20,
             open_files_max: OPEN_FILES_MAX,
@@ -162,6 +168,10 @@ pub(crate) struct Shared<E: Env> {
     counters: Arc<Counters>,
     /// Notified when a log has preallocated zeros, which must be trimmed later.
     pub(crate) preallocated: Arc<Notify>,
+    /// Notified when damage is found in a log.
+    pub(crate) damage_found: Notify,
+    rechecks: Mutex<damage::Rechecks>,
+    pub(crate) page_cache_survived: AtomicBool,
     pub(crate) flusher: Arc<Flusher<E>>,
     pub(crate) journal: Arc<Journal<E>>,
     logs: Mutex<BTreeMap<TopicPartition, Log<E>>>,
@@ -179,8 +189,9 @@ struct Checkpoints {
     written: CheckpointFiles,
     /// Checkpointed values of partitions that are not open. They are kept as they were at the start.
     carried: Offsets,
-    /// Whether a partition could not be opened. The directory is not marked as cleanly closed then.
-    failed: bool,
+    /// The logs that could not be opened, with the damage if that was the reason. The directory is not marked as cleanly
+    /// closed while there are any.
+    unopened: BTreeMap<TopicPartition, Option<Damage>>,
     /// Whether the last write failed, so that the files may still contain deleted partitions.
     last_write_failed: bool,
 }
@@ -208,6 +219,9 @@ impl<E: Env> LogDir<E> {
         let (carried, was_closed) = offsets::read(env.disk(), directory)?;
         let journal = Arc::new(Journal::new(context, directory, options.journal_file_bytes));
         Ok(LogDir(Arc::new(Shared {
+            rechecks: Mutex::new(damage::Rechecks { since: env.now(), bytes: 0 }),
+            damage_found: Notify::new(),
+            page_cache_survived: AtomicBool::new(false),
             env,
             directory: directory.to_owned(),
             compaction_interval: watch::Sender::new(options.compaction_check_interval.unwrap_or_default()),
@@ -226,7 +240,7 @@ impl<E: Env> LogDir<E> {
             checkpoints: Mutex::new(Checkpoints {
                 written: CheckpointFiles::default(),
                 carried,
-                failed: false,
+                unopened: BTreeMap::new(),
                 last_write_failed: false,
             }),
             lock: Mutex::new(Some(lock)),
@@ -319,6 +333,7 @@ impl<E: Env> LogDir<E> {
         // The new partition must not inherit checkpointed offsets and records of a deleted one with the same name.
         shared.forget_offsets(&partition)?;
         shared.journal.discard(&partition, i64::MAX)?;
+        shared.journal.discard_unrestored(&partition)?;
         let opened = Log::open_in(shared.context(), &folder, identity, config, OpenHints::default());
         if opened.is_err() {
             // The next attempt must not find an incomplete folder. If the removal fails, too, that attempt reports that
@@ -468,6 +483,14 @@ impl<E: Env> Shared<E> {
         updated
     }
 
+    /// Adds a log that was opened. Its offsets are checkpointed from now on.
+    fn add_opened(&self, log: &Log<E>) {
+        let (partition, mut checkpoints) = (log.identity().topic_partition(), self.checkpoints());
+        checkpoints.carried.remove(&partition);
+        checkpoints.unopened.remove(&partition);
+        self.logs().insert(partition, log.clone());
+    }
+
     fn forget_offsets(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         let (was_carried, last_write_failed) = {
             let mut checkpoints = self.checkpoints();
@@ -497,6 +520,7 @@ impl<E: Env> Shared<E> {
         crashsafe::rename(disk, &folder, &moved)
             .map_err(|error| context.write_failed(&folder, "rename", error))?;
         self.checkpoints().carried.remove(partition);
+        self.checkpoints().unopened.remove(partition);
         match self.write_checkpoints() {
             // The folder is already renamed. Continue, because deleting it may free the space that the checkpoints
             // need.
@@ -519,7 +543,8 @@ impl<E: Env> Shared<E> {
             closed.and_then(|()| self.update_checkpoints(true)).and_then(|()| self.journal.remove());
         let outcome = written.and_then(|()| {
             // The marker applies to all partitions, and one that could not be opened was not closed cleanly.
-            if self.checkpoints().failed { Ok(()) } else { offsets::mark_clean(&context, &self.directory) }
+            let is_clean = self.checkpoints().unopened.is_empty();
+            if is_clean { offsets::mark_clean(&context, &self.directory) } else { Ok(()) }
         });
         self.logs().clear();
         *self.lock.lock() = None;

@@ -1,7 +1,7 @@
 //! [`ReadOnlyDir`] and [`ReadOnlyLog`]: read the files of a stopped broker without changing them.
 //!
-//! There is one exception: after a power failure, records that are only in the journal are first written to their
-//! segments, as the next start would do.
+//! There are two exceptions. After a power failure, records that are only in the journal are first written to their
+//! segments, as the next start would do. And [`ReadOnlyDir::skip_damage`] rewrites damaged segments.
 //!
 //! The directory is locked, so that no broker can start meanwhile. Repairs are only made in memory: the log ends
 //! before an incomplete tail, and missing indexes are rebuilt.
@@ -17,9 +17,10 @@ use super::offsets::{self, Offsets};
 use super::{OpenDirError, temporary};
 use crate::config::{LogConfig, LogIdentity, OpenHints};
 use crate::context::{Context, read_failed};
-use crate::error::{OpenError, ReadError};
-use crate::journal::restore_for_reading;
+use crate::error::{OpenError, ReadError, StorageError};
+use crate::journal::{Journal, Restore, restore_for_reading};
 use crate::log::{Log, load};
+use crate::rebuild::{LogFiles, SegmentRebuild};
 use crate::types::{Isolation, Progress, RecoveryReport, Slice, TimestampOffset};
 
 /// The data directory of a stopped broker.
@@ -83,13 +84,49 @@ impl<E: Env> ReadOnlyDir<E> {
     /// # Errors
     /// [`OpenError::Missing`], or damage below the recovery point.
     pub fn open_log(&self, partition: &TopicPartition) -> Result<ReadOnlyLog<E>, OpenError> {
-        let hints = OpenHints {
-            clean_shutdown: self.clean_shutdown,
-            ..self.offsets.get(partition).copied().unwrap_or_default()
-        };
         let folder = self.directory.join(partition.to_string());
         let identity = LogIdentity::new(partition.topic.as_ref(), Uuid::ZERO, partition.partition);
-        ReadOnlyLog::open_in(self.context.clone(), &folder, identity, hints)
+        ReadOnlyLog::open_in(self.context.clone(), &folder, identity, self.hints(partition))
+    }
+
+    /// Reads all segments of a partition, and returns those with holes. Blocking.
+    ///
+    /// # Errors
+    /// [`StorageError::Read`].
+    pub fn inspect(&self, partition: &TopicPartition) -> Result<Vec<SegmentRebuild<E>>, StorageError> {
+        let folder = self.directory.join(partition.to_string());
+        LogFiles::of_closed(self.context.clone(), &folder, self.hints(partition))?.inspect_all()
+    }
+
+    /// Rewrites damaged segments without their holes. The records in the holes are lost; all others keep their offsets.
+    /// Blocking.
+    ///
+    /// # Errors
+    /// [`StorageError`]. Each segment is either unchanged or repaired.
+    pub fn skip_damage(self, segments: Vec<SegmentRebuild<E>>) -> Result<(), StorageError> {
+        if !self.clean_shutdown {
+            // The entries of the journal refer to positions in the old files.
+            let disk = self.context.env.disk();
+            let mut restore =
+                Restore::read(disk, &self.directory).map_err(|error| read_failed(&self.directory, error))?;
+            let patches = std::mem::take(&mut restore.patches).into_iter();
+            let failed =
+                patches.filter_map(|patch| patch.apply(disk).err().map(|error| (patch, error))).collect();
+            let journal = Journal::new(self.context.clone(), &self.directory, 0);
+            journal.finish_restore(&restore, failed)?.into_values().next().map_or(Ok(()), Err)?;
+        }
+        segments.into_iter().try_for_each(|mut segment| {
+            segment.skip_holes()?;
+            segment.finish()?;
+            segment.install()
+        })
+    }
+
+    fn hints(&self, partition: &TopicPartition) -> OpenHints {
+        OpenHints {
+            clean_shutdown: self.clean_shutdown,
+            ..self.offsets.get(partition).copied().unwrap_or_default()
+        }
     }
 }
 

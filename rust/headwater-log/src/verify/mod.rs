@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use headwater_env::Disk;
 use headwater_record::TopicPartition;
 pub use replicas::compare_replicas;
+pub(crate) use segment::{Expectations, SegmentCheck};
 
 use crate::checkpoint::{HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, decode_offsets, read_text};
 use crate::config::OpenHints;
@@ -112,8 +113,8 @@ pub fn verify_directory<D: Disk>(disk: &D, directory: &Path) -> io::Result<Verif
         Err(error) => report.error(directory, None, error.to_string()),
     }
     let clean_shutdown = disk.exists(&directory.join(CLEAN_MARKER))?;
-    if !clean_shutdown {
-        restore_for_reading(disk, directory)?;
+    if !clean_shutdown && let Some(damage) = restore_for_reading(disk, directory)? {
+        report.error(&damage.file, Some(damage.position), damage.reason);
     }
     let recovery_points = checkpoint(disk, directory, RECOVERY_POINTS, &mut report)?;
     let log_starts = checkpoint(disk, directory, LOG_STARTS, &mut report)?;

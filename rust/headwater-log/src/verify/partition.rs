@@ -7,7 +7,7 @@ use std::path::Path;
 use headwater_env::{Disk, crashsafe};
 
 use super::VerifyReport;
-use super::segment::{Expectations, SegmentEnd};
+use super::segment::{Expectations, SegmentCheck};
 use crate::checkpoint::read_text;
 use crate::config::OpenHints;
 use crate::descriptors::FileKind;
@@ -15,6 +15,7 @@ use crate::epoch_cache::{self, EpochCache};
 use crate::log::{METADATA_FILE, SNAPSHOT_SIZE_MAX, parse_name};
 use crate::producer_state::Producers;
 use crate::segment::{file_path, snapshot_path};
+use crate::segment_range::{SegmentRange, missing_segment};
 
 pub(super) fn verify<D: Disk>(
     disk: &D,
@@ -42,6 +43,12 @@ pub(super) fn verify<D: Disk>(
             report.note(&folder.join(name), None, "index file without a log file");
         }
     }
+    let range = SegmentRange::find(names.iter().map(String::as_str));
+    let hints = range.map_or(hints, |range| range.update(hints));
+    let bases: Vec<i64> = bases.into_iter().collect();
+    for base in range.iter().flat_map(|range| range.missing_ends(&bases, hints.log_start)) {
+        report_missing(folder, base, report);
+    }
     let epochs = epochs(disk, folder, report)?;
     let mut snapshot_at_start = None;
     for offset in &snapshots {
@@ -61,16 +68,24 @@ pub(super) fn verify<D: Disk>(
         last_epoch: -1,
         is_last: false,
     };
-    let mut end: Option<SegmentEnd> = None;
+    let mut end = None;
     for (index, base) in bases.iter().enumerate() {
-        if let Some(before) = &end {
-            check_boundary(folder, before, *base, hints, report);
+        match end {
+            Some(end) if range.is_some_and(|range| range.is_gap(end, *base, hints.log_start)) => {
+                report_missing(folder, end, report);
+            }
+            Some(end) => check_boundary(folder, end, *base, hints, report),
+            None => {}
         }
         report.segments += 1;
         expectations.is_last = index + 1 == bases.len();
-        end = Some(super::segment::verify(disk, folder, *base, &mut expectations, report)?);
+        let mut check = SegmentCheck::open(disk, folder, *base, None, report)?;
+        check.step(u64::MAX, &mut expectations, report)?;
+        check.finish(disk, &expectations, report)?;
+        // Where a damaged segment ends is unknown.
+        end = Some(bases.get(index + 1).filter(|_| check.is_cut()).copied().unwrap_or(check.end_offset()));
     }
-    let log_end = end.map_or(hints.log_start, |end| end.end_offset);
+    let log_end = end.unwrap_or(hints.log_start);
     ends(folder, log_end, hints, report);
     for offset in snapshots.iter().filter(|offset| **offset > log_end) {
         report.note(&snapshot_path(folder, *offset), None, format!("beyond the log end {log_end}"));
@@ -78,24 +93,23 @@ pub(super) fn verify<D: Disk>(
     Ok(())
 }
 
-fn check_boundary(
-    folder: &Path,
-    before: &SegmentEnd,
-    base: i64,
-    hints: OpenHints,
-    report: &mut VerifyReport,
-) {
+fn report_missing(folder: &Path, base: i64, report: &mut VerifyReport) {
+    let damage = missing_segment(folder, base);
+    report.error(&damage.file, None, damage.reason);
+}
+
+fn check_boundary(folder: &Path, end_offset: i64, base: i64, hints: OpenHints, report: &mut VerifyReport) {
     let path = file_path(folder, base, FileKind::Log);
-    if before.end_offset > base {
+    if end_offset > base {
         report.error(
             &path,
             Some(0),
-            format!("overlaps the previous segment, which ends at offset {}", before.end_offset),
+            format!("overlaps the previous segment, which ends at offset {end_offset}"),
         );
-    } else if before.end_offset < base {
-        let what = format!("no records in {}..{base}", before.end_offset);
+    } else if end_offset < base {
+        let what = format!("no records in {end_offset}..{base}");
         if hints.clean_shutdown || base <= hints.recovery_point {
-            // Compaction leaves such gaps, so they do not prove data loss.
+            // The compaction of Apache Kafka leaves such gaps, so they do not prove data loss.
             report.note(&path, None, what);
         } else {
             report.note(&path, None, format!("{what}; the next start truncates the log here"));

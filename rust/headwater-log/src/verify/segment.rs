@@ -2,13 +2,15 @@
 //!
 //! The indexes (a few MiB) are loaded completely and compared while the log is streamed, so memory use is bounded.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use headwater_env::{Disk, DiskFile, OpenMode};
 use headwater_record::BatchView;
 
 use super::VerifyReport;
+use crate::buffered::{Buffered, Source};
 use crate::config::OpenHints;
 use crate::descriptors::FileKind;
 use crate::epoch_cache::EpochCache;
@@ -22,23 +24,19 @@ use crate::time_index::TimeEntry;
 use crate::transaction_index::AbortedEntry;
 
 /// State from earlier segments and other files that this segment must match.
-pub(super) struct Expectations {
-    pub(super) hints: OpenHints,
-    pub(super) epochs: Option<EpochCache>,
-    pub(super) producers: Producers,
-    pub(super) knows_producers: bool,
+pub(crate) struct Expectations {
+    pub(crate) hints: OpenHints,
+    pub(crate) epochs: Option<EpochCache>,
+    pub(crate) producers: Producers,
+    pub(crate) knows_producers: bool,
     /// Base offset of the first segment.
-    pub(super) first_base: i64,
-    pub(super) last_epoch: i32,
-    pub(super) is_last: bool,
-}
-
-/// Where a segment ends.
-pub(super) struct SegmentEnd {
-    pub(super) end_offset: i64,
+    pub(crate) first_base: i64,
+    pub(crate) last_epoch: i32,
+    pub(crate) is_last: bool,
 }
 
 /// The indexes of one segment, each with how far it has been compared.
+#[derive(Default)]
 struct Indexes {
     offsets: Vec<OffsetEntry>,
     offsets_seen: usize,
@@ -47,80 +45,127 @@ struct Indexes {
     max_timestamp: i64,
 }
 
-pub(super) fn verify<D: Disk>(
-    disk: &D,
-    folder: &Path,
+/// The check of one segment, which can proceed in steps.
+pub(crate) struct SegmentCheck<F> {
+    folder: PathBuf,
     base: i64,
-    expectations: &mut Expectations,
-    report: &mut VerifyReport,
-) -> io::Result<SegmentEnd> {
-    let path = file_path(folder, base, FileKind::Log);
-    let log = disk.open(&path, OpenMode::Read)?;
-    let length = log.len()?;
-    let mut indexes = Indexes {
-        offsets: index(disk, &file_path(folder, base, FileKind::OffsetIndex), true, report)?,
-        offsets_seen: 0,
-        times: index(disk, &file_path(folder, base, FileKind::TimeIndex), true, report)?,
-        times_seen: 0,
-        max_timestamp: -1,
-    };
-    let mut aborted = Aborted::default();
-    let mut end = SegmentEnd { end_offset: base };
-    let (mut crc_buffer, mut batch_buffer) = (Vec::new(), Vec::new());
-    let mut walk = Walk::new(&log, 0, length);
-    loop {
-        let step = walk.next().and_then(|found| {
-            if let Some(found) = &found {
-                in_order(base, &end, expectations, found)?;
-                verify_crc(&log, found, &mut crc_buffer)?;
-            }
-            Ok(found)
-        });
-        match step {
-            Ok(None) => break,
-            Ok(Some(found)) => {
-                report.batches += 1;
-                report.records += u64::try_from(found.header.record_count).unwrap_or_default();
-                report.bytes += found.header.size() as u64;
-                end.end_offset = found.header.next_offset();
-                expectations.last_epoch = found.header.partition_leader_epoch;
-                epoch_fits(&path, expectations, &found, report);
-                indexes.compare(folder, base, &found, report);
-                let mut view = None;
-                if found.header.is_control() {
-                    read_batch(&log, &found, &mut batch_buffer)?;
-                    view = BatchView::new(&batch_buffer).ok();
+    log: Buffered<F>,
+    length: u64,
+    position: u64,
+    end_offset: i64,
+    checks_indexes: bool,
+    indexes: Indexes,
+    aborted: Aborted,
+}
+
+impl<F: DiskFile> SegmentCheck<F> {
+    /// Opens the files of a segment. With `size`, only that many bytes of batches are checked, and no indexes.
+    pub(crate) fn open<D: Disk<File = F>>(
+        disk: &D,
+        folder: &Path,
+        base: i64,
+        size: Option<u64>,
+        report: &mut VerifyReport,
+    ) -> io::Result<SegmentCheck<F>> {
+        let (log, length) = Buffered::open(disk, &file_path(folder, base, FileKind::Log))?;
+        let mut indexes = Indexes { max_timestamp: -1, ..Indexes::default() };
+        if size.is_none() {
+            indexes.offsets = index(disk, &file_path(folder, base, FileKind::OffsetIndex), true, report)?;
+            indexes.times = index(disk, &file_path(folder, base, FileKind::TimeIndex), true, report)?;
+        }
+        Ok(SegmentCheck {
+            folder: folder.to_owned(),
+            base,
+            log,
+            length: size.unwrap_or(length),
+            position: 0,
+            end_offset: base,
+            checks_indexes: size.is_none(),
+            indexes,
+            aborted: Aborted::default(),
+        })
+    }
+
+    /// Returns the position after the last valid batch.
+    pub(crate) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// Returns the offset after the last valid batch.
+    pub(crate) fn end_offset(&self) -> i64 {
+        self.end_offset
+    }
+
+    /// Returns whether the last step has stopped before the end of the file.
+    pub(crate) fn is_cut(&self) -> bool {
+        self.position < self.length
+    }
+
+    /// Checks batches until it has read `bytes_max`. Returns whether it has reached the end or an invalid batch.
+    pub(crate) fn step(
+        &mut self,
+        bytes_max: u64,
+        expectations: &mut Expectations,
+        report: &mut VerifyReport,
+    ) -> io::Result<bool> {
+        let path = file_path(&self.folder, self.base, FileKind::Log);
+        let (until, mut buffer) = (self.position.saturating_add(bytes_max), Vec::new());
+        let mut walk = Walk::new(&self.log, self.position, self.length).starting_at(self.end_offset);
+        while self.position < until {
+            let step = walk.next().and_then(|found| {
+                if let Some(found) = &found {
+                    in_order(self.base, expectations, found)?;
+                    verify_crc(&self.log, found, &mut buffer)?;
                 }
-                let marker = view.and_then(|view| marker_of(&view).ok().flatten());
-                if marker.is_some_and(|marker| !marker.commit) {
-                    aborted.markers.push(AbortMarker {
-                        producer_id: found.header.producer_id,
-                        offset: found.header.last_offset(),
-                    });
+                Ok(found)
+            });
+            let found = match step {
+                Ok(Some(found)) => found,
+                Ok(None) => return Ok(true),
+                Err(WalkError::Read(error)) => return Err(error),
+                Err(WalkError::Bad { position, reason }) => {
+                    // A crash can leave incomplete writes after the recovery point, and recovery truncates them, so this
+                    // is only a note. Before that point, or after a clean shutdown, the data must be intact.
+                    let hints = expectations.hints;
+                    if !hints.clean_shutdown && self.end_offset >= hints.recovery_point {
+                        report.note(
+                            &path,
+                            Some(position),
+                            format!("{reason}; the next start truncates the log here"),
+                        );
+                    } else {
+                        report.error(&path, Some(position), reason);
+                    }
+                    return Ok(true);
                 }
-                expectations.producers.replay(&found.header, marker, |entry| aborted.entries.push(entry));
-            }
-            Err(WalkError::Read(error)) => return Err(error),
-            Err(WalkError::Bad { position, reason }) => {
-                // A crash can leave incomplete writes after the recovery point, and recovery truncates them, so this is
-                // only a note. Before that point, or after a clean shutdown, the data was flushed and must be intact.
-                let hints = expectations.hints;
-                if !hints.clean_shutdown && end.end_offset >= hints.recovery_point {
-                    report.note(
-                        &path,
-                        Some(position),
-                        format!("{reason}; the next start truncates the log here"),
-                    );
-                } else {
-                    report.error(&path, Some(position), reason);
-                }
-                break;
+            };
+            report.batches += 1;
+            report.records += u64::try_from(found.header.record_count).unwrap_or_default();
+            report.bytes += found.header.size() as u64;
+            (self.position, self.end_offset) = (found.end(), found.header.next_offset());
+            expectations.last_epoch = found.header.partition_leader_epoch;
+            epoch_fits(&path, expectations, &found, report);
+            if self.checks_indexes {
+                self.indexes.compare(&self.folder, self.base, &found, report);
+                self.aborted.add(&self.log, &found, &mut expectations.producers)?;
             }
         }
+        Ok(!self.is_cut())
     }
-    indexes.finish(folder, base, end.end_offset, expectations, report);
-    compare_aborted(disk, folder, base, &aborted, expectations, report)?;
-    Ok(end)
+
+    /// Checks what remains of the indexes after the last batch.
+    pub(crate) fn finish<D: Disk>(
+        &self,
+        disk: &D,
+        expectations: &Expectations,
+        report: &mut VerifyReport,
+    ) -> io::Result<()> {
+        if !self.checks_indexes {
+            return Ok(());
+        }
+        self.indexes.finish(&self.folder, self.base, self.end_offset, expectations, report);
+        compare_aborted(disk, &self.folder, self.base, &self.aborted, expectations, report)
+    }
 }
 
 /// Reads an index; a missing one is a finding if it is `expected`.
@@ -147,17 +192,9 @@ fn index<D: Disk, T: IndexEntry>(
     Ok(entries)
 }
 
-fn in_order(
-    base: i64,
-    end: &SegmentEnd,
-    expectations: &Expectations,
-    found: &Found,
-) -> Result<(), WalkError> {
+fn in_order(base: i64, expectations: &Expectations, found: &Found) -> Result<(), WalkError> {
     let header = &found.header;
     let bad = |reason| Err(WalkError::Bad { position: found.position, reason });
-    if header.base_offset < end.end_offset {
-        return bad(format!("offset {} after {}", header.base_offset, end.end_offset - 1));
-    }
     if header.last_offset() - base > i64::from(i32::MAX) {
         return bad(format!("offset {} is too far from the segment's base {base}", header.last_offset()));
     }
@@ -175,14 +212,13 @@ fn epoch_fits(path: &Path, expectations: &Expectations, found: &Found, report: &
     let header = &found.header;
     // The epoch that spans the log start begins there, even when that is inside a batch.
     let offset = header.base_offset.max(expectations.hints.log_start);
-    let above = epochs.entries().partition_point(|entry| entry.start_offset <= offset);
-    let known = above.checked_sub(1).map(|index| epochs.entries()[index].epoch);
+    let known = epochs.epoch_at(offset);
     let flushed = expectations.hints.clean_shutdown || header.base_offset < expectations.hints.recovery_point;
     // Records below the log start are about to be deleted, and the epoch checkpoint no longer covers them.
     let visible = header.last_offset() >= expectations.hints.log_start;
     if flushed
         && visible
-        && header.partition_leader_epoch >= 0
+        && header.partition_leader_epoch != -1
         && known != Some(header.partition_leader_epoch)
     {
         let what = format!(
@@ -280,12 +316,28 @@ impl Indexes {
 #[derive(Default)]
 struct Aborted {
     /// Compaction keeps markers and their entries even if it removes the records.
-    markers: Vec<AbortMarker>,
+    markers: BTreeSet<AbortMarker>,
     /// Entries of aborted transactions that still have records.
     entries: Vec<AbortedEntry>,
 }
 
-#[derive(PartialEq)]
+impl Aborted {
+    fn add(&mut self, log: &impl Source, found: &Found, producers: &mut Producers) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        if found.header.is_control() {
+            read_batch(log, found, &mut bytes)?;
+        }
+        let marker = BatchView::new(&bytes).ok().and_then(|view| marker_of(&view).ok().flatten());
+        if marker.is_some_and(|marker| !marker.commit) {
+            let (producer_id, offset) = (found.header.producer_id, found.header.last_offset());
+            self.markers.insert(AbortMarker { producer_id, offset });
+        }
+        producers.replay(&found.header, marker, |entry| self.entries.push(entry));
+        Ok(())
+    }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct AbortMarker {
     producer_id: i64,
     offset: i64,
@@ -314,13 +366,14 @@ fn compare_aborted<D: Disk>(
     }
     // After a crash, a segment below the log start may have lost its indexes.
     let visible = |entry: &AbortedEntry| entry.last_offset >= hints.log_start;
+    let first_offsets: BTreeMap<_, _> =
+        found.iter().map(|entry| ((entry.producer_id, entry.last_offset), entry.first_offset)).collect();
     let is_covered = |entry: &AbortedEntry| {
-        let same = |other: &AbortedEntry| {
-            (other.producer_id, other.last_offset) == (entry.producer_id, entry.last_offset)
-        };
         // Compaction may have removed the marker that ended an older transaction of the producer.
         let is_older = entry.first_offset < expectations.first_base;
-        found.iter().any(|other| same(other) && (is_older || other.first_offset <= entry.first_offset))
+        first_offsets
+            .get(&(entry.producer_id, entry.last_offset))
+            .is_some_and(|first| is_older || *first <= entry.first_offset)
     };
     for entry in
         expected.entries.iter().filter(|entry| is_synced(entry) && visible(entry) && !is_covered(entry))

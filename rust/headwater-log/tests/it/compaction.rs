@@ -325,9 +325,10 @@ fn a_failed_compaction_has_no_effect() {
         append(&log, keyed(Compression::None, None, &[("same", Some("a value"))]));
     }
     seal_and_commit(&log);
-    std::fs::rename(folder.path().join("t-0"), folder.path().join("elsewhere")).unwrap();
-    let error = log.compact(0, KEYS_MAX).expect_err("there is no folder to write to");
-    assert!(matches!(error, StorageError::Read { .. } | StorageError::Write { .. }), "{error:?}");
-    std::fs::rename(folder.path().join("elsewhere"), folder.path().join("t-0")).unwrap();
+    let in_the_way = folder.path().join("t-0/00000000000000000000.log.cleaned");
+    std::fs::create_dir(&in_the_way).unwrap();
+    let error = log.compact(0, KEYS_MAX).expect_err("the new file cannot be created");
+    assert!(matches!(error, StorageError::Write { .. }), "{error:?}");
+    std::fs::remove_dir(in_the_way).unwrap();
     assert!(log.compact(0, KEYS_MAX).expect("the directory is still in use").segments > 1);
 }

@@ -85,7 +85,9 @@ fn without_directory_id(name: &str, bytes: &[u8]) -> Vec<u8> {
 fn the_format_has_not_changed() {
     sim::run(1, |env| async move {
         make(&env).await;
-        let made = files(&env);
+        let mut made = files(&env);
+        // The golden directory also stands for those without a range of segments, such as Apache Kafka's.
+        assert_eq!(made.extract_if(.., |(name, _)| name.ends_with(".segments")).count(), 1);
         if std::env::var_os("HEADWATER_WRITE_GOLDEN").is_some() {
             write(&made);
         }

@@ -55,6 +55,7 @@ fn try_open(folder: &Path, hints: OpenHints) -> Result<Log<RealEnv>, OpenError> 
 fn an_incomplete_tail_is_truncated() {
     let folder = tempfile::tempdir().unwrap();
     let bytes = filled(folder.path());
+    let last_size = fs::metadata(files(folder.path(), ".log").pop().unwrap()).unwrap().len() as usize;
     let last = files(folder.path(), ".log").pop().unwrap();
     let whole = fs::read(&last).unwrap();
     let one = bytes.len() / 30;
@@ -67,7 +68,7 @@ fn an_incomplete_tail_is_truncated() {
         assert_eq!(seen.progress().log_end, log.log_end());
         assert_eq!(read_all(&log, 0), bytes[..kept * one]);
         assert_eq!(report.cut.is_some(), cut % one != 0, "{cut}");
-        assert_eq!(report.scanned_bytes, (kept * one) as u64);
+        assert_eq!(report.scanned_bytes, (last_size - (30 - kept) * one) as u64);
         log.close().unwrap();
     }
 }
@@ -105,6 +106,8 @@ fn damage_below_the_recovery_point_is_reported_and_never_truncated() {
         assert_eq!(fs::read(&last).unwrap().len(), whole.len() - 1, "nothing was truncated");
     }
     fs::remove_file(&last).unwrap();
+    assert_eq!(damage(try_open(folder.path(), unclean(0))).file, last);
+    fs::remove_file(&files(folder.path(), ".segments")[0]).unwrap();
     assert!(damage(try_open(folder.path(), unclean(300))).reason.contains("below 300"));
 }
 
@@ -183,6 +186,7 @@ fn a_gap_below_the_compacted_offset_is_not_a_lost_tail() {
     let first = files(folder.path(), ".log").remove(0);
     let whole = fs::read(&first).unwrap();
     fs::write(&first, &whole[..whole.len() - one]).unwrap();
+    fs::remove_file(&files(folder.path(), ".segments")[0]).unwrap();
     for (cleaned, is_whole) in [(0, false), (200, true)] {
         let hints = OpenHints { cleaned, ..unclean(0) };
         let log = ReadOnlyLog::open(env(), folder.path(), identity(), hints).unwrap();

@@ -25,7 +25,7 @@ use crate::tasks::Tasks;
 
 type Runtime<E> = CoordinatorRuntime<E, GroupShard>;
 
-const TERM: Term = Term { topic_id: Uuid::ZERO, leader_epoch: 0 };
+const TERM: Term = Term { topic_id: Uuid::ZERO, leader_epoch: 0, log_instance: 0 };
 
 fn runtime<E: Env, S: Shard>(env: E) -> CoordinatorRuntime<E, S> {
     let settings = RuntimeSettings {

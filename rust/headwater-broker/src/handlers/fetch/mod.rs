@@ -302,6 +302,15 @@ fn read_all<E: Env>(
             Ok(partition) => read(context, parts, partition, &requested, params, limit),
             Err(error) => Err(error_codes::unavailable(*error).into()),
         };
+        if let Err(Rejection::Error(code)) = &mut outcome {
+            let topic = match &requested.topic {
+                TopicKey::Name(name) => table.topic(name),
+                TopicKey::Id(id) => table.topic_by_id(*id),
+            };
+            *code = topic.map_or(*code, |topic| {
+                error_codes::for_reader(*code, parts.partitions, &topic.name, requested.partition)
+            });
+        }
         let copied = outcome.as_mut().ok().and_then(copy_if_scarce);
         if let Ok(slice) = &outcome {
             scarce_files += usize::from(slice.file.as_deref().is_some_and(DiskFile::is_scarce));
@@ -393,7 +402,9 @@ fn read<E: Env>(
     // A follower whose disk is full requests 0 bytes.
     let at_least_one = is_first && (requested.bytes_max > 0 || params.follower.is_none());
     let slice = partition.read(requested.offset, bytes_max, at_least_one, params.isolation).map_err(|error| {
+        // The repair reports damage.
         if let headwater_log::ReadError::Storage(error) = &error
+            && error.as_damage().is_none()
             && !matches!(error, headwater_log::StorageError::Closed)
         {
             tracing::warn!(partition = %partition.id(), offset = requested.offset, %error, "cannot read partition");

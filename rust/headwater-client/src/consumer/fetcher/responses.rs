@@ -276,6 +276,21 @@ impl Fetcher {
                 partition.not_before = Some(pause);
                 false
             }
+            ErrorCode::CorruptMessage => {
+                partition.not_before = Some(pause);
+                // Let the polls consume the records before the damage first.
+                if partition.answers.is_empty() {
+                    let reason = "the broker cannot read it and has no intact copy".to_owned();
+                    let (topic, partition) = (Arc::clone(&name.topic), name.partition);
+                    state.fail_once(ClientError::CorruptBatch {
+                        topic,
+                        partition,
+                        offset: parameters.offset,
+                        reason,
+                    });
+                }
+                true
+            }
             code if code.is_retriable() => {
                 partition.not_before = Some(pause);
                 true

@@ -33,7 +33,7 @@ use super::Log;
 use crate::context::read_failed;
 use crate::descriptors::FileKind;
 use crate::error::{Damage, StorageError};
-use crate::scan::{Found, Walk, read_batch};
+use crate::scan::{Found, Walk, check_batch, read_batch};
 use crate::segment::Segment;
 
 /// Largest decompressed size of a batch. Batches within `max.message.bytes` stay far below this.
@@ -78,19 +78,19 @@ impl<E: Env> Log<E> {
     /// not block appends, reads and flushes.
     ///
     /// # Errors
-    /// [`StorageError`]. After a damaged batch was found, the log is not compacted again.
+    /// [`StorageError`]. A log with known [damage](Log::damage) is not compacted.
     pub fn compact(&self, now_ms: i64, keys_max: usize) -> Result<Compacted, StorageError> {
-        let mut is_damaged = self.0.compacting.lock();
+        let _compaction_guard = self.0.compacting.lock();
         self.check_not_closing()?;
-        if *is_damaged {
+        if !self.damage().is_empty() {
             return Ok(Compacted::default());
         }
-        let generation = self.0.published().generation;
+        let generation = self.0.generation();
         let compacted = self.compact_locked(now_ms, keys_max);
         if let Err(error) = &compacted {
             // If the log was deleted meanwhile, its missing files are not an error.
             self.check_not_closing()?;
-            *is_damaged = self.is_damage(error, generation);
+            self.0.note_damage(error, generation);
         }
         compacted
     }
@@ -105,14 +105,6 @@ impl<E: Env> Log<E> {
     /// Returns the last value of [`Log::set_replicated_offset`].
     pub fn replicated_offset(&self) -> i64 {
         self.0.replicated.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether an error means that the log is damaged. Returns `false` if the log was truncated since
-    /// `generation`, because a concurrent truncation causes the same errors.
-    pub(super) fn is_damage(&self, error: &StorageError, generation: u64) -> bool {
-        // Wait for a running truncation: it starts changing the log before it publishes the new generation.
-        let _flush_guard = self.0.lock_flushing();
-        matches!(error, StorageError::Damaged(_)) && self.0.published().generation == generation
     }
 
     /// Returns an error if compaction should stop: the log is closed or deleted, or its directory is closing.
@@ -236,12 +228,16 @@ fn for_each_batch<E: Env>(
     let file = segment.log_file(context)?;
     let mut walk = Walk::new(&*file, start.position, segment.size());
     let (mut bytes, mut buffer) = (Vec::new(), DecompressBuffer::new());
+    let next_base = log.0.bases().into_iter().find(|base| *base > segment.base_offset());
+    let (mut offsets, epochs) = (segment.base_offset()..next_base.unwrap_or(i64::MAX), log.0.epochs());
     while let Some(found) = walk.next().map_err(|error| segment.walk_failed(error))? {
         log.check_not_closing()?;
+        check_batch(&*file, &found, segment.size(), offsets.clone(), Some(&epochs), &mut bytes)
+            .map_err(|error| segment.walk_failed(error))?;
+        offsets.start = found.header.next_offset();
         read_batch(&*file, &found, &mut bytes).map_err(|error| read_failed(&path(), error))?;
         let damaged = |reason| Damage { file: path(), position: found.position, reason };
-        let view = BatchView::new(&bytes).and_then(|view| view.verify_crc().map(|()| view));
-        let view = view.map_err(|error| damaged(error.to_string()))?;
+        let view = BatchView::new(&bytes).map_err(|error| damaged(error.to_string()))?;
         match visit(&found, &view, &mut buffer) {
             Ok(true) => {}
             Ok(false) => break,

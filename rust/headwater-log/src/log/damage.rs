@@ -1,0 +1,151 @@
+//! What a log knows about its own damage: the errors that reads have found, and which segments it must have.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use headwater_env::{Disk, Env, OpenMode, is_full};
+
+use super::repair::remove_if_there;
+use super::{Inner, Log, parse_name};
+use crate::epoch_cache::EpochCache;
+use crate::error::{Damage, StorageError};
+use crate::segment::Segment;
+use crate::segment_range::SegmentRange;
+
+/// Marks the folder of a log that may lack records at its end that it once had on stable storage.
+pub(crate) const INCOMPLETE_FILE: &str = "headwater-incomplete";
+
+/// Durably marks a log as incomplete. Call this before the evidence is removed.
+pub(crate) fn mark_incomplete<D: Disk>(disk: &D, folder: &Path) -> std::io::Result<()> {
+    disk.open(&folder.join(INCOMPLETE_FILE), OpenMode::Create)?;
+    disk.sync_dir(folder)
+}
+
+/// Returns the base offset of the segment that a file belongs to.
+pub(crate) fn base_of(file: &Path) -> Option<i64> {
+    parse_name(file.file_name()?.to_str()?).map(|(base, _)| base)
+}
+
+impl<E: Env> Log<E> {
+    /// Returns the damage that was found since the log was opened, one entry per file. Deleted segments do not count.
+    pub fn damage(&self) -> Vec<Damage> {
+        let mut damage = self.0.damage.lock();
+        damage.retain(|file, _| self.0.segment_of(file).is_some());
+        damage.values().cloned().collect()
+    }
+
+    /// Removes the mark behind [`RecoveryReport::is_incomplete`](crate::RecoveryReport::is_incomplete), once the
+    /// cluster no longer relies on the missing records.
+    ///
+    /// # Errors
+    /// [`StorageError`].
+    pub fn accept_as_complete(&self) -> Result<(), StorageError> {
+        remove_if_there(&self.0.context, &self.0.folder.join(INCOMPLETE_FILE))
+    }
+
+    /// Makes sure that damaged segments no longer change: waits for compaction, and rolls a damaged active segment.
+    pub(crate) fn seal_damaged(&self) -> Result<(), StorageError> {
+        drop(self.0.compacting.lock());
+        let _flush_guard = self.0.lock_flushing();
+        self.0.check_open()?;
+        let damage = self.damage();
+        let mut state = self.0.state();
+        let active = Some(state.active.base_offset());
+        if state.active.size() > 0 && damage.iter().any(|damage| base_of(&damage.file) == active) {
+            self.roll(&mut state, self.log_end())?;
+        }
+        drop(state);
+        self.flush_work(false).map(drop)
+    }
+}
+
+impl<E: Env> Inner<E> {
+    /// Records an error of a read that began in `generation`, if it shows damage. A concurrent truncation or deletion
+    /// causes the same errors, and does not count.
+    pub(super) fn note_damage(&self, error: &StorageError, generation: u64) {
+        let Some(damage) = error.as_damage() else { return };
+        let is_current = self.segment_of(&damage.file).is_some_and(|segment| !segment.is_released());
+        if !is_current || self.generation() != generation || self.check_open().is_err() {
+            return;
+        }
+        let mut known = self.damage.lock();
+        if !known.contains_key(&damage.file) {
+            known.insert(damage.file.clone(), damage);
+            drop(known);
+            if let Some(directory) = self.context.directory.upgrade() {
+                directory.damage_found.notify_one();
+            }
+        }
+    }
+
+    fn segment_of(&self, file: &Path) -> Option<Arc<Segment<E>>> {
+        let (base, segments) = (base_of(file)?, self.segments.load());
+        Inner::floor(&segments, base)
+            .map(|index| Arc::clone(&segments[index]))
+            .filter(|one| one.base_offset() == base)
+    }
+
+    /// Returns a number that changes with every truncation.
+    pub(crate) fn generation(&self) -> u64 {
+        self.published().generation
+    }
+
+    pub(crate) fn epochs(&self) -> EpochCache {
+        self.state().epochs.clone()
+    }
+
+    pub(crate) fn bases(&self) -> Vec<i64> {
+        self.segments.load().iter().map(|segment| segment.base_offset()).collect()
+    }
+
+    /// Records that the segment at `last` and everything below it is durable. The caller holds the flush lock.
+    pub(super) fn extend_range(&self, last: i64) -> Result<(), StorageError> {
+        let mut range = self.range.lock();
+        let first = range.map_or_else(
+            || self.segments.load().first().map(|one| one.base_offset()),
+            |known| Some(known.first),
+        );
+        let next = SegmentRange { first: first.unwrap_or(last), last };
+        match self.write_range(*range, next) {
+            Ok(()) => *range = Some(next),
+            // The old range is still true, and the next flush tries again.
+            Err(error) if is_full(&error) => {}
+            Err(error) => return Err(self.context.write_failed(&next.path(&self.folder), "rename", error)),
+        }
+        Ok(())
+    }
+
+    /// Durably allows the removal of segments outside `first..=last`. The caller holds the flush lock.
+    pub(super) fn shrink_range(&self, first: i64, last: i64) -> Result<(), StorageError> {
+        let mut range = self.range.lock();
+        if let Some(known) = *range {
+            let first = known.first.max(first);
+            let next = SegmentRange { first: first.min(last), last: known.last.max(first).min(last) };
+            let written = self.write_range(*range, next);
+            written.map_err(|error| self.context.write_failed(&known.path(&self.folder), "rename", error))?;
+            *range = Some(next);
+        }
+        // Also without a change: an earlier attempt may have stopped after the rename.
+        self.context.try_sync_dir(&self.folder)
+    }
+
+    /// Removes the range, because all segments are about to be replaced. The caller syncs the folder.
+    pub(super) fn remove_range(&self) -> Result<(), StorageError> {
+        let mut range = self.range.lock();
+        range.iter().try_for_each(|known| remove_if_there(&self.context, &known.path(&self.folder)))?;
+        *range = None;
+        Ok(())
+    }
+
+    fn write_range(&self, known: Option<SegmentRange>, next: SegmentRange) -> std::io::Result<()> {
+        if known == Some(next) {
+            return Ok(());
+        }
+        let (disk, path) = (self.context.env.disk(), next.path(&self.folder));
+        match known.map(|known| disk.rename(&known.path(&self.folder), &path)) {
+            Some(Err(error)) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
+            Some(Ok(())) => Ok(()),
+            _ => disk.open(&path, OpenMode::Create).map(drop),
+        }
+    }
+}

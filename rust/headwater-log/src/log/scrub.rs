@@ -1,0 +1,144 @@
+//! Checking a segment of an open log in small steps, with the rules of [`verify`](crate::verify).
+
+use std::io;
+use std::sync::Arc;
+
+use headwater_env::{Disk, Env};
+
+use super::load::read_snapshot;
+use super::{Inner, Log};
+use crate::config::OpenHints;
+use crate::context::read_failed;
+use crate::descriptors::FileKind;
+use crate::error::{Damage, StorageError};
+use crate::segment::{Segment, snapshot_path};
+use crate::segment_range::{FOLLOWER_SPAN_MAX, missing_segment};
+use crate::types::DiskFileOf;
+use crate::verify::{Expectations, SegmentCheck, VerifyReport};
+
+/// A check of one segment that is in progress. Damage is recorded in the log.
+pub(crate) struct Scrub<E: Env> {
+    log: Log<E>,
+    segment: Arc<Segment<E>>,
+    generation: u64,
+    /// The offset after the last record of the segment.
+    end_offset: i64,
+    is_active: bool,
+    /// The bytes to check if the indexes are only complete in memory; `None` to check all files.
+    size: Option<u64>,
+    check: Option<(SegmentCheck<DiskFileOf<E>>, Expectations)>,
+    report: VerifyReport,
+}
+
+impl<E: Env> Log<E> {
+    /// Begins to check the first segment with records at or above `offset`. Returns `None` if there is none.
+    pub(crate) fn scrub(&self, offset: i64) -> Option<Scrub<E>> {
+        let state = self.0.state();
+        let (segments, published) = (self.0.segments.load(), self.0.published());
+        let offset = offset.max(published.log_start);
+        let index = Inner::floor(&segments, offset).filter(|_| offset < published.log_end)?;
+        let (segment, next) = (Arc::clone(&segments[index]), segments.get(index + 1));
+        let is_written = next.is_some()
+            && !state.unsynced.iter().any(|other| Arc::ptr_eq(other, &segment))
+            && !segment.indexes().has_pending();
+        Some(Scrub {
+            log: self.clone(),
+            generation: published.generation,
+            end_offset: next.map_or(published.log_end, |next| next.base_offset()),
+            is_active: next.is_none(),
+            size: (!is_written).then(|| segment.size()),
+            segment,
+            check: None,
+            report: VerifyReport::default(),
+        })
+    }
+}
+
+impl<E: Env> Scrub<E> {
+    /// Returns the offset at which the check of the next segment begins.
+    pub(crate) fn next_offset(&self) -> i64 {
+        // Otherwise the pass over a log that keeps growing would never end.
+        if self.is_active { i64::MAX } else { self.end_offset }
+    }
+
+    /// Checks about `bytes_max` more bytes. Returns how many it has read, and whether the segment is finished.
+    pub(crate) fn step(&mut self, bytes_max: u64) -> (u64, bool) {
+        let before = self.report.bytes;
+        let outcome = self.advance(bytes_max);
+        if let Err(error) = &outcome {
+            // Wait for a running compaction or truncation, which changes the files before the list of segments.
+            let _flush_guard = self.log.0.lock_flushing();
+            if self.log.0.segments.load().iter().any(|segment| Arc::ptr_eq(segment, &self.segment)) {
+                self.log.0.note_damage(error, self.generation);
+            }
+        }
+        (self.report.bytes - before, outcome.unwrap_or(true))
+    }
+
+    fn advance(&mut self, bytes_max: u64) -> Result<bool, StorageError> {
+        let (context, folder, base) = (&self.log.0.context, self.log.folder(), self.segment.base_offset());
+        let (disk, path) = (context.env.disk(), self.segment.path(FileKind::Log));
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::NotFound => missing_segment(folder, base).into(),
+            _ => read_failed(&path, error),
+        };
+        let (mut check, mut expectations) = match self.check.take() {
+            Some(running) => running,
+            None => {
+                let expectations = self.expectations();
+                (
+                    SegmentCheck::open(disk, folder, base, self.size, &mut self.report).map_err(failed)?,
+                    expectations,
+                )
+            }
+        };
+        if !check.step(bytes_max, &mut expectations, &mut self.report).map_err(failed)? {
+            self.first_finding()?;
+            self.check = Some((check, expectations));
+            return Ok(false);
+        }
+        self.first_finding()?;
+        let gap = self.end_offset - check.end_offset();
+        if gap != 0 && (gap <= FOLLOWER_SPAN_MAX || check.position() != self.segment.size()) {
+            let reason =
+                format!("the segment ends at offset {} instead of {}", check.end_offset(), self.end_offset);
+            return Err(Damage { file: path, position: check.position(), reason }.into());
+        }
+        check.finish(disk, &expectations, &mut self.report).map_err(failed)?;
+        self.first_finding()?;
+        Ok(true)
+    }
+
+    fn first_finding(&self) -> Result<(), Damage> {
+        let Some(finding) = self.report.findings.first() else { return Ok(()) };
+        Err(Damage {
+            file: finding.file.clone(),
+            position: finding.position.unwrap_or(0),
+            reason: finding.what.clone(),
+        })
+    }
+
+    fn expectations(&self) -> Expectations {
+        let (inner, base) = (&self.log.0, self.segment.base_offset());
+        let has_snapshot =
+            || inner.context.env.disk().exists(&snapshot_path(&inner.folder, base)).unwrap_or(false);
+        let producers = (self.size.is_none() && has_snapshot())
+            .then(|| read_snapshot(&inner.context, &inner.folder, base).ok().flatten())
+            .flatten();
+        // Before the log start, so that the epochs cover everything above it.
+        let epochs = inner.epochs();
+        Expectations {
+            hints: OpenHints {
+                log_start: self.log.log_start(),
+                clean_shutdown: true,
+                ..OpenHints::default()
+            },
+            epochs: Some(epochs),
+            knows_producers: true,
+            producers: producers.unwrap_or_default(),
+            first_base: base,
+            last_epoch: -1,
+            is_last: false,
+        }
+    }
+}

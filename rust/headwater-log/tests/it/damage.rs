@@ -1,0 +1,178 @@
+//! Damage in segments and in the journal, and its repair.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use headwater_env::sim::{self, Fault, Operation, SimEnv};
+use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_log::{Isolation, LoadedLogs, Log, LogDir, LogDirOptions, LogIdentity, Placement, ReadOnlyDir};
+use headwater_record::{TopicPartition, batches};
+
+use crate::faults::append;
+use crate::support::{TOPIC_ID, identity, read_all, small};
+
+const FIRST_SEGMENT: &str = "/data/flights-0/00000000000000000000.log";
+
+async fn start(env: &SimEnv, path: &str) -> (LogDir<SimEnv>, LoadedLogs<SimEnv>) {
+    let directory = LogDir::open(env.clone(), Path::new(path), LogDirOptions::new(1)).unwrap();
+    let place = |found: &headwater_log::FoundLog| {
+        Placement::Open(LogIdentity::new("flights", TOPIC_ID, found.topic_partition.partition), small())
+    };
+    let loaded = directory.load(place).await.unwrap();
+    (directory, loaded)
+}
+
+fn partition() -> TopicPartition {
+    identity().topic_partition()
+}
+
+fn flip(env: &SimEnv, path: &Path, position: u64, bit: u64) {
+    let (file, mut byte) = (env.disk().open(path, OpenMode::ReadWrite).unwrap(), [0]);
+    file.read_exact_at(&mut byte, position).unwrap();
+    file.write_all_at(&[byte[0] ^ (1 << bit)], position).unwrap();
+}
+
+/// Creates a stopped directory with 12 batches in 3 segments, and returns their bytes.
+async fn filled(env: &SimEnv, path: &str) -> Vec<u8> {
+    let (directory, _) = start(env, path).await;
+    let log = directory.create_log(identity(), small()).unwrap();
+    (0..12).for_each(|_| _ = append(&log).unwrap());
+    let bytes = read_all(&log, 0);
+    directory.close().await.unwrap();
+    bytes
+}
+
+/// Returns the batches that a reader gets before the first error.
+fn readable(log: &Log<SimEnv>) -> Vec<u8> {
+    let (mut offset, mut all, mut bytes) = (0, Vec::new(), Vec::new());
+    while let Ok(slice) = log.read(offset, 1 << 20, true, Isolation::LogEnd)
+        && !slice.is_empty()
+    {
+        slice.read_into(&mut bytes).unwrap();
+        offset = batches(&bytes).last().unwrap().unwrap().header().next_offset();
+        all.extend_from_slice(&bytes);
+    }
+    all
+}
+
+#[test]
+fn no_flipped_bit_of_a_header_is_served_and_each_is_repaired() {
+    sim::run(1, |env| async move {
+        let bytes = filled(&env, "/data").await;
+        filled(&env, "/other").await;
+        let (other, _) = start(&env, "/other").await;
+        let one = bytes.len() as u64 / 12;
+        let last = env.disk().open(Path::new(FIRST_SEGMENT), OpenMode::Read).unwrap().len().unwrap() - one;
+        for (batch, byte) in
+            [0, one, last].into_iter().flat_map(|batch| (0..64).map(move |byte| (batch, byte)))
+        {
+            flip(&env, Path::new(FIRST_SEGMENT), batch + byte, env.random_below(8));
+            let (directory, loaded) = start(&env, "/data").await;
+            for (log, _) in loaded.logs {
+                assert!(bytes.starts_with(&readable(&log)), "byte {byte} of the batch at {batch}");
+            }
+            assert_eq!(directory.damaged(), [partition()], "byte {byte} of the batch at {batch}");
+            let mut segments = directory.inspect(&partition()).unwrap();
+            for segment in &mut segments {
+                while let Some(offsets) = segment.missing() {
+                    assert_eq!(offsets.end - offsets.start, 10, "byte {byte} of the batch at {batch}");
+                    let copied = other.files(&partition()).unwrap().copy(offsets, 0).unwrap();
+                    assert!(segment.fill(&copied.bytes, copied.next_offset).unwrap());
+                }
+                segment.finish().unwrap();
+            }
+            let (log, _) = directory.reopen(identity(), small(), segments).unwrap();
+            assert!(read_all(&log, 0) == bytes, "byte {byte} of the batch at {batch}");
+            directory.close().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn batches_of_another_leader_epoch_do_not_fill_a_hole() {
+    sim::run(1, |env| async move {
+        let bytes = filled(&env, "/data").await;
+        flip(&env, Path::new(FIRST_SEGMENT), 100, 0);
+        let directory = ReadOnlyDir::open(env.clone(), Path::new("/data")).unwrap();
+        let mut segment = directory.inspect(&partition()).unwrap().remove(0);
+        let mut diverged = bytes[..bytes.len() / 12].to_vec();
+        headwater_record::patch::set_leader_epoch(&mut diverged, 77);
+        assert!(!segment.fill(&diverged, 10).unwrap());
+        assert_eq!(segment.missing(), Some(0..10));
+    });
+}
+
+/// Flushes four batches to each of two logs, one by one, so that the last three are only in the journal.
+async fn journaled(env: &SimEnv) -> (SimEnv, Vec<u8>, PathBuf) {
+    let (directory, _) = start(env, "/data").await;
+    let create = |index| directory.create_log(LogIdentity::new("flights", TOPIC_ID, index), small()).unwrap();
+    let logs = [create(0), create(1)];
+    for log in logs.iter().cycle().take(8) {
+        append(log).unwrap();
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let bytes = read_all(&logs[0], 0);
+    let env = env.power_cut().await;
+    let journal = env
+        .disk()
+        .read_dir(Path::new("/data"))
+        .unwrap()
+        .into_iter()
+        .find(|entry| entry.name.ends_with(".journal"));
+    (env, bytes, Path::new("/data").join(journal.unwrap().name))
+}
+
+#[test]
+fn a_damaged_journal_entry_makes_logs_incomplete_and_later_entries_are_restored() {
+    sim::run(1, |env| async move {
+        let (mut env, bytes, journal) = journaled(&env.new_machine()).await;
+        flip(&env, &journal, 200, 0);
+        for _ in 0..2 {
+            let (_directory, loaded) = start(&env, "/data").await;
+            assert!(loaded.logs.iter().all(|(_, report)| report.is_incomplete));
+            assert!(read_all(&loaded.logs[1].0, 0) == bytes);
+            env = env.power_cut().await;
+        }
+    });
+}
+
+#[test]
+fn a_segment_that_cannot_be_restored_keeps_only_its_log_closed() {
+    sim::run(1, |env| async move {
+        let (env, bytes, _) = journaled(&env.new_machine()).await;
+        env.disk().fail(Fault::new(Operation::Write, ErrorKind::PermissionDenied).on("flights-0/").lasting());
+        let (_directory, loaded) = start(&env, "/data").await;
+        assert_eq!((loaded.logs.len(), &loaded.failed[0].topic_partition), (1, &partition()));
+        env.disk().clear_faults();
+        let env = env.power_cut().await;
+        let (_directory, loaded) = start(&env, "/data").await;
+        assert!(
+            loaded.logs.len() == 2
+                && loaded.logs.iter().all(|(log, report)| read_all(log, 0) == bytes && !report.is_incomplete)
+        );
+    });
+}
+
+#[test]
+fn skipping_damage_after_a_power_failure_keeps_the_journaled_records() {
+    sim::run(1, |env| async move {
+        let (env, bytes, _) = journaled(&env.new_machine()).await;
+        crashsafe::write_file(
+            env.disk(),
+            Path::new("/data/recovery-point-offset-checkpoint"),
+            b"0\n1\nflights 0 10\n",
+        )
+        .unwrap();
+        flip(&env, Path::new(FIRST_SEGMENT), 100, 0);
+        let directory = ReadOnlyDir::open(env.clone(), Path::new("/data")).unwrap();
+        let segments = directory.inspect(&partition()).unwrap();
+        directory.skip_damage(segments).unwrap();
+        let (_directory, loaded) = start(&env.power_cut().await, "/data").await;
+        assert!(read_all(&loaded.logs[0].0, 10) == bytes[bytes.len() / 4..]);
+        assert_eq!(
+            batches(&read_all(&loaded.logs[0].0, 0)).next().unwrap().unwrap().header().record_count,
+            0
+        );
+    });
+}
