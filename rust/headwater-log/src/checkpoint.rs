@@ -18,6 +18,8 @@ pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 /// The offsets below which logs have been compacted.
 pub(crate) const CLEANED: &str = "cleaner-offset-checkpoint";
+/// The offsets below which compaction has removed tombstones or markers. Kafka has no such file.
+pub(crate) const FORGOTTEN: &str = "headwater-forgotten-offset-checkpoint";
 /// High watermarks.
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 

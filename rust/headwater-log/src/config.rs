@@ -140,6 +140,8 @@ pub struct OpenHints {
     pub high_watermark: i64,
     /// The log has been compacted below this offset.
     pub cleaned: i64,
+    /// See [`Log::forgotten`](crate::Log::forgotten).
+    pub forgotten: i64,
     /// Whether the last process closed the directory cleanly. If so, nothing is scanned.
     pub clean_shutdown: bool,
 }

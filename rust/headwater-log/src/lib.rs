@@ -9,6 +9,7 @@
 //!   replication-offset-checkpoint      00000000000000004711.snapshot   producer state
 //!   cleaner-offset-checkpoint          leader-epoch-checkpoint  partition.metadata
 //!   headwater-<number>.journal         headwater-<first>-<last>.segments  which segments must exist
+//!   headwater-forgotten-offset-checkpoint
 //! ```
 //!
 //! - [`Log`] appends, reads, truncates, recovers, deletes and compacts the records of one partition.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use headwater_env::Env;
 use headwater_log::{AppendError, EpochEnd, Progress, StorageError};
+use headwater_protocol::messages::fetch::PartitionData;
 use headwater_record::BatchHeader;
 
 use super::Partition;
@@ -90,26 +91,30 @@ impl<E: Env> Partition<E> {
         full_at.is_some_and(|at| self.env.now() - at < FULL_PAUSE)
     }
 
-    /// Applies the leader's response to a fetch at `position`. Every replica has the records below `replicated`.
-    /// Blocking if [`restarts_for`](Self::restarts_for) these records.
-    pub(crate) fn apply_fetched(
-        &self,
-        position: &Position,
-        records: &[u8],
-        high_watermark: i64,
-        replicated: i64,
-    ) -> Result<(), FollowError> {
+    /// Applies the leader's response to a fetch at `position`. Blocking if
+    /// [`restarts_for`](Self::restarts_for) its records.
+    pub(crate) fn apply_fetched(&self, position: &Position, data: &PartitionData) -> Result<(), FollowError> {
         let _guard = hold_role(&self.role_lock);
         self.check(position)?;
+        let records = data.records.as_deref().unwrap_or_default();
         if let Some(base_offset) = self.restarts_for(records) {
             self.log.restart_at(base_offset)?;
         }
         if !records.is_empty() {
             self.log.append_as_follower(records)?;
         }
-        self.log.set_replicated_offset(replicated);
-        self.waiters.reached(self.log.set_high_watermark(high_watermark));
+        self.log.inherit_forgotten(data.forgotten_offset);
+        self.log.set_replicated_offset(data.replicated_offset);
+        self.waiters.reached(self.log.set_high_watermark(data.high_watermark));
         Ok(())
+    }
+
+    /// Returns whether this log may have records whose tombstones or markers the leader has removed, below `forgotten`.
+    /// The leader waits for all replicas before it removes any, so this log has gone back in time, as after a restore
+    /// from a backup. A new replica has copied all its records after the removal, which its own value shows.
+    pub(crate) fn has_missed_deletions(&self, forgotten: i64) -> bool {
+        let Progress { log_start, log_end, .. } = self.log.progress();
+        log_end < forgotten && log_start.max(self.log.forgotten()) < log_end
     }
 
     /// Returns the offset to which the log start should move, given that of the leader; `None` if it stays.

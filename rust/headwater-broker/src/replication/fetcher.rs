@@ -299,18 +299,20 @@ impl<E: Env> Fetcher<E> {
             ErrorCode::None if diverging.end_offset >= 0 => {
                 self.context.env.blocking(move || partition.truncate(&position, diverging)).await
             }
+            ErrorCode::None if partition.has_missed_deletions(data.forgotten_offset) => {
+                self.context.env.blocking(move || partition.restart(&position, data.log_start_offset)).await
+            }
             ErrorCode::None => {
-                let records = data.records.unwrap_or_default();
+                let (records, log_start) =
+                    (data.records.as_deref().unwrap_or_default(), data.log_start_offset);
                 if self.context.is_throttled(&partition) {
                     self.context.throttle.charge(records.len() as u64);
                 }
-                let (restarts, replica) = (partition.restarts_for(&records).is_some(), partition.clone());
-                let apply = move || {
-                    replica.apply_fetched(&position, &records, data.high_watermark, data.replicated_offset)
-                };
+                let (restarts, replica) = (partition.restarts_for(records).is_some(), partition.clone());
+                let apply = move || replica.apply_fetched(&position, &data);
                 let applied = if restarts { self.context.env.blocking(apply).await } else { apply() };
                 if applied.is_ok()
-                    && let Some(next) = partition.next_log_start(data.log_start_offset)
+                    && let Some(next) = partition.next_log_start(log_start)
                 {
                     log_starts.push((partition.log().clone(), next));
                 }

@@ -90,6 +90,8 @@ pub(crate) struct Inner<E: Env> {
     reloaded_to: AtomicI64,
     /// See [`Log::set_replicated_offset`].
     replicated: AtomicI64,
+    /// See [`Log::forgotten`].
+    forgotten: AtomicI64,
     watch: watch::Sender<Progress>,
     listener: OnceLock<Arc<dyn LogListener>>,
     pub(crate) flush_state: FlushState,
@@ -264,6 +266,7 @@ impl<E: Env> Log<E> {
             cleaned: AtomicI64::new(hints.cleaned.min(loaded.log_end)),
             reloaded_to: AtomicI64::new(loaded.log_end),
             replicated: AtomicI64::new(0),
+            forgotten: AtomicI64::new(hints.forgotten.min(loaded.log_end)),
             watch: watch::Sender::new(published.progress()),
             listener: OnceLock::new(),
             flush_state: FlushState::default(),
@@ -346,6 +349,7 @@ impl<E: Env> Log<E> {
             log_start: published.log_start,
             high_watermark: published.high_watermark,
             cleaned: self.cleaned(),
+            forgotten: self.forgotten(),
             clean_shutdown: false,
         }
     }

@@ -247,6 +247,7 @@ impl<E: Env> Log<E> {
     ) -> Result<(), StorageError> {
         // This is never above the recovery point, so a change is always persisted below.
         self.0.cleaned.fetch_min(offset, Ordering::Relaxed);
+        self.0.forgotten.fetch_min(offset, Ordering::Relaxed);
         // Lowered in memory first, because a concurrent checkpoint would write the old value again.
         let (flushed, synced) = {
             let mut published = self.0.published_mut();

@@ -1,4 +1,4 @@
-//! A directory's four offset checkpoints and its clean-shutdown marker.
+//! A directory's offset checkpoints and its clean-shutdown marker.
 //!
 //! A file is only written if its content has changed, so an idle broker writes nothing. The values of partitions that
 //! could not be opened are kept. Without its recovery point, the next start would truncate a damaged log instead of
@@ -13,7 +13,8 @@ use headwater_record::TopicPartition;
 
 use super::OpenDirError;
 use crate::checkpoint::{
-    CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, decode_offsets, encode_offsets, read_text,
+    CLEANED, FORGOTTEN, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, decode_offsets, encode_offsets,
+    read_text,
 };
 use crate::config::OpenHints;
 use crate::context::{Context, read_failed};
@@ -23,20 +24,21 @@ use crate::error::StorageError;
 pub(crate) const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
 const CLEAN_MARKER_TEXT: &str = "{\"version\":0,\"brokerEpoch\":-1}";
 
-/// The values of all four files, by partition.
+/// The values of all files, by partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, OpenHints>;
 
-/// Reads the four files, and whether the clean-shutdown marker exists.
+/// Reads the files, and whether the clean-shutdown marker exists.
 pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> Result<(Offsets, bool), OpenDirError> {
     let marker = directory.join(CLEAN_MARKER);
     let clean_shutdown = disk.exists(&marker).map_err(|error| read_failed(&marker, error))?;
     let mut offsets = Offsets::new();
     type Set = fn(&mut OpenHints, i64);
-    let fields: [(&str, Set); 4] = [
+    let fields: [(&str, Set); 5] = [
         (RECOVERY_POINTS, |hints, offset| hints.recovery_point = offset),
         (LOG_STARTS, |hints, offset| hints.log_start = offset),
         (HIGH_WATERMARKS, |hints, offset| hints.high_watermark = offset),
         (CLEANED, |hints, offset| hints.cleaned = offset),
+        (FORGOTTEN, |hints, offset| hints.forgotten = offset),
     ];
     for (name, set) in fields {
         let path = directory.join(name);
@@ -77,6 +79,9 @@ impl CheckpointFiles {
         let mut cleaned = of(|hints| hints.cleaned);
         cleaned.retain(|_, offset| *offset > 0);
         self.write(context, directory, CLEANED, encode_offsets(&cleaned))?;
+        let mut forgotten = of(|hints| hints.forgotten);
+        forgotten.retain(|_, offset| *offset > 0);
+        self.write(context, directory, FORGOTTEN, encode_offsets(&forgotten))?;
         if with_high_watermarks {
             self.write(
                 context,

@@ -128,6 +128,7 @@ pub fn verify_directory<D: Disk>(disk: &D, directory: &Path) -> io::Result<Verif
             log_start: of(&log_starts),
             high_watermark: of(&high_watermarks),
             cleaned: 0,
+            forgotten: 0,
             clean_shutdown,
         };
         partition::verify(disk, &directory.join(&entry.name), hints, &mut report)?;

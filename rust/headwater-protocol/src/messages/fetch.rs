@@ -534,6 +534,10 @@ pub struct PartitionData {
     ///
     /// Versions 12-18.
     pub replicated_offset: i64,
+    /// Headwater only, for followers: compaction has removed tombstones or markers below it.
+    ///
+    /// Versions 12-18.
+    pub forgotten_offset: i64,
     /// Transactions whose records the consumer must skip; null when reading uncommitted.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
     /// The broker to fetch from instead; -1 for none.
@@ -555,6 +559,7 @@ impl Default for PartitionData {
             current_leader: LeaderIdAndEpoch::default(),
             snapshot_id: SnapshotId::default(),
             replicated_offset: 0,
+            forgotten_offset: 0,
             aborted_transactions: Some(Vec::new()),
             preferred_read_replica: -1,
             records: None,
@@ -577,6 +582,7 @@ impl Part for PartitionData {
             current_leader: LeaderIdAndEpoch::default(),
             snapshot_id: SnapshotId::default(),
             replicated_offset: 0,
+            forgotten_offset: 0,
             aborted_transactions: reader.nullable_structs(flexible, version)?,
             preferred_read_replica: if version >= 11 { reader.int32()? } else { -1 },
             records: reader.nullable_bytes(flexible)?,
@@ -589,6 +595,7 @@ impl Part for PartitionData {
                     1 => value.current_leader = LeaderIdAndEpoch::decode(reader, version)?,
                     2 => value.snapshot_id = SnapshotId::decode(reader, version)?,
                     9092 => value.replicated_offset = reader.int64()?,
+                    9093 => value.forgotten_offset = reader.int64()?,
                     _ => reader.skip_tag(),
                 }
                 reader.end_tag(&tag)?;
@@ -635,7 +642,8 @@ impl Part for PartitionData {
                 u32::from(self.diverging_epoch != EpochEndOffset::default())
                     + u32::from(self.current_leader != LeaderIdAndEpoch::default())
                     + u32::from(self.snapshot_id != SnapshotId::default())
-                    + u32::from(self.replicated_offset != 0),
+                    + u32::from(self.replicated_offset != 0)
+                    + u32::from(self.forgotten_offset != 0),
             );
             if self.diverging_epoch != EpochEndOffset::default() {
                 let mut content = Writer::new();
@@ -656,6 +664,11 @@ impl Part for PartitionData {
                 let mut content = Writer::new();
                 content.put_int64(self.replicated_offset);
                 writer.put_tag(9092, content)?;
+            }
+            if self.forgotten_offset != 0 {
+                let mut content = Writer::new();
+                content.put_int64(self.forgotten_offset);
+                writer.put_tag(9093, content)?;
             }
         }
         Ok(())

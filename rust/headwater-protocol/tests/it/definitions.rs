@@ -57,11 +57,12 @@ const DATA_LEFT_OUT: [(&str, &str); 5] = [
 ];
 
 /// Tagged fields that only Headwater has. Kafka's clients skip them.
-const OURS: [(&str, &str); 4] = [
+const OURS: [(&str, &str); 5] = [
     ("ApiVersionsRequest", "is_monitor"),
     ("ApiVersionsResponse", "local_name"),
     ("ApiVersionsResponse", "node_status"),
     ("FetchResponse.responses.partitions", "replicated_offset"),
+    ("FetchResponse.responses.partitions", "forgotten_offset"),
 ];
 
 /// Messages that only Headwater has, between the nodes of a cluster.

@@ -457,6 +457,7 @@ fn respond<E: Env>(
         let mut data = partition_data(requested.partition, &outcome, params.isolation);
         if let (Some(partition), Some(_)) = (partition, &params.follower) {
             data.replicated_offset = partition.log().replicated_offset();
+            data.forgotten_offset = partition.log().forgotten();
         }
         if call.version() >= LEADER_HINTS_SINCE
             && let TopicKey::Id(id) = requested.topic

@@ -8,6 +8,7 @@ use headwater_protocol::messages::write_txn_markers::{
 
 use super::isolated_brokers::HELLO;
 use super::*;
+use crate::backup::Backup;
 
 /// Creates a topic with one partition on these machines, and returns a connection to its leader.
 async fn create_on(cluster: &Cluster, topic: &str, indexes: &[usize], configs: &[(&str, &str)]) -> Client {
@@ -85,19 +86,25 @@ fn values_at(cluster: &Cluster, index: usize) -> Vec<String> {
     found
 }
 
+/// Starts a cluster with a compacted topic that has a value for `key`.
+async fn compacted_topic(env: &SimEnv) -> (Cluster, Producer) {
+    let cluster = Cluster::with(env, 3, &[("log.cleaner.backoff.ms", "200")]).await;
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "100"),
+        ("delete.retention.ms", "100"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    create_on(&cluster, TOPIC, &[0, 1, 2], &configs).await;
+    let producer = cluster.producer(&env.new_machine());
+    write(&producer, "key", Some("deleted")).await;
+    (cluster, producer)
+}
+
 #[test]
 fn tombstones_stay_until_every_replica_has_them() {
     sim::run(1, |env| async move {
-        let mut cluster = Cluster::with(&env, 3, &[("log.cleaner.backoff.ms", "200")]).await;
-        let configs = [
-            ("cleanup.policy", "compact"),
-            ("segment.ms", "100"),
-            ("delete.retention.ms", "100"),
-            ("min.cleanable.dirty.ratio", "0"),
-        ];
-        create_on(&cluster, TOPIC, &[0, 1, 2], &configs).await;
-        let producer = cluster.producer(&env.new_machine());
-        write(&producer, "key", Some("deleted")).await;
+        let (mut cluster, producer) = compacted_topic(&env).await;
         cluster.kill(2).await;
         write(&producer, "key", None).await;
         keep_compacting(&producer).await;
@@ -110,6 +117,29 @@ fn tombstones_stay_until_every_replica_has_them() {
         for index in 0..3 {
             assert_eq!(values_at(&cluster, index), [""; 0], "broker {index}");
         }
+    });
+}
+
+#[test]
+fn a_restored_replica_does_not_bring_deleted_keys_back() {
+    sim::run(1, |env| async move {
+        let (mut cluster, producer) = compacted_topic(&env).await;
+        write(&producer, "other", Some("kept")).await;
+        cluster.shut_down(2).await;
+        let backup = Backup::take(&cluster.machines[2].env, "/data").unwrap();
+        cluster.start(&[2]).await;
+        write(&producer, "key", None).await;
+        keep_compacting(&producer).await;
+        assert_eq!(values_at(&cluster, 0), ["kept"]);
+
+        for index in 0..3 {
+            cluster.kill(index).await;
+        }
+        backup.restore(&cluster.machines[2].env);
+        cluster.start(&[0, 1, 2]).await;
+        keep_compacting(&producer).await;
+        wait_for_isr(&cluster, 0, 3).await;
+        assert_eq!(values_at(&cluster, 2), ["kept"]);
     });
 }
 

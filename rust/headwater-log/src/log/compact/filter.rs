@@ -1,5 +1,6 @@
 //! Filtering a segment: decides which records compaction keeps, and writes them to a new file.
 
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -31,6 +32,8 @@ pub(super) struct SegmentFilter<'a, E: Env> {
     horizon_ms: i64,
     /// Every replica has the batches below this offset.
     replicated: i64,
+    /// The offset after the last batch that has lost a tombstone or its marker.
+    forgotten: Cell<i64>,
     /// Base offsets of the last batch and the last marker of each active producer. They are kept, because producer
     /// state must be recoverable from the log alone.
     last_of_producers: HashSet<i64>,
@@ -53,10 +56,16 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
             now_ms,
             horizon_ms: now_ms.saturating_add(log.config().delete_retention_ms),
             replicated: log.replicated_offset(),
+            forgotten: Cell::new(0),
             last_of_producers: last_of_producers(log, &scope.segments)?,
             in_transaction: HashSet::new(),
             leader_epoch: None,
         })
+    }
+
+    /// Returns the offset below which tombstones or markers were removed so far; 0 if none were.
+    pub(super) fn forgotten(&self) -> i64 {
+        self.forgotten.get()
     }
 
     /// Writes a filtered copy of the segment to temporary files. Returns `None` if no record can be removed.
@@ -134,7 +143,7 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
         if !is_commit || ends_something || keeps_header {
             return Ok(Filtered::Whole);
         }
-        if self.may_forget(header) {
+        if self.forgets(header) {
             return Ok(Filtered::Nothing);
         }
         Ok(filter_records(view, buffer, BATCH_SIZE_MAX, self.horizon_ms, |_| true)?)
@@ -143,15 +152,19 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
     fn keeps(&self, header: &BatchHeader, record: &RecordView<'_>) -> bool {
         // As in Kafka, records without a key are removed from compacted topics.
         let Some(key) = record.key else { return false };
-        let is_forgotten = record.value.is_none() && self.may_forget(header);
+        let is_forgotten = record.value.is_none() && self.forgets(header);
         !is_forgotten && !self.newest.replaces(key, record.offset)
     }
 
-    /// Returns whether the batch's tombstones or marker may be removed: every replica has the batch, and its delete
+    /// Decides whether the batch's tombstones or marker are removed: if every replica has the batch, and its delete
     /// horizon has passed.
-    fn may_forget(&self, header: &BatchHeader) -> bool {
-        header.next_offset() <= self.replicated
-            && header.delete_horizon_ms().is_some_and(|horizon_ms| self.now_ms >= horizon_ms)
+    fn forgets(&self, header: &BatchHeader) -> bool {
+        let is_due = header.delete_horizon_ms().is_some_and(|horizon_ms| self.now_ms >= horizon_ms);
+        let forgets = is_due && header.next_offset() <= self.replicated;
+        if forgets {
+            self.forgotten.set(header.next_offset());
+        }
+        forgets
     }
 }
 

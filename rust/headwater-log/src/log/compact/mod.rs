@@ -107,6 +107,17 @@ impl<E: Env> Log<E> {
         self.0.replicated.load(Ordering::Relaxed)
     }
 
+    /// Returns the offset below which tombstones or markers may be missing; 0 if none are. A copy of the log that ends
+    /// below it cannot be continued from this one.
+    pub fn forgotten(&self) -> i64 {
+        self.0.forgotten.load(Ordering::Relaxed)
+    }
+
+    /// Raises [`Log::forgotten`], at most to the log end, for records that were copied from a log with this value.
+    pub fn inherit_forgotten(&self, offset: i64) {
+        self.0.forgotten.fetch_max(offset.min(self.log_end()), Ordering::Relaxed);
+    }
+
     /// Returns an error if compaction should stop: the log is closed or deleted, or its directory is closing.
     fn check_not_closing(&self) -> Result<(), StorageError> {
         self.0.check_open()?;
@@ -127,6 +138,11 @@ impl<E: Env> Log<E> {
         for segment in scope.segments.iter().take_while(is_known) {
             let Some(filtered) = filter.filter_segment(self, segment)? else { continue };
             let size = filtered.size();
+            if filter.forgotten() > 0 {
+                // Durable before the records are gone.
+                self.inherit_forgotten(filter.forgotten());
+                self.0.context.persist_offsets()?;
+            }
             if !self.replace(segment, filtered, scope.generation)? {
                 // The log was truncated or the segment deleted meanwhile. The next pass handles the rest.
                 return Ok(compacted);
