@@ -17,7 +17,6 @@ async fn connect(broker: &BrokerHandle<SimEnv>, software: &str) -> Client {
         client_software_name: Str::from(software),
         client_software_version: Str::from("1"),
         is_monitor: false,
-        ..Default::default()
     };
     assert_eq!(client.call(&request, 3).await.error_code, 0);
     client
