@@ -300,11 +300,24 @@ impl<E: Env> ClusterMonitor<E> {
             if broker.is_fenced() || broker.incarnation != incarnation {
                 continue;
             }
-            probes.push(async move { (node_id, broker.epoch, probe(&*self.transport, broker).await) });
+            probes.push(async move { (broker, probe(&*self.transport, broker).await) });
         }
-        for (node_id, epoch, answer) in futures_util::future::join_all(probes).await {
-            if let Err(TransportError::ConnectionRefused { .. }) = answer {
-                self.fence(node_id, epoch, "its process has ended").await;
+        let began = self.env.now();
+        for (broker, answer) in futures_util::future::join_all(probes).await {
+            let node_id = broker.node_id;
+            let was_heard = self
+                .liveness
+                .state()
+                .sessions
+                .get(&node_id)
+                .is_some_and(|session| session.extended_at >= began);
+            match answer {
+                Err(TransportError::ConnectionRefused { .. }) => {
+                    self.fence(node_id, broker.epoch, "its process has ended").await;
+                }
+                // Try again, or a probe that comes at a bad moment would delay the failover until the session expires.
+                Err(_) if !was_heard => self.liveness.add(node_id, broker.incarnation),
+                Ok(_) | Err(_) => {}
             }
         }
     }

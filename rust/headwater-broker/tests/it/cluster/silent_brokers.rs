@@ -135,3 +135,23 @@ fn a_new_consumer_joins_elsewhere_when_its_coordinator_is_paused() {
         });
     }
 }
+
+#[test]
+fn a_dead_broker_is_fenced_early_although_the_first_probe_gets_no_answer() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::found(&env).await;
+        sleep(Duration::from_secs(5)).await;
+        let controller_id =
+            Client::memory(cluster.broker(0)).await.call(&all_topics(), 12).await.controller_id;
+        let leader = (0..3).find(|index| cluster.broker(*index).node_id() == controller_id).unwrap();
+        let dead = (leader + 1) % 3;
+        let node_id = cluster.broker(dead).node_id();
+        env.network().cut(cluster.machines[leader].env.ip(), cluster.machines[dead].env.ip());
+        cluster.kill(dead).await;
+        sleep(Duration::from_secs(1)).await;
+        env.network().heal_all();
+        // Less than the rest of the session.
+        sleep(Duration::from_secs(4)).await;
+        assert!(!cluster.broker(leader).metadata().brokers.is_unfenced(node_id));
+    });
+}
