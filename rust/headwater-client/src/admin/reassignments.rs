@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use headwater_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
+use headwater_protocol::messages::elect_leaders::ElectLeadersRequest;
 use headwater_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
@@ -65,6 +66,21 @@ impl Admin {
                 }
             }
             Ok(outcomes)
+        };
+        self.client.retrying(self.limit(), &operation, attempt).await
+    }
+
+    /// Makes the first replica of each partition its leader, if it is in sync (KIP-183). Returns how many leaders have
+    /// changed.
+    pub async fn elect_preferred_leaders(&self) -> Result<usize, ClientError> {
+        let operation = || "electing preferred leaders".to_owned();
+        let attempt = || async {
+            let timeout_ms = self.request_timeout_ms();
+            let request = ElectLeadersRequest { election_type: 0, topic_partitions: None, timeout_ms };
+            let answer = self.client.send(&Destination::Controller, request).await?;
+            ClientError::check(answer.error_code, || "the election".to_owned())?;
+            let results = answer.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
+            Ok(results.filter(|result| result.error_code == ErrorCode::None.code()).count())
         };
         self.client.retrying(self.limit(), &operation, attempt).await
     }

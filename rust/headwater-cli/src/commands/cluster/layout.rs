@@ -12,6 +12,9 @@ pub(crate) struct Layout<'a> {
     partitions: BTreeMap<TopicPartition, Vec<i32>>,
 }
 
+/// Selects the replicas of a partition that count towards the load of their nodes.
+type Counted = fn(&[i32]) -> &[i32];
+
 /// The nodes of the cluster.
 struct Nodes<'a> {
     /// The racks of all nodes. Those without one count as one rack, as in the controller.
@@ -24,6 +27,13 @@ impl Nodes<'_> {
     /// Returns how many of `replicas`, except the node itself, are in the rack of a node.
     fn in_rack(&self, id: i32, replicas: &[i32]) -> usize {
         replicas.iter().filter(|other| **other != id && self.racks.get(*other) == self.racks.get(&id)).count()
+    }
+
+    /// Returns how often each usable node occurs in `ids`.
+    fn load<'a>(&self, ids: impl Iterator<Item = &'a i32>) -> BTreeMap<i32, usize> {
+        let mut load: BTreeMap<i32, usize> = self.usable.iter().map(|id| (*id, 0)).collect();
+        ids.for_each(|id| _ = load.entry(*id).and_modify(|count| *count += 1));
+        load
     }
 
     /// Returns the node for another replica: from the racks with the fewest `replicas`, the one with the lowest load.
@@ -122,7 +132,7 @@ impl<'a> Layout<'a> {
 
     /// Moves replicas, and then preferred leadership, from the nodes with the most to those with the fewest.
     pub(crate) fn even_out(&mut self) {
-        self.exchange(
+        self.even_out_by(
             |replicas| replicas,
             |nodes, replicas, from, to| {
                 let index = replicas.iter().position(|id| *id == from).filter(|_| !replicas.contains(&to))?;
@@ -131,7 +141,7 @@ impl<'a> Layout<'a> {
                 (nodes.in_rack(to, &others) <= nodes.in_rack(from, &others)).then(|| replicas[index] = to)
             },
         );
-        self.exchange(
+        self.even_out_by(
             |replicas| replicas.get(..1).unwrap_or_default(),
             |_, replicas, from, to| {
                 let index = replicas.iter().position(|id| *id == to)?;
@@ -141,51 +151,36 @@ impl<'a> Layout<'a> {
     }
 
     /// Returns how many of the ids that `counted` selects belong to each node.
-    fn load(&self, counted: impl Fn(&[i32]) -> &[i32]) -> BTreeMap<i32, usize> {
-        let mut load: BTreeMap<i32, usize> = self.nodes.usable.iter().map(|id| (*id, 0)).collect();
-        for id in self.partitions.values().flat_map(|replicas| counted(replicas)) {
-            if let Some(count) = load.get_mut(id) {
-                *count += 1;
-            }
-        }
-        load
+    fn load(&self, counted: Counted) -> BTreeMap<i32, usize> {
+        self.nodes.load(self.partitions.values().flat_map(|replicas| counted(replicas)))
     }
 
-    /// Calls `change` with a partition, a node with many of the ids that `counted` selects and one with few, until all
-    /// nodes have about the same number or no change is possible.
-    fn exchange(
+    /// Gives all nodes about the same number of the ids that `counted` selects: first in each topic, because topics
+    /// differ in size and traffic, then in total. `change` moves one id of a partition between two nodes, if it can.
+    fn even_out_by(
         &mut self,
-        counted: impl Fn(&[i32]) -> &[i32],
-        change: impl Fn(&Nodes<'_>, &mut Vec<i32>, i32, i32) -> Option<()>,
+        counted: Counted,
+        change: fn(&Nodes<'_>, &mut Vec<i32>, i32, i32) -> Option<()>,
     ) {
-        let mut load = self.load(counted);
-        // Pairs of nodes between which nothing could be moved. An attempt is slow with many partitions, so these are
-        // skipped while other pairs make progress.
-        let mut stuck = BTreeSet::new();
-        let mut has_changed = false;
-        loop {
-            let mut pairs = Vec::new();
-            for (from, most) in &load {
-                let lighter =
-                    load.iter().filter(|(to, least)| **least + 1 < *most && !stuck.contains(&(*from, **to)));
-                pairs.extend(lighter.map(|(to, least)| (most - least, *from, *to)));
-            }
-            let Some((_, from, to)) = pairs.into_iter().max() else {
-                if !std::mem::take(&mut has_changed) || stuck.is_empty() {
-                    return;
-                }
-                stuck.clear();
-                continue;
-            };
-            if self.partitions.values_mut().any(|replicas| change(&self.nodes, replicas, from, to).is_some())
-            {
-                load.entry(from).and_modify(|count| *count -= 1);
-                load.entry(to).and_modify(|count| *count += 1);
-                has_changed = true;
-            } else {
-                stuck.insert((from, to));
-            }
+        let nodes = &self.nodes;
+        let mut topics: BTreeMap<&str, Vec<&mut Vec<i32>>> = BTreeMap::new();
+        for (partition, replicas) in &mut self.partitions {
+            topics.entry(&partition.topic).or_default().push(replicas);
         }
+        let move_in = |topic: &mut Vec<&mut Vec<i32>>, from, to| {
+            topic.iter_mut().any(|replicas| change(nodes, replicas, from, to).is_some())
+        };
+        for topic in topics.values_mut() {
+            let load = nodes.load(topic.iter().flat_map(|replicas| counted(replicas)));
+            exchange(load, |from, to| move_in(topic, from, to));
+        }
+        let load = nodes.load(topics.values().flatten().flat_map(|replicas| counted(replicas)));
+        exchange(load, |from, to| {
+            topics.values_mut().any(|topic| {
+                let count = |id| topic.iter().filter(|replicas| counted(replicas).contains(&id)).count();
+                count(from) > count(to) && move_in(topic, from, to)
+            })
+        });
     }
 
     /// Returns the partitions whose replicas differ from those in `topics`, with their new replicas.
@@ -196,6 +191,37 @@ impl<'a> Layout<'a> {
             .iter()
             .filter(|(partition, replicas)| before.get(*partition).is_some_and(|before| before != *replicas));
         changed.map(|(partition, replicas)| (partition.clone(), replicas.clone())).collect()
+    }
+}
+
+/// Calls `try_move` with a node that has a high load and one that has a low load, until all have about the same or
+/// nothing can be moved.
+fn exchange(mut load: BTreeMap<i32, usize>, mut try_move: impl FnMut(i32, i32) -> bool) {
+    // Pairs of nodes between which nothing could be moved. An attempt is slow with many partitions, so these are
+    // skipped while other pairs make progress.
+    let mut stuck = BTreeSet::new();
+    let mut has_changed = false;
+    loop {
+        let mut pairs = Vec::new();
+        for (from, most) in &load {
+            let lighter =
+                load.iter().filter(|(to, least)| **least + 1 < *most && !stuck.contains(&(*from, **to)));
+            pairs.extend(lighter.map(|(to, least)| (most - least, *from, *to)));
+        }
+        let Some((_, from, to)) = pairs.into_iter().max() else {
+            if !std::mem::take(&mut has_changed) || stuck.is_empty() {
+                return;
+            }
+            stuck.clear();
+            continue;
+        };
+        if try_move(from, to) {
+            load.entry(from).and_modify(|count| *count -= 1);
+            load.entry(to).and_modify(|count| *count += 1);
+            has_changed = true;
+        } else {
+            stuck.insert((from, to));
+        }
     }
 }
 
@@ -251,6 +277,24 @@ mod tests {
         layout.even_out();
         assert_eq!(layout.load(|replicas| replicas).into_values().collect::<Vec<_>>(), [6; 4]);
         assert_eq!(layout.load(|replicas| &replicas[..1]).into_values().collect::<Vec<_>>(), [2; 4]);
+        let balanced = layout.changes(&topics);
+        layout.even_out();
+        assert_eq!(layout.changes(&topics), balanced, "nothing is left to do");
+    }
+
+    #[test]
+    fn each_topic_is_spread_and_so_is_the_total() {
+        let nodes = [1, 2, 3, 4].map(|id| node(id, None));
+        let named = |name: &str, count| TopicDescription {
+            name: name.to_owned(),
+            ..topic(&vec![&[1][..]; count])[0].clone()
+        };
+        let topics = [named("a", 49), named("b", 1), named("c", 1), named("d", 1), named("small", 4)];
+        let mut layout = Layout::new(&nodes, &topics);
+        layout.even_out();
+        let small = layout.partitions.iter().filter(|(partition, _)| &*partition.topic == "small");
+        assert_eq!(small.map(|(_, replicas)| replicas[0]).collect::<BTreeSet<_>>().len(), 4);
+        assert_eq!(layout.load(|replicas| replicas).into_values().collect::<Vec<_>>(), [14; 4]);
         let balanced = layout.changes(&topics);
         layout.even_out();
         assert_eq!(layout.changes(&topics), balanced, "nothing is left to do");

@@ -98,6 +98,9 @@ impl Rebalance {
         let changes = changes(&topics, &planned);
         session.print(if self.json { table::json(&changes) } else { show(&changes) }).await?;
         if self.dry_run {
+            if planned.is_empty() {
+                print_to_stderr("no further partitions would move");
+            }
             return Ok(());
         }
         targets.extend(planned.clone());
@@ -124,6 +127,10 @@ impl Rebalance {
         progress::wait_for_replicas(admin, targets).await?;
         remove_throttle(admin).await?;
         progress::check_outcome(admin, targets, &self.drain).await?;
+        // Brokers do this only from time to time, and not at all without `auto.leader.rebalance.enable`.
+        if let count @ 1.. = admin.elect_preferred_leaders().await? {
+            print_to_stderr(&format!("changed the leader of {}", counted(count, "partition")));
+        }
         print_to_stderr(&match targets.len() {
             0 => "the cluster is balanced".to_owned(),
             count => format!("moved {}", counted(count, "partition")),
