@@ -66,7 +66,7 @@ impl Session {
 
 /// Runs one command to its end and returns its exit code.
 pub(crate) fn run(arguments: Arguments) -> i32 {
-    log_to_stderr(log_filter(&arguments));
+    log_to_stderr(&log_filter(&arguments));
     match prepare_and_run(arguments.command) {
         Ok(()) => EXIT_SUCCESS,
         Err(failure) => {
@@ -128,10 +128,11 @@ fn listen_to_signals(session: &Session, force: CancellationToken) -> Result<(), 
     Ok(())
 }
 
-fn log_filter(arguments: &Arguments) -> &str {
-    arguments.log.as_deref().unwrap_or(match arguments.command {
-        // openraft logs errors for elections and for nodes that have stopped cleanly. The broker reports its failures.
-        Command::Start(_) => "info,openraft=off",
+fn log_filter(arguments: &Arguments) -> String {
+    let filter = arguments.log.as_deref().unwrap_or(match arguments.command {
+        Command::Start(_) => "info",
         Command::Tool(_) => "warn",
-    })
+    });
+    // openraft logs errors for elections and for nodes that have stopped cleanly. The broker reports its failures.
+    if filter.contains("openraft") { filter.to_owned() } else { format!("{filter},openraft=off") }
 }

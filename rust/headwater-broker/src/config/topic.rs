@@ -74,7 +74,7 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
     Key::long("min.compaction.lag.ms", "0", "The shortest time that a record of a compacted topic stays uncompacted, in milliseconds.")
         .at_least(0)
         .synonyms(&[("log.cleaner.min.compaction.lag.ms", Unit::Same)]),
-    Key::int("min.insync.replicas", "1", "How many replicas must be in sync for a write with `acks=all` to be accepted. If it is not set: 2 for topics with three or more replicas, otherwise 1. In Kafka, the default is always 1.")
+    Key::int("min.insync.replicas", "1", "How many replicas must be in sync for a write with `acks=all` to be accepted; all of them if the partition has fewer. If it is not set: 2 for topics with three or more replicas, otherwise 1. In Kafka, the default is always 1.")
         .at_least(1)
         .synonyms(&[("min.insync.replicas", Unit::Same)]),
     Key::boolean("preallocate", "false", "Whether Kafka allocates the disk space of a segment when it is created.")

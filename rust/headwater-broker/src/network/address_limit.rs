@@ -63,7 +63,11 @@ impl<E: Env, T> AddressLimited<E, T> {
         if dispatch::has_key(&frame.bytes, ApiKey::Peer) {
             self.counted = None;
         } else if self.is_excess() {
-            self.counted = Some(self.admit(address).ok_or(ConnectionError::TooManyFromAddress)?);
+            let Some(counted) = self.admit(address) else {
+                tracing::warn!(%address, "closing a connection, because its address has reached `max.connections.per.ip`");
+                return Err(ConnectionError::TooManyFromAddress);
+            };
+            self.counted = Some(counted);
         }
         Ok(Some(frame))
     }

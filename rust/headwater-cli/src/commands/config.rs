@@ -1,19 +1,21 @@
 //! `headwater config …`
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
-use headwater_client::admin::{ConfigEntry, ConfigResource};
+use headwater_client::admin::{ConfigChange, ConfigEntry, ConfigResource};
 use serde::Serialize;
 
-use crate::arguments::examples;
+use crate::arguments::{examples, key_value};
 use crate::connect::Connect;
-use crate::failure::Failure;
+use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
-use crate::table::{self, Table};
+use crate::table::{self, Table, counted};
 
 /// Kafka's number for a setting that was set on the topic.
 pub(crate) const SOURCE_TOPIC: i8 = 1;
 
-/// Show settings
+/// Show and change settings
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 pub(crate) struct Config {
@@ -24,6 +26,33 @@ pub(crate) struct Config {
 #[derive(Debug, Subcommand)]
 enum Action {
     Describe(Describe),
+    Alter(Alter),
+}
+
+/// Change settings of running brokers
+///
+/// The cluster stores these settings, and they take precedence over those that a node is started with. To change the
+/// settings of a topic, use `headwater topic alter`.
+#[derive(Debug, Args)]
+#[command(
+    group = clap::ArgGroup::new("change").required(true).multiple(true).args(["config", "reset"]),
+    after_help = examples!(
+        "headwater config alter -c headwater.quorum.voters=5",
+        "headwater config alter --broker 2 --reset max.connections.per.ip",
+    )
+)]
+struct Alter {
+    /// Node id of a broker [default: all brokers]
+    #[arg(long, value_name = "ID")]
+    broker: Option<i32>,
+    /// Setting to change; may be repeated
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    config: Vec<(String, String)>,
+    /// Setting to reset; may be repeated
+    #[arg(long, value_name = "KEY")]
+    reset: Vec<String>,
+    #[command(flatten)]
+    connect: Connect,
 }
 
 /// Show every setting of a topic or a broker, its value and where the value comes from
@@ -66,8 +95,24 @@ struct Row {
 
 impl Config {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let Action::Describe(describe) = &self.action;
-        describe.run(session).await
+        match &self.action {
+            Action::Describe(describe) => describe.run(session).await,
+            Action::Alter(alter) => alter.run(session).await,
+        }
+    }
+}
+
+impl Alter {
+    async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let admin = self.connect.admin(session).await?;
+        let sets = self.config.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()));
+        let resets = self.reset.iter().map(|key| ConfigChange::Delete(key.clone()));
+        let changes = BTreeMap::from([(ConfigResource::Broker(self.broker), sets.chain(resets).collect())]);
+        admin.alter_configs(&changes, false).await?.into_values().collect::<Result<(), _>>()?;
+        let brokers = self.broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
+        let count = self.config.len() + self.reset.len();
+        print_to_stderr(&format!("changed {} of {brokers}", counted(count, "setting")));
+        Ok(())
     }
 }
 

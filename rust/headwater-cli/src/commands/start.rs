@@ -140,9 +140,9 @@ fn read_text(path: &Path) -> io::Result<String> {
 }
 
 fn config_failure(error: ConfigError) -> Failure {
-    let unsupported = matches!(error, ConfigError::Unsupported { .. });
+    let is_security = matches!(error, ConfigError::Unsupported { reason, .. } if reason.contains("TLS"));
     let failure = Failure::usage(error);
-    if unsupported {
+    if is_security {
         failure.hint("remove it, and make sure that only trusted clients can reach the server")
     } else {
         failure

@@ -12,7 +12,7 @@ fn help(command: &[&str]) -> String {
 
 #[test]
 fn help_texts() {
-    let commands: [&[&str]; 25] = [
+    let commands: [&[&str]; 26] = [
         &[],
         &["start"],
         &["topic"],
@@ -33,6 +33,7 @@ fn help_texts() {
         &["cluster", "unregister"],
         &["config"],
         &["config", "describe"],
+        &["config", "alter"],
         &["produce"],
         &["consume"],
         &["export"],
@@ -50,7 +51,7 @@ fn every_command_has_a_snapshot() {
     fn count(command: &clap::Command) -> usize {
         1 + command.get_subcommands().map(count).sum::<usize>()
     }
-    assert_eq!(count(&headwater_cli::command()), 25, "add the new command to the snapshots");
+    assert_eq!(count(&headwater_cli::command()), 26, "add the new command to the snapshots");
 }
 
 #[test]

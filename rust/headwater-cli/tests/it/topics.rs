@@ -74,6 +74,11 @@ fn settings_have_a_source() {
     let changed = server.run(&["config", "describe", "--topic", "t", "--changed", "--json"]).ok().json();
     assert_eq!(changed.as_array().unwrap().len(), 1, "{changed}");
     assert_eq!((&changed[0]["name"], &changed[0]["source"]), (&json!("retention.ms"), &json!("topic")));
+    server.run(&["config", "alter", "-c", "log.retention.ms=123456789"]).ok();
+    let changed = || server.run(&["config", "describe", "--broker", "1", "--changed"]).ok();
+    assert!(changed().text().contains("123456789"));
+    server.run(&["config", "alter", "--reset", "log.retention.ms"]).ok();
+    assert!(!changed().text().contains("123456789"));
     let broker = server.run(&["config", "describe", "--broker", "1"]).ok();
     assert!(broker.text().lines().any(|line| line.starts_with("num.partitions ")), "{}", broker.text());
 }
