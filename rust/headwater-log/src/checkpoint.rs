@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 
 use headwater_env::{Disk, crashsafe};
-use headwater_record::TopicPartition;
+use headwater_record::{TopicPartition, crc32c};
 
 /// Recovery point per partition: everything below it is on stable storage.
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
@@ -22,6 +22,9 @@ pub(crate) const CLEANED: &str = "cleaner-offset-checkpoint";
 pub(crate) const FORGOTTEN: &str = "headwater-forgotten-offset-checkpoint";
 /// High watermarks.
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+
+/// The topic of the entry that holds a checksum.
+const CHECKSUM: &str = "#crc32c";
 
 /// Upper bound for the size of a checkpoint: enough for 100,000 partitions with names of maximum length.
 pub(crate) const CHECKPOINT_SIZE_MAX: usize = 32 << 20;
@@ -73,8 +76,31 @@ pub(crate) fn encode_offsets(offsets: &BTreeMap<TopicPartition, i64>) -> String 
     }))
 }
 
-/// The entries of a directory checkpoint.
+/// Like [`encode_offsets`], with a checksum of the entries as one more entry. No topic can have its name.
+pub(crate) fn encode_offsets_with_checksum(offsets: &BTreeMap<TopicPartition, i64>) -> String {
+    let mut all = offsets.clone();
+    if !offsets.is_empty() {
+        all.insert(TopicPartition::new(CHECKSUM, 0), checksum(offsets));
+    }
+    encode_offsets(&all)
+}
+
+fn checksum(offsets: &BTreeMap<TopicPartition, i64>) -> i64 {
+    crc32c(encode_offsets(offsets).as_bytes()).into()
+}
+
+/// The entries of a directory checkpoint, verified if it has a checksum.
 pub(crate) fn decode_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, CheckpointError> {
+    let mut offsets = decode_entries(text)?;
+    match offsets.remove(&TopicPartition::new(CHECKSUM, 0)) {
+        Some(stored) if stored != checksum(&offsets) => {
+            Err(CheckpointError { line: 3, reason: "the checksum does not match the entries" })
+        }
+        _ => Ok(offsets),
+    }
+}
+
+fn decode_entries(text: &str) -> Result<BTreeMap<TopicPartition, i64>, CheckpointError> {
     decode(text)?
         .into_iter()
         .map(|(line, entry)| {
@@ -101,6 +127,14 @@ pub(crate) fn read_text<D: Disk>(disk: &D, path: &Path) -> io::Result<Option<Str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_changed_digit_does_not_match_the_checksum() {
+        let offsets = BTreeMap::from([(TopicPartition::new("t", 0), 10)]);
+        let text = encode_offsets_with_checksum(&offsets);
+        assert_eq!(decode_offsets(&text), Ok(offsets));
+        assert!(decode_offsets(&text.replace("t 0 10", "t 0 90")).is_err());
+    }
 
     #[test]
     fn offsets_round_trip() {

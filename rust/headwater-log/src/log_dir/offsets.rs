@@ -14,7 +14,7 @@ use headwater_record::TopicPartition;
 use super::OpenDirError;
 use crate::checkpoint::{
     CLEANED, FORGOTTEN, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, decode_offsets, encode_offsets,
-    read_text,
+    encode_offsets_with_checksum, read_text,
 };
 use crate::config::OpenHints;
 use crate::context::{Context, read_failed};
@@ -74,7 +74,8 @@ impl CheckpointFiles {
         // Log starts are written first: recovery treats a recovery point above an outdated log start as data loss.
         let mut starts = of(|hints| hints.log_start);
         starts.retain(|_, start| *start > 0);
-        self.write(context, directory, LOG_STARTS, encode_offsets(&starts))?;
+        // A damaged log start would delete records, also on the followers.
+        self.write(context, directory, LOG_STARTS, encode_offsets_with_checksum(&starts))?;
         self.write(context, directory, RECOVERY_POINTS, encode_offsets(&of(|hints| hints.recovery_point)))?;
         let mut cleaned = of(|hints| hints.cleaned);
         cleaned.retain(|_, offset| *offset > 0);

@@ -275,6 +275,9 @@ impl Indexes {
         let hints = expectations.hints;
         // After an unclean shutdown, entries above the recovery point are rebuilt.
         let is_synced = hints.clean_shutdown || (!expectations.is_last && end_offset < hints.recovery_point);
+        let time_index = file_path(folder, base, FileKind::TimeIndex);
+        let is_reported_missing =
+            self.times.is_empty() && report.findings.iter().any(|one| one.file == time_index);
         let mut add = |kind, position, what: String| {
             let path = file_path(folder, base, kind);
             if is_synced { report.error(&path, position, what) } else { report.note(&path, position, what) }
@@ -294,7 +297,7 @@ impl Indexes {
             );
         }
         let last = self.times.last().map_or(-1, |entry| entry.timestamp);
-        if is_synced && last != self.max_timestamp {
+        if is_synced && !is_reported_missing && last != self.max_timestamp {
             let what = format!(
                 "ends with timestamp {last}, but the largest in the segment is {}",
                 self.max_timestamp
