@@ -111,6 +111,11 @@ impl BrokerLiveness {
         self.state.lock()
     }
 
+    /// Returns whether a closed connection of this node has not been looked into yet.
+    pub(crate) fn has_lost(&self, node_id: i32) -> bool {
+        self.state().lost.contains_key(&node_id)
+    }
+
     pub(crate) fn add(&self, node_id: i32, incarnation: Uuid) {
         self.state().lost.insert(node_id, incarnation);
         self.changed.notify_one();

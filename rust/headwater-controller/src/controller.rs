@@ -352,7 +352,12 @@ impl<E: Env> Controller<E> {
     /// Reports that the last connection from an incarnation of a broker has closed. If its process is dead, the leader
     /// fences it at once instead of waiting for its session to expire.
     pub fn connection_lost(&self, node_id: i32, incarnation: Uuid) {
-        self.inner.liveness.add(node_id, incarnation);
+        // A process that ends before it has registered must not hide the end of the one before it.
+        let is_registered =
+            self.image().brokers.get(node_id).is_some_and(|known| known.incarnation == incarnation);
+        if is_registered || !self.inner.liveness.has_lost(node_id) {
+            self.inner.liveness.add(node_id, incarnation);
+        }
     }
 
     /// Sends a broker's heartbeat to the leader. Must be called several times per session timeout, unless this node
