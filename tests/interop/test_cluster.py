@@ -323,7 +323,7 @@ def test_a_directory_of_another_cluster_does_not_join(cluster: Cluster, tmp_path
         pass
     finally:
         node.stop()
-    assert "to join that cluster, start with an empty data directory" in node.log_text()
+    assert "move the directory of that one aside and start it with `--join`" in node.log_text()
 
 
 def test_all_nodes_stop_at_once(tmp_path: Path) -> None:

@@ -156,7 +156,7 @@ pub enum JoinFailure {
     },
     /// The data directory belongs to another cluster than the nodes at the addresses.
     #[error(
-        "the data directory belongs to cluster {own}, but the node at {address} belongs to cluster {other}: if that node has lost its data, restart it with an empty data directory and `--join`; to join that cluster, start with an empty data directory"
+        "the data directory belongs to cluster {own}, but the node at {address} belongs to cluster {other}: correct `--join`, or, if one of the two was started without its data and has created a new cluster, move the directory of that one aside and start it with `--join`"
     )]
     OtherCluster {
         /// The cluster of the directory.

@@ -345,7 +345,8 @@ pub enum BrokerError {
     /// A node that was removed cannot return, so its records would be lost.
     #[error(
         "node {node_id} cannot be removed, because it has the only complete copy of `{partition}`: drain the node \
-         first; if it is lost, delete the topic or set its `unclean.leader.election.enable`"
+         first; if it is lost, let another replica lead with `unclean.leader.election.enable=true`, or, if there is \
+         none, delete the topic or replace the node with `headwater.accept.data.loss=true`"
     )]
     OnlyCopy {
         /// The node.

@@ -246,6 +246,12 @@ async fn bring_up<E: Env>(
         last_run: last_run::begin(env, config, cluster.incarnation).await?,
         accepts_data_loss: config.flag("headwater.accept.data.loss"),
     };
+    if registration.accepts_data_loss {
+        tracing::warn!(
+            "starting with `headwater.accept.data.loss=true`: records that only an earlier directory of this node had \
+             are lost; remove the setting before the next start"
+        );
+    }
     let recovery = RecoveryWatch::new(env, config.clone(), cluster.clone());
     recovery.check_at_start(&registration.listeners).await?;
     let report_vote = |message| cluster.problems.report(VOTE.to_owned(), message);

@@ -95,7 +95,7 @@ impl<E: Env> Search<'_, E> {
             for (address, _) in answered.iter().filter(|(_, other)| other.cluster_id.is_some()) {
                 startup.wait_for("the cluster to accept this node");
                 startup.set_obstacle(
-                    obstacle.take().or_else(|| Some(format!("{address} has not answered yet"))),
+                    obstacle.take().or_else(|| Some(format!("{address} has not accepted it yet, which takes a metadata quorum; if most voters have lost their disks, see `headwater cluster recover`"))),
                 );
                 match self.join(address).await? {
                     Ok(outcome) => return Ok(outcome),

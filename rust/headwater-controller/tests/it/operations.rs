@@ -152,7 +152,7 @@ fn a_leader_can_request_an_isr_change() {
 }
 
 #[test]
-fn fencing_and_removal_take_leadership_away() {
+fn fencing_takes_leadership_away_and_the_only_copy_is_not_removed() {
     sim::run(1, |env| async move {
         let controller = open(&env).await;
         let epoch = register(&controller, 1).await;
@@ -166,7 +166,7 @@ fn fencing_and_removal_take_leadership_away() {
         let second = BrokerRegistration { node_id: 2, raft_id: 2, ..registration(2) };
         let epoch = controller.register_broker(second).await.unwrap();
         controller.set_broker_state(2, epoch, BrokerState::Active).await.unwrap();
-        controller.unregister_broker(1).await.unwrap();
-        assert_eq!(leader(), headwater_controller::NO_LEADER);
+        assert!(matches!(controller.unregister_broker(1).await, Err(BrokerError::OnlyCopy { .. })));
+        assert_eq!(leader(), 1);
     });
 }

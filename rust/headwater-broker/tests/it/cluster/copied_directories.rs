@@ -81,7 +81,10 @@ fn a_node_that_has_ended_moves_without_waiting_for_its_session_to_expire() {
             if !has_power {
                 env.network().cut_both(cluster.machines[moved].env.ip(), cluster.machines[2].env.ip());
             }
-            timeout(Duration::from_secs(5), cluster.start(&[moved])).await.expect("it starts at once");
+            let began = env.now();
+            cluster.start(&[moved]).await;
+            // The session lasts 9 s from the last heartbeat, which was at most 2 s ago.
+            assert!(env.now() - began < Duration::from_secs(7), "{has_power}: {:?}", env.now() - began);
             wait_for_full_isrs(&cluster).await;
         });
     }

@@ -47,7 +47,10 @@ pub(super) fn missing_quorum(survey: &Survey<'_>) -> String {
     let (voters, silent) = (survey.voters(), survey.silent_voters());
     let cause = match voters.len() {
         0 => "no controller answers".to_owned(),
-        _ if survey.has_majority() => format!("its voters ({}) run, but cannot elect one", listed(voters)),
+        _ if silent.is_empty() => format!("its voters ({}) run, but cannot elect one", listed(voters)),
+        _ if survey.has_majority() => {
+            format!("the running voters cannot elect one without {}", nodes(&silent))
+        }
         count => format!(
             "it needs {} of {}, and gets no answer from {}",
             count / 2 + 1,
