@@ -104,7 +104,7 @@ def test_a_waiting_node_says_why_and_then_answers_a_held_request(tmp_path: Path)
                     until(lambda wait=wait: wait in first.log_text(), wait)
                     assert wait in until_status(first.listen, UNAVAILABLE, "unavailable")
                     cluster.start()
-                    assert client.recv(8, socket.MSG_WAITALL)[4:] == struct.pack(">i", 7)
+                    assert client.makefile("rb").read(8)[4:] == struct.pack(">i", 7)
                 started.result()
             cluster.kill()
     finally:
@@ -142,7 +142,7 @@ def test_clients_that_disconnect_cause_no_warning(tmp_path: Path) -> None:
             with connect(server.bootstrap) as client:
                 client.sendall(request)
                 if is_answered:
-                    assert len(client.recv(1000, socket.MSG_WAITALL)) == 1000
+                    assert len(client.makefile("rb").read(1000)) == 1000
         headwater("topic", "list", "--bootstrap", server.bootstrap)
     assert warnings_of(server) == []
 

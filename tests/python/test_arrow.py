@@ -182,7 +182,9 @@ with headwater.Broker(listen=None) as broker:
 
 
 def test_every_reader_detects_a_damaged_batch(tmp_path: Path) -> None:
-    with headwater.Broker(tmp_path / "data") as broker:
+    # Otherwise the broker would find the damage first.
+    unchecked_log = {"headwater.verify.reads": False, "headwater.log.scrub.bytes.per.second": 0}
+    with headwater.Broker(tmp_path / "data", config=unchecked_log) as broker:
         address = broker.bootstrap_servers
         assert address is not None
         with headwater.Producer(broker) as producer:

@@ -59,7 +59,7 @@ def test_the_next_broker_removes_the_leftover(temp: Path) -> None:
     assert left.is_dir()
     with headwater.Broker() as broker:
         assert list(temp.iterdir()) == [Path(broker.data)]
-        assert not list(Path(broker.data).glob("headwater-*"))
+        assert not any(path.is_dir() for path in Path(broker.data).glob("headwater-*"))
     assert list(temp.iterdir()) == []
 
 

@@ -86,8 +86,12 @@ fn the_format_has_not_changed() {
     sim::run(1, |env| async move {
         make(&env).await;
         let mut made = files(&env);
-        // The golden directory also stands for those without a range of segments, such as Apache Kafka's.
-        assert_eq!(made.extract_if(.., |(name, _)| name.ends_with(".segments")).count(), 1);
+        // The golden directory also stands for those without Headwater's additions, such as Apache Kafka's.
+        assert_eq!(made.extract_if(.., |(name, _)| name.contains("headwater-")).count(), 2);
+        let (_, starts) = made.iter_mut().find(|(name, _)| name == "log-start-offset-checkpoint").unwrap();
+        let text = String::from_utf8(std::mem::take(starts)).unwrap();
+        let (_, entry) = text.strip_prefix("0\n2\n#crc32c 0 ").unwrap().split_once('\n').unwrap();
+        *starts = format!("0\n1\n{entry}").into_bytes();
         if std::env::var_os("HEADWATER_WRITE_GOLDEN").is_some() {
             write(&made);
         }
