@@ -39,7 +39,7 @@ pub(super) const TOPIC_KEYS: &[Key] = &[
     Key::string("headwater.flush", "fsync", "When a record counts as committed. `fsync`: when it is on stable storage. `none`: when it is in the page cache, as in Kafka.")
         .valid(Valid::OneOf(&["fsync", "none"]))
         .synonyms(&[("headwater.flush", Unit::Same)]),
-    Key::boolean("headwater.verify.reads", "true", "Whether data written before the last restart is checked against its checksums when it is first read.")
+    Key::boolean("headwater.verify.reads", "true", "Whether the broker checks batches against their checksums when they are read: always at the first read after a restart, and otherwise at a limited rate.")
         .synonyms(&[("headwater.verify.reads", Unit::Same)]),
     Key::int("index.interval.bytes", "4096", "The number of bytes between two entries of an offset index.")
         .at_least(0)
