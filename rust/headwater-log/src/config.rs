@@ -136,6 +136,8 @@ pub struct OpenHints {
     pub recovery_point: i64,
     /// Log start offset, if it is above the first segment's base offset.
     pub log_start: i64,
+    /// Whether `log_start` is also set if it is the first segment's base offset. Apache Kafka omits it then.
+    pub is_start_exact: bool,
     /// High watermark at the last checkpoint; clamped to the bounds of the log.
     pub high_watermark: i64,
     /// The log has been compacted below this offset.

@@ -28,6 +28,7 @@ pub(crate) enum FileKind {
     OffsetIndex,
     TimeIndex,
     TransactionIndex,
+    TransactionChecksums,
 }
 
 impl FileKind {
@@ -38,6 +39,7 @@ impl FileKind {
             FileKind::OffsetIndex => ".index",
             FileKind::TimeIndex => ".timeindex",
             FileKind::TransactionIndex => ".txnindex",
+            FileKind::TransactionChecksums => ".aborts-crc",
         }
     }
 }

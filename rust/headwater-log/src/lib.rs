@@ -10,6 +10,7 @@
 //!   cleaner-offset-checkpoint          leader-epoch-checkpoint  partition.metadata
 //!   headwater-<number>.journal         headwater-<first>-<last>.segments  which segments must exist
 //!   headwater-forgotten-offset-checkpoint
+//!                                      00000000000000000000.aborts-crc  checksums of the .txnindex
 //! ```
 //!
 //! - [`Log`] appends, reads, truncates, recovers, deletes and compacts the records of one partition.

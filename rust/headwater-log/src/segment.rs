@@ -22,11 +22,14 @@ use crate::offset_index::OffsetEntry;
 use crate::scan::{Found, Walk, WalkError, verify_crc};
 use crate::sparse_index::{INDEX_FILE_SIZE_MAX, IndexEntry, SparseIndex};
 use crate::time_index::TimeEntry;
-use crate::transaction_index::AbortedEntry;
+use crate::transaction_index::{AbortedEntry, BLOCK_ENTRIES, Checksum, checksums};
 use crate::types::DiskFileOf;
 
 /// Largest relative offset an index entry may hold; Kafka reads it as a signed number.
 const RELATIVE_OFFSET_MAX: i64 = i32::MAX as i64;
+
+/// Bytes that are copied at once from a removed file.
+const RESTORED_BYTES: usize = 1 << 20;
 
 /// Keys of the descriptor cache. Process-wide, so that segments of different logs never share one.
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
@@ -57,6 +60,8 @@ pub(crate) struct Indexes {
     pub(crate) offsets: SparseIndex<OffsetEntry>,
     pub(crate) times: SparseIndex<TimeEntry>,
     pub(crate) aborted: SparseIndex<AbortedEntry>,
+    /// The checksums of `aborted`, once its entries are only in the file.
+    sealed_checksums: Vec<Checksum>,
     /// Largest timestamp of all batches, in ms, and the last offset of the first batch with this timestamp.
     pub(crate) max_timestamp: i64,
     pub(crate) max_timestamp_offset: i64,
@@ -75,6 +80,7 @@ impl Indexes {
             offsets: SparseIndex::active(Vec::new(), 0),
             times: SparseIndex::active(Vec::new(), 0),
             aborted: SparseIndex::active(Vec::new(), 0),
+            sealed_checksums: Vec::new(),
             max_timestamp: NO_TIMESTAMP,
             max_timestamp_offset: -1,
             first_timestamp: None,
@@ -125,6 +131,22 @@ impl Indexes {
     /// Returns whether an index differs from its file.
     pub(crate) fn has_pending(&self) -> bool {
         self.offsets.has_pending() || self.times.has_pending() || self.aborted.has_pending()
+    }
+
+    fn aborted_checksums(&self) -> Vec<Checksum> {
+        self.aborted.in_memory().map_or_else(|| self.sealed_checksums.clone(), checksums)
+    }
+
+    /// Drops the aborted transactions from memory if their file is complete.
+    pub(crate) fn seal_aborted(&mut self) {
+        self.sealed_checksums = self.aborted_checksums();
+        self.aborted.seal();
+    }
+
+    /// Takes over the file of the transaction index of a sealed segment.
+    pub(crate) fn inherit_aborted(&mut self, old: &Indexes) {
+        self.aborted = SparseIndex::sealed(old.aborted.len(), old.aborted.last());
+        self.sealed_checksums = old.aborted_checksums();
     }
 
     /// Returns whether an index file has reached its maximum size.
@@ -327,7 +349,35 @@ impl<E: Env> Segment<E> {
         let mut indexes = self.indexes_mut();
         indexes.offsets.seal();
         indexes.times.seal();
-        indexes.aborted.seal();
+        indexes.seal_aborted();
+    }
+
+    /// Writes the log file again if it was removed while it is open, so that its records are not lost when it is
+    /// closed. Nothing may be appended meanwhile.
+    pub(crate) fn restore_if_removed(&self, context: &Context<E>) -> Result<(), StorageError> {
+        let (disk, path) = (context.env.disk(), self.path(FileKind::Log));
+        let Some(removed) = self.pinned_file() else { return Ok(()) };
+        if disk.exists(&path).map_err(|error| read_failed(&path, error))? {
+            return Ok(());
+        }
+        let temporary = with_suffix(path.clone(), TEMPORARY_SUFFIX);
+        let restore = || {
+            let (file, mut bytes) = (disk.open(&temporary, OpenMode::Truncate)?, Vec::new());
+            for start in (0..self.size()).step_by(RESTORED_BYTES) {
+                bytes.resize((self.size() - start).min(RESTORED_BYTES as u64) as usize, 0);
+                removed.read_exact_at(&mut bytes, start)?;
+                file.write_all_at(&bytes, start)?;
+            }
+            file.sync()?;
+            disk.rename(&temporary, &path).map(|()| file)
+        };
+        let file = restore().map_err(|error| {
+            disk.remove_file(&temporary).ok();
+            context.write_failed(&path, "restore", error)
+        })?;
+        *self.pinned.lock() = Some(Arc::new(file));
+        tracing::warn!(path = %path.display(), "restored a segment that was removed while it was open");
+        context.try_sync_dir(&self.folder)
     }
 
     /// Closes all files, because the segment is being deleted or closed.
@@ -512,24 +562,34 @@ impl<E: Env> Segment<E> {
         indexes.times.floor_in_file(&*file, timestamp).map_err(|error| read_failed(&path(), error))
     }
 
-    /// Returns up to 128 entries of the transaction index, starting with entry `number`.
-    pub(crate) fn aborted_block(
+    /// Returns the entries of the transaction index in blocks. Stop at the first error.
+    pub(crate) fn aborted_blocks(
         &self,
         context: &Context<E>,
-        number: usize,
-    ) -> Result<Vec<AbortedEntry>, StorageError> {
-        const BLOCK: usize = 128;
+    ) -> impl Iterator<Item = Result<Vec<AbortedEntry>, StorageError>> {
+        let blocks = (0..).map(|number| self.aborted_block(context, number));
+        blocks.take_while(|block| !block.as_ref().is_ok_and(Vec::is_empty))
+    }
+
+    fn aborted_block(&self, context: &Context<E>, number: usize) -> Result<Vec<AbortedEntry>, StorageError> {
         let indexes = self.indexes();
-        let to = (number + BLOCK).min(indexes.aborted.len());
-        if number >= to {
+        let from = number * BLOCK_ENTRIES;
+        let to = (from + BLOCK_ENTRIES).min(indexes.aborted.len());
+        if from >= to {
             return Ok(Vec::new());
         }
         if let Some(entries) = indexes.aborted.in_memory() {
-            return Ok(entries.get(number..to).unwrap_or_default().to_vec());
+            return Ok(entries.get(from..to).unwrap_or_default().to_vec());
         }
         let file = self.sealed_file(context, FileKind::TransactionIndex)?;
         let path = || self.path(FileKind::TransactionIndex);
-        indexes.aborted.read_range(&*file, number, to).map_err(|error| read_failed(&path(), error))
+        let block =
+            indexes.aborted.read_range(&*file, from, to).map_err(|error| read_failed(&path(), error))?;
+        if checksums(&block).first() != indexes.sealed_checksums.get(number) {
+            let (position, reason) = ((from * AbortedEntry::SIZE) as u64, "CRC mismatch".to_owned());
+            return Err(Damage { file: path(), position, reason }.into());
+        }
+        Ok(block)
     }
 
     /// Updates the index files. With `finish`, first adds the largest timestamp to the time index.
@@ -566,13 +626,21 @@ impl<E: Env> Segment<E> {
         self.sync_aborted(context)
     }
 
-    /// Syncs the transaction index, if there is one. Unlike the sparse indexes it cannot be rebuilt from the segment
-    /// alone, so it must be complete up to the recovery point.
+    /// Syncs the transaction index, if there is one, and writes its checksums. Unlike the sparse indexes it cannot be
+    /// rebuilt from the segment alone, so it must be complete up to the recovery point.
     fn sync_aborted(&self, context: &Context<E>) -> Result<(), StorageError> {
+        let (disk, checksums) = (context.env.disk(), self.indexes().aborted_checksums());
         // A truncation may have removed all entries, so an empty index can have a file.
         let path = self.path(FileKind::TransactionIndex);
-        let exists = context.env.disk().exists(&path).map_err(|error| read_failed(&path, error))?;
-        if exists { self.sync_file(context, FileKind::TransactionIndex) } else { Ok(()) }
+        if checksums.is_empty() && !disk.exists(&path).map_err(|error| read_failed(&path, error))? {
+            return Ok(());
+        }
+        self.sync_file(context, FileKind::TransactionIndex)?;
+        let path = self.path(FileKind::TransactionChecksums);
+        let file = disk.open(&path, OpenMode::Truncate);
+        file.and_then(|file| file.write_all_at(checksums.as_flattened(), 0))
+            .map_err(|error| context.write_failed(&path, "write", error))?;
+        self.sync_file(context, FileKind::TransactionChecksums)
     }
 
     /// Updates and syncs the file of the transaction index. Returns whether this may have created the file.

@@ -6,6 +6,7 @@
 //!
 //! The range grows after a flush has synced a new segment. That rename needs no fsync, because the old name is still
 //! true. It shrinks durably before a segment is removed. Logs of Apache Kafka have no such file, and may have gaps.
+//! If the file of one of our logs is missing, the checkpoints take its place.
 
 use std::path::{Path, PathBuf};
 
@@ -36,6 +37,13 @@ impl SegmentRange {
     /// Returns the range of a folder with these files. If a crash has left several, the smallest range is true.
     pub(crate) fn find<'a>(names: impl Iterator<Item = &'a str>) -> Option<SegmentRange> {
         names.filter_map(SegmentRange::parse).max_by_key(|range| (range.first, -range.last))
+    }
+
+    /// Returns the range that the checkpoints imply for a folder with the segments `bases` whose own file is missing.
+    pub(crate) fn implied(bases: &[i64], hints: OpenHints) -> Option<SegmentRange> {
+        let last = *bases.iter().filter(|base| **base <= hints.recovery_point).max()?;
+        (hints.is_start_exact && hints.log_start < last)
+            .then_some(SegmentRange { first: hints.log_start, last })
     }
 
     pub(crate) fn path(self, folder: &Path) -> PathBuf {

@@ -7,8 +7,30 @@
 //!
 //! A `read_committed` fetch of `[from, to)` collects entries from its segment on, until an entry's last stable offset
 //! reaches `to`. Later markers cannot abort anything below that offset.
+//!
+//! A wrong or missing entry would give aborted records to consumers, and Kafka's format cannot reveal one. So the file
+//! `.aborts-crc` has the [`checksums`] of the index. If the two files differ, or only the checksums exist, the index is
+//! rebuilt from the log. They may therefore be written in any order.
+
+use headwater_record::crc32c;
 
 use crate::sparse_index::IndexEntry;
+
+/// The number of entries that are read and checked together.
+pub(crate) const BLOCK_ENTRIES: usize = 128;
+
+/// A CRC-32C, big-endian.
+pub(crate) type Checksum = [u8; 4];
+
+/// Returns the checksum of each block of entries.
+pub(crate) fn checksums(entries: &[AbortedEntry]) -> Vec<Checksum> {
+    let checksum = |block: &[AbortedEntry]| {
+        let mut bytes = Vec::with_capacity(block.len() * AbortedEntry::SIZE);
+        block.iter().for_each(|entry| entry.encode(&mut bytes));
+        crc32c(&bytes).to_be_bytes()
+    };
+    entries.chunks(BLOCK_ENTRIES).map(checksum).collect()
+}
 
 /// The only existing version.
 const VERSION: i16 = 0;

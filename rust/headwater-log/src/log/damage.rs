@@ -51,8 +51,11 @@ impl<E: Env> Log<E> {
         let damage = self.damage();
         let mut state = self.0.state();
         let active = Some(state.active.base_offset());
-        if state.active.size() > 0 && damage.iter().any(|damage| base_of(&damage.file) == active) {
-            self.roll(&mut state, self.log_end())?;
+        if damage.iter().any(|damage| base_of(&damage.file) == active) {
+            match state.active.size() {
+                0 => state.active.restore_if_removed(&self.0.context)?,
+                _ => self.roll(&mut state, self.log_end())?,
+            }
         }
         drop(state);
         self.flush_work(false).map(drop)

@@ -216,6 +216,7 @@ impl<E: Env> Log<E> {
         self.persist_start()?;
         let work = self.take_work(include_active);
         for segment in &work.sealed {
+            segment.restore_if_removed(context)?;
             segment.sync_log(context)?;
             // Only writes something if the segment was sealed before an unclean shutdown.
             segment.write_indexes(context, false)?;
@@ -414,6 +415,7 @@ impl<E: Env> Log<E> {
         }
         self.trim(&mut self.0.state())?;
         let active = Arc::clone(&self.0.state().active);
+        active.restore_if_removed(&self.0.context)?;
         active.write_indexes(&self.0.context, true)?;
         active.sync_indexes(&self.0.context)?;
         self.0.state().dir_changes += 1;

@@ -129,7 +129,7 @@ fn list<E: Env>(context: &Context<E>, folder: &Path) -> Result<Listing, OpenErro
             Some((offset, ".log")) => _ = listing.logs.insert(offset),
             Some((offset, ".snapshot")) => _ = listing.snapshots.insert(offset),
             Some((offset, ".index" | ".timeindex")) => listing.indexes.push((offset, name)),
-            Some((offset, ".txnindex")) => {
+            Some((offset, ".txnindex" | ".aborts-crc")) => {
                 listing.aborted.insert(offset);
                 listing.indexes.push((offset, name));
             }
@@ -148,7 +148,9 @@ pub(crate) fn load<E: Env>(
 ) -> Result<LoadedLog<E>, OpenError> {
     let folder: Arc<Path> = Arc::from(folder);
     let listing = list(context, &folder)?;
-    let hints = listing.range.map_or(hints, |range| range.update(hints));
+    let mut bases: Vec<i64> = listing.logs.iter().copied().collect();
+    let range = listing.range.or_else(|| SegmentRange::implied(&bases, hints));
+    let hints = range.map_or(hints, |range| range.update(hints));
     let mut repairs = Repairs {
         drop_segments: Vec::new(),
         torn: None,
@@ -158,13 +160,12 @@ pub(crate) fn load<E: Env>(
         distrusted_above: -1,
     };
     let mut report = RecoveryReport { is_incomplete: listing.is_incomplete, ..RecoveryReport::default() };
-    let mut bases: Vec<i64> = listing.logs.iter().copied().collect();
     // Segments below the log start are removed by the next retention pass, not here.
     let indexed_to = indexed_to(context, &folder, &listing, hints)?;
     let recovery =
         Recovery { context, folder: &folder, config, hints, indexed_to, aborted: &listing.aborted };
     let mut opened = open_segments(&recovery, &bases, &mut repairs, &mut report)?;
-    check_no_segment_missing(&folder, &listing, &opened, hints.log_start)?;
+    check_no_segment_missing(&folder, range, &bases, &opened, hints.log_start)?;
     drop_remnants(&mut opened, hints.log_start, &mut repairs);
     let first_base = opened.first().map_or(0, |first| first.segment.base_offset());
     let log_end = opened.last().map(|last| last.end_offset);
@@ -299,15 +300,15 @@ fn drop_remnants<E: Env>(opened: &mut Vec<OpenedSegment<E>>, log_start: i64, rep
 
 fn check_no_segment_missing<E: Env>(
     folder: &Path,
-    listing: &Listing,
+    range: Option<SegmentRange>,
+    bases: &[i64],
     opened: &[OpenedSegment<E>],
     log_start: i64,
 ) -> Result<(), StorageError> {
-    let Some(range) = listing.range else { return Ok(()) };
-    let bases: Vec<i64> = listing.logs.iter().copied().collect();
+    let Some(range) = range else { return Ok(()) };
     let ends = opened.iter().map(|opened| opened.end_offset).zip(bases.iter().skip(1));
     let gaps = ends.filter(|(end, next)| range.is_gap(*end, **next, log_start)).map(|(end, _)| end);
-    let missing = range.missing_ends(&bases, log_start).chain(gaps).next();
+    let missing = range.missing_ends(bases, log_start).chain(gaps).next();
     missing.map_or(Ok(()), |base| Err(missing_segment(folder, base).into()))
 }
 

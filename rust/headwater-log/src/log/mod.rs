@@ -347,6 +347,7 @@ impl<E: Env> Log<E> {
         OpenHints {
             recovery_point: published.synced,
             log_start: published.log_start,
+            is_start_exact: true,
             high_watermark: published.high_watermark,
             cleaned: self.cleaned(),
             forgotten: self.forgotten(),

@@ -232,25 +232,14 @@ impl<E: Env> Inner<E> {
         let next_base = segments.get(from + 1).map_or(i64::MAX, |next| next.base_offset());
         let slice_end = segment.first_indexed_from(&self.context, slice.position + slice.length)?;
         let upper = slice_end.unwrap_or(next_base).min(slice.bound);
-        for segment in searched {
-            let mut number = 0;
-            loop {
-                let block = segment.aborted_block(&self.context, number)?;
-                if block.is_empty() {
-                    break;
+        for block in searched.flat_map(|segment| segment.aborted_blocks(&self.context)) {
+            for entry in block? {
+                if entry.last_offset >= offset && entry.first_offset < upper && aborted.len() < ABORTED_MAX {
+                    let (producer_id, first_offset) = (entry.producer_id, entry.first_offset);
+                    aborted.push(AbortedTransaction { producer_id, first_offset });
                 }
-                number += block.len();
-                for entry in block {
-                    if entry.last_offset >= offset
-                        && entry.first_offset < upper
-                        && aborted.len() < ABORTED_MAX
-                    {
-                        let (producer_id, first_offset) = (entry.producer_id, entry.first_offset);
-                        aborted.push(AbortedTransaction { producer_id, first_offset });
-                    }
-                    if entry.last_stable >= upper {
-                        return Ok(aborted);
-                    }
+                if entry.last_stable >= upper {
+                    return Ok(aborted);
                 }
             }
         }

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
+use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
 
 use crate::config::{LogConfig, OpenHints};
 use crate::context::{Context, read_failed};
@@ -19,7 +19,7 @@ use crate::scan::{Found, Walk, WalkError, verify_crc};
 use crate::segment::{Indexes, Segment, file_path};
 use crate::sparse_index::{IndexEntry, SparseIndex, read_entries};
 use crate::time_index::TimeEntry;
-use crate::transaction_index::AbortedEntry;
+use crate::transaction_index::{AbortedEntry, checksums};
 use crate::types::{Cut, DiskFileOf, RecoveryReport};
 
 /// If more bytes than this follow the last index entry, the index is considered incomplete, unless the interval is
@@ -35,7 +35,7 @@ pub(super) struct Recovery<'a, E: Env> {
     /// Index entries of the segment with the recovery point are only trusted below this offset. It is the offset of a
     /// snapshot, which is written after the index entries below it were synced.
     pub(super) indexed_to: i64,
-    /// Segments that have a transaction index.
+    /// Segments that have a transaction index or its checksums.
     pub(super) aborted: &'a BTreeSet<i64>,
 }
 
@@ -109,8 +109,11 @@ impl<E: Env> Recovery<'_, E> {
             }
         };
         let aborted_lost = self.open_aborted(base, &mut indexes, true)?;
-        if !aborted_lost {
-            indexes.aborted.seal();
+        if aborted_lost {
+            let file = file_path(self.folder, base, FileKind::TransactionIndex);
+            report.warnings.push(format!("{}: missing or damaged; rebuilt from the log", file.display()));
+        } else {
+            indexes.seal_aborted();
         }
         if let Some(next) = next_base.filter(|next| *next != end_offset) {
             let file = file_path(self.folder, base, FileKind::Log);
@@ -384,9 +387,21 @@ impl<E: Env> Recovery<'_, E> {
         let count = entries.len();
         let kept = ascending(entries, |entry| Some(entry.last_offset));
         // An incomplete entry can look valid, so an index that may not have been synced is discarded completely.
-        let lost = !whole || !synced || kept.len() != count;
+        let lost = !whole || !synced || kept.len() != count || !self.matches_checksums(base, &kept)?;
         indexes.aborted = SparseIndex::recovered(if lost { Vec::new() } else { kept }, !lost);
         Ok(lost)
+    }
+
+    /// Returns whether the entries of a transaction index have the stored checksums. Logs of Apache Kafka have none.
+    fn matches_checksums(&self, base: i64, entries: &[AbortedEntry]) -> Result<bool, StorageError> {
+        let (path, expected) =
+            (file_path(self.folder, base, FileKind::TransactionChecksums), checksums(entries));
+        match crashsafe::read_file(self.context.env.disk(), &path, expected.as_flattened().len()) {
+            Ok(stored) => Ok(stored == expected.as_flattened()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Ok(false),
+            Err(error) => Err(read_failed(&path, error)),
+        }
     }
 
     /// Describes the truncation of a segment's tail together with all later segments.

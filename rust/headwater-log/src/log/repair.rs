@@ -148,7 +148,8 @@ pub(super) fn remove_segment_files<E: Env>(
     folder: &Path,
     base: i64,
 ) -> Result<(), StorageError> {
-    for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex, FileKind::Log] {
+    use FileKind::{Log, OffsetIndex, TimeIndex, TransactionChecksums, TransactionIndex};
+    for kind in [OffsetIndex, TimeIndex, TransactionIndex, TransactionChecksums, Log] {
         remove_if_there(context, &file_path(folder, base, kind))?;
     }
     Ok(())

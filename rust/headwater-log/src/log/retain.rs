@@ -150,10 +150,11 @@ impl<E: Env> Log<E> {
     }
 
     /// Returns the oldest segment if it can be deleted although the new log start is not durable. This requires that
-    /// the next segment's snapshot, which has its producer state, is already written.
+    /// the next segment's snapshot, which has its producer state, is already written, and that there is a range.
     fn removable_unrecorded(&self) -> Option<Arc<Segment<E>>> {
         let segments = self.0.segments.load_full();
         let [oldest, next, ..] = &segments[..] else { return None };
+        (*self.0.range.lock())?;
         let state = self.0.state();
         let is_written = !state.unsynced.iter().any(|segment| Arc::ptr_eq(segment, oldest))
             && !state.unsynced_snapshots.iter().any(|(offset, _)| *offset == next.base_offset());

@@ -138,10 +138,13 @@ impl<E: Env> Log<E> {
         let ordered = offset < before.log_end;
         if ordered {
             let first_base = self.0.segments.load().first().map_or(0, |segment| segment.base_offset());
-            // Lower the log start, too: if a crash leaves no segments, the log begins there.
-            self.0.published_mut().log_start = before.log_start.min(offset);
-            self.lower_recovery_point(offset.min(first_base), || Ok(()))
-                .inspect_err(|_| self.0.published_mut().log_start = before.log_start)?;
+            // Lower the log start, too: if a crash leaves no segments, the log begins there. Below a higher recovery
+            // point, it would look as if the oldest segment was lost.
+            self.lower_recovery_point(offset.min(first_base), || {
+                self.0.published_mut().log_start = before.log_start.min(offset);
+                let persisted = self.0.context.persist_offsets();
+                persisted.inspect_err(|_| self.0.published_mut().log_start = before.log_start)
+            })?;
         } else {
             // Keep the recovery point for now: an incomplete old tail above it must not count as damage.
             self.publish_restart(offset);
@@ -368,6 +371,7 @@ impl<E: Env> Log<E> {
 
     /// Loads the indexes of a sealed segment into memory.
     pub(super) fn load_indexes(&self, segment: &Segment<E>) -> Result<(), StorageError> {
+        let aborted = segment.aborted_blocks(&self.0.context).collect::<Result<Vec<_>, _>>()?;
         let mut indexes = segment.indexes_mut();
         if indexes.offsets.in_memory().is_none() {
             let entries = self.read_index(segment, FileKind::OffsetIndex)?;
@@ -378,11 +382,7 @@ impl<E: Env> Log<E> {
             indexes.times = SparseIndex::active(entries, indexes.times.len());
         }
         if indexes.aborted.in_memory().is_none() {
-            let entries = match indexes.aborted.len() {
-                0 => Vec::new(),
-                _ => self.read_index(segment, FileKind::TransactionIndex)?,
-            };
-            indexes.aborted = SparseIndex::active(entries, indexes.aborted.len());
+            indexes.aborted = SparseIndex::active(aborted.concat(), indexes.aborted.len());
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ use headwater_env::{DirLock, Disk, Env, LockError, TaskHandle, crashsafe};
 use headwater_record::{TopicPartition, Uuid};
 pub use load::{FoundLog, LoadFailure, LoadedLogs, Placement};
 pub(crate) use metadata::Metadata;
-pub(crate) use offsets::{CLEAN_MARKER, read as read_offsets};
+pub(crate) use offsets::StoredOffsets;
 use offsets::{CheckpointFiles, Offsets};
 pub use read_only::{ReadOnlyDir, ReadOnlyLog};
 pub use temporary::{LIVENESS_MARK, LOCK_FILE, lock_to_keep};
@@ -216,7 +216,8 @@ impl<E: Env> LogDir<E> {
             path: directory.join(metadata::FILE_NAME),
             reason: format!("cluster.id `{}` is not a UUID", metadata.cluster_id),
         })?;
-        let (carried, was_closed) = offsets::read(env.disk(), directory)?;
+        let StoredOffsets { offsets: carried, clean_shutdown: was_closed, .. } =
+            StoredOffsets::read_and_warn(env.disk(), directory)?;
         let journal = Arc::new(Journal::new(context, directory, options.journal_file_bytes));
         Ok(LogDir(Arc::new(Shared {
             rechecks: Mutex::new(damage::Rechecks { since: env.now(), bytes: 0 }),

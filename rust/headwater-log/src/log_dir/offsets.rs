@@ -6,12 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use headwater_env::{Disk, Env, crashsafe};
 use headwater_record::TopicPartition;
 
-use super::OpenDirError;
 use crate::checkpoint::{
     CLEANED, FORGOTTEN, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, decode_offsets, encode_offsets,
     encode_offsets_with_checksum, read_text,
@@ -21,36 +20,77 @@ use crate::context::{Context, read_failed};
 use crate::error::StorageError;
 
 /// Name of the marker file. Its content is the same as Kafka's.
-pub(crate) const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
+const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
 const CLEAN_MARKER_TEXT: &str = "{\"version\":0,\"brokerEpoch\":-1}";
+
+type Field = fn(&mut OpenHints) -> &mut i64;
+
+/// The files and their values, in the order in which they are written. Log starts come first: recovery treats a
+/// recovery point above an outdated log start as data loss.
+const FILES: [(&str, Field); 5] = [
+    (LOG_STARTS, |hints| &mut hints.log_start),
+    (RECOVERY_POINTS, |hints| &mut hints.recovery_point),
+    (CLEANED, |hints| &mut hints.cleaned),
+    (FORGOTTEN, |hints| &mut hints.forgotten),
+    (HIGH_WATERMARKS, |hints| &mut hints.high_watermark),
+];
 
 /// The values of all files, by partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, OpenHints>;
 
-/// Reads the files, and whether the clean-shutdown marker exists.
-pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> Result<(Offsets, bool), OpenDirError> {
-    let marker = directory.join(CLEAN_MARKER);
-    let clean_shutdown = disk.exists(&marker).map_err(|error| read_failed(&marker, error))?;
-    let mut offsets = Offsets::new();
-    type Set = fn(&mut OpenHints, i64);
-    let fields: [(&str, Set); 5] = [
-        (RECOVERY_POINTS, |hints, offset| hints.recovery_point = offset),
-        (LOG_STARTS, |hints, offset| hints.log_start = offset),
-        (HIGH_WATERMARKS, |hints, offset| hints.high_watermark = offset),
-        (CLEANED, |hints, offset| hints.cleaned = offset),
-        (FORGOTTEN, |hints, offset| hints.forgotten = offset),
-    ];
-    for (name, set) in fields {
-        let path = directory.join(name);
-        let Some(text) = read_text(disk, &path).map_err(|error| read_failed(&path, error))? else { continue };
-        let entries = decode_offsets(&text)
-            .map_err(|error| OpenDirError::Malformed { path, reason: error.to_string() })?;
-        for (partition, offset) in entries {
-            set(offsets.entry(partition).or_default(), offset.max(0));
+/// What a directory's files say about its logs.
+#[derive(Default)]
+pub(crate) struct StoredOffsets {
+    pub(crate) offsets: Offsets,
+    /// Whether the clean-shutdown marker exists.
+    pub(crate) clean_shutdown: bool,
+    /// The files that were ignored, and what is wrong with them. The logs can be opened without any of them.
+    pub(crate) damaged: Vec<(PathBuf, String)>,
+}
+
+impl StoredOffsets {
+    pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> Result<StoredOffsets, StorageError> {
+        let marker = directory.join(CLEAN_MARKER);
+        let clean_shutdown = disk.exists(&marker).map_err(|error| read_failed(&marker, error))?;
+        let (mut offsets, mut damaged, mut intact) = (Offsets::new(), Vec::new(), Vec::new());
+        for (name, field) in FILES {
+            let path = directory.join(name);
+            let entries = match read_text(disk, &path) {
+                Ok(None) => continue,
+                Ok(Some(text)) => decode_offsets(&text).map_err(|error| error.to_string()),
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => Err("not valid UTF-8".to_owned()),
+                Err(error) => return Err(read_failed(&path, error)),
+            };
+            match entries {
+                Ok(entries) => {
+                    for (partition, offset) in entries {
+                        *field(offsets.entry(partition).or_default()) = offset.max(0);
+                    }
+                    intact.push(name);
+                }
+                Err(reason) => damaged.push((path, reason)),
+            }
         }
+        // Only Headwater writes the forgotten offsets, and it writes the log starts before them.
+        let knows_forgotten = intact.contains(&FORGOTTEN);
+        for hints in offsets.values_mut() {
+            hints.clean_shutdown = clean_shutdown;
+            hints.is_start_exact = knows_forgotten && intact.contains(&LOG_STARTS);
+            if !knows_forgotten {
+                hints.forgotten = hints.cleaned;
+            }
+        }
+        Ok(StoredOffsets { offsets, clean_shutdown, damaged })
     }
-    offsets.values_mut().for_each(|hints| hints.clean_shutdown = clean_shutdown);
-    Ok((offsets, clean_shutdown))
+
+    /// Like [`StoredOffsets::read`], and logs a warning for each damaged file.
+    pub(crate) fn read_and_warn<D: Disk>(disk: &D, directory: &Path) -> Result<StoredOffsets, StorageError> {
+        let stored = StoredOffsets::read(disk, directory)?;
+        for (path, reason) in &stored.damaged {
+            tracing::warn!(path = %path.display(), reason, "ignoring a damaged checkpoint");
+        }
+        Ok(stored)
+    }
 }
 
 /// The content of the files that this process has written.
@@ -68,28 +108,17 @@ impl CheckpointFiles {
         offsets: &Offsets,
         with_high_watermarks: bool,
     ) -> Result<(), StorageError> {
-        let of = |get: fn(&OpenHints) -> i64| -> BTreeMap<TopicPartition, i64> {
-            offsets.iter().map(|(partition, hints)| (partition.clone(), get(hints))).collect()
-        };
-        // Log starts are written first: recovery treats a recovery point above an outdated log start as data loss.
-        let mut starts = of(|hints| hints.log_start);
-        starts.retain(|_, start| *start > 0);
-        // A damaged log start would delete records, also on the followers.
-        self.write(context, directory, LOG_STARTS, encode_offsets_with_checksum(&starts))?;
-        self.write(context, directory, RECOVERY_POINTS, encode_offsets(&of(|hints| hints.recovery_point)))?;
-        let mut cleaned = of(|hints| hints.cleaned);
-        cleaned.retain(|_, offset| *offset > 0);
-        self.write(context, directory, CLEANED, encode_offsets(&cleaned))?;
-        let mut forgotten = of(|hints| hints.forgotten);
-        forgotten.retain(|_, offset| *offset > 0);
-        self.write(context, directory, FORGOTTEN, encode_offsets(&forgotten))?;
-        if with_high_watermarks {
-            self.write(
-                context,
-                directory,
-                HIGH_WATERMARKS,
-                encode_offsets(&of(|hints| hints.high_watermark)),
-            )?;
+        for (name, field) in FILES {
+            if name == HIGH_WATERMARKS && !with_high_watermarks {
+                continue;
+            }
+            let lists_zeros = [RECOVERY_POINTS, HIGH_WATERMARKS].contains(&name);
+            let values = offsets.iter().map(|(partition, hints)| (partition, *field(&mut { *hints })));
+            let values = values.filter(|(_, offset)| lists_zeros || *offset > 0);
+            let values = values.map(|(partition, offset)| (partition.clone(), offset)).collect();
+            // A damaged log start would delete records, also on the followers.
+            let encode = if name == LOG_STARTS { encode_offsets_with_checksum } else { encode_offsets };
+            self.write(context, directory, name, encode(&values))?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use headwater_record::{TopicPartition, Uuid};
 
 use super::load::{FoundLog, find};
 use super::metadata::Metadata;
-use super::offsets::{self, Offsets};
+use super::offsets::{Offsets, StoredOffsets};
 use super::{OpenDirError, temporary};
 use crate::config::{LogConfig, LogIdentity, OpenHints};
 use crate::context::{Context, read_failed};
@@ -44,7 +44,8 @@ impl<E: Env> ReadOnlyDir<E> {
         }
         let lock = temporary::lock_to_keep(env.disk(), directory)?;
         let metadata = Metadata::read(env.disk(), directory)?;
-        let (offsets, clean_shutdown) = offsets::read(env.disk(), directory)?;
+        let StoredOffsets { offsets, clean_shutdown, .. } =
+            StoredOffsets::read_and_warn(env.disk(), directory)?;
         if !clean_shutdown {
             restore_for_reading(env.disk(), directory).map_err(|error| read_failed(directory, error))?;
         }

@@ -90,7 +90,7 @@ impl<E: Env> LogFiles<E> {
         let names = || entries.iter().map(|entry| entry.name.as_str());
         let logs = names().filter_map(parse_name).filter(|(_, suffix)| *suffix == FileKind::Log.suffix());
         let mut bases: Vec<i64> = logs.map(|(base, _)| base).collect();
-        let range = SegmentRange::find(names());
+        let range = SegmentRange::find(names()).or_else(|| SegmentRange::implied(&bases, hints));
         let hints = range.map_or(hints, |range| range.update(hints));
         match range {
             Some(range) => bases.extend(range.missing_ends(&bases, hints.log_start).collect::<Vec<_>>()),

@@ -280,7 +280,7 @@ impl<E: Env> SegmentRebuild<E> {
                 mark_incomplete(&self.disk, &self.folder)?;
             }
             if self.rebuilds_aborted {
-                // Recovery rebuilds an invalid transaction index. A missing one means that nothing was aborted.
+                // Recovery rebuilds an invalid transaction index. A missing one can mean that nothing was aborted.
                 crashsafe::write_file(&self.disk, &path(FileKind::TransactionIndex), &[0])?;
             }
             crashsafe::remove_file_durably(&self.disk, &path(FileKind::OffsetIndex))?;

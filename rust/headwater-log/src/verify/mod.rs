@@ -8,7 +8,6 @@ mod partition;
 mod replicas;
 mod segment;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,10 +17,9 @@ use headwater_record::TopicPartition;
 pub use replicas::compare_replicas;
 pub(crate) use segment::{Expectations, SegmentCheck};
 
-use crate::checkpoint::{HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, decode_offsets, read_text};
 use crate::config::OpenHints;
 use crate::journal::restore_for_reading;
-use crate::log_dir::{CLEAN_MARKER, Metadata};
+use crate::log_dir::{Metadata, StoredOffsets};
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,25 +110,17 @@ pub fn verify_directory<D: Disk>(disk: &D, directory: &Path) -> io::Result<Verif
         Ok(None) => report.error(&directory.join("meta.properties"), None, "missing"),
         Err(error) => report.error(directory, None, error.to_string()),
     }
-    let clean_shutdown = disk.exists(&directory.join(CLEAN_MARKER))?;
+    let StoredOffsets { offsets, clean_shutdown, damaged } =
+        StoredOffsets::read(disk, directory).map_err(io::Error::other)?;
     if !clean_shutdown && let Some(damage) = restore_for_reading(disk, directory)? {
         report.error(&damage.file, Some(damage.position), damage.reason);
     }
-    let recovery_points = checkpoint(disk, directory, RECOVERY_POINTS, &mut report)?;
-    let log_starts = checkpoint(disk, directory, LOG_STARTS, &mut report)?;
-    let high_watermarks = checkpoint(disk, directory, HIGH_WATERMARKS, &mut report)?;
+    for (path, reason) in damaged {
+        report.error(&path, None, reason);
+    }
     for entry in disk.read_dir(directory)?.into_iter().filter(|entry| entry.is_dir) {
         let Some(partition) = TopicPartition::from_folder_name(&entry.name) else { continue };
-        let of =
-            |offsets: &BTreeMap<TopicPartition, i64>| offsets.get(&partition).copied().unwrap_or_default();
-        let hints = OpenHints {
-            recovery_point: of(&recovery_points),
-            log_start: of(&log_starts),
-            high_watermark: of(&high_watermarks),
-            cleaned: 0,
-            forgotten: 0,
-            clean_shutdown,
-        };
+        let hints = OpenHints { clean_shutdown, ..offsets.get(&partition).copied().unwrap_or_default() };
         partition::verify(disk, &directory.join(&entry.name), hints, &mut report)?;
     }
     Ok(report)
@@ -144,24 +134,4 @@ pub fn verify_partition<D: Disk>(disk: &D, folder: &Path, hints: OpenHints) -> i
     let mut report = VerifyReport::default();
     partition::verify(disk, folder, hints, &mut report)?;
     Ok(report)
-}
-
-fn checkpoint<D: Disk>(
-    disk: &D,
-    directory: &Path,
-    name: &str,
-    report: &mut VerifyReport,
-) -> io::Result<BTreeMap<TopicPartition, i64>> {
-    let path = directory.join(name);
-    let decoded = match read_text(disk, &path) {
-        Ok(text) => {
-            text.as_deref().map_or(Ok(BTreeMap::new()), decode_offsets).map_err(|error| error.to_string())
-        }
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err("not valid UTF-8".to_owned()),
-        Err(error) => return Err(error),
-    };
-    Ok(decoded.unwrap_or_else(|reason| {
-        report.error(&path, None, reason);
-        BTreeMap::new()
-    }))
 }

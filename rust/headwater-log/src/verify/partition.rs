@@ -44,8 +44,9 @@ pub(super) fn verify<D: Disk>(
         }
     }
     let range = SegmentRange::find(names.iter().map(String::as_str));
-    let hints = range.map_or(hints, |range| range.update(hints));
     let bases: Vec<i64> = bases.into_iter().collect();
+    let range = range.or_else(|| SegmentRange::implied(&bases, hints));
+    let hints = range.map_or(hints, |range| range.update(hints));
     for base in range.iter().flat_map(|range| range.missing_ends(&bases, hints.log_start)) {
         report_missing(folder, base, report);
     }

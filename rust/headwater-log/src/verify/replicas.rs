@@ -18,7 +18,7 @@ use super::{Severity, VerifyReport};
 use crate::config::OpenHints;
 use crate::descriptors::FileKind;
 use crate::log::{parse_name, read_topic_id};
-use crate::log_dir::read_offsets;
+use crate::log_dir::StoredOffsets;
 use crate::scan::{Found, Walk, WalkError};
 use crate::segment::file_path;
 
@@ -36,7 +36,7 @@ pub fn compare_replicas<D: Disk>(disk: &D, directories: &[PathBuf]) -> io::Resul
     let mut found: BTreeMap<(TopicPartition, Option<Uuid>), Vec<Replica<'_, D>>> = BTreeMap::new();
     for directory in directories {
         // An unreadable checkpoint is a finding of `verify_directory`.
-        let offsets = read_offsets(disk, directory).map(|(offsets, _)| offsets).unwrap_or_default();
+        let offsets = StoredOffsets::read(disk, directory).unwrap_or_default().offsets;
         for entry in disk.read_dir(directory)?.into_iter().filter(|entry| entry.is_dir) {
             let Some(partition) = TopicPartition::from_folder_name(&entry.name) else { continue };
             let hints = offsets.get(&partition).copied().unwrap_or_default();

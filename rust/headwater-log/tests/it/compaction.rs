@@ -1,12 +1,14 @@
 //! Compaction: which records are removed or kept, and that readers are not disturbed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use headwater_env::real::RealEnv;
+use headwater_env::{Env, sim};
 use headwater_log::{CleanupPolicy, Compacted, Isolation, Log, LogConfig, OpenHints, Origin, StorageError};
 use headwater_record::{BatchBuilder, Compression, DecompressBuffer, batches};
 
+use crate::damage::start;
 use crate::support::*;
 
 const KEYS_MAX: usize = 1_000_000;
@@ -38,12 +40,12 @@ fn keyed(codec: Compression, producer: Option<(i64, i32)>, records: &[(&str, Opt
     builder.finish().expect("a batch").to_vec()
 }
 
-fn append(log: &Log<RealEnv>, batch: Vec<u8>) -> i64 {
+fn append<E: Env>(log: &Log<E>, batch: Vec<u8>) -> i64 {
     log.append_as_leader(batch, 0, Origin::Client, 0).expect("appended").first_offset
 }
 
 /// Seals, flushes and commits everything so far, which compaction requires.
-fn seal_and_commit(log: &Log<RealEnv>) {
+fn seal_and_commit<E: Env>(log: &Log<E>) {
     let filler = "x".repeat(3_000);
     for _ in 0..2 {
         append(log, keyed(Compression::None, None, &[("filler", Some(&filler))]));
@@ -53,7 +55,7 @@ fn seal_and_commit(log: &Log<RealEnv>) {
 }
 
 /// Returns offset, key and value of every record except the fillers.
-fn records(log: &Log<RealEnv>) -> Vec<(i64, String, Option<String>)> {
+fn records<E: Env>(log: &Log<E>) -> Vec<(i64, String, Option<String>)> {
     let (bytes, mut buffer) = (read_all(log, log.log_start()), DecompressBuffer::new());
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut found = Vec::new();
@@ -331,4 +333,26 @@ fn a_failed_compaction_has_no_effect() {
     assert!(matches!(error, StorageError::Write { .. }), "{error:?}");
     std::fs::remove_dir(in_the_way).unwrap();
     assert!(log.compact(0, KEYS_MAX).expect("the directory is still in use").segments > 1);
+}
+
+#[test]
+fn a_tombstone_is_only_gone_after_a_power_cut_if_the_log_knows_it() {
+    let mut outcomes = BTreeSet::new();
+    for change in 1..80 {
+        outcomes.insert(sim::run(change, |env| async move {
+            let (directory, _) = start(&env, "/data").await;
+            let log = directory.create_log(identity(), config()).unwrap();
+            append(&log, keyed(Compression::None, None, &[("deleted", None)]));
+            seal_and_commit(&log);
+            log.compact(0, KEYS_MAX).unwrap();
+            seal_and_commit(&log);
+            env.disk().crash_at_op(change);
+            log.compact(2 * HOUR, KEYS_MAX).ok();
+            drop((log, directory));
+            let (_directory, loaded) = start(&env.power_cut().await, "/data").await;
+            let log = &loaded.logs[0].0;
+            (records(log).is_empty(), log.forgotten() > 0)
+        }));
+    }
+    assert_eq!(outcomes, BTreeSet::from([(false, false), (false, true), (true, true)]));
 }

@@ -1,20 +1,24 @@
 //! Damage in segments and in the journal, and its repair.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
-use headwater_log::{Isolation, LoadedLogs, Log, LogDir, LogDirOptions, LogIdentity, Placement, ReadOnlyDir};
+use headwater_log::verify::verify_directory;
+use headwater_log::{
+    Isolation, LoadedLogs, Log, LogDir, LogDirOptions, LogIdentity, Origin, Placement, ReadError, ReadOnlyDir,
+};
 use headwater_record::{TopicPartition, batches};
 
 use crate::faults::append;
-use crate::support::{TOPIC_ID, identity, read_all, small};
+use crate::support::{TOPIC_ID, batch_of, identity, marker, read_all, small};
 
 const FIRST_SEGMENT: &str = "/data/flights-0/00000000000000000000.log";
 
-async fn start(env: &SimEnv, path: &str) -> (LogDir<SimEnv>, LoadedLogs<SimEnv>) {
+pub(crate) async fn start(env: &SimEnv, path: &str) -> (LogDir<SimEnv>, LoadedLogs<SimEnv>) {
     let directory = LogDir::open(env.clone(), Path::new(path), LogDirOptions::new(1)).unwrap();
     let place = |found: &headwater_log::FoundLog| {
         Placement::Open(LogIdentity::new("flights", TOPIC_ID, found.topic_partition.partition), small())
@@ -100,6 +104,147 @@ fn batches_of_another_leader_epoch_do_not_fill_a_hole() {
         headwater_record::patch::set_leader_epoch(&mut diverged, 77);
         assert!(!segment.fill(&diverged, 10).unwrap());
         assert_eq!(segment.missing(), Some(0..10));
+    });
+}
+
+#[test]
+fn a_power_cut_during_a_repair_leaves_the_old_or_the_new_segment() {
+    let mut outcomes = BTreeSet::new();
+    for change in 1..50 {
+        outcomes.insert(sim::run(change, |env| async move {
+            let bytes = filled(&env, "/data").await;
+            filled(&env, "/other").await;
+            flip(&env, Path::new(FIRST_SEGMENT), 100, 0);
+            env.disk().open(Path::new(FIRST_SEGMENT), OpenMode::ReadWrite).unwrap().sync().unwrap();
+            let repair = async |env: &SimEnv, change: Option<u64>| {
+                let ((directory, loaded), (other, _)) =
+                    (start(env, "/data").await, start(env, "/other").await);
+                if readable(&loaded.logs[0].0) == bytes {
+                    return Some(false);
+                }
+                change.inspect(|change| env.disk().crash_at_op(*change));
+                let mut segments = directory.inspect(&partition()).ok()?;
+                let copied = other.files(&partition()).ok()?.copy(segments[0].missing()?, 0).ok()?;
+                segments[0].fill(&copied.bytes, copied.next_offset).ok()?;
+                segments[0].finish().ok()?;
+                let (log, _) = directory.reopen(identity(), small(), segments).ok()?;
+                (readable(&log) == bytes).then_some(true)
+            };
+            let is_finished = repair(&env, Some(change)).await.is_some();
+            (is_finished, repair(&env.power_cut().await, None).await.expect("the repair can be repeated"))
+        }));
+    }
+    assert_eq!(outcomes, BTreeSet::from([(false, true), (false, false), (true, false)]));
+}
+
+/// Returns the files of the partition whose names end with `suffix`.
+fn files(env: &SimEnv, suffix: &str) -> Vec<PathBuf> {
+    let folder = Path::new("/data/flights-0");
+    let names = env.disk().read_dir(folder).unwrap().into_iter().map(|entry| entry.name);
+    names.filter(|name| name.ends_with(suffix)).map(|name| folder.join(name)).collect()
+}
+
+/// Returns the first offsets of the aborted transactions that a `read_committed` consumer learns about.
+fn aborted(log: &Log<SimEnv>) -> Result<Vec<i64>, ReadError> {
+    log.set_high_watermark(log.log_end());
+    let mut all = Vec::new();
+    for offset in 0..log.log_end() {
+        let slice = log.read(offset, 1, true, Isolation::LastStable)?;
+        all.extend(slice.aborted.iter().map(|one| one.first_offset).filter(|first| *first == offset));
+    }
+    Ok(all)
+}
+
+#[test]
+fn a_damaged_transaction_index_never_hides_an_abort() {
+    let damages: [fn(&SimEnv, &Path); 4] = [
+        |env, path| env.disk().remove_file(path).unwrap(),
+        |env, path| env.disk().open(path, OpenMode::ReadWrite).unwrap().set_len(0).unwrap(),
+        |env, path| env.disk().open(path, OpenMode::ReadWrite).unwrap().set_len(34).unwrap(),
+        |env, path| flip(env, path, 17, 1),
+    ];
+    for (damage, is_running) in damages.into_iter().flat_map(|damage| [(damage, false), (damage, true)]) {
+        sim::run(1, |env| async move {
+            let (mut directory, _) = start(&env, "/data").await;
+            let log = directory.create_log(identity(), small()).unwrap();
+            for producer in 0..11 {
+                let records = batch_of(1000, 10, Some((producer, 0, 0, true)));
+                log.append_as_leader(records, 0, Origin::Client, 0).unwrap();
+                log.append_as_leader(marker(false, 1000, producer, 0), 0, Origin::Coordinator, 0).unwrap();
+            }
+            directory.close().await.unwrap();
+            let damage_all = || files(&env, ".txnindex").iter().for_each(|path| damage(&env, path));
+            let log = if is_running {
+                (directory, _) = start(&env, "/data").await;
+                damage_all();
+                assert!(aborted(&directory.logs()[0]).is_err());
+                let segments = directory.inspect(&partition()).unwrap();
+                directory.reopen(identity(), small(), segments).unwrap().0
+            } else {
+                damage_all();
+                (directory, _) = start(&env, "/data").await;
+                directory.logs().remove(0)
+            };
+            assert_eq!(aborted(&log).unwrap(), (0..11).map(|number| number * 11).collect::<Vec<_>>());
+            directory.close().await.unwrap();
+            assert!(verify_directory(env.disk(), Path::new("/data")).unwrap().has_no_errors());
+        });
+    }
+}
+
+#[test]
+fn a_segment_that_is_removed_together_with_the_range_is_missed() {
+    for (number, missing) in [(0, 0..50), (1, 50..100)] {
+        sim::run(1, |env| async move {
+            filled(&env, "/data").await;
+            for path in [&files(&env, ".log")[number], &files(&env, ".segments")[0]] {
+                env.disk().remove_file(path).unwrap();
+            }
+            assert!(!verify_directory(env.disk(), Path::new("/data")).unwrap().has_no_errors());
+            let (directory, loaded) = start(&env, "/data").await;
+            assert!(loaded.logs.is_empty());
+            assert_eq!(directory.inspect(&partition()).unwrap()[0].missing(), Some(missing));
+        });
+    }
+}
+
+#[test]
+fn a_removed_active_segment_is_restored_from_its_open_file() {
+    for (batches_before, is_found) in [(0, false), (2, false), (2, true)] {
+        sim::run(1, |env| async move {
+            let (directory, _) = start(&env, "/data").await;
+            let log = directory.create_log(identity(), small()).unwrap();
+            (0..batches_before).for_each(|_| _ = append(&log).unwrap());
+            env.disk().remove_file(Path::new(FIRST_SEGMENT)).unwrap();
+            append(&log).unwrap();
+            let bytes = read_all(&log, 0);
+            if is_found {
+                directory.damage_found().await;
+                let segments = directory.inspect(&partition()).unwrap();
+                assert!(segments[0].holes().is_empty());
+            } else {
+                directory.close().await.unwrap();
+            }
+            let (_directory, loaded) = start(&env.power_cut().await, "/data").await;
+            assert!(read_all(&loaded.logs[0].0, 0) == bytes);
+        });
+    }
+}
+
+#[test]
+fn a_damaged_checkpoint_is_reported_and_ignored() {
+    sim::run(1, |env| async move {
+        let bytes = filled(&env, "/data").await;
+        let names = env.disk().read_dir(Path::new("/data")).unwrap().into_iter().map(|entry| entry.name);
+        for name in names.filter(|name| name.ends_with("-checkpoint")) {
+            for bit in [0, 7] {
+                flip(&env, &Path::new("/data").join(&name), 0, bit);
+                assert!(!verify_directory(env.disk(), Path::new("/data")).unwrap().has_no_errors(), "{name}");
+                let (directory, loaded) = start(&env, "/data").await;
+                assert!(read_all(&loaded.logs[0].0, 0) == bytes, "{name}");
+                directory.close().await.unwrap();
+            }
+        }
     });
 }
 

@@ -88,6 +88,7 @@ fn the_format_has_not_changed() {
         let mut made = files(&env);
         // The golden directory also stands for those without Headwater's additions, such as Apache Kafka's.
         assert_eq!(made.extract_if(.., |(name, _)| name.contains("headwater-")).count(), 2);
+        assert_eq!(made.extract_if(.., |(name, _)| name.ends_with(".aborts-crc")).count(), 1);
         let (_, starts) = made.iter_mut().find(|(name, _)| name == "log-start-offset-checkpoint").unwrap();
         let text = String::from_utf8(std::mem::take(starts)).unwrap();
         let (_, entry) = text.strip_prefix("0\n2\n#crc32c 0 ").unwrap().split_once('\n').unwrap();

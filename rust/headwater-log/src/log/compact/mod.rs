@@ -133,15 +133,16 @@ impl<E: Env> Log<E> {
         let Some(scope) = self.compactable(now_ms)? else { return Ok(Compacted::default()) };
         let newest = OffsetMap::read(self, &scope, keys_max)?;
         let mut filter = SegmentFilter::new(self, &scope, &newest, now_ms)?;
-        let mut compacted = Compacted::default();
+        let (mut compacted, mut persisted) = (Compacted::default(), 0);
         let is_known = |segment: &&Arc<Segment<E>>| segment.base_offset() < newest.mapped_to();
         for segment in scope.segments.iter().take_while(is_known) {
             let Some(filtered) = filter.filter_segment(self, segment)? else { continue };
             let size = filtered.size();
-            if filter.forgotten() > 0 {
+            if filter.forgotten() > persisted {
                 // Durable before the records are gone.
                 self.inherit_forgotten(filter.forgotten());
                 self.0.context.persist_offsets()?;
+                persisted = filter.forgotten();
             }
             if !self.replace(segment, filtered, scope.generation)? {
                 // The log was truncated or the segment deleted meanwhile. The next pass handles the rest.
@@ -212,18 +213,9 @@ impl<E: Env> Log<E> {
     /// Returns the aborted transactions of all segments, because the marker of a transaction may be in a later segment.
     fn aborted(&self, segments: &[Arc<Segment<E>>]) -> Result<Aborted, StorageError> {
         let mut aborted = Aborted::default();
-        for segment in segments {
-            let mut number = 0;
-            loop {
-                let block = segment.aborted_block(&self.0.context, number)?;
-                if block.is_empty() {
-                    break;
-                }
-                number += block.len();
-                for entry in block {
-                    let ranges = aborted.0.entry(entry.producer_id).or_default();
-                    ranges.push(entry.first_offset..=entry.last_offset);
-                }
+        for block in segments.iter().flat_map(|segment| segment.aborted_blocks(&self.0.context)) {
+            for entry in block? {
+                aborted.0.entry(entry.producer_id).or_default().push(entry.first_offset..=entry.last_offset);
             }
         }
         Ok(aborted)

@@ -19,7 +19,6 @@ use crate::descriptors::FileKind;
 use crate::error::StorageError;
 use crate::log::Log;
 use crate::segment::Segment;
-use crate::sparse_index::SparseIndex;
 
 impl<E: Env> Log<E> {
     /// Replaces `old` with `new`. Returns `false` and drops `new` if `old` was deleted or the log was truncated since
@@ -64,10 +63,7 @@ impl<E: Env> Log<E> {
         }
         sync_folder()?;
 
-        {
-            let old_indexes = old.indexes();
-            indexes.aborted = SparseIndex::sealed(old_indexes.aborted.len(), old_indexes.aborted.last());
-        }
+        indexes.inherit_aborted(&old.indexes());
         let segment = Arc::new(Segment::new(&self.0.folder, old.base_offset(), size, 0, None, indexes));
         segment.unpin();
         // Appends also change the list of segments, so hold their lock.
