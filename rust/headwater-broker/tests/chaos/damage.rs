@@ -1,6 +1,6 @@
-//! Faults that damage one segment of one replica, and the check that the cluster has repaired it.
+//! Faults that damage files of one node, and the check that the cluster has repaired it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
@@ -9,14 +9,36 @@ use headwater_log::verify::verify_partition;
 
 use super::invariants::Violation;
 use super::nodes::{DATA, Node, Nodes};
-use super::pick;
+use super::{one_in, pick};
 
 /// Kills the broker, and flips a bit in a sealed segment. In the newest one, a later power failure would make the damage
 /// look like an incomplete write.
 pub(super) async fn flip_bit(node: &mut Node, downtime: Duration) {
     node.kill(downtime).await;
-    let Some(path) = choose_segment(node, false) else { return };
-    let Ok(file) = node.env.disk().open(&path, OpenMode::ReadWrite) else { return };
+    if let Some(path) = choose_segment(node, false) {
+        flip_bit_of(node, &path);
+    }
+}
+
+/// Kills the broker, and removes or changes all transaction indexes. It can rebuild them without another node.
+pub(super) async fn damage_transaction_indexes(node: &mut Node, downtime: Duration) {
+    node.kill(downtime).await;
+    let list = |folder: PathBuf| {
+        let entries = node.env.disk().read_dir(&folder).unwrap_or_default();
+        entries.into_iter().map(move |entry| folder.join(entry.name))
+    };
+    for path in list(DATA.into()).flat_map(list).filter(|path| path.extension() == Some("txnindex".as_ref()))
+    {
+        if one_in(&node.env, 2) {
+            flip_bit_of(node, &path);
+        } else {
+            let _ = crashsafe::remove_file_durably(node.env.disk(), &path);
+        }
+    }
+}
+
+fn flip_bit_of(node: &Node, path: &Path) {
+    let Ok(file) = node.env.disk().open(path, OpenMode::ReadWrite) else { return };
     let (position, mut byte) = (node.env.random_below(file.len().unwrap().max(1)), [0]);
     tracing::info!(path = %path.display(), position, "flipping a bit");
     // Another fault of the disk may prevent this one.

@@ -63,6 +63,7 @@ faults! {
     CopyBesideOriginal,
     FlippedBit,
     RemovedSegment,
+    DamagedTransactionIndexes,
 }
 
 use Fault::*;
@@ -202,6 +203,7 @@ impl Faults {
             }
             FlippedBit => damage::flip_bit(node, duration).await,
             RemovedSegment => damage::remove_segment(node, duration).await,
+            DamagedTransactionIndexes => damage::damage_transaction_indexes(node, duration).await,
             LostDisk => lose(node, Path::new(DATA), duration).await,
             LostLog => lose(node, &Path::new(DATA).join(format!("{EVENTS}-0")), duration).await,
             RestoredBackup => self.copies.back_up(node, duration).await,
