@@ -32,6 +32,15 @@ async fn fetch(cluster: &Cluster, index: usize, rack: usize, offset: i64) -> Par
     response.responses.remove(0).partitions.remove(0)
 }
 
+fn consumer_in(env: &SimEnv, cluster: &Cluster, rack: usize) -> Consumer {
+    let config =
+        ConsumerConfig::from_pairs([("client.rack", &*rack.to_string()), ("auto.offset.reset", "earliest")]);
+    let bootstrap = Bootstrap::parse(&cluster.addresses).unwrap();
+    let consumer = Consumer::new(Runtime::new(env.new_machine()), bootstrap, config.unwrap()).unwrap();
+    consumer.assign(&[TopicPartition::new(TOPIC, 0)]).unwrap();
+    consumer
+}
+
 fn count(data: &PartitionData) -> usize {
     decode(data.records.as_deref().unwrap_or_default()).len()
 }
@@ -86,13 +95,7 @@ fn a_consumer_returns_to_the_leader_when_its_replica_falls_behind() {
     for seed in 0..3 {
         sim::run(seed, |env| async move {
             let (cluster, leader, follower) = cluster_in_racks(&env, &[]).await;
-            let rack = follower.to_string();
-            let config =
-                ConsumerConfig::from_pairs([("client.rack", &*rack), ("auto.offset.reset", "earliest")]);
-            let bootstrap = Bootstrap::parse(&cluster.addresses).unwrap();
-            let consumer =
-                Consumer::new(Runtime::new(env.new_machine()), bootstrap, config.unwrap()).unwrap();
-            consumer.assign(&[TopicPartition::new(TOPIC, 0)]).unwrap();
+            let consumer = consumer_in(&env, &cluster, follower);
             while poll(&consumer).await.0 == 0 {}
             let metrics = cluster.broker(follower).metrics().encode();
             assert!(!metrics.contains("fetched_bytes_total 0\n") && metrics.contains("fetched_bytes_total"));
@@ -105,4 +108,20 @@ fn a_consumer_returns_to_the_leader_when_its_replica_falls_behind() {
             assert_eq!(count(&fetch(&cluster, leader, follower, 1).await), 1);
         });
     }
+}
+
+#[test]
+fn a_consumer_finds_a_replica_that_has_returned_since_it_read_the_metadata() {
+    sim::run(1, |env| async move {
+        let (cluster, _, follower) = cluster_in_racks(&env, &[]).await;
+        cluster.isolate(&env, follower);
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        let consumer = consumer_in(&env, &cluster, follower);
+        while poll(&consumer).await.0 == 0 {}
+        env.network().heal_all();
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        send(&cluster.producer(&env.new_machine()), 0).await;
+        let received = timeout(Duration::from_secs(10), async { while poll(&consumer).await.0 == 0 {} });
+        received.await.expect("the follower returns the record");
+    });
 }

@@ -182,7 +182,10 @@ impl Fetcher {
         });
         if data.preferred_read_replica >= 0 {
             partition.preferred = Some((data.preferred_read_replica, now + PREFERRED_REPLICA));
-            return false;
+            // Until the metadata has this broker, the leader is asked again and gives the same answer.
+            let is_unknown = !self.shared.client.metadata().nodes.contains_key(&data.preferred_read_replica);
+            partition.not_before = is_unknown.then_some(pause);
+            return is_unknown;
         }
         let bytes = data.records.unwrap_or_default();
         if bytes.is_empty() || partition.fetch_offset != parameters.offset {
