@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
+use headwater_client::Admin;
 use headwater_client::admin::{ConfigChange, ConfigEntry, ConfigResource};
 use serde::Serialize;
 
@@ -45,14 +46,39 @@ struct Alter {
     /// Node id of a broker [default: all brokers]
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
+    #[command(flatten)]
+    changes: Changes,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Changes {
     /// Setting to change; may be repeated
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
-    /// Setting to reset; may be repeated
+    /// Setting to reset to its default; may be repeated
     #[arg(long, value_name = "KEY")]
     reset: Vec<String>,
-    #[command(flatten)]
-    connect: Connect,
+}
+
+impl Changes {
+    /// Changes the settings of `resource`, which messages call `name`, if there are any to change.
+    pub(crate) async fn apply(
+        &self,
+        admin: &Admin,
+        resource: ConfigResource,
+        name: &str,
+    ) -> Result<(), Failure> {
+        let sets = self.config.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()));
+        let resets = self.reset.iter().map(|key| ConfigChange::Delete(key.clone()));
+        if let count @ 1.. = self.config.len() + self.reset.len() {
+            let changes = BTreeMap::from([(resource, sets.chain(resets).collect())]);
+            admin.alter_configs(&changes, false).await?.into_values().collect::<Result<(), _>>()?;
+            print_to_stderr(&format!("changed {} of {name}", counted(count, "setting")));
+        }
+        Ok(())
+    }
 }
 
 /// Show every setting of a topic or a broker, its value and where the value comes from
@@ -105,14 +131,8 @@ impl Config {
 impl Alter {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.connect.admin(session).await?;
-        let sets = self.config.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()));
-        let resets = self.reset.iter().map(|key| ConfigChange::Delete(key.clone()));
-        let changes = BTreeMap::from([(ConfigResource::Broker(self.broker), sets.chain(resets).collect())]);
-        admin.alter_configs(&changes, false).await?.into_values().collect::<Result<(), _>>()?;
         let brokers = self.broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
-        let count = self.config.len() + self.reset.len();
-        print_to_stderr(&format!("changed {} of {brokers}", counted(count, "setting")));
-        Ok(())
+        self.changes.apply(&admin, ConfigResource::Broker(self.broker), &brokers).await
     }
 }
 

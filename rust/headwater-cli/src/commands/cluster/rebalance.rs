@@ -114,13 +114,14 @@ impl Rebalance {
             let outcomes = admin.alter_partition_reassignments(&planned).await?.into_values();
             all_or_failure(outcomes.map(|outcome| outcome.map_err(Failure::from)).collect())?;
         }
-        self.finish(&admin, &nodes, &targets).await
+        self.finish(&admin, &cluster, &nodes, &targets).await
     }
 
     /// Waits until the partitions have their `targets`, and the drained nodes have no vote.
     async fn finish(
         &self,
         admin: &Admin,
+        cluster: &ClusterDescription,
         nodes: &NodeSettings,
         targets: &BTreeMap<TopicPartition, Vec<i32>>,
     ) -> Result<(), Failure> {
@@ -139,9 +140,9 @@ impl Rebalance {
             progress::wait_for_votes(admin, &self.drain).await?;
         }
         for id in &self.drain {
-            print_to_stderr(&format!(
-                "node {id} is drained: stop it, then run `headwater cluster unregister {id}`"
-            ));
+            let is_running = cluster.nodes.iter().any(|node| node.id == *id) && !cluster.fenced.contains(id);
+            let first = if is_running { "stop it, then " } else { "" };
+            print_to_stderr(&format!("node {id} is drained: {first}run `headwater cluster unregister {id}`"));
         }
         Ok(())
     }

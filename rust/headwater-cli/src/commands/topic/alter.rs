@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use headwater_client::admin::{ConfigChange, ConfigResource};
+use headwater_client::admin::ConfigResource;
 
-use crate::arguments::{examples, key_value};
+use crate::arguments::examples;
+use crate::commands::config::Changes;
 use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
@@ -30,12 +31,8 @@ pub(crate) struct Alter {
     /// New number of partitions
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Setting to change; may be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
-    config: Vec<(String, String)>,
-    /// Setting to reset to its default; may be repeated
-    #[arg(long, value_name = "KEY")]
-    reset: Vec<String>,
+    #[command(flatten)]
+    changes: Changes,
     #[command(flatten)]
     connect: Connect,
 }
@@ -43,15 +40,8 @@ pub(crate) struct Alter {
 impl Alter {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let admin = self.connect.admin(session).await?;
-        let sets = self.config.iter().map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()));
-        let resets = self.reset.iter().map(|key| ConfigChange::Delete(key.clone()));
-        let changes: Vec<ConfigChange> = sets.chain(resets).collect();
-        let count = changes.len();
-        if count > 0 {
-            let changes = BTreeMap::from([(ConfigResource::Topic(self.topic.clone()), changes)]);
-            admin.alter_configs(&changes, false).await?.into_values().collect::<Result<(), _>>()?;
-            print_to_stderr(&format!("changed {} of `{}`", counted(count, "setting"), self.topic));
-        }
+        let (resource, name) = (ConfigResource::Topic(self.topic.clone()), format!("`{}`", self.topic));
+        self.changes.apply(&admin, resource, &name).await?;
         if let Some(partitions) = self.partitions {
             let counts = BTreeMap::from([(self.topic.clone(), partitions.into())]);
             admin.create_partitions(&counts, false).await?.into_values().collect::<Result<(), _>>()?;
