@@ -453,7 +453,7 @@ impl<E: Env> Controller<E> {
             }
             // This node has another entry at the index of the registration.
             Some(broker) if broker.epoch <= image.index.cast_signed() => {
-                Err(BrokerError::Invalid(RecordError::LeaderIsBehind(image.index).to_string()))
+                Err(BrokerError::CannotFollow(RecordError::LeaderIsBehind(image.index).to_string()))
             }
             Some(broker) => Err(BrokerError::StaleEpoch { node_id, current: broker.epoch, given: -1 }),
             None => Err(BrokerError::NotRegistered(node_id)),

@@ -384,6 +384,9 @@ pub enum BrokerError {
          continue without the newer topics and settings, start once with `headwater.accept.data.loss=true`"
     )]
     OutdatedMetadata(i32),
+    /// The node cannot follow the metadata quorum.
+    #[error("{0}")]
+    CannotFollow(String),
 }
 
 impl BrokerError {
@@ -397,6 +400,7 @@ impl BrokerError {
     pub fn kafka_code(&self) -> i16 {
         match self {
             BrokerError::Invalid(_)
+            | BrokerError::CannotFollow(_)
             | BrokerError::OutdatedDirectory { .. }
             | BrokerError::OutdatedMetadata(_) => INVALID_REGISTRATION,
             BrokerError::NotRegistered(_) => BROKER_ID_NOT_REGISTERED,

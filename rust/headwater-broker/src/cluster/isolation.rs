@@ -88,7 +88,8 @@ impl<E: Env> SessionExpiry<E> {
 
     /// Records that the leader of the metadata quorum has answered a heartbeat that was sent at `sent_at`.
     pub(crate) async fn renew(&self, sent_at: Instant) {
-        if self.is_isolated() && !self.has_current_metadata().await {
+        // After an interruption, this broker must not reload a coordinator that another broker has taken over.
+        if self.is_isolated() && self.cluster.controller.catch_up().await.is_err() {
             return;
         }
         self.expires_at.send_replace(Some(sent_at + self.timeout));
@@ -104,20 +105,5 @@ impl<E: Env> SessionExpiry<E> {
     /// Records that this is the only broker of the cluster.
     pub(crate) fn disable(&self) {
         self.expires_at.send_replace(None);
-    }
-
-    /// Updates the metadata after an interruption, so that this broker does not reload a coordinator that another
-    /// broker has taken over. Returns false if the quorum cannot be reached.
-    async fn has_current_metadata(&self) -> bool {
-        let cluster = &self.cluster;
-        let image = cluster.controller.image();
-        let Some(broker) = image.brokers.get(cluster.node_id) else { return false };
-        // Request the last known state again. Like every operation, this waits until this node has caught up with
-        // the leader's metadata, even if it changes nothing.
-        cluster
-            .controller
-            .set_broker_state(cluster.node_id, cluster.broker_epoch(), broker.state)
-            .await
-            .is_ok()
     }
 }

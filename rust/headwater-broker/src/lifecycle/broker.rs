@@ -53,7 +53,7 @@ use crate::lifecycle::{copies, last_run, slow_start};
 use crate::metrics::Metrics;
 use crate::network::{Entrance, accept_local, accept_memory, accept_tcp, disconnect_clients};
 use crate::partition::LocalReplica;
-use crate::reconcile::{CreatedPartitions, open_partitions};
+use crate::reconcile::{CreatedPartitions, Reconciler, open_partitions};
 use crate::repair::Repairs;
 use crate::replication;
 use crate::server::Server;
@@ -201,7 +201,7 @@ async fn start_in<E: Env>(
     let endpoints =
         addresses::to_register(&node.env, &node.config, &node.cluster, &handle.inner.addresses).await;
     let brought_up = tokio::select! { biased;
-        // Boxed, or the future of a start is nested too deeply for the compiler.
+        // The phases of a start are boxed, or its future is nested too deeply for the compiler.
         outcome = Box::pin(bring_up(&node, &server, endpoints, is_new)) => outcome,
         never = slow_start::assist(&node.cluster, entrance, is_new) => match never {},
     };
@@ -228,7 +228,34 @@ async fn bring_up<E: Env>(
     endpoints: Vec<Endpoint>,
     is_new: bool,
 ) -> Result<(), StartError> {
-    let Node { env, tasks, config, cluster, partitions, .. } = node;
+    let Node { env, config, cluster, partitions, .. } = node;
+    let recovery = RecoveryWatch::new(env, config.clone(), cluster.clone());
+    let lost_page_cache = Box::pin(register(node, &recovery, endpoints)).await?.lost_page_cache;
+    let reconciler = Box::pin(open_logs(node, lost_page_cache)).await?;
+    node.startup.wait_for("the other replicas of leaderless partitions to report their logs");
+    let behind = replication::find_shorter_logs(cluster, partitions).await;
+    node.startup.wait_for("the cluster to unfence this node");
+    let epoch = cluster.broker_epoch();
+    with_quorum(|| cluster.controller.activate_broker(cluster.node_id, epoch, behind.clone())).await?;
+    start_tasks(node, server, reconciler, recovery);
+    node.startup.wait_for("the replicas to catch up with the latest metadata");
+    partitions.caught_up().await;
+    warn_of_rejected_settings(&cluster.controller.image());
+    if is_new {
+        node.startup.wait_for("the other nodes of the `--join` list to become voters of the metadata quorum");
+        membership::wait_for_voters(config, cluster).await;
+    }
+    Leadership::start(server.groups.clone(), server.transactions.clone());
+    Ok(())
+}
+
+/// Registers this process with the cluster, which gives the broker its epoch.
+async fn register<E: Env>(
+    node: &Node<E>,
+    recovery: &RecoveryWatch<E>,
+    endpoints: Vec<Endpoint>,
+) -> Result<BrokerRegistration, StartError> {
+    let Node { env, config, cluster, partitions, .. } = node;
     node.startup.wait_for(
         "the process at the last address of this node to answer, because it may still be this node",
     );
@@ -252,7 +279,6 @@ async fn bring_up<E: Env>(
              are lost; remove the setting before the next start"
         );
     }
-    let recovery = RecoveryWatch::new(env, config.clone(), cluster.clone());
     recovery.check_at_start(&registration.listeners).await?;
     let report_vote = |message| cluster.problems.report(VOTE.to_owned(), message);
     let epoch = tokio::select! { biased;
@@ -264,6 +290,11 @@ async fn bring_up<E: Env>(
     cluster.problems.clear(VOTE);
     cluster.set_broker_epoch(epoch);
     last_run::update(env, config, cluster).await?;
+    Ok(registration)
+}
+
+async fn open_logs<E: Env>(node: &Node<E>, lost_page_cache: bool) -> Result<Reconciler<E>, StartError> {
+    let Node { env, config, partitions, .. } = node;
     node.startup.wait_for(format!("the logs in {} to be opened and recovered", config.data_dir().display()));
     // Only after the registration: if it fails, the next start must detect the lost page cache again.
     membership::remember_boot(env, config).await?;
@@ -272,14 +303,19 @@ async fn bring_up<E: Env>(
         let loaded = node.env.blocking(move || CreatedPartitions::load(env.disk(), &path)).await;
         loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
     };
-    if !registration.lost_page_cache {
+    if !lost_page_cache {
         partitions.log_dir.assume_page_cache_survived();
     }
-    let reconciler = open_partitions(node.reconcile_context(), created).await?;
-    node.startup.wait_for("the other replicas of leaderless partitions to report their logs");
-    let behind = replication::find_shorter_logs(cluster, partitions).await;
-    node.startup.wait_for("the cluster to unfence this node");
-    with_quorum(|| cluster.controller.activate_broker(cluster.node_id, epoch, behind.clone())).await?;
+    Ok(open_partitions(node.reconcile_context(), created).await?)
+}
+
+fn start_tasks<E: Env>(
+    node: &Node<E>,
+    server: &Arc<Server<E>>,
+    reconciler: Reconciler<E>,
+    recovery: RecoveryWatch<E>,
+) {
+    let Node { env, tasks, cluster, partitions, .. } = node;
     let (reconciling, replacements) = reconciler.start();
     tasks.spawn("reconcile-partitions", reconciling);
     let repairs = Repairs::new(env.clone(), cluster.clone(), partitions.clone(), replacements);
@@ -293,15 +329,6 @@ async fn bring_up<E: Env>(
     );
     tasks.spawn("disconnect-clients", disconnect_clients(server.clone()));
     tasks.spawn_until_stop("note-departures", server.departures.clone().run());
-    node.startup.wait_for("the replicas to catch up with the latest metadata");
-    partitions.caught_up().await;
-    warn_of_rejected_settings(&cluster.controller.image());
-    if is_new {
-        node.startup.wait_for("the other nodes of the `--join` list to become voters of the metadata quorum");
-        membership::wait_for_voters(config, cluster).await;
-    }
-    Leadership::start(server.groups.clone(), server.transactions.clone());
-    Ok(())
 }
 
 /// Retries `operation` while the metadata quorum has no leader, since the nodes of a cluster start at different times.

@@ -155,7 +155,9 @@ pub(crate) async fn send_hellos<E: Env>(
         for answer in join_all(calls).await.into_iter().flatten() {
             match decode::<Result<i64, BrokerError>>(&answer) {
                 Some(Err(error)) if error.rejects_directory() => return error,
-                Some(Err(error @ BrokerError::Invalid(_))) if reported.insert(error.to_string()) => {
+                Some(Err(error @ (BrokerError::Invalid(_) | BrokerError::CannotFollow(_))))
+                    if reported.insert(error.to_string()) =>
+                {
                     tracing::warn!(%error, "another node cannot register this one");
                 }
                 _ => {}

@@ -24,7 +24,9 @@ impl<E: Env> Controller<E> {
         registration: &BrokerRegistration,
         report: impl Fn(String),
     ) -> BrokerError {
-        BrokerError::Invalid(self.inner.quorum.guard_vote(&*self.inner.transport, registration, report).await)
+        BrokerError::CannotFollow(
+            self.inner.quorum.guard_vote(&*self.inner.transport, registration, report).await,
+        )
     }
 
     /// Makes a starting broker active. It is not elected for the partitions in `behind`, given by topic id and index,
