@@ -11,11 +11,12 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 11] = [
+const LAYERS: [(&str, u8); 12] = [
     ("headwater-env", 0),
     ("headwater-record", 0),
     ("headwater-protocol", 1),
     ("headwater-log", 1),
+    ("headwater-security", 1),
     ("headwater-client", 2),
     ("headwater-controller", 2),
     ("headwater-coordinator", 2),
@@ -29,11 +30,13 @@ const LAYERS: [(&str, u8); 11] = [
 const DEVELOPMENT: [&str; 2] = ["headwater-bench", "xtask"];
 
 /// Prefixes of external crates, and the crates that may import them.
-const OWNERS: [(&str, &[&str]); 4] = [
+const OWNERS: [(&str, &[&str]); 6] = [
     ("openraft", &["headwater-controller"]),
     ("pyo3", &["headwater-python"]),
     ("arrow", &["headwater-arrow"]),
     ("parquet", &["headwater-arrow"]),
+    ("ring", &["headwater-security"]),
+    ("tokio-rustls", &["headwater-security"]),
 ];
 
 /// Crates that the Python extension module needs to exchange Arrow data over the C interface, and to pickle it.

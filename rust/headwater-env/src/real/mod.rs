@@ -19,6 +19,12 @@ use crate::env::Env;
 use crate::net;
 use crate::task::TaskHandle;
 
+/// Returns the certificates that the operating system trusts, in DER, or those that the environment variables
+/// `SSL_CERT_FILE` and `SSL_CERT_DIR` name. Skips those that cannot be read.
+pub fn trusted_certificates() -> Vec<Vec<u8>> {
+    rustls_native_certs::load_native_certs().certs.iter().map(|certificate| certificate.to_vec()).collect()
+}
+
 /// The real environment, which uses one tokio runtime.
 #[derive(Debug, Clone, Default)]
 pub struct RealEnv {

@@ -1,0 +1,121 @@
+//! `sasl.jaas.config` (KIP-85): `<login module> <flag> <option>=<value> …;`, with Java's comments and quoting.
+
+use std::iter::Peekable;
+use std::str::Chars;
+
+/// One login module. Not `Debug`, because the options hold passwords.
+pub(crate) struct LoginModule {
+    pub(crate) class: String,
+    pub(crate) options: Vec<(String, String)>,
+}
+
+enum Token {
+    Word(String),
+    Quoted(String),
+    Equals,
+    Semicolon,
+}
+
+/// Parses a configuration. Errors show no part of it, because any part may belong to a badly quoted password.
+pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
+    let tokens = tokens(text)?;
+    let [Token::Word(class), Token::Word(flag), rest @ ..] = &tokens[..] else {
+        return Err("it must start with a login module and `required`");
+    };
+    if !["required", "requisite", "sufficient", "optional"].contains(&flag.to_ascii_lowercase().as_str()) {
+        return Err("the login module must be followed by `required`");
+    }
+    let (mut rest, mut options) = (rest, Vec::new());
+    loop {
+        match rest {
+            [Token::Word(name), Token::Equals, Token::Word(value) | Token::Quoted(value), more @ ..] => {
+                options.push((name.clone(), value.clone()));
+                rest = more;
+            }
+            [Token::Semicolon] => return Ok(LoginModule { class: class.clone(), options }),
+            [Token::Semicolon, ..] => return Err("it must have only one login module"),
+            [] => return Err("it must end with `;`"),
+            _ => return Err("options must have the form name=\"value\""),
+        }
+    }
+}
+
+fn tokens(text: &str) -> Result<Vec<Token>, &'static str> {
+    let mut tokens = Vec::new();
+    let mut rest = text.chars().peekable();
+    while let Some(first) = rest.next() {
+        match first {
+            '=' => tokens.push(Token::Equals),
+            ';' => tokens.push(Token::Semicolon),
+            '"' | '\'' => {
+                tokens.push(Token::Quoted(quoted(&mut rest, first).ok_or("a quote is not closed")?))
+            }
+            '/' if rest.next_if_eq(&'/').is_some() => while rest.next_if(|next| *next != '\n').is_some() {},
+            '/' if rest.next_if_eq(&'*').is_some() => {
+                while rest.next().is_some_and(|next| next != '*' || rest.next_if_eq(&'/').is_none()) {}
+            }
+            _ if first.is_whitespace() => {}
+            _ => {
+                let more = std::iter::from_fn(|| {
+                    rest.next_if(|next| !next.is_whitespace() && !"=;\"'".contains(*next))
+                });
+                tokens.push(Token::Word(std::iter::once(first).chain(more).collect()));
+            }
+        }
+    }
+    Ok(tokens)
+}
+
+/// Reads up to the closing quote, with the escapes of Java's `StreamTokenizer`.
+fn quoted(rest: &mut Peekable<Chars<'_>>, quote: char) -> Option<String> {
+    let mut text = String::new();
+    loop {
+        text.push(match rest.next()? {
+            '\\' => match rest.next()? {
+                'a' => '\u{7}',
+                'b' => '\u{8}',
+                'f' => '\u{c}',
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                'v' => '\u{b}',
+                first @ '0'..='7' => {
+                    let more = std::iter::from_fn(|| rest.next_if(|digit| digit.is_digit(8)));
+                    let digits = std::iter::once(first).chain(more.take(if first <= '3' { 2 } else { 1 }));
+                    char::from(digits.fold(0, |code, digit| code * 8 + (digit as u8 - b'0')))
+                }
+                other => other,
+            },
+            end if end == quote => return Some(text),
+            other => other,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_escapes_and_comments() {
+        let text = r#"a.B /* x * y */ Required u='$Conn' p = "a\"b\\c;=//\101\t" n=plain; // the end"#;
+        let module = parse(text).unwrap();
+        assert_eq!(module.class, "a.B");
+        let expected = [("u", "$Conn"), ("p", "a\"b\\c;=//A\t"), ("n", "plain")];
+        assert_eq!(module.options, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (text, expected) in [
+            ("", "must start with"),
+            ("a.B username=\"x\";", "followed by `required`"),
+            ("a.B required password=\"x\"", "end with `;`"),
+            ("a.B required password=\"x;", "not closed"),
+            ("a.B required password=two words;", "name=\"value\""),
+            ("a.B required; c.D required;", "only one"),
+        ] {
+            assert!(parse(text).err().unwrap().contains(expected), "{text}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The client's side of SASL: PLAIN (RFC 4616), SCRAM and OAUTHBEARER.
+
+pub(crate) mod endpoint;
+pub(crate) mod jaas;
+mod oauth;
+pub(crate) mod scram;
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use oauth::Tokens;
+pub use oauth::{Token, TokenCallback};
+
+use crate::host::{self, Shared};
+use crate::settings::{SettingsError, Unread};
+
+const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
+
+/// Why a login cannot continue. The message has the cause and the remedy.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoginError {
+    /// Report it: another attempt would fail too.
+    #[error("{0}")]
+    Failed(String),
+    /// Retry: the token endpoint does not answer at the moment.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// A mechanism with its credentials. Cheap to clone; clones share their OAuth token.
+#[derive(Clone)]
+pub struct Sasl {
+    host: Shared,
+    mechanism: &'static str,
+    credentials: Arc<Credentials>,
+}
+
+enum Credentials {
+    Password { username: String, password: String, scram: Option<scram::Hash> },
+    Tokens(Box<Tokens>),
+}
+
+impl Sasl {
+    pub(crate) fn read(host: &Shared, settings: &mut Unread) -> Result<Self, SettingsError> {
+        let mechanism = settings.one_of("sasl.mechanism", &MECHANISMS)?.ok_or_else(|| {
+            SettingsError(format!("SASL needs `sasl.mechanism`; set it to one of {}", MECHANISMS.join(", ")))
+        })?;
+        read_jaas(settings, mechanism)?;
+        let credentials = match mechanism {
+            "OAUTHBEARER" => Credentials::Tokens(Box::new(Tokens::read(host, settings)?)),
+            "SCRAM-SHA-256" => read_password(settings, Some(scram::Hash::Sha256))?,
+            "SCRAM-SHA-512" => read_password(settings, Some(scram::Hash::Sha512))?,
+            _ => read_password(settings, None)?,
+        };
+        Ok(Self { host: Arc::clone(host), mechanism, credentials: Arc::new(credentials) })
+    }
+
+    /// Returns the name of the mechanism, such as `SCRAM-SHA-512`.
+    pub fn mechanism(&self) -> &'static str {
+        self.mechanism
+    }
+
+    /// Returns what to check if the server rejects the credentials.
+    pub fn remedy(&self) -> &'static str {
+        match *self.credentials {
+            Credentials::Password { .. } => "check the user name, the password and `sasl.mechanism`",
+            Credentials::Tokens(_) => "check the issuer, audience, scope and expiry of the token",
+        }
+    }
+
+    /// Starts a login, and returns it with the first message for the server. May wait for a new token.
+    ///
+    /// # Errors
+    /// If there is no valid token.
+    pub async fn begin(&self) -> Result<(Conversation, Vec<u8>), LoginError> {
+        let (state, message) = match &*self.credentials {
+            Credentials::Password { username, password, scram: None } => {
+                (State::Plain, format!("\0{username}\0{password}").into_bytes())
+            }
+            Credentials::Password { username, password, scram: Some(hash) } => {
+                let mut nonce = [0; 24];
+                self.host.fill_random(&mut nonce);
+                let (started, message) =
+                    scram::Started::new(*hash, username, password, &BASE64_STANDARD.encode(nonce));
+                (State::ScramStarted(started), message)
+            }
+            Credentials::Tokens(tokens) => (State::TokenSent, tokens.first_message(&self.host).await?),
+        };
+        Ok((Conversation { host: Arc::clone(&self.host), state }, message))
+    }
+}
+
+/// Adds the options of `sasl.jaas.config` to the settings.
+fn read_jaas(settings: &mut Unread, mechanism: &str) -> Result<(), SettingsError> {
+    let Some(config) = settings.take("sasl.jaas.config") else { return Ok(()) };
+    let module = jaas::parse(&config.value)
+        .map_err(|why| SettingsError(format!("invalid `sasl.jaas.config`: {why}")))?;
+    // Java accepts either password module for either mechanism. The package differs in shaded clients.
+    let expected: &[&str] = match mechanism {
+        "OAUTHBEARER" => &["OAuthBearerLoginModule"],
+        _ => &["PlainLoginModule", "ScramLoginModule"],
+    };
+    if !expected.contains(&module.class.rsplit('.').next().unwrap_or_default()) {
+        return Err(SettingsError(format!(
+            "the login module in `sasl.jaas.config` does not fit `sasl.mechanism={mechanism}`; use Kafka's {}",
+            expected.join(" or ")
+        )));
+    }
+    for (option, value) in module.options {
+        settings.add_jaas_option(&option, value);
+    }
+    Ok(())
+}
+
+fn read_password(settings: &mut Unread, scram: Option<scram::Hash>) -> Result<Credentials, SettingsError> {
+    let mut take = |part: &str| match settings
+        .take_either(&format!("sasl.{part}"), &format!("jaas.{part}"))?
+    {
+        Some(given) if given.value.contains('\0') => {
+            Err(SettingsError(format!("`{}` contains a NUL", given.name)))
+        }
+        Some(given) => Ok(given.value),
+        None => Err(SettingsError(format!(
+            "the {part} for SASL is missing; set `sasl.username` and `sasl.password`, or `sasl.jaas.config`"
+        ))),
+    };
+    Ok(Credentials::Password { username: take("username")?, password: take("password")?, scram })
+}
+
+/// One login in progress.
+pub struct Conversation {
+    host: Shared,
+    state: State,
+}
+
+enum State {
+    Plain,
+    ScramStarted(scram::Started),
+    ScramProved(Box<scram::Proved>),
+    TokenSent,
+    TokenRejected(String),
+}
+
+impl Conversation {
+    /// Takes the server's answer. Returns the rest of the login and the next message, or `None` after a success.
+    ///
+    /// # Errors
+    /// If the server has rejected the credentials, or its answer is invalid.
+    pub async fn respond(self, answer: &[u8]) -> Result<Option<(Self, Vec<u8>)>, LoginError> {
+        let (state, message) = match self.state {
+            State::Plain => return Ok(None),
+            State::ScramStarted(started) => {
+                let challenge = answer.to_vec();
+                let proving = host::blocking(&self.host, move || started.prove(&challenge));
+                let (proved, message) = proving.await.map_err(LoginError::Failed)?;
+                (State::ScramProved(Box::new(proved)), message)
+            }
+            State::ScramProved(proved) => {
+                return proved.verify(answer).map(|()| None).map_err(LoginError::Failed);
+            }
+            State::TokenSent if answer.is_empty() => return Ok(None),
+            // The client acknowledges the error, and the server then fails the login (RFC 7628, section 3.2.3).
+            State::TokenSent => (State::TokenRejected(String::from_utf8_lossy(answer).into_owned()), vec![1]),
+            State::TokenRejected(why) => {
+                return Err(LoginError::Failed(format!("it rejected the token: {why}")));
+            }
+        };
+        Ok(Some((Self { host: self.host, state }, message)))
+    }
+}

@@ -1,0 +1,144 @@
+//! SCRAM (RFC 5802, RFC 7677) as a state machine. As in Kafka, there is no channel binding and no SASLprep.
+//!
+//! ```text
+//!  Started ── the server's salt and nonce / our proof ──► Proved ── the server's signature ──► done
+//! ```
+
+use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use ring::{digest, hmac, pbkdf2};
+
+/// Fewer iterations would make the password easy to guess from the proof. Kafka allows at most 16,384.
+const ITERATIONS: RangeInclusive<u32> = 4096..=1_000_000;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Hash {
+    Sha256,
+    Sha512,
+}
+
+impl Hash {
+    fn algorithms(self) -> (pbkdf2::Algorithm, hmac::Algorithm) {
+        match self {
+            Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, hmac::HMAC_SHA256),
+            Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, hmac::HMAC_SHA512),
+        }
+    }
+}
+
+/// The client has sent its first message.
+pub(crate) struct Started {
+    hash: Hash,
+    password: String,
+    nonce: String,
+    first_bare: String,
+}
+
+/// The client has sent its proof.
+pub(crate) struct Proved {
+    server_key: hmac::Key,
+    transcript: String,
+}
+
+impl Started {
+    /// Returns the state and the first message. `nonce` must be unpredictable and have no comma.
+    pub(crate) fn new(hash: Hash, username: &str, password: &str, nonce: &str) -> (Self, Vec<u8>) {
+        let first_bare = format!("n={},r={nonce}", username.replace('=', "=3D").replace(',', "=2C"));
+        let message = format!("n,,{first_bare}").into_bytes();
+        (Self { hash, password: password.to_owned(), nonce: nonce.to_owned(), first_bare }, message)
+    }
+
+    /// Answers the server's first message. Derives a key, which takes milliseconds.
+    pub(crate) fn prove(self, challenge: &[u8]) -> Result<(Proved, Vec<u8>), String> {
+        let invalid = || "its SCRAM challenge is invalid".to_owned();
+        let challenge = str::from_utf8(challenge).map_err(|_| invalid())?;
+        let mut attributes = challenge.split(',');
+        let mut next =
+            |name| attributes.next().and_then(|found| found.strip_prefix(name)).ok_or_else(invalid);
+        let (nonce, salt, iterations) = (next("r=")?, next("s=")?, next("i=")?);
+        if !nonce.starts_with(&self.nonce) {
+            return Err("its SCRAM challenge belongs to another login".into());
+        }
+        let salt = BASE64_STANDARD.decode(salt).map_err(|_| invalid())?;
+        let iterations: NonZeroU32 = iterations.parse().map_err(|_| invalid())?;
+        if !ITERATIONS.contains(&iterations.get()) {
+            return Err(format!("it asks for {iterations} SCRAM iterations, expected {ITERATIONS:?}"));
+        }
+
+        let (derivation, mac) = self.hash.algorithms();
+        let mut salted = vec![0; mac.digest_algorithm().output_len()];
+        pbkdf2::derive(derivation, iterations, &salt, self.password.as_bytes(), &mut salted);
+        let sign = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(mac, key), text.as_bytes());
+        let client_key = sign(&salted, "Client Key");
+        let stored_key = digest::digest(mac.digest_algorithm(), client_key.as_ref());
+        let server_key = hmac::Key::new(mac, sign(&salted, "Server Key").as_ref());
+
+        // `biws` is `n,,` in base64.
+        let last = format!("c=biws,r={nonce}");
+        let transcript = format!("{},{challenge},{last}", self.first_bare);
+        let signature = sign(stored_key.as_ref(), &transcript);
+        let proof: Vec<u8> = client_key.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
+        let message = format!("{last},p={}", BASE64_STANDARD.encode(proof));
+        Ok((Proved { server_key, transcript }, message.into_bytes()))
+    }
+}
+
+impl Proved {
+    /// Checks, in constant time, that the server knows the password too.
+    pub(crate) fn verify(self, outcome: &[u8]) -> Result<(), String> {
+        let first = outcome.split(|byte| *byte == b',').next().unwrap_or_default();
+        if let Some(error) = first.strip_prefix(b"e=") {
+            return Err(format!(
+                "it rejected the login ({}); check the user name and password",
+                error.escape_ascii()
+            ));
+        }
+        let signature = first.strip_prefix(b"v=").and_then(|text| BASE64_STANDARD.decode(text).ok());
+        hmac::verify(&self.server_key, self.transcript.as_bytes(), &signature.unwrap_or_default())
+            .map_err(|_| "it could not prove that it knows the password, so it may be an impostor".into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // The example of RFC 7677, section 3.
+    const NONCE: &str = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+
+    fn prove(nonce: &str, iterations: &str) -> Result<(Proved, Vec<u8>), String> {
+        let (started, first) = Started::new(Hash::Sha256, "user", "pencil", &NONCE[..20]);
+        assert_eq!(first, b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
+        started.prove(format!("r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i={iterations}").as_bytes())
+    }
+
+    #[test]
+    fn the_example_of_the_rfc() {
+        let (proved, message) = prove(NONCE, "4096").unwrap();
+        let proof = "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
+        assert_eq!(message, format!("c=biws,r={NONCE},p={proof}").as_bytes());
+        proved.verify(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=").unwrap();
+    }
+
+    #[test]
+    fn a_server_without_the_password_is_rejected() {
+        for outcome in ["", "v=", "v=7rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=", "e=invalid-proof"] {
+            assert!(prove(NONCE, "4096").unwrap().0.verify(outcome.as_bytes()).is_err(), "{outcome}");
+        }
+    }
+
+    #[test]
+    fn weak_costly_and_replayed_challenges_get_no_proof() {
+        for (nonce, iterations) in [(NONCE, "4095"), (NONCE, "0"), (NONCE, "4000000000"), ("other", "4096")] {
+            assert!(prove(nonce, iterations).is_err(), "{nonce} {iterations}");
+        }
+    }
+
+    #[test]
+    fn user_names_are_escaped() {
+        assert_eq!(Started::new(Hash::Sha512, "a=b,c", "", "x").1, b"n,,n=a=3Db=2Cc,r=x");
+    }
+}

@@ -1,0 +1,201 @@
+//! The security settings, under the names of the Java client, librdkafka and kafka-python.
+//!
+//! Values stay text until [`ClientSecurity::load`](crate::ClientSecurity::load) takes those that it needs from
+//! [`Unread`]. What is left has no effect, so no setting can be ignored without a warning.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::sasl::TokenCallback;
+
+/// Each row has the names of one setting. The code uses the first.
+const NAMES: &[&[&str]] = &[
+    &["security.protocol"],
+    &["ssl.truststore.location", "ssl.ca.location", "ssl.cafile"],
+    &["ssl.truststore.certificates", "ssl.ca.pem"],
+    &["ssl.truststore.password"],
+    &["ssl.truststore.type"],
+    &["ssl.keystore.location"],
+    &["ssl.keystore.password"],
+    &["ssl.keystore.type"],
+    &["ssl.certificate.location", "ssl.certfile"],
+    &["ssl.keystore.certificate.chain", "ssl.certificate.pem"],
+    &["ssl.key.location", "ssl.keyfile"],
+    &["ssl.keystore.key", "ssl.key.pem"],
+    &["ssl.key.password", "ssl.password"],
+    &["ssl.crl.location", "ssl.crlfile"],
+    &["ssl.endpoint.identification.algorithm", "ssl.check.hostname"],
+    &["enable.ssl.certificate.verification"],
+    &["ssl.protocol"],
+    &["ssl.enabled.protocols"],
+    &["ssl.cipher.suites"],
+    &["sasl.mechanism", "sasl.mechanisms"],
+    &["sasl.username", "sasl.plain.username"],
+    &["sasl.password", "sasl.plain.password"],
+    &["sasl.jaas.config"],
+    &["sasl.login.callback.handler.class"],
+    &["sasl.oauthbearer.method"],
+    &["sasl.oauthbearer.token.endpoint.url"],
+    &["sasl.oauthbearer.client.id", "sasl.oauthbearer.client.credentials.client.id"],
+    &["sasl.oauthbearer.client.secret", "sasl.oauthbearer.client.credentials.client.secret"],
+    &["sasl.oauthbearer.scope"],
+    &["sasl.oauthbearer.extensions"],
+    &["sasl.oauthbearer.header.urlencode"],
+    &["https.ca.location"],
+];
+
+/// Prefixes of settings that only tune other clients, or belong to logins that `sasl.jaas.config` cannot select here.
+const WITHOUT_EFFECT: [&str; 10] = [
+    "sasl.client.callback.handler.class",
+    "sasl.kerberos.",
+    "sasl.login.connect.",
+    "sasl.login.read.",
+    "sasl.login.refresh.",
+    "sasl.login.retry.",
+    "ssl.client.auth",
+    "ssl.keymanager.algorithm",
+    "ssl.secure.random.implementation",
+    "ssl.trustmanager.algorithm",
+];
+
+/// An unusable setting. The message names it, and says what to do.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct SettingsError(pub(crate) String);
+
+/// `security.protocol`, `ssl.*` and `sasl.*`, as the user gave them. The default is `PLAINTEXT`.
+#[derive(Clone, Default, PartialEq)]
+pub struct SecuritySettings {
+    given: BTreeMap<String, Given>,
+    /// Provides the tokens of OAUTHBEARER.
+    pub token_callback: Option<TokenCallback>,
+}
+
+impl SecuritySettings {
+    /// Returns all names of all settings.
+    pub fn names() -> impl Iterator<Item = &'static str> {
+        NAMES.iter().flat_map(|names| names.iter().copied())
+    }
+
+    /// Sets a setting by any of its names, in lower case with dots. Returns false if there is no such setting. An empty
+    /// value unsets it, except where Kafka gives it a meaning.
+    pub fn set(&mut self, name: &str, value: &str) -> bool {
+        let key = match NAMES.iter().find(|names| names.contains(&name)) {
+            Some(names) => names[0],
+            None if WITHOUT_EFFECT.iter().any(|prefix| name.starts_with(prefix)) => name,
+            None => return false,
+        };
+        let value = if key.ends_with("password") { value } else { value.trim() };
+        if value.is_empty() && key != "ssl.endpoint.identification.algorithm" {
+            self.given.remove(key);
+        } else {
+            self.given.insert(key.to_owned(), Given { name: name.to_owned(), value: value.to_owned() });
+        }
+        true
+    }
+
+    /// Returns whether `security.protocol` asks for neither TLS nor SASL.
+    pub fn is_plaintext(&self) -> bool {
+        self.given.get("security.protocol").is_none_or(|given| given.value.eq_ignore_ascii_case("PLAINTEXT"))
+    }
+}
+
+impl fmt::Debug for SecuritySettings {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_set().entries(self.given.keys()).finish()
+    }
+}
+
+/// A setting with the name that the user chose. Not `Debug`, because the value may be secret.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Given {
+    pub(crate) name: String,
+    pub(crate) value: String,
+}
+
+impl Given {
+    /// Returns the error for an invalid value, which it shows.
+    pub(crate) fn expects(&self, what: &str) -> SettingsError {
+        SettingsError(format!("`{}` expects {what}, got `{}`", self.name, self.value))
+    }
+}
+
+/// Returns the one of several alternatives that is set.
+pub(crate) fn at_most_one(alternatives: [Option<Given>; 2]) -> Result<Option<Given>, SettingsError> {
+    match alternatives {
+        [Some(one), Some(other)] => {
+            Err(SettingsError(format!("both `{}` and `{}` are set; remove one", one.name, other.name)))
+        }
+        [one, other] => Ok(one.or(other)),
+    }
+}
+
+/// The settings that have not been used yet.
+pub(crate) struct Unread(SecuritySettings);
+
+impl Unread {
+    pub(crate) fn new(settings: &SecuritySettings) -> Self {
+        Self(settings.clone())
+    }
+
+    /// Adds an option of `sasl.jaas.config`, under the key `jaas.<option>`.
+    pub(crate) fn add_jaas_option(&mut self, option: &str, value: String) {
+        let given = Given { name: format!("sasl.jaas.config: {option}"), value };
+        self.0.given.insert(format!("jaas.{option}"), given);
+    }
+
+    pub(crate) fn take(&mut self, key: &str) -> Option<Given> {
+        self.0.given.remove(key)
+    }
+
+    /// Takes a setting that may also be an option of `sasl.jaas.config`.
+    pub(crate) fn take_either(&mut self, key: &str, other: &str) -> Result<Option<Given>, SettingsError> {
+        at_most_one([self.take(key), self.take(other)])
+    }
+
+    /// Takes the settings whose keys start with `prefix`, and returns the rest of each key with its value.
+    pub(crate) fn take_all(&mut self, prefix: &str) -> Vec<(String, String)> {
+        let found = self.0.given.extract_if(.., |key, _| key.starts_with(prefix));
+        found.map(|(key, given)| (key[prefix.len()..].to_owned(), given.value)).collect()
+    }
+
+    pub(crate) fn take_callback(&mut self) -> Option<TokenCallback> {
+        self.0.token_callback.take()
+    }
+
+    /// Takes a setting whose value is one of `choices`, in any case.
+    pub(crate) fn one_of(
+        &mut self,
+        key: &str,
+        choices: &[&'static str],
+    ) -> Result<Option<&'static str>, SettingsError> {
+        let Some(given) = self.take(key) else { return Ok(None) };
+        let found = choices.iter().find(|choice| choice.eq_ignore_ascii_case(&given.value));
+        found
+            .map(|choice| Some(*choice))
+            .ok_or_else(|| given.expects(&format!("one of {}", choices.join(", "))))
+    }
+
+    pub(crate) fn flag(&mut self, key: &str) -> Result<Option<bool>, SettingsError> {
+        Ok(self.one_of(key, &["true", "false"])?.map(|value| value == "true"))
+    }
+
+    /// Returns the names of the remaining settings.
+    pub(crate) fn names(&self) -> Vec<&str> {
+        let names = self.0.given.values().map(|given| given.name.as_str());
+        names.chain(self.0.token_callback.as_ref().map(|callback| callback.name)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reference_has_every_name() {
+        let page = include_str!("../../../docs/reference/security.md");
+        for name in SecuritySettings::names() {
+            assert!(page.contains(&format!("`{name}`")), "{name}");
+        }
+    }
+}
