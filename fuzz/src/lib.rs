@@ -21,8 +21,6 @@ mod feed;
 mod log_files;
 mod messages;
 mod metadata;
-#[path = "../../rust/headwater-cli/src/properties.rs"]
-mod properties;
 pub mod seeds;
 mod settings;
 #[path = "../../rust/headwater-protocol/tests/it/table.rs"]

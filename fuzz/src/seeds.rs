@@ -55,6 +55,8 @@ pub fn write(corpus: &Path) {
     put("group_protocol", group_bytes());
     put("transaction_records", vec![transaction_records()]);
     put("settings", vec![properties()]);
+    put("key_store", key_stores());
+    put("login", logins());
     let arrow = |bytes: &Vec<u8>| Pack::new().u8(1).u8(1).u16(0).raw(bytes).finish();
     put("arrow_decode", batches().iter().map(arrow).collect());
 }
@@ -403,4 +405,26 @@ fn properties() -> Vec<u8> {
     let mut text: String = lines.collect();
     text += "listeners=PLAINTEXT://[::1]:9092,CONTROLLER://localhost:9093\ncontroller.listener.names=CONTROLLER\n";
     text.into_bytes()
+}
+
+/// Returns the outlines of a PEM file, a JKS store with one key, and a PKCS12 store.
+fn key_stores() -> Vec<Vec<u8>> {
+    let section = |label: &str| format!("-----BEGIN {label}-----\nMAMCAQA=\n-----END {label}-----\n");
+    let pem = ["CERTIFICATE", "PRIVATE KEY", "ENCRYPTED PRIVATE KEY"].map(section).concat();
+    let header = b"\xfe\xed\xfe\xed\0\0\0\x02\0\0\0\x01\0\0\0\x01\0\x01a\0\0\0\0\0\0\0\0";
+    let key = [&b"\0\0\0\x2f\x30\x2d\x30\0\x04\x29"[..], &[7; 41]].concat();
+    let jks = [&header[..], &key, b"\0\0\0\x01\0\x05X.509\0\0\0\x02\x30\0", &[0; 20]].concat();
+    let content = b"\x30\x81\x8e\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01\xa0\x81\x80\x04\x7e\x30\x7c";
+    vec![pem.into_bytes(), jks, [&b"\x30\x81\x94\x02\x01\x03"[..], content, &[0; 124]].concat()]
+}
+
+fn logins() -> Vec<Vec<u8>> {
+    let texts = [
+        r#"a.PlainLoginModule required /* c */ username='a' password="b\"\101";"#,
+        "https://[::1]:8443/token?a=b",
+        "HTTP/1.1 200 OK\r\nContent-Length: 35\r\n\r\n{\"access_token\":\"t\",\"expires_in\":2}",
+        "HTTP/1.1 400 No\r\nTransfer-Encoding: chunked\r\n\r\nd\r\n{\"error\":\"e\"}\r\n0\r\n\r\n",
+        "r=nonce2,s=c2FsdA==,i=4096\nv=c2lnbmF0dXJl",
+    ];
+    texts.map(Vec::from).into()
 }

@@ -6,7 +6,7 @@ use headwater_broker::config::{BrokerConfig, broker_key, topic_key};
 /// Input: the text of a properties file.
 pub fn settings(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    let Ok(pairs) = crate::properties::parse(&text) else { return };
+    let Ok(pairs) = headwater_client::config::properties::parse(&text) else { return };
     for (name, value) in &pairs {
         for key in [broker_key(name), topic_key(name)].into_iter().flatten() {
             if let Ok(canonical) = key.check(value) {

@@ -1,10 +1,14 @@
 //! Options that select a cluster, and a quick check that it is reachable.
 
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
 use headwater_client::admin::Verdict;
-use headwater_client::{Admin, AdminConfig, Bootstrap, Client, ClientError, ConsumerConfig, ProducerConfig};
+use headwater_client::{
+    Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigFile, ConfigKey, ConsumerConfig, ProducerConfig,
+};
+use headwater_env::real::RealDisk;
 
 use crate::arguments::key_value;
 use crate::escape::printable;
@@ -14,37 +18,78 @@ use crate::session::Session;
 /// How long to wait for the first response. Long enough for a server that is just starting.
 const ANSWER_WAIT: Duration = Duration::from_secs(4);
 /// Timeout of a whole operation, retries included. Kafka's default of one minute is too long at a terminal.
-const OPERATION_TIMEOUT_MS: &str = "15000";
+const OPERATION_TIMEOUT: [(&str, &str); 1] = [("default.api.timeout.ms", "15000")];
+const PRODUCE_TIMEOUTS: [(&str, &str); 2] =
+    [("request.timeout.ms", "10000"), ("delivery.timeout.ms", "30000")];
+const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Connect {
-    /// Bootstrap servers; one reachable server is enough
+    /// Bootstrap servers; one reachable server is enough [default: those of the file, or 127.0.0.1:9092]
     #[arg(
         short,
         long,
         value_name = "HOST:PORT[,…]",
         env = "HEADWATER_BOOTSTRAP",
         hide_env_values = true,
-        default_value = "127.0.0.1:9092",
         help_heading = "Connection"
     )]
-    pub(crate) bootstrap: String,
+    bootstrap: Option<String>,
+
+    /// Client settings in a `client.properties` file, for example for TLS and SASL
+    #[arg(
+        short = 'F',
+        long,
+        alias = "command-config",
+        value_name = "FILE",
+        env = ConfigFile::VARIABLE,
+        hide_env_values = true,
+        value_parser = read_file,
+        help_heading = "Connection"
+    )]
+    client_config_file: Option<ConfigFile>,
 
     /// Client setting by its Kafka name, for example `request.timeout.ms=5000`; may be repeated
     #[arg(short = 'X', long = "client-config", value_name = "KEY=VALUE", value_parser = key_value, help_heading = "Connection")]
     pub(crate) client_config: Vec<(String, String)>,
 }
 
+/// Reads the file, unless its name is empty.
+fn read_file(path: &str) -> Result<ConfigFile, headwater_client::ConfigError> {
+    let file =
+        if path.is_empty() { ConfigFile::default() } else { ConfigFile::read(&RealDisk, Path::new(path))? };
+    if let Some(warning) = &file.warning {
+        print_to_stderr(&format!("warning: {warning}"));
+    }
+    Ok(file)
+}
+
 impl Connect {
-    pub(crate) fn servers(&self) -> Result<Bootstrap, Failure> {
-        Bootstrap::parse(&self.bootstrap)
-            .map_err(|_| Failure::usage(format!("`--bootstrap` expects HOST:PORT, got `{}`", self.bootstrap)))
+    fn bootstrap(&self) -> &str {
+        let of_file = self.client_config_file.as_ref().and_then(|file| file.bootstrap_servers.as_deref());
+        self.bootstrap.as_deref().or(of_file).unwrap_or(DEFAULT_BOOTSTRAP)
     }
 
-    /// Returns `base` with the user's settings after it, which override it.
-    fn settings<'a>(&'a self, base: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
-        let given = self.client_config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        base.iter().copied().chain(given).collect()
+    pub(crate) fn servers(&self) -> Result<Bootstrap, Failure> {
+        Bootstrap::parse(self.bootstrap()).map_err(|_| {
+            Failure::usage(format!("`--bootstrap` expects HOST:PORT, got `{}`", self.bootstrap()))
+        })
+    }
+
+    /// Returns the settings, of which later ones override earlier ones: `timeouts`, the file's settings among `keys`,
+    /// those of the command's `options`, and `-X`.
+    fn settings(
+        &self,
+        timeouts: &[(&str, &str)],
+        keys: &[ConfigKey],
+        options: &[(&str, &str)],
+    ) -> Vec<(String, String)> {
+        let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        let of_file = self.client_config_file.as_ref().map(|file| file.settings(keys)).unwrap_or_default();
+        // The timeouts must agree with each other, so a file replaces all or none.
+        let is_replaced = of_file.iter().any(|(key, _)| timeouts.iter().any(|(timeout, _)| key == timeout));
+        let timeouts = timeouts.iter().filter(|_| !is_replaced).map(owned);
+        timeouts.chain(of_file).chain(options.iter().map(owned)).chain(self.client_config.clone()).collect()
     }
 
     /// Returns an admin client after checking that the cluster is reachable and has a metadata quorum. Without one, a
@@ -74,25 +119,23 @@ impl Connect {
 
     /// Returns an admin client that has not connected yet.
     pub(crate) fn unchecked_admin(&self, session: &Session) -> Result<Admin, Failure> {
-        let config =
-            AdminConfig::from_pairs(self.settings(&[("default.api.timeout.ms", OPERATION_TIMEOUT_MS)]))?;
+        let config = AdminConfig::from_pairs(self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), &[]))?;
         Ok(Admin::new(session.runtime(), self.servers()?, config)?)
     }
 
-    pub(crate) fn producer_config(&self, base: &[(&str, &str)]) -> Result<ProducerConfig, Failure> {
-        Ok(ProducerConfig::from_pairs(self.settings(base))?)
+    pub(crate) fn producer_config(&self, options: &[(&str, &str)]) -> Result<ProducerConfig, Failure> {
+        Ok(ProducerConfig::from_pairs(self.settings(&PRODUCE_TIMEOUTS, &ProducerConfig::keys(), options))?)
     }
 
-    pub(crate) fn consumer_config(&self, base: &[(&str, &str)]) -> Result<ConsumerConfig, Failure> {
-        let mut settings = vec![("default.api.timeout.ms", OPERATION_TIMEOUT_MS)];
-        settings.extend_from_slice(base);
-        Ok(ConsumerConfig::from_pairs(self.settings(&settings))?)
+    /// Takes only the settings of connections from the file. Its `group.id` would move the offsets of an application.
+    pub(crate) fn consumer_config(&self, options: &[(&str, &str)]) -> Result<ConsumerConfig, Failure> {
+        Ok(ConsumerConfig::from_pairs(self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), options))?)
     }
 
     /// Fails within seconds if no server responds. The operations themselves would retry for much longer.
     pub(crate) async fn check_reachable(&self, session: &Session, client: &Client) -> Result<(), Failure> {
         let servers = self.servers()?;
-        session.cluster.get_or_init(|| servers);
+        session.cluster.get_or_init(|| (servers, client.config().security.clone()));
         match client.refresh_metadata(&[], ANSWER_WAIT).await {
             Ok(_) => Ok(()),
             Err(error) => Err(self.unreachable(&error)),
@@ -105,16 +148,17 @@ impl Connect {
             ClientError::TimedOut { .. } => format!("no response within {} s", ANSWER_WAIT.as_secs()),
             other => return other.clone().into(),
         };
-        Failure::new(format!("no server answers at `{}`: {why}", self.bootstrap))
+        Failure::new(format!("no server answers at `{}`: {why}", self.bootstrap()))
             .hint("`headwater start` runs a server; `--bootstrap HOST:PORT` selects another one")
     }
 }
 
 /// Adds the state of the cluster to the error of a command that has waited in vain, unless it is healthy.
 pub(crate) async fn explain_outage(session: &Session) -> Result<(), Failure> {
-    let Some(servers) = session.cluster.get() else { return Ok(()) };
-    let health =
-        Admin::new(session.runtime(), servers.clone(), AdminConfig::default())?.cluster_health().await;
+    let Some((servers, security)) = session.cluster.get().cloned() else { return Ok(()) };
+    let mut config = AdminConfig::default();
+    config.client.security = security;
+    let health = Admin::new(session.runtime(), servers, config)?.cluster_health().await;
     if health.verdict != Verdict::Healthy && !health.nodes.is_empty() {
         print_to_stderr(&format!("hint: the cluster is {}", printable(&health.headline(), &[])));
     }

@@ -21,7 +21,6 @@ mod failure;
 mod input;
 mod logging;
 mod output;
-mod properties;
 mod record_text;
 mod session;
 mod table;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use headwater_client::Bootstrap;
+use headwater_client::{Bootstrap, SecuritySettings};
 use headwater_env::Env;
 use headwater_env::real::RealEnv;
 use tokio::runtime::Builder;
@@ -34,8 +34,8 @@ pub(crate) struct Session {
     pub(crate) interrupt: CancellationToken,
     /// Name of the first signal.
     pub(crate) signal: Arc<OnceLock<&'static str>>,
-    /// The cluster that the command uses.
-    pub(crate) cluster: OnceLock<Bootstrap>,
+    /// The cluster that the command uses, and how to connect to it.
+    pub(crate) cluster: OnceLock<(Bootstrap, SecuritySettings)>,
 }
 
 impl Session {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::future::{self, Future};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -14,7 +14,7 @@ use headwater_protocol::{ErrorCode, Request};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::config::ClientConfig;
+use crate::config::{ClientConfig, ConfigError};
 use crate::coordinators::{Coordinators, Kind};
 use crate::error::ClientError;
 use crate::metadata::{ClusterMetadata, MetadataCache, Node, Scope};
@@ -62,16 +62,21 @@ struct Inner {
 }
 
 impl Client {
-    /// Creates a client. It connects on first use.
+    /// Creates a client. It connects on first use, but reads the files of its security settings now.
     pub fn new(runtime: Runtime, bootstrap: Bootstrap, config: ClientConfig) -> Result<Self, ClientError> {
         config.validate()?;
         let bootstrap = bootstrap.checked()?;
         let closed = CancellationToken::new();
         let memory = match &bootstrap {
+            Bootstrap::Memory(_) if !config.security.is_plaintext() => {
+                let conflict = "a broker in this process needs no TLS or SASL; remove `security.protocol`";
+                return Err(ConfigError::Conflict(conflict.into()).into());
+            }
             Bootstrap::Memory(network) => Some(network.clone()),
             Bootstrap::Servers(_) => None,
         };
-        let pool = Pool::new(runtime.clone(), config.clone(), memory, closed.clone());
+        let pool = Pool::new(runtime.clone(), config.clone(), memory, closed.clone())?;
+        pool.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(Self {
             inner: Arc::new(Inner {
                 runtime,
@@ -139,7 +144,13 @@ impl Client {
         self.inner.pool.clear();
     }
 
-    pub(crate) fn config(&self) -> &ClientConfig {
+    /// Returns a sentence for each security setting that has no effect. They are also logged.
+    pub fn warnings(&self) -> &[String] {
+        self.inner.pool.warnings()
+    }
+
+    /// Returns the settings.
+    pub fn config(&self) -> &ClientConfig {
         &self.inner.config
     }
 
@@ -420,15 +431,22 @@ impl Client {
     where
         A: Future<Output = Result<T, ClientError>>,
     {
-        let (pool, attempt) = (&self.inner.pool, &attempt);
+        let (pool, attempt, rejection) = (&self.inner.pool, &attempt, &OnceLock::new());
         let start = |(target, address): (Target, Address)| async move {
-            attempt(pool.get(target, lane, &address).await?).await
+            let connection = pool.get(target, lane, &address).await.inspect_err(|error| {
+                if error.is_authentication() {
+                    rejection.get_or_init(|| error.clone());
+                }
+            });
+            attempt(connection?).await
         };
         let no_broker = ClientError::Unreachable {
             node: "the cluster".into(),
             reason: "no broker runs in this process".into(),
         };
         let outcome = first_success(self.candidates(lane), LATE_AFTER, no_broker, start).await;
+        // A broker that is down must not hide that the others reject this client.
+        let outcome = outcome.map_err(|last| rejection.get().cloned().unwrap_or(last));
         self.inner.connect_error.store(outcome.as_ref().err().cloned().map(Arc::new));
         outcome
     }
@@ -583,6 +601,7 @@ async fn refresh(client: Weak<Inner>, cache: Arc<MetadataCache>, closed: Cancell
             }
             Err(error) => {
                 tracing::debug!(%error, "metadata refresh failed");
+                cache.publish_failure(error);
                 false
             }
         };

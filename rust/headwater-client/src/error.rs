@@ -24,6 +24,17 @@ pub enum ClientError {
         /// Why.
         reason: String,
     },
+    /// Fix the security settings or the credentials: the TLS handshake or the SASL login failed. Later calls try
+    /// again.
+    #[error("cannot connect to {node}: {reason}")]
+    Authentication {
+        /// Address of the node.
+        node: String,
+        /// The cause and the remedy.
+        reason: String,
+        /// The error code of a SASL failure; `None` for TLS.
+        code: Option<ErrorCode>,
+    },
     /// Retry: the connection closed before the response arrived. Whether the request took effect is unknown.
     #[error("connection to {node} closed before the {api} response: {reason}")]
     Disconnected {
@@ -155,6 +166,7 @@ impl ClientError {
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Rejected { code, .. } => Some(*code),
+            Self::Authentication { code, .. } => *code,
             Self::Unreachable { .. } | Self::Disconnected { .. } => Some(ErrorCode::NetworkException),
             Self::TimedOut { .. } => Some(ErrorCode::RequestTimedOut),
             Self::Unsupported { .. } => Some(ErrorCode::UnsupportedVersion),
@@ -196,6 +208,10 @@ impl ClientError {
     /// Returns whether to retry when `waited` has passed since the first attempt.
     pub(crate) fn is_worth_retrying(&self, waited: Duration) -> bool {
         self.retriable() && (waited < UNKNOWN_TOPIC_RETRY_MAX || !self.is(ErrorCode::UnknownTopicOrPartition))
+    }
+
+    pub(crate) fn is_authentication(&self) -> bool {
+        matches!(self, Self::Authentication { .. })
     }
 
     pub(crate) fn is(&self, code: ErrorCode) -> bool {

@@ -10,7 +10,7 @@
 //! tasks are spawned through the environment of the [`Runtime`] and end when the object that started them is closed or
 //! dropped. Fetched data is returned as the bytes of whole batches; the caller decodes it.
 //!
-//! Not supported: the KIP-848 group protocol, TLS and SASL. Keys and values are bytes; the caller serializes them.
+//! Not supported: the KIP-848 group protocol and Kerberos. Keys and values are bytes; the caller serializes them.
 
 pub mod admin;
 pub mod assignor;
@@ -34,7 +34,7 @@ mod runtime;
 pub use admin::Admin;
 pub use client::{Client, Destination};
 pub use config::{
-    Acks, AdminConfig, AssignmentStrategy, AutoOffsetReset, ClientConfig, ConfigError, ConfigKey,
+    Acks, AdminConfig, AssignmentStrategy, AutoOffsetReset, ClientConfig, ConfigError, ConfigFile, ConfigKey,
     ConsumerConfig, IsolationLevel, ProducerConfig,
 };
 pub use consumer::{
@@ -43,6 +43,7 @@ pub use consumer::{
 };
 pub use error::{Blocked, ClientError, ProduceError};
 pub use headwater_protocol::ErrorCode;
+pub use headwater_security::{SecuritySettings, Token, TokenCallback};
 pub use link::Link;
 pub use metadata::{ClusterMetadata, Node, PartitionMetadata, TopicMetadata};
 pub use net::Bootstrap;

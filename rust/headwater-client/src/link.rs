@@ -2,7 +2,7 @@
 //! talking to each other.
 //!
 //! Unlike the connections of a [`Client`](crate::Client) it is not pooled and never reopened. The caller chooses the
-//! version of each request; there is no version handshake.
+//! version of each request; there is no version handshake, TLS or SASL.
 
 use std::future::Future;
 use std::io;
@@ -25,7 +25,8 @@ impl Link {
     /// `recycler`.
     ///
     /// # Errors
-    /// Returns the error of the operating system, which distinguishes a refused connection from a timeout.
+    /// Returns the error of the operating system, which distinguishes a refused connection from a timeout, and
+    /// `Unsupported` if `config` asks for TLS or SASL.
     pub async fn connect(
         runtime: &Runtime,
         config: &ClientConfig,
@@ -33,6 +34,9 @@ impl Link {
         recycler: Recycler,
         closed: &CancellationToken,
     ) -> io::Result<Link> {
+        if !config.security.is_plaintext() {
+            return Err(io::Error::new(io::ErrorKind::Unsupported, "a link supports only PLAINTEXT"));
+        }
         let connection = runtime.connect(host, port).await?;
         let streams = streams_of(connection, config.headwater_receive_bytes_max, recycler);
         Ok(Link(Connection::start(runtime, config, format!("{host}:{port}"), streams, closed)))

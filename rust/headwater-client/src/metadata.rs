@@ -74,6 +74,8 @@ pub struct ClusterMetadata {
     pub topics: BTreeMap<Arc<str>, Result<Arc<TopicMetadata>, ClientError>>,
     /// Number of responses received so far.
     pub(crate) version: u64,
+    /// Set while the brokers reject this client, so that calls which wait for metadata fail at once.
+    pub(crate) authentication_error: Option<ClientError>,
 }
 
 impl ClusterMetadata {
@@ -247,6 +249,18 @@ impl MetadataCache {
         image
     }
 
+    /// Publishes why a refresh has failed, if the application must act on it.
+    pub(crate) fn publish_failure(&self, error: ClientError) {
+        if error.is_authentication() {
+            let authentication_error = Some(error);
+            self.image.rcu(|old| ClusterMetadata {
+                authentication_error: authentication_error.clone(),
+                ..(**old).clone()
+            });
+            self.version.send_modify(|_| {});
+        }
+    }
+
     /// Adds a broker that was found in another response.
     pub(crate) fn add_node(&self, node: &Node) {
         if self.image.load().nodes.get(&node.id) == Some(node) {
@@ -281,6 +295,7 @@ fn next_image(old: &ClusterMetadata, answer: &MetadataResponse, replace: bool) -
         nodes: nodes.collect(),
         topics,
         version: old.version + 1,
+        authentication_error: None,
     }
 }
 

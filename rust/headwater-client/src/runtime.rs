@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use headwater_env::Env;
 use headwater_env::net::Connection;
+use headwater_security::{ClientSecurity, SecuritySettings, SettingsError};
 use tokio::time::Instant;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -22,6 +23,7 @@ trait Environment: Send + Sync {
     fn now(&self) -> Instant;
     fn random_u64(&self) -> u64;
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a>;
+    fn load_security(&self, settings: &SecuritySettings) -> Result<ClientSecurity, SettingsError>;
 }
 
 struct Adapter<E>(E);
@@ -46,6 +48,10 @@ impl<E: Env> Environment for Adapter<E> {
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
         Box::pin(self.0.connect(host, port))
+    }
+
+    fn load_security(&self, settings: &SecuritySettings) -> Result<ClientSecurity, SettingsError> {
+        ClientSecurity::load(&self.0, settings)
     }
 }
 
@@ -73,6 +79,10 @@ impl Runtime {
 
     pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<Connection> {
         self.0.connect(host, port).await
+    }
+
+    pub(crate) fn load_security(&self, settings: &SecuritySettings) -> Result<ClientSecurity, SettingsError> {
+        self.0.load_security(settings)
     }
 
     /// Returns a random number below `bound`, or 0 if `bound` is 0.

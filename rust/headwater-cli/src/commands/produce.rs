@@ -139,9 +139,8 @@ struct Writer<'a> {
 impl Produce {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let compression = self.compression.map(|codec| codec.to_string());
-        let mut settings = vec![("request.timeout.ms", "10000"), ("delivery.timeout.ms", "30000")];
-        settings.extend(compression.as_deref().map(|codec| ("compression.type", codec)));
-        let config = self.connect.producer_config(&settings)?;
+        let compression = compression.as_deref().map(|codec| ("compression.type", codec));
+        let config = self.connect.producer_config(compression.as_slice())?;
         let record_bytes_max = config.max_request_size;
         let length_max = if self.json { json_line_bytes_max(record_bytes_max) } else { record_bytes_max };
         let tally = Arc::new(Tally::default());

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use headwater_broker::config::{is_loopback, settings_without_file};
 use headwater_broker::{Broker, BrokerConfig, ConfigError, Listener, StartError};
+use headwater_client::config::properties;
 use headwater_env::real::RealDisk;
 use headwater_env::{Disk, DiskFile, OpenMode};
 use rustix::process::Signal;
@@ -16,7 +17,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::arguments::{examples, key_value};
 use crate::failure::{Failure, print_to_stderr};
-use crate::properties;
 use crate::session::Session;
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:9092";

@@ -41,6 +41,7 @@ impl CommandResult {
 /// Returns the command without the environment variables that affect it.
 pub(crate) fn headwater() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_headwater"));
+    command.env_remove("HEADWATER_CLIENT_CONFIG_FILE");
     command.env_remove("HEADWATER_BOOTSTRAP").env_remove("HEADWATER_LOG").env_remove("COLUMNS");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command

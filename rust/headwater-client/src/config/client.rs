@@ -1,13 +1,15 @@
-//! Settings that producer, consumer and admin share: connections, retries, metadata.
+//! Settings that producer, consumer and admin share: connections, security, retries, metadata.
 
 use std::time::Duration;
 
+use headwater_security::SecuritySettings;
+
 use super::value::{BYTES, COUNT, FLAG, MILLISECONDS, TEXT, TIMEOUT};
-use super::{ConfigError, settings};
+use super::{ConfigError, ConfigKey, canonical, settings};
 
 settings! {
     /// Settings of connections and metadata, shared by every kind of client.
-    pub struct ClientConfig {
+    pub struct ClientConfig embeds security: SecuritySettings {
         /// Name sent with every request, for the broker's logs and quotas.
         "client.id" client_id: String = "headwater".into(), TEXT;
         /// Milliseconds to wait for the response to a request; after that, its connection is closed.
@@ -20,17 +22,15 @@ settings! {
         "reconnect.backoff.ms" reconnect_backoff_ms: u64 = 50, MILLISECONDS;
         /// Maximum milliseconds between two attempts to connect to a node.
         "reconnect.backoff.max.ms" reconnect_backoff_max_ms: u64 = 1_000, MILLISECONDS;
-        /// Milliseconds for connecting to a node, version handshake included.
+        /// Milliseconds for connecting to a node, handshakes and login included.
         "socket.connection.setup.timeout.ms" socket_connection_setup_timeout_ms: u64 = 10_000, TIMEOUT;
         /// Milliseconds without traffic after which a connection is closed.
         "connections.max.idle.ms" connections_max_idle_ms: u64 = 540_000, TIMEOUT;
         /// Milliseconds after which metadata is refreshed even without an error.
         "metadata.max.age.ms" metadata_max_age_ms: u64 = 300_000, TIMEOUT;
-        /// Protocol of the connections to brokers; only PLAINTEXT is supported so far.
-        "security.protocol" security_protocol: String = "PLAINTEXT".into(), TEXT;
         /// Maximum size of a response in bytes; a larger one closes the connection.
         "headwater.receive.bytes.max" headwater_receive_bytes_max: usize = 256 << 20, BYTES;
-        /// Whether consumers read segment files directly if a Headwater broker of the same user on the same Linux machine offers them.
+        /// Whether consumers read segment files directly if a Headwater broker of the same user on the same Linux machine offers them. Never with TLS or SASL.
         "headwater.local.reads" headwater_local_reads: bool = true, FLAG;
         /// Maximum number of requests in the queue of one connection; further requests are retried later.
         "headwater.connection.queue.requests.max" headwater_connection_queue_requests_max: usize = 256, COUNT;
@@ -38,18 +38,30 @@ settings! {
 }
 
 impl ClientConfig {
-    /// Checks that the settings agree with each other.
+    /// Accepts all settings, because those for security are checked with their files, by
+    /// [`Client::new`](crate::Client::new).
     pub fn validate(&self) -> Result<(), ConfigError> {
-        if !self.security_protocol.eq_ignore_ascii_case("PLAINTEXT") {
-            return Err(ConfigError::Conflict(format!(
-                "security.protocol={} is not supported yet, use PLAINTEXT",
-                self.security_protocol
-            )));
-        }
         Ok(())
     }
 
     pub(crate) fn request_timeout(&self) -> Duration {
         Duration::from_millis(self.request_timeout_ms)
+    }
+}
+
+/// What `settings!` needs of an embedded group.
+trait Group {
+    fn keys() -> Vec<ConfigKey>;
+    fn try_set(&mut self, key: &str, value: &str) -> Result<bool, ConfigError>;
+}
+
+impl Group for SecuritySettings {
+    fn keys() -> Vec<ConfigKey> {
+        let doc = "See the reference of the security settings.";
+        Self::names().map(|name| ConfigKey { name, expects: "text", default: String::new(), doc }).collect()
+    }
+
+    fn try_set(&mut self, key: &str, value: &str) -> Result<bool, ConfigError> {
+        Ok(self.set(&canonical(key), value))
     }
 }

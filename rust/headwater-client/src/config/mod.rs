@@ -8,12 +8,15 @@
 mod admin;
 mod client;
 mod consumer;
+mod file;
 mod producer;
+pub mod properties;
 mod value;
 
 pub use admin::AdminConfig;
 pub use client::ClientConfig;
 pub use consumer::{AssignmentStrategy, AutoOffsetReset, ConsumerConfig, IsolationLevel};
+pub use file::ConfigFile;
 pub use producer::{Acks, ProducerConfig};
 
 /// An invalid setting. The message contains the key as the user wrote it and the expected value.
@@ -40,6 +43,17 @@ pub enum ConfigError {
     /// Two settings contradict each other, or a value is not supported.
     #[error("{0}")]
     Conflict(String),
+    /// A security setting is unusable, or a file that it names.
+    #[error(transparent)]
+    Security(#[from] headwater_security::SettingsError),
+    /// A [`ConfigFile`] is unusable.
+    #[error("cannot use `{}`: {reason}", path.display())]
+    File {
+        /// The file.
+        path: std::path::PathBuf,
+        /// Why.
+        reason: String,
+    },
 }
 
 fn hint(nearest: &Option<String>) -> String {
@@ -92,24 +106,22 @@ fn edit_distance(a: &str, b: &str) -> usize {
 macro_rules! settings {
     (
         $(#[$meta:meta])*
-        pub struct $name:ident $(embeds $part:ident: $part_type:ty)? {
+        pub struct $name:ident embeds $part:ident: $part_type:ty {
             $( #[doc = $doc:literal] $key:literal $field:ident: $type:ty = $default:expr, $value:expr; )*
         }
     ) => {
         $(#[$meta])*
         #[derive(Debug, Clone, PartialEq)]
         pub struct $name {
-            $(
-                /// Settings of connections and metadata.
-                pub $part: $part_type,
-            )?
+            /// The settings of the embedded group.
+            pub $part: $part_type,
             $( #[doc = $doc] #[doc = concat!("\n\nKafka name: `", $key, "`.")] pub $field: $type, )*
         }
 
         impl Default for $name {
             fn default() -> Self {
                 Self {
-                    $( $part: Default::default(), )?
+                    $part: Default::default(),
                     $( $field: $default, )*
                 }
             }
@@ -119,14 +131,13 @@ macro_rules! settings {
             /// Returns every setting of this group with its default.
             pub fn keys() -> Vec<$crate::config::ConfigKey> {
                 let defaults = Self::default();
-                #[allow(unused_mut, reason = "only groups that embed another one extend the list")]
                 let mut keys = vec![ $( $crate::config::ConfigKey {
                     name: $key,
                     expects: $value.expects,
                     default: ($value.show)(&defaults.$field),
                     doc: $doc.trim_ascii(),
                 }, )* ];
-                $( keys.extend(<$part_type>::keys()); )?
+                keys.extend(<$part_type>::keys());
                 keys
             }
 
@@ -144,11 +155,7 @@ macro_rules! settings {
             pub(crate) fn try_set(&mut self, key: &str, value: &str) -> Result<bool, $crate::config::ConfigError> {
                 match $crate::config::canonical(key).as_str() {
                     $( $key => self.$field = $value.read(key, value)?, )*
-                    _ => {
-                        $( return self.$part.try_set(key, value); )?
-                        #[allow(unreachable_code, reason = "reached only by a group that embeds no other")]
-                        return Ok(false);
-                    }
+                    _ => return self.$part.try_set(key, value),
                 }
                 Ok(true)
             }

@@ -134,6 +134,9 @@ impl Fetcher {
     }
 
     fn metadata_changed(&self) {
+        if let Some(error) = &self.shared.client.metadata().authentication_error {
+            self.shared.state().fail_once(error.clone());
+        }
         self.assign_current_partitions();
         self.shared.restart_recreated();
         self.shared.changed.notify_waiters();

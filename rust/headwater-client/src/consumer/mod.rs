@@ -359,7 +359,11 @@ impl Consumer {
                 Some(Ok(_)) => state.partitions.keys().any(|partition| partition.topic == *topic),
                 failed => failed.is_some(),
             };
-            topics.iter().all(is_found).then_some(Ok(()))
+            topics
+                .iter()
+                .all(is_found)
+                .then_some(Ok(()))
+                .or_else(|| image.authentication_error.clone().map(Err))
         });
         let after = self.limit();
         let timed_out =
@@ -375,6 +379,9 @@ impl Consumer {
             }
             if let Err(closed) = self.open() {
                 return Some(Err(closed));
+            }
+            if let Some(error) = &self.client().metadata().authentication_error {
+                return Some(Err(error.clone()));
             }
             let is_assigned = self.shared().state().partitions.contains_key(partition);
             (!is_assigned).then(|| Err(self.not_assigned(partition)))

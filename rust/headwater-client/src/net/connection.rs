@@ -1,5 +1,7 @@
 //! One connection: requests are sent in order, and responses arrive in the same order.
 
+mod tasks;
+
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::io;
@@ -12,41 +14,45 @@ use bytes::Bytes;
 use headwater_env::net::Frame;
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse, NodeStatus};
-use headwater_protocol::{ErrorCode, Message, Request, Str, Writer, frame};
+use headwater_protocol::{ErrorCode, Message, Request, Str, frame};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::tasks::Route;
+use self::tasks::{Path, read, write};
+use super::login::Session;
 use super::transport::{FrameReader, FrameWriter};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::runtime::Runtime;
 
-/// Maximum number of frames per write.
-const FRAMES_PER_WRITE: usize = 32;
 /// After this time without a response, a broker may be paused or cut off.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(1);
 
 /// An open connection to one broker.
 pub(crate) struct Connection {
-    runtime: Runtime,
     shared: Arc<Shared>,
     outgoing: mpsc::Sender<Outgoing>,
     versions: HashMap<i16, RangeInclusive<i16>>,
     /// The cluster's level of the feature `transaction.version`.
     transaction_version: i16,
     local_name: Option<Str>,
-    client_id: Str,
-    next_correlation_id: AtomicI32,
+    /// Passes the SASL session to the writer task.
+    session: Option<oneshot::Sender<Session>>,
 }
 
 struct Shared {
+    runtime: Runtime,
     node: String,
+    client_id: Str,
+    next_correlation_id: AtomicI32,
     pending: Mutex<VecDeque<Pending>>,
     closed: CancellationToken,
     reason: OnceLock<String>,
-    /// Set if the connection was closed because of invalid data.
-    invalid_data: AtomicBool,
+    read_error: OnceLock<io::Error>,
+    /// Set from the end of the handshakes to the next response.
+    awaits_first_response: AtomicBool,
 }
 
 struct Outgoing {
@@ -85,6 +91,29 @@ impl Shared {
         ClientError::Disconnected { node: self.node.clone(), api, reason }
     }
 
+    /// Encodes a request, and returns it with the receiver of its response.
+    fn prepare<R: Request>(
+        &self,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<(Outgoing, oneshot::Receiver<Bytes>), ClientError> {
+        let (correlation_id, frame) = self.encode(request, version)?;
+        let (answer, answered) = oneshot::channel();
+        let pending = Pending { correlation_id, queued_at: self.runtime.now(), timeout, answer };
+        Ok((Outgoing { frame, pending: Some(pending), written: None }, answered))
+    }
+
+    /// Returns the correlation id and the frame of a request.
+    fn encode<R: Request>(&self, request: &R, version: i16) -> Result<(i32, Frame), ClientError> {
+        let id = self.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
+        let encoded = frame::encode_request(request, version, id, Some(self.client_id.clone()));
+        encoded.map(|frame| (id, frame.into_chunks())).map_err(|error| ClientError::Unsupported {
+            node: self.node.clone(),
+            feature: format!("this {} request in version {version}: {error}", R::API_KEY.name()),
+        })
+    }
+
     /// Waits until a request is written or answered. Closes the connection on a timeout.
     async fn wait_for<T>(
         &self,
@@ -111,19 +140,6 @@ impl Shared {
 }
 
 impl Connection {
-    /// Starts the tasks of a new connection and performs the version handshake.
-    pub(crate) async fn open(
-        runtime: &Runtime,
-        config: &ClientConfig,
-        node: String,
-        streams: (FrameWriter, FrameReader),
-        parent: &CancellationToken,
-    ) -> Result<Self, ClientError> {
-        let mut connection = Self::start(runtime, config, node, streams, parent);
-        connection.negotiate(config.request_timeout(), false).await?;
-        Ok(connection)
-    }
-
     /// Performs the version handshake. A monitor also gets the status of a Headwater node, even of one that is starting.
     pub(crate) async fn negotiate(
         &mut self,
@@ -149,26 +165,55 @@ impl Connection {
         parent: &CancellationToken,
     ) -> Self {
         let shared = Arc::new(Shared {
+            runtime: runtime.clone(),
             node,
+            client_id: Str::from(config.client_id.as_str()),
+            next_correlation_id: AtomicI32::new(0),
             pending: Mutex::default(),
             closed: parent.child_token(),
             reason: OnceLock::new(),
-            invalid_data: AtomicBool::new(false),
+            read_error: OnceLock::new(),
+            awaits_first_response: AtomicBool::new(false),
         });
         let (outgoing, queue) = mpsc::channel(config.headwater_connection_queue_requests_max);
         let idle = Duration::from_millis(config.connections_max_idle_ms);
-        runtime.spawn("client-connection-writer", write(Arc::clone(&shared), writer, queue, idle));
+        let (session, logged_in) = oneshot::channel();
+        runtime.spawn("client-connection-writer", write(Arc::clone(&shared), writer, queue, logged_in, idle));
         runtime.spawn("client-connection-reader", read(Arc::clone(&shared), reader));
         Self {
-            runtime: runtime.clone(),
             shared,
             outgoing,
             versions: HashMap::new(),
             transaction_version: 0,
             local_name: None,
-            client_id: Str::from(config.client_id.as_str()),
-            next_correlation_id: AtomicI32::new(0),
+            session: Some(session),
         }
+    }
+
+    /// Returns the route for the first login.
+    pub(super) fn route(&self) -> Route<'_> {
+        Route { shared: &self.shared, path: Path::Queue(self) }
+    }
+
+    /// Makes the writer task renew `session` before it expires.
+    pub(super) fn keep_alive(&mut self, session: Session) {
+        // Fails only if the connection is closed.
+        drop(self.session.take().map(|writer| writer.send(session)));
+    }
+
+    /// Records that the handshakes are complete.
+    pub(super) fn mark_ready(&self) {
+        self.shared.awaits_first_response.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether the connection was closed without a response after the handshakes.
+    pub(super) fn was_hung_up(&self) -> bool {
+        !self.is_open() && self.shared.awaits_first_response.load(Ordering::Relaxed)
+    }
+
+    /// Returns the error that has ended the reader task.
+    pub(super) fn read_error(&self) -> Option<&io::Error> {
+        self.shared.read_error.get()
     }
 
     async fn handshake(
@@ -210,7 +255,7 @@ impl Connection {
 
     /// Returns whether the connection was closed because of invalid data.
     pub(super) fn received_invalid_data(&self) -> bool {
-        self.shared.invalid_data.load(Ordering::Relaxed)
+        self.read_error().is_some_and(|error| error.kind() == io::ErrorKind::InvalidData)
     }
 
     pub(crate) fn is_open(&self) -> bool {
@@ -219,7 +264,7 @@ impl Connection {
 
     /// Returns whether a request has waited longer than [`LATE_AFTER`] for its response.
     pub(crate) fn is_late(&self) -> bool {
-        let now = self.runtime.now();
+        let now = self.shared.runtime.now();
         let pending = self.shared.pending();
         pending.front().is_some_and(|oldest| now.saturating_duration_since(oldest.queued_at) > LATE_AFTER)
     }
@@ -227,7 +272,7 @@ impl Connection {
     /// Closes the connection if its oldest request has timed out. Normally the caller of that request does this, but it
     /// may have stopped waiting.
     pub(super) fn close_if_overdue(&self) {
-        let now = self.runtime.now();
+        let now = self.shared.runtime.now();
         let is_overdue = |oldest: &Pending| now.saturating_duration_since(oldest.queued_at) > oldest.timeout;
         let overdue = self.shared.pending().front().is_some_and(is_overdue);
         if overdue {
@@ -279,7 +324,7 @@ impl Connection {
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<(), ClientError>> + Send + 'static, ClientError> {
         let (written, done) = oneshot::channel();
-        let frame = self.encode(request, version, self.next_correlation_id())?;
+        let (_, frame) = self.shared.encode(request, version)?;
         self.queue::<R>(Outgoing { frame, pending: None, written: Some(written) })?;
         let shared = Arc::clone(&self.shared);
         Ok(async move { shared.wait_for(done, R::API_KEY.name(), timeout).await })
@@ -291,28 +336,10 @@ impl Connection {
         version: i16,
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<Bytes, ClientError>> + Send + 'static, ClientError> {
-        let correlation_id = self.next_correlation_id();
-        let frame = self.encode(request, version, correlation_id)?;
-        let (answer, answered) = oneshot::channel();
-        self.queue::<R>(Outgoing {
-            frame,
-            pending: Some(Pending { correlation_id, queued_at: self.runtime.now(), timeout, answer }),
-            written: None,
-        })?;
+        let (outgoing, answered) = self.shared.prepare(request, version, timeout)?;
+        self.queue::<R>(outgoing)?;
         let shared = Arc::clone(&self.shared);
         Ok(async move { shared.wait_for(answered, R::API_KEY.name(), timeout).await })
-    }
-
-    fn next_correlation_id(&self) -> i32 {
-        self.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX
-    }
-
-    fn encode<R: Request>(&self, request: &R, version: i16, id: i32) -> Result<Frame, ClientError> {
-        let encoded = frame::encode_request(request, version, id, Some(self.client_id.clone()));
-        encoded.map(Writer::into_chunks).map_err(|error| ClientError::Unsupported {
-            node: self.shared.node.clone(),
-            feature: format!("this {} request in version {version}: {error}", R::API_KEY.name()),
-        })
     }
 
     fn queue<R: Request>(&self, outgoing: Outgoing) -> Result<(), ClientError> {
@@ -341,11 +368,6 @@ fn decode<R: Request>(node: &str, frame: Bytes, version: i16) -> Result<R::Respo
     }
 }
 
-/// Returns the correlation id of a response.
-fn correlation_id(frame: &Bytes) -> Option<i32> {
-    frame.first_chunk::<4>().map(|bytes| i32::from_be_bytes(*bytes))
-}
-
 /// Returns the error code of an ApiVersions response. It follows the header in all versions.
 fn api_versions_error(frame: &Bytes) -> Option<i16> {
     frame.get(4..6)?.try_into().ok().map(i16::from_be_bytes)
@@ -355,87 +377,6 @@ impl Drop for Connection {
     fn drop(&mut self) {
         self.close("closed locally");
     }
-}
-
-async fn write(
-    shared: Arc<Shared>,
-    mut wire: FrameWriter,
-    mut queue: mpsc::Receiver<Outgoing>,
-    idle: Duration,
-) {
-    let reason = tokio::select! {
-        biased;
-        () = shared.closed.cancelled() => "closed locally".to_owned(),
-        reason = write_all(&shared, &mut wire, &mut queue, idle) => reason,
-    };
-    shared.close(|| reason);
-}
-
-async fn write_all(
-    shared: &Shared,
-    wire: &mut FrameWriter,
-    queue: &mut mpsc::Receiver<Outgoing>,
-    idle: Duration,
-) -> String {
-    let mut batch = Vec::with_capacity(FRAMES_PER_WRITE);
-    let mut frames = Vec::with_capacity(FRAMES_PER_WRITE);
-    loop {
-        match tokio::time::timeout(idle, queue.recv_many(&mut batch, FRAMES_PER_WRITE)).await {
-            Ok(0) => return "closed locally".into(),
-            Ok(_) => {}
-            Err(_) if shared.pending().is_empty() => return "idle for connections.max.idle.ms".into(),
-            Err(_) => continue,
-        }
-        let mut written = Vec::new();
-        {
-            let mut pending = shared.pending();
-            for outgoing in batch.drain(..) {
-                frames.push(outgoing.frame);
-                pending.extend(outgoing.pending);
-                written.extend(outgoing.written);
-            }
-        }
-        if let Err(error) = wire.send(&mut frames).await {
-            return error.to_string();
-        }
-        for done in written {
-            // The caller may have stopped waiting; the request was sent anyway.
-            done.send(()).ok();
-        }
-    }
-}
-
-async fn read(shared: Arc<Shared>, mut wire: FrameReader) {
-    let reason = tokio::select! {
-        biased;
-        () = shared.closed.cancelled() => "closed locally".to_owned(),
-        outcome = read_all(&shared, &mut wire) => match outcome {
-            Ok(()) => "closed by the broker".to_owned(),
-            Err(error) => {
-                shared.invalid_data.store(error.kind() == io::ErrorKind::InvalidData, Ordering::Relaxed);
-                error.to_string()
-            }
-        },
-    };
-    shared.close(|| reason);
-}
-
-async fn read_all(shared: &Shared, wire: &mut FrameReader) -> io::Result<()> {
-    let invalid_data = |text: &str| Err(io::Error::new(io::ErrorKind::InvalidData, text));
-    while let Some(frame) = wire.recv().await? {
-        let Some(correlation_id) = correlation_id(&frame) else {
-            return invalid_data("response without a header");
-        };
-        let Some(pending) = shared.pending().pop_front() else {
-            return invalid_data("response without a pending request");
-        };
-        if pending.correlation_id != correlation_id {
-            return invalid_data("response out of order");
-        }
-        // The caller may have stopped waiting.
-        pending.answer.send(frame).ok();
-    }
-    Ok(())
 }
 
 #[cfg(test)]

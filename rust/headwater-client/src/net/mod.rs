@@ -1,4 +1,4 @@
-//! Connections to brokers: framing, pipelining, timeouts, version handshake, reconnecting with backoff.
+//! Connections to brokers: framing, pipelining, timeouts, version handshake, TLS, SASL, reconnecting with backoff.
 //!
 //! ```text
 //!  caller ─ submit ─▶ bounded queue ─▶ writer task ─▶ wire
@@ -10,16 +10,19 @@
 //!
 //! A Headwater broker on the same machine offers a local socket in the version handshake. Fetches then use this socket,
 //! and large ranges of segments arrive as open files to read from. In-memory connections carry whole frames and address
-//! a broker by its node id. Not supported: TLS and SASL.
+//! a broker by its node id.
 
 mod connection;
+mod connector;
 mod local;
+mod login;
 mod pool;
 mod transport;
 
 pub(crate) use connection::{Connection, LATE_AFTER, Reply};
+pub(crate) use connector::streams_of;
 use headwater_env::net::MemoryNetwork;
-pub(crate) use pool::{Address, Lane, Pool, Target, streams_of};
+pub(crate) use pool::{Address, Lane, Pool, Target};
 
 use crate::config::ConfigError;
 

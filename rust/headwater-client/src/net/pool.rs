@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::net::{self, MemoryConnection, MemoryNetwork, connect_local};
+use headwater_env::net::{MemoryNetwork, connect_local};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_protocol::messages::api_versions::NodeStatus;
@@ -13,8 +13,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::connection::Connection;
-use super::transport::{FrameReader, FrameWriter, over_local, over_tcp};
-use crate::config::ClientConfig;
+use super::connector::{Connector, Opened, Purpose};
+use super::transport::over_local;
+use crate::config::{ClientConfig, ConfigError};
 use crate::error::ClientError;
 use crate::metadata::Node;
 use crate::runtime::{Backoff, Runtime};
@@ -67,12 +68,8 @@ impl std::fmt::Display for Address {
 }
 
 pub(crate) struct Pool {
-    runtime: Runtime,
-    config: ClientConfig,
-    memory: Option<MemoryNetwork>,
+    connector: Connector,
     slots: Mutex<BTreeMap<(Target, Lane), Arc<Slot>>>,
-    recycler: Recycler,
-    closed: CancellationToken,
 }
 
 struct Slot {
@@ -107,9 +104,15 @@ impl Pool {
         config: ClientConfig,
         memory: Option<MemoryNetwork>,
         closed: CancellationToken,
-    ) -> Self {
-        let recycler = Recycler::new(FREE_BYTES_MAX);
-        Self { runtime, config, memory, slots: Mutex::default(), recycler, closed }
+    ) -> Result<Self, ConfigError> {
+        let (security, recycler) = (runtime.load_security(&config.security)?, Recycler::new(FREE_BYTES_MAX));
+        let connector = Connector { runtime, config, security, memory, recycler, closed };
+        Ok(Self { connector, slots: Mutex::default() })
+    }
+
+    /// Returns a sentence for each security setting that has no effect.
+    pub(crate) fn warnings(&self) -> &[String] {
+        &self.connector.security.warnings
     }
 
     fn slots(&self) -> MutexGuard<'_, BTreeMap<(Target, Lane), Arc<Slot>>> {
@@ -124,8 +127,8 @@ impl Pool {
             });
         }
         Arc::clone(slots.entry((target, lane)).or_insert_with(|| {
-            let backoff =
-                Backoff::new(self.config.reconnect_backoff_ms, self.config.reconnect_backoff_max_ms);
+            let config = &self.connector.config;
+            let backoff = Backoff::new(config.reconnect_backoff_ms, config.reconnect_backoff_max_ms);
             Arc::new(Slot {
                 connecting: tokio::sync::Mutex::new(Attempts {
                     backoff,
@@ -160,52 +163,50 @@ impl Pool {
         if let Some(at) = attempts.not_before {
             tokio::time::sleep_until(at).await;
         }
-        if self.closed.is_cancelled() {
+        let Connector { runtime, config, closed, .. } = &self.connector;
+        if closed.is_cancelled() {
             return Err(ClientError::Closed);
         }
-        let received_invalid_data =
-            slot.current().as_ref().is_some_and(|(_, former)| former.received_invalid_data());
-        if received_invalid_data {
-            attempts.local_not_before = Some(self.runtime.now() + LOCAL_PAUSE);
+        let former =
+            |check: fn(&Connection) -> bool| slot.current().as_ref().is_some_and(|(_, former)| check(former));
+        if former(Connection::received_invalid_data) {
+            attempts.local_not_before = Some(runtime.now() + LOCAL_PAUSE);
         }
-        match self.connect(address).await {
-            Ok((mut connection, same_machine)) => {
-                let may_be_local = lane == Lane::Fetch && same_machine && self.config.headwater_local_reads;
-                if may_be_local && attempts.local_not_before.is_none_or(|at| at <= self.runtime.now()) {
+        let purpose = if former(Connection::was_hung_up) { Purpose::AfterHangup } else { Purpose::Requests };
+        match self.connect(address, purpose).await {
+            Ok(Opened { mut connection, may_be_local, .. }) => {
+                let may_be_local = may_be_local && lane == Lane::Fetch && config.headwater_local_reads;
+                if may_be_local && attempts.local_not_before.is_none_or(|at| at <= runtime.now()) {
                     match self.open_local(&connection, address).await {
                         Some(local) => connection = local,
-                        None => attempts.local_not_before = Some(self.runtime.now() + LOCAL_PAUSE),
+                        None => attempts.local_not_before = Some(runtime.now() + LOCAL_PAUSE),
                     }
                 }
                 attempts.backoff.reset();
                 // Also limits reconnects to a broker that accepts connections and closes them immediately.
                 attempts.not_before =
-                    Some(self.runtime.now() + Duration::from_millis(self.config.reconnect_backoff_ms));
+                    Some(runtime.now() + Duration::from_millis(config.reconnect_backoff_ms));
                 let connection = Arc::new(connection);
                 *slot.current() = Some((address.clone(), Arc::clone(&connection)));
                 Ok(connection)
             }
             Err(error) => {
-                attempts.not_before = Some(self.runtime.now() + attempts.backoff.next(&self.runtime));
+                attempts.not_before = Some(runtime.now() + attempts.backoff.next(runtime));
                 Err(error)
             }
         }
     }
 
-    /// Opens a connection, and returns whether the peer has an address of this machine.
-    async fn connect(&self, address: &Address) -> Result<(Connection, bool), ClientError> {
-        let unreachable = |reason: String| ClientError::Unreachable { node: address.to_string(), reason };
-        let limit = Duration::from_millis(self.config.socket_connection_setup_timeout_ms);
-        let connecting = async {
-            let NewConnection { streams, same_machine } =
-                self.connect_to(address).await.map_err(|error| unreachable(error.to_string()))?;
-            Ok((self.open(address, streams).await?, same_machine))
+    async fn connect(&self, address: &Address, purpose: Purpose) -> Result<Opened, ClientError> {
+        let limit = Duration::from_millis(self.connector.config.socket_connection_setup_timeout_ms);
+        let too_slow = |_| {
+            let reason = format!("no connection within {limit:?}");
+            Err(ClientError::Unreachable { node: address.to_string(), reason })
         };
         tokio::select! {
             biased;
-            () = self.closed.cancelled() => Err(ClientError::Closed),
-            outcome = tokio::time::timeout(limit, connecting) =>
-                outcome.unwrap_or_else(|_| Err(unreachable(format!("no connection within {limit:?}")))),
+            () = self.connector.closed.cancelled() => Err(ClientError::Closed),
+            outcome = tokio::time::timeout(limit, self.connector.open(address, purpose)) => outcome.unwrap_or_else(too_slow),
         }
     }
 
@@ -214,32 +215,24 @@ impl Pool {
         &self,
         address: &Address,
     ) -> Result<(Connection, Option<NodeStatus>), ClientError> {
-        let node = address.to_string();
-        let unreachable = |error: std::io::Error| ClientError::Unreachable {
-            node: node.clone(),
-            reason: error.to_string(),
-        };
-        let streams = self.connect_to(address).await.map_err(unreachable)?.streams;
-        let mut connection = Connection::start(&self.runtime, &self.config, node, streams, &self.closed);
-        let status = connection.negotiate(self.config.request_timeout(), true).await?;
+        let Opened { connection, status, .. } = self.connector.open(address, Purpose::Monitor).await?;
         Ok((connection, status))
-    }
-
-    async fn open(&self, address: &Address, streams: FrameStreams) -> Result<Connection, ClientError> {
-        Connection::open(&self.runtime, &self.config, address.to_string(), streams, &self.closed).await
     }
 
     /// Connects to the same broker through its local socket, if it offers one. On any error the caller keeps using TCP.
     async fn open_local(&self, connection: &Connection, address: &Address) -> Option<Connection> {
         let name = connection.local_name().filter(|name| name.starts_with(LOCAL_NAME_PREFIX))?;
+        let Connector { config, recycler, closed, .. } = &self.connector;
         let opening = async {
             let stream = connect_local(name).map_err(|error| error.to_string())?;
-            let streams = over_local(stream, self.config.headwater_receive_bytes_max, self.recycler.clone());
-            self.open(address, streams).await.map_err(|error| error.to_string())
+            let streams = over_local(stream, config.headwater_receive_bytes_max, recycler.clone());
+            let mut local = self.connector.start(address, streams);
+            local.negotiate(config.request_timeout(), false).await.map_err(|error| error.to_string())?;
+            Ok(local)
         };
         let opened = tokio::select! {
             biased;
-            () = self.closed.cancelled() => return None,
+            () = closed.cancelled() => return None,
             outcome = tokio::time::timeout(LOCAL_SETUP_MAX, opening) =>
                 outcome.unwrap_or_else(|_| Err(format!("no answer within {LOCAL_SETUP_MAX:?}"))),
         };
@@ -248,23 +241,6 @@ impl Pool {
                 |error| tracing::debug!(node = %address, error, "local socket unusable, reading over TCP"),
             )
             .ok()
-    }
-
-    async fn connect_to(&self, address: &Address) -> std::io::Result<NewConnection> {
-        match (address, &self.memory) {
-            (Address::Memory(id), Some(network)) => {
-                let streams = over_memory(network.connect(*id).await?, self.recycler.clone());
-                Ok(NewConnection { streams, same_machine: false })
-            }
-            (Address::Memory(_), None) => Err(std::io::ErrorKind::Unsupported.into()),
-            (Address::Tcp { host, port }, _) => {
-                let connection = self.runtime.connect(host, *port).await?;
-                let same_machine = is_on_this_machine(&connection);
-                let bytes_max = self.config.headwater_receive_bytes_max;
-                let streams = streams_of(connection, bytes_max, self.recycler.clone());
-                Ok(NewConnection { streams, same_machine })
-            }
-        }
     }
 
     /// Closes a connection, if there is one. The next request reconnects without a backoff.
@@ -294,40 +270,6 @@ impl Pool {
     /// Drops all connections. Those in use close when their last user drops them, or when the client is cancelled.
     pub(crate) fn clear(&self) {
         self.slots().clear();
-    }
-}
-
-/// Both directions of a connection.
-type FrameStreams = (FrameWriter, FrameReader);
-
-/// Returns both directions of an open connection. Frames above `bytes_max` are rejected; large ones use the buffers of
-/// `recycler`.
-pub(crate) fn streams_of(connection: net::Connection, bytes_max: usize, recycler: Recycler) -> FrameStreams {
-    match connection {
-        net::Connection::Tcp(stream) => over_tcp(stream, bytes_max, recycler),
-        net::Connection::Memory(connection) => over_memory(connection, recycler),
-    }
-}
-
-fn over_memory(connection: MemoryConnection, recycler: Recycler) -> FrameStreams {
-    let (sender, receiver) = connection.split();
-    (FrameWriter::Memory(sender), FrameReader::Memory(receiver, recycler))
-}
-
-/// A connection before the version handshake.
-struct NewConnection {
-    streams: FrameStreams,
-    /// Whether the peer has an address of this machine; false for in-memory connections.
-    same_machine: bool,
-}
-
-/// Returns whether both ends of the stream have the same address. A local socket offered by another machine must be
-/// ignored: its name would refer to a socket on this machine.
-fn is_on_this_machine(connection: &net::Connection) -> bool {
-    let net::Connection::Tcp(stream) = connection else { return false };
-    match (stream.local_addr(), stream.peer_addr()) {
-        (Ok(local), Ok(peer)) => local.ip() == peer.ip(),
-        _ => false,
     }
 }
 
@@ -372,7 +314,7 @@ mod tests {
         let tcp = listen("127.0.0.1:0").await.unwrap();
         let address = Address::Tcp { host: "127.0.0.1".into(), port: tcp.local_addr().unwrap().port() };
         let config = ClientConfig { reconnect_backoff_ms: 0, ..ClientConfig::default() };
-        let pool = Pool::new(Runtime::new(RealEnv::new()), config, None, CancellationToken::new());
+        let pool = Pool::new(Runtime::new(RealEnv::new()), config, None, CancellationToken::new()).unwrap();
         let serve_tcp = async || shake_hands(tcp.accept().await.unwrap().0, Some(&name), false).await;
         let serve_local = async || shake_hands(local.accept().await.unwrap(), None, true).await;
 
@@ -402,7 +344,7 @@ mod tests {
 
         // After the pause, the local socket is tried again.
         let slot = pool.slot(Target::Node(1), Lane::Fetch);
-        slot.connecting.lock().await.local_not_before = Some(pool.runtime.now());
+        slot.connecting.lock().await.local_not_before = Some(pool.connector.runtime.now());
         let (third, _tcp_4, _near) =
             tokio::join!(pool.get(Target::Node(1), Lane::Fetch, &address), serve_tcp(), serve_local());
         assert!(third.unwrap().is_open());
@@ -415,7 +357,9 @@ mod tests {
         let address = Address::Tcp { host: "127.0.0.1".into(), port: tcp.local_addr().unwrap().port() };
         // Shorter than the timeout of the local socket, which must not count against the TCP connection.
         let config = ClientConfig { socket_connection_setup_timeout_ms: 200, ..ClientConfig::default() };
-        let pool = || Pool::new(Runtime::new(RealEnv::new()), config.clone(), None, CancellationToken::new());
+        let pool = || {
+            Pool::new(Runtime::new(RealEnv::new()), config.clone(), None, CancellationToken::new()).unwrap()
+        };
         let serve_tcp = async || shake_hands(tcp.accept().await.unwrap().0, Some(&name), false).await;
 
         let missing = pool();

@@ -1,5 +1,5 @@
-//! Transports of a connection: TCP with length-prefixed frames, a local socket whose responses may contain file ranges,
-//! and in-memory frames.
+//! Transports of a connection: TCP or TLS with length-prefixed frames, a local socket whose responses may contain file
+//! ranges, and in-memory frames.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -8,6 +8,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use headwater_env::net::{Frame, LocalStream, MemoryReceiver, MemorySender, TcpStream};
 use headwater_protocol::frame::length_prefix;
 use headwater_record::Recycler;
+use headwater_security::TlsStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::local::LocalReader;
 
@@ -22,6 +24,7 @@ const SLICES_MAX: usize = 64;
 
 pub(crate) enum FrameWriter {
     Tcp(Arc<TcpStream>),
+    Tls(WriteHalf<TlsStream>),
     Local(Arc<LocalStream>),
     Memory(MemorySender),
 }
@@ -40,8 +43,18 @@ pub(crate) fn over_tcp(
     recycler: Recycler,
 ) -> (FrameWriter, FrameReader) {
     let stream = Arc::new(stream);
-    let reader = TcpReader { stream: Arc::clone(&stream), ahead: BytesMut::new(), bytes_max, recycler };
+    let reader = TcpReader::new(Source::Tcp(Arc::clone(&stream)), bytes_max, recycler);
     (FrameWriter::Tcp(stream), FrameReader::Tcp(reader))
+}
+
+/// Like [`over_tcp`], for TLS.
+pub(crate) fn over_tls(
+    stream: TlsStream,
+    bytes_max: usize,
+    recycler: Recycler,
+) -> (FrameWriter, FrameReader) {
+    let (reading, writing) = tokio::io::split(stream);
+    (FrameWriter::Tls(writing), FrameReader::Tcp(TcpReader::new(Source::Tls(reading), bytes_max, recycler)))
 }
 
 /// Like [`over_tcp`], for a local socket.
@@ -60,6 +73,7 @@ impl FrameWriter {
     pub(crate) async fn send(&mut self, frames: &mut Vec<Frame>) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => write_all(&**stream, &mut prefixed(frames)?).await,
+            Self::Tls(stream) => write_encrypted(stream, &prefixed(frames)?).await,
             Self::Local(stream) => write_all(&**stream, &mut prefixed(frames)?).await,
             Self::Memory(sender) => {
                 for frame in frames.drain(..) {
@@ -146,6 +160,19 @@ async fn write_all(stream: &(impl Sink + Sync), chunks: &mut [Bytes]) -> io::Res
     Ok(())
 }
 
+/// Writes vectored, so that small chunks share a TLS record.
+async fn write_encrypted(stream: &mut WriteHalf<TlsStream>, chunks: &[Bytes]) -> io::Result<()> {
+    let mut slices: Vec<IoSlice<'_>> = chunks.iter().map(|chunk| IoSlice::new(chunk)).collect();
+    let mut rest = &mut slices[..];
+    while !rest.is_empty() {
+        match stream.write_vectored(rest).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut rest, written),
+        }
+    }
+    stream.flush().await
+}
+
 impl FrameReader {
     /// Returns the next frame in one piece, or `None` if the peer closed the connection between frames.
     pub(crate) async fn recv(&mut self) -> io::Result<Option<Bytes>> {
@@ -167,8 +194,14 @@ fn join(mut frame: Frame, recycler: &Recycler) -> Bytes {
     recycler.share(whole)
 }
 
+/// The broker has answered the first request with a TLS record.
+#[derive(Debug, thiserror::Error)]
+#[error("this port uses TLS; set `security.protocol` to SSL or SASL_SSL")]
+pub(super) struct SpeaksTls;
+
 pub(crate) struct TcpReader {
-    stream: Arc<TcpStream>,
+    source: Source,
+    is_first_frame: bool,
     /// Received bytes that are not returned yet: small frames, and the beginnings of large ones.
     ahead: BytesMut,
     bytes_max: usize,
@@ -176,10 +209,18 @@ pub(crate) struct TcpReader {
 }
 
 impl TcpReader {
+    fn new(source: Source, bytes_max: usize, recycler: Recycler) -> Self {
+        Self { source, is_first_frame: true, ahead: BytesMut::new(), bytes_max, recycler }
+    }
+
     async fn frame(&mut self) -> io::Result<Option<Bytes>> {
         loop {
             let mut missing = READ_BYTES;
             if let Some(prefix) = self.ahead.first_chunk::<4>() {
+                // An alert and the major version 3. As a length, this would be more than 350 MB.
+                if std::mem::take(&mut self.is_first_frame) && prefix.starts_with(&[21, 3]) {
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, SpeaksTls));
+                }
                 let length = frame_length(*prefix, self.bytes_max)?;
                 if self.ahead.len() >= 4 + length {
                     self.ahead.advance(4);
@@ -192,7 +233,7 @@ impl TcpReader {
                 missing = missing.max(4 + length - self.ahead.len());
             }
             self.ahead.reserve(missing);
-            if read_some(&self.stream, &mut self.ahead, missing).await? == 0 {
+            if self.source.read_some(&mut self.ahead, missing).await? == 0 {
                 return if self.ahead.is_empty() {
                     Ok(None)
                 } else {
@@ -212,7 +253,7 @@ impl TcpReader {
             if frame.len() == frame.capacity() {
                 frame.reserve_exact(missing.min(frame.len()));
             }
-            if read_some(&self.stream, &mut frame, missing).await? == 0 {
+            if self.source.read_some(&mut frame, missing).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
@@ -220,12 +261,27 @@ impl TcpReader {
     }
 }
 
-/// Reads at least one byte and at most `bytes_max`, as far as there is room; 0 at the end of the stream.
-async fn read_some(stream: &TcpStream, buffer: &mut impl BufMut, bytes_max: usize) -> io::Result<usize> {
-    loop {
-        match stream.try_read_buf(&mut (&mut *buffer).limit(bytes_max)) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => stream.readable().await?,
-            outcome => return outcome,
+enum Source {
+    Tcp(Arc<TcpStream>),
+    Tls(ReadHalf<TlsStream>),
+}
+
+impl Source {
+    /// Reads at least one byte and at most `bytes_max`, as far as there is room; 0 at the end of the stream.
+    async fn read_some(&mut self, buffer: &mut impl BufMut, bytes_max: usize) -> io::Result<usize> {
+        let mut buffer = buffer.limit(bytes_max);
+        match self {
+            Self::Tcp(stream) => loop {
+                match stream.try_read_buf(&mut buffer) {
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => stream.readable().await?,
+                    outcome => return outcome,
+                }
+            },
+            Self::Tls(stream) => match stream.read_buf(&mut buffer).await {
+                // The broker has not ended the TLS session. That hides nothing, because frames have a length.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
+                outcome => outcome,
+            },
         }
     }
 }

@@ -210,7 +210,9 @@ impl Sender {
         let image = self.client.metadata();
         let mut unknown = false;
         for topic in self.accumulator.topics() {
-            if let Some(metadata) = image.topics.get(&topic.name) {
+            if let Some(error) = &image.authentication_error {
+                self.accumulator.update_topic(&topic, Err(error));
+            } else if let Some(metadata) = image.topics.get(&topic.name) {
                 self.accumulator.update_topic(&topic, metadata.as_ref().map(|topic| &**topic));
             }
             unknown |= matches!(**topic.partitions.load(), Partitions::Unknown);

@@ -44,7 +44,9 @@ impl Fetcher {
         let now_ms = self.shared.client.runtime().wall_ms();
         let mut state = self.shared.state();
         if let Err(error) = &outcome {
-            if !error.retriable() {
+            if error.is_authentication() {
+                state.fail_once(error.clone());
+            } else if !error.retriable() {
                 state.fail(error.clone());
             }
             tracing::debug!(%error, "reading committed offsets failed");
@@ -93,6 +95,10 @@ impl Fetcher {
                 }
                 // No record is that recent: start after the last one.
                 Some(Ok(None)) => partition.position = Position::Reset(offsets::LATEST),
+                Some(Err(error)) if error.is_authentication() => {
+                    partition.not_before = Some(pause);
+                    state.fail_once(error.clone());
+                }
                 Some(Err(error)) if !error.retriable() => {
                     partition.resolving = true;
                     state.fail(error.clone());
@@ -129,7 +135,9 @@ impl Fetcher {
                 }
                 state.not_before = Some(pause);
                 self.shared.client.request_refresh();
-                if !error.retriable() {
+                if error.is_authentication() {
+                    self.shared.state().fail_once(error);
+                } else if !error.retriable() {
                     self.shared.state().fail(error);
                 }
                 return;

@@ -165,6 +165,13 @@ impl Member {
         }
     }
 
+    /// Passes an error to the application and keeps trying, because the next login may succeed.
+    fn report(&self, error: ClientError) {
+        self.shared.client.request_refresh();
+        self.shared.state().fail_once(error);
+        self.shared.changed.notify_waiters();
+    }
+
     fn fatal(&mut self, error: ClientError) -> Change {
         self.member_id.clear();
         self.lost();

@@ -21,6 +21,9 @@ impl Sender {
                 self.nodes.entry(node).or_default().connecting = false;
                 if let Err(error) = outcome {
                     tracing::debug!(node, %error, "connecting to a leader failed");
+                    if error.is_authentication() {
+                        self.fail_led_by(node, &error);
+                    }
                     self.refresh_later();
                 }
             }
@@ -237,6 +240,21 @@ impl Sender {
         self.unclaimed.add(batch.unclaimed(), &error);
         self.report_delivery(&batch.completion, Err(error.clone()), batch.tokens);
         self.accumulator.complete(&batch.completion, batch.id, batch.reserved, DeliveryResult::Failed(error));
+    }
+
+    /// Fails the batches that wait to be sent to a node.
+    fn fail_led_by(&mut self, node: i32, error: &ClientError) {
+        for index in self.active.clone() {
+            if self.leader(index) != Some(node) {
+                continue;
+            }
+            while let Some(batch) = self.partitions[index].retry.pop_front() {
+                self.fail_with_possible_gap(index, batch, error.clone());
+            }
+            for batch in self.partitions[index].queue.take_all() {
+                self.never_sent(batch, Some(error));
+            }
+        }
     }
 
     /// Fails all batches that wait to be sent, including retries.

@@ -114,6 +114,10 @@ impl Member {
                 self.shared.client.coordinator_failed(Kind::Group, &self.group, &error);
                 None
             }
+            _ if error.is_authentication() => {
+                self.report(error);
+                None
+            }
             _ => Some(self.fatal(error)),
         }
     }

@@ -274,6 +274,7 @@ impl Member {
             Some(ErrorCode::IllegalGeneration) => return Change::Lost,
             Some(ErrorCode::RebalanceInProgress) => return Change::Rejoin,
             _ if error.retriable() => self.shared.client.coordinator_failed(Kind::Group, &self.group, &error),
+            _ if error.is_authentication() => self.report(error),
             _ => return self.fatal(error),
         }
         self.interruptible(tokio::time::sleep(pause)).await;

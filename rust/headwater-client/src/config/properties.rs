@@ -1,11 +1,14 @@
-//! Parses `server.properties` files, which use the syntax of Java properties.
+//! Parses Java properties files, such as `client.properties` and `server.properties`.
 //!
 //! Comments start with `#` or `!`. Key and value are separated by `=`, `:` or blanks. A backslash at the end of a line
 //! continues it on the next one. Escapes are `\t`, `\n`, `\r`, `\f` and `\uXXXX`; before any other character the
 //! backslash is dropped.
 
 /// Returns the key and value of every entry, in file order.
-pub(crate) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
+///
+/// # Errors
+/// Names the line of an invalid escape.
+pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let mut pairs = Vec::new();
     let mut lines = text.lines().enumerate();
     while let Some((number, line)) = lines.next() {

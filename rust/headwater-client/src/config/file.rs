@@ -1,0 +1,113 @@
+//! [`ConfigFile`]: a `client.properties` file of Kafka's Java client or of librdkafka.
+
+use std::path::Path;
+
+use headwater_env::{Disk, crashsafe};
+use headwater_security::SecuritySettings;
+
+use super::{AdminConfig, ConfigError, ConfigKey, ConsumerConfig, ProducerConfig, canonical, properties};
+
+const FILE_BYTES_MAX: usize = 1 << 20;
+
+/// The settings of a file that several kinds of clients may share.
+#[derive(Clone, Default)]
+pub struct ConfigFile {
+    /// The value of `bootstrap.servers`.
+    pub bootstrap_servers: Option<String>,
+    /// Names the entries that no kind of client knows, such as `key.serializer`.
+    pub warning: Option<String>,
+    settings: Vec<(String, String)>,
+}
+
+impl ConfigFile {
+    /// The environment variable in which programs look for the path of a file.
+    pub const VARIABLE: &str = "HEADWATER_CLIENT_CONFIG_FILE";
+
+    /// Reads a file in UTF-8, or else in ISO 8859-1 as Java does.
+    ///
+    /// # Errors
+    /// If the file is unreadable, or has an unknown security setting, which is not safe to ignore.
+    pub fn read(disk: &impl Disk, path: &Path) -> Result<Self, ConfigError> {
+        let failed = |reason| ConfigError::File { path: path.to_owned(), reason };
+        let bytes =
+            crashsafe::read_file(disk, path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
+        let text = String::from_utf8(bytes)
+            .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect());
+        Self::parse(&text, path).map_err(failed)
+    }
+
+    fn parse(text: &str, path: &Path) -> Result<Self, String> {
+        let known = [ProducerConfig::keys(), ConsumerConfig::keys(), AdminConfig::keys()].concat();
+        let (mut file, mut ignored) = (Self::default(), Vec::new());
+        for (name, value) in properties::parse(text.trim_start_matches('\u{feff}'))? {
+            let key = canonical(&name);
+            if key == "bootstrap.servers" {
+                file.bootstrap_servers = Some(value);
+            } else if is_about_security(&key) || known.iter().any(|known| known.name == key) {
+                file.settings.push((key, value));
+            } else if key == "config.providers" {
+                return Err("`config.providers` is not supported; replace each `${…}` with its value".into());
+            } else if ["ssl.", "sasl.", "security."].iter().any(|prefix| key.starts_with(prefix)) {
+                let nearest = super::nearest(&key, SecuritySettings::names());
+                return Err(ConfigError::Unknown { key, nearest }.to_string());
+            } else if name.contains('.')
+                && name.bytes().all(|byte| byte.is_ascii_lowercase() || b".-".contains(&byte))
+            {
+                ignored.push(format!("`{name}`"));
+            } else {
+                // Possibly a piece of a key or password, after a line that lacks its backslash.
+                ignored.push("a line that is not a setting".into());
+            }
+        }
+        ignored.dedup();
+        file.warning = (!ignored.is_empty())
+            .then(|| format!("ignoring in `{}`: {}", path.display(), ignored.join(", ")));
+        Ok(file)
+    }
+
+    /// Returns the security settings and those among `keys`, with dots in their names.
+    pub fn settings(&self, keys: &[ConfigKey]) -> Vec<(String, String)> {
+        let applies = |name: &str| is_about_security(name) || keys.iter().any(|key| key.name == name);
+        self.settings.iter().filter(|(name, _)| applies(name)).cloned().collect()
+    }
+}
+
+fn is_about_security(key: &str) -> bool {
+    SecuritySettings::default().set(key, "")
+}
+
+impl std::fmt::Debug for ConfigFile {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_set().entries(self.settings.iter().map(|(name, _)| name)).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<ConfigFile, String> {
+        ConfigFile::parse(text, Path::new("f"))
+    }
+
+    #[test]
+    fn each_client_gets_its_own_settings() {
+        let text =
+            "bootstrap.servers=a:1\nacks=1\ngroup.id=g\nsasl.password=hunter2\nkey.serializer=x\nMIIEvQ==";
+        let file = parse(text).unwrap();
+        assert_eq!(file.bootstrap_servers.as_deref(), Some("a:1"));
+        let settings = file.settings(&ProducerConfig::keys());
+        assert_eq!(settings.iter().map(|(name, _)| name).collect::<Vec<_>>(), ["acks", "sasl.password"]);
+        let warning = "ignoring in `f`: `key.serializer`, a line that is not a setting";
+        assert_eq!(file.warning.as_deref(), Some(warning));
+        let config = ProducerConfig::from_pairs(settings).unwrap();
+        assert!(!format!("{file:?} {config:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn unknown_security_settings_are_errors() {
+        let error = parse("security.protocl=SSL").unwrap_err();
+        assert_eq!(error, "unknown setting security.protocl; did you mean security.protocol?");
+        assert!(parse("config.providers=env").unwrap_err().contains("not supported"));
+    }
+}

@@ -1,0 +1,187 @@
+//! Opens a connection: TCP, TLS, the version handshake, SASL.
+//!
+//! A broker that expects another protocol closes the connection, just as one that restarts does. Only a definite answer
+//! ends the retries, so after such a close the connector asks the broker what it expects.
+
+use std::io;
+
+use headwater_env::net::{self, MemoryConnection, MemoryNetwork};
+use headwater_protocol::messages::api_versions::NodeStatus;
+use headwater_record::Recycler;
+use headwater_security::{ClientSecurity, Tls};
+use tokio_util::sync::CancellationToken;
+
+use super::connection::Connection;
+use super::login::{self, Session};
+use super::pool::Address;
+use super::transport::{FrameReader, FrameWriter, SpeaksTls, over_tcp, over_tls};
+use crate::config::ClientConfig;
+use crate::error::ClientError;
+use crate::runtime::Runtime;
+
+/// Both directions of a connection.
+pub(super) type FrameStreams = (FrameWriter, FrameReader);
+
+pub(super) struct Connector {
+    pub(super) runtime: Runtime,
+    pub(super) config: ClientConfig,
+    pub(super) security: ClientSecurity,
+    pub(super) memory: Option<MemoryNetwork>,
+    pub(super) recycler: Recycler,
+    pub(super) closed: CancellationToken,
+}
+
+/// Why a connection is opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Requests,
+    /// The broker has closed the last connection at its first request.
+    AfterHangup,
+    /// A health check, which has only one attempt; see [`Connection::negotiate`].
+    Monitor,
+}
+
+/// A connection that is ready for requests.
+pub(super) struct Opened {
+    pub(super) connection: Connection,
+    pub(super) status: Option<NodeStatus>,
+    /// Whether the broker's local socket may replace it: the peer is on this machine, and no security is bypassed.
+    pub(super) may_be_local: bool,
+}
+
+impl Connector {
+    /// Opens a connection, without a timeout for the whole.
+    pub(super) async fn open(&self, address: &Address, purpose: Purpose) -> Result<Opened, ClientError> {
+        let (streams, same_machine) = self.streams(address).await?;
+        let timeout = self.config.request_timeout();
+        let mut connection = self.start(address, streams);
+        let status = match connection.negotiate(timeout, purpose == Purpose::Monitor).await {
+            Ok(status) => status,
+            Err(error) => {
+                return Err(connection
+                    .read_error()
+                    .and_then(|why| self.explain(address, why))
+                    .unwrap_or(error));
+            }
+        };
+        match &self.security.sasl {
+            Some(sasl) => {
+                let session = Box::pin(Session::open(&connection, sasl, timeout)).await?;
+                connection.keep_alive(session);
+            }
+            None if purpose == Purpose::Requests => {}
+            None => login::check_not_required(&connection, timeout).await?,
+        }
+        connection.mark_ready();
+        Ok(Opened { connection, status, may_be_local: same_machine && self.config.security.is_plaintext() })
+    }
+
+    pub(super) fn start(&self, address: &Address, streams: FrameStreams) -> Connection {
+        Connection::start(&self.runtime, &self.config, address.to_string(), streams, &self.closed)
+    }
+
+    /// Returns the streams of a new connection, and whether the peer has an address of this machine.
+    async fn streams(&self, address: &Address) -> Result<(FrameStreams, bool), ClientError> {
+        let unreachable = |error| unreachable(address, &error);
+        match (address, &self.memory) {
+            (Address::Memory(id), Some(network)) => Ok((
+                over_memory(network.connect(*id).await.map_err(unreachable)?, self.recycler.clone()),
+                false,
+            )),
+            (Address::Memory(_), None) => Err(unreachable(io::ErrorKind::Unsupported.into())),
+            (Address::Tcp { host, port }, _) => {
+                let connection = self.runtime.connect(host, *port).await.map_err(unreachable)?;
+                let same_machine = is_on_this_machine(&connection);
+                let streams = match (&self.security.tls, connection) {
+                    (None, connection) => self.unencrypted(connection),
+                    (Some(tls), net::Connection::Tcp(stream)) => {
+                        Box::pin(self.encrypted(tls, stream, address, (host, *port))).await?
+                    }
+                    (Some(_), net::Connection::Memory(_)) => {
+                        return Err(unreachable(io::ErrorKind::Unsupported.into()));
+                    }
+                };
+                Ok((streams, same_machine))
+            }
+        }
+    }
+
+    fn unencrypted(&self, connection: net::Connection) -> FrameStreams {
+        streams_of(connection, self.config.headwater_receive_bytes_max, self.recycler.clone())
+    }
+
+    async fn encrypted(
+        &self,
+        tls: &Tls,
+        stream: net::TcpStream,
+        address: &Address,
+        (host, port): (&str, u16),
+    ) -> Result<FrameStreams, ClientError> {
+        let error = match tls.connect(host, stream).await {
+            Ok(stream) => {
+                return Ok(over_tls(stream, self.config.headwater_receive_bytes_max, self.recycler.clone()));
+            }
+            Err(error) => error,
+        };
+        if let Some(explained) = self.explain(address, &error) {
+            return Err(explained);
+        }
+        // The version handshake has no secrets, and nothing else is sent on this connection.
+        if let Ok(plain) = self.runtime.connect(host, port).await
+            && self
+                .start(address, self.unencrypted(plain))
+                .negotiate(self.config.request_timeout(), false)
+                .await
+                .is_ok()
+        {
+            let reason = "this port does not use TLS; choose another port, or set `security.protocol` to PLAINTEXT or \
+                          SASL_PLAINTEXT";
+            return Err(mismatch(address, reason.into()));
+        }
+        Err(ClientError::Unreachable {
+            node: address.to_string(),
+            reason: format!("the TLS handshake failed: {error}"),
+        })
+    }
+
+    /// Returns the error to report if `error`, at the start of a connection, would recur in each attempt.
+    fn explain(&self, address: &Address, error: &io::Error) -> Option<ClientError> {
+        let reason = match &self.security.tls {
+            Some(tls) => tls.explain(error)?,
+            None => error.get_ref()?.downcast_ref::<SpeaksTls>()?.to_string(),
+        };
+        Some(mismatch(address, reason))
+    }
+}
+
+fn unreachable(address: &Address, error: &io::Error) -> ClientError {
+    ClientError::Unreachable { node: address.to_string(), reason: error.to_string() }
+}
+
+fn mismatch(address: &Address, reason: String) -> ClientError {
+    ClientError::Authentication { node: address.to_string(), reason, code: None }
+}
+
+/// Returns both directions of an open connection. Frames above `bytes_max` are rejected; large ones use the buffers of
+/// `recycler`.
+pub(crate) fn streams_of(connection: net::Connection, bytes_max: usize, recycler: Recycler) -> FrameStreams {
+    match connection {
+        net::Connection::Tcp(stream) => over_tcp(stream, bytes_max, recycler),
+        net::Connection::Memory(connection) => over_memory(connection, recycler),
+    }
+}
+
+fn over_memory(connection: MemoryConnection, recycler: Recycler) -> FrameStreams {
+    let (sender, receiver) = connection.split();
+    (FrameWriter::Memory(sender), FrameReader::Memory(receiver, recycler))
+}
+
+/// Returns whether both ends of the stream have the same address. A local socket offered by another machine must be
+/// ignored: its name would refer to a socket on this machine.
+fn is_on_this_machine(connection: &net::Connection) -> bool {
+    let net::Connection::Tcp(stream) = connection else { return false };
+    match (stream.local_addr(), stream.peer_addr()) {
+        (Ok(local), Ok(peer)) => local.ip() == peer.ip(),
+        _ => false,
+    }
+}
