@@ -53,6 +53,7 @@ from headwater._types import (
     TopicPartition,
 )
 from headwater.errors import (
+    AuthenticationError,
     BrokerError,
     ClosedError,
     ConfigError,
@@ -70,6 +71,7 @@ from headwater.errors import (
 __all__ = [
     "Admin",
     "ArrowBatch",
+    "AuthenticationError",
     "Broker",
     "BrokerError",
     "ClosedError",

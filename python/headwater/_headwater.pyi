@@ -155,6 +155,7 @@ class Producer:
         target: a `Broker`, or the address of any Kafka-compatible cluster: `"host:port,host:port"`.
         key_serializer, value_serializer: functions that convert your objects to bytes.
         config: Kafka's producer settings with underscores, such as `linger_ms=20` or `compression_type="zstd"`.
+            This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
 
     `acks` defines when a record counts as delivered: with `"all"` when every in-sync replica has stored it durably,
     with `1` when the leader has, with `0` as soon as it is sent, so lost records go unnoticed. With `"all"` consumers
@@ -165,7 +166,7 @@ class Producer:
     This includes the children of `multiprocessing`, and `os._exit(0)`, which the first producer wraps for that purpose.
 
     Raises:
-        ConfigError: a setting is unknown or has an invalid value.
+        ConfigError: a setting is unknown or has an invalid value, or a file that it names is unusable.
     """
     def __new__(
         cls,
@@ -462,6 +463,7 @@ class Consumer:
             5 s. Without a group, all partitions are read from the beginning and nothing is committed.
         key_deserializer, value_deserializer: functions that convert bytes to your objects.
         config: Kafka's consumer settings with underscores, such as `auto_offset_reset="earliest"`.
+            This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
 
     Topics that do not exist are not created, unless `allow_auto_create_topics` is set. The consumer reads them as soon
     as they exist.
@@ -619,6 +621,7 @@ class Admin:
     Args:
         target: a `Broker`, or the address of any Kafka-compatible cluster.
         config: Kafka's admin settings with underscores, such as `request_timeout_ms=5000`.
+            This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
     """
     def __new__(cls, target: _Target, **config: Any) -> Self: ...
     def create_topic(
@@ -930,6 +933,7 @@ def scan(
         sample: infer the schema from only this many records, partition by partition, which saves reading the records
             twice. A later value that would have changed the schema is bad.
         config: consumer settings by their Kafka names, with dots or underscores. They apply to clusters.
+            This includes those for TLS and SASL, and `config_file`, of which only the settings of connections apply.
 
     Types: `int`, `long` and other integer types accept whole numbers, also written as `11.0`. `double` also accepts
     `NaN` and `Infinity`, as Python writes them. `binary` expects base64. `string` accepts any other value as its JSON
@@ -976,11 +980,17 @@ def infer_schema(
         CorruptRecordError: the values have more than 4,096 different fields.
     """
 
-def partition_bounds(topic: str, target: _Target | PathLike[str]) -> list[tuple[int, int, int]]:
+def partition_bounds(
+    topic: str, target: _Target | PathLike[str], config: Mapping[str, Any] | None
+) -> list[tuple[int, int, int]]:
     """Returns number, first offset and end offset of each partition. Internal, for `headwater._topic`."""
 
 def read_records(
-    topic: str, target: _Target | PathLike[str], ranges: Mapping[int, tuple[int, int]], limit: int
+    topic: str,
+    target: _Target | PathLike[str],
+    ranges: Mapping[int, tuple[int, int]],
+    limit: int,
+    config: Mapping[str, Any] | None,
 ) -> dict[int, list[Record]]:
     """Returns the first `limit` records of each range of offsets. Internal, for `headwater._topic`."""
 

@@ -38,16 +38,18 @@ class Topic:
         name: the name of the topic. It is not checked before the first call.
         target: a `Broker`, the data directory of a stopped broker as a `Path`, or the address of any Kafka-compatible
             cluster.
+        config: settings of the connections, such as those for TLS and SASL, or `config_file`.
     """
 
-    def __init__(self, name: str, target: _Target) -> None:
+    def __init__(self, name: str, target: _Target, *, config: Mapping[str, Any] | None = None) -> None:
         self.name = name
         self.target = target
+        self._config = dict(config or {})
 
     @property
     def partitions(self) -> list[PartitionOffsets]:
         """The partitions, each with its first offset and the offset after its last record."""
-        return [PartitionOffsets(*bounds) for bounds in partition_bounds(self.name, self.target)]
+        return [PartitionOffsets(*bounds) for bounds in partition_bounds(self.name, self.target, self._config)]
 
     def count(self, **options: Any) -> int:
         """Returns the number of committed records. Takes the options of `headwater.scan`.
@@ -90,11 +92,13 @@ class Topic:
             width *= 4
 
     def _read(self, ranges: dict[int, tuple[int, int]], limit: int) -> list[list[Record]]:
-        found = read_records(self.name, self.target, ranges, limit)
+        found = read_records(self.name, self.target, ranges, limit, self._config)
         return [found[number] for number in sorted(found)]
 
     def scan(self, **options: Any) -> Scan:
         """Returns the topic as a lazy Arrow stream. Same as `headwater.scan(name, target, **options)`."""
+        if self._config:
+            options["config"] = {**self._config, **(options.get("config") or {})}
         return scan(self.name, self.target, **options)
 
     def to_arrow(self, **options: Any) -> pyarrow.Table:
@@ -136,12 +140,12 @@ class Topic:
 
     def describe(self) -> TopicDescription:
         """Returns the leaders and replicas of the partitions. Needs a running broker."""
-        with Admin(self._running("describe")) as admin:
+        with Admin(self._running("describe"), **self._config) as admin:
             return admin.describe_topic(self.name)
 
     def config(self) -> Settings:
         """Returns all settings of the topic. Needs a running broker."""
-        with Admin(self._running("config")) as admin:
+        with Admin(self._running("config"), **self._config) as admin:
             return Settings(admin.describe_config(self.name))
 
     def _running(self, call: str) -> Broker | str | Sequence[str]:
@@ -170,18 +174,26 @@ class Topics(Mapping[str, Topic]):
     Args:
         target: a `Broker`, or the address of any Kafka-compatible cluster.
         names: names of the topics; default: all except internal ones.
+        config: settings of the connections, as for `Topic`.
     """
 
-    def __init__(self, target: Broker | str | Sequence[str], names: Sequence[str] | None = None) -> None:
+    def __init__(
+        self,
+        target: Broker | str | Sequence[str],
+        names: Sequence[str] | None = None,
+        *,
+        config: Mapping[str, Any] | None = None,
+    ) -> None:
+        self._config = dict(config or {})
         if names is None:
-            with Admin(target) as admin:
+            with Admin(target, **self._config) as admin:
                 names = admin.list_topics()
         self._names = tuple(names)
         self._target = target
 
     def __getitem__(self, name: str) -> Topic:
         if name in self._names:
-            return Topic(name, self._target)
+            return Topic(name, self._target, config=self._config)
         if isinstance(name, str):
             similar = get_close_matches(name, self._names, 1)
             hint = f", did you mean {similar[0]!r}?" if similar else "; Admin.create_topic() creates one"

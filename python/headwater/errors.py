@@ -7,6 +7,7 @@ All of them derive from `HeadwaterError` and, where one fits, from a builtin exc
 from __future__ import annotations
 
 __all__ = [
+    "AuthenticationError",
     "BrokerError",
     "ClosedError",
     "ConfigError",
@@ -54,6 +55,13 @@ class TimedOutError(HeadwaterError, TimeoutError):
 
 class ConnectionFailedError(HeadwaterError, ConnectionError):
     """No broker is reachable, or the connection closed before the response arrived."""
+
+
+class AuthenticationError(HeadwaterError):
+    """The TLS handshake or the SASL login failed; the message has the cause and the remedy.
+
+    The call is not retried. Unless the error is `fatal`, the client logs in again for later calls.
+    """
 
 
 class TransactionError(HeadwaterError):

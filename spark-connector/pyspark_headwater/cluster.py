@@ -15,6 +15,8 @@ __all__ = ["Cluster"]
 #: Timeout of the first request to a cluster, unless the user sets `kafka.default.api.timeout.ms`. Shorter than the
 #: timeout of later requests, which must survive a broker restart, so that a mistyped address fails quickly.
 FIRST_REQUEST_TIMEOUT_MS = 15_000
+#: Settings that a `client.properties` file must not change, because the scans of the tasks ignore them there.
+_NOT_FROM_A_FILE = dict.fromkeys(["group_id", "group_instance_id", "enable_auto_commit", "isolation_level"])
 
 
 class Cluster:
@@ -35,7 +37,8 @@ class Cluster:
             _check_reachable(bootstrap, admin_settings(settings))
         self._admin: Any = headwater.Admin(bootstrap, **admin_settings(settings))
         # A mistyped topic name must not create a topic.
-        self._consumer: Any = headwater.Consumer(bootstrap, **{**settings, "allow_auto_create_topics": False})
+        chosen = {**_NOT_FROM_A_FILE, **settings, "allow_auto_create_topics": False}
+        self._consumer: Any = headwater.Consumer(bootstrap, **chosen)
 
     def close(self) -> None:
         """Closes the connections."""

@@ -2,7 +2,7 @@
 
 Settings that only tune the Java client do not change any rows, so they are accepted and ignored, and jobs can migrate
 unchanged. Unknown settings are errors. So are settings that the client does not support but that would change which
-data is read or how access is secured (TLS and SASL); the client rejects those itself.
+data is read. The client checks the settings for TLS and SASL itself.
 """
 
 from __future__ import annotations
@@ -15,10 +15,11 @@ __all__ = ["admin_settings", "consumer_settings", "producer_settings"]
 
 PREFIX = "kafka."
 
-#: Settings common to all Headwater clients; those named `headwater.*` do not exist in Kafka.
+#: Settings common to all Headwater clients; `config.file` and those named `headwater.*` do not exist in Kafka.
 CLIENT = frozenset(
     {
         "client.id",
+        "config.file",
         "connections.max.idle.ms",
         "headwater.connection.queue.requests.max",
         "headwater.local.reads",
@@ -29,10 +30,11 @@ CLIENT = frozenset(
         "request.timeout.ms",
         "retry.backoff.max.ms",
         "retry.backoff.ms",
-        "security.protocol",
         "socket.connection.setup.timeout.ms",
     }
 )
+#: Prefixes of the settings for TLS and SASL, which all clients have.
+SECURITY = ("security.", "ssl.", "sasl.", "enable.ssl.", "https.")
 ADMIN = CLIENT | {"default.api.timeout.ms"}
 CONSUMER = ADMIN | {
     "allow.auto.create.topics",
@@ -135,7 +137,11 @@ def producer_settings(options: Mapping[str, str]) -> dict[str, str]:
 
 def admin_settings(consumer: Mapping[str, str]) -> dict[str, str]:
     """Returns the consumer settings that `headwater.Admin` also accepts."""
-    return {name: value for name, value in consumer.items() if name.replace("_", ".") in ADMIN}
+    return {name: value for name, value in consumer.items() if _is_among(name.replace("_", "."), ADMIN)}
+
+
+def _is_among(name: str, known: Iterable[str]) -> bool:
+    return name in known or name.startswith(SECURITY)
 
 
 def _pick(
@@ -148,7 +154,7 @@ def _pick(
             continue
         if name in rejected:
             raise OptionError(f"option {PREFIX}{name} is not supported: {rejected[name]}")
-        if name in known:
+        if _is_among(name, known):
             settings[name.replace(".", "_")] = value
         elif name not in WITHOUT_EFFECT and name not in others:
             raise OptionError(f"option {PREFIX}{name} is unknown to Headwater's client: remove it or correct its name")

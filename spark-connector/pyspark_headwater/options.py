@@ -9,7 +9,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, Flag, auto
 
 from pyspark_headwater.errors import OptionError
@@ -251,9 +251,17 @@ OPTIONS = (
         "kafka.*",
         Use.READ | Use.WRITE,
         "Kafka's",
-        "Settings of Kafka's consumer and producer.",
+        "Settings of Kafka's consumer and producer, including those for [TLS and SASL](guides/secured-clusters.md).",
         Relation.DIFFERENT,
-        "Settings that only tune the Java client are ignored. Unknown settings, TLS and SASL are rejected.",
+        "Settings that only tune the Java client are ignored. Unknown settings and Kerberos are rejected.",
+    ),
+    Option(
+        "kafka.config.file",
+        Use.READ | Use.WRITE,
+        "none",
+        "Path of a `client.properties` file on the driver and every executor, which keeps passwords out of the job. "
+        "Reads take only the settings of connections from it.",
+        Relation.ADDED,
     ),
     Option(
         "kafka.auto.offset.reset, kafka.enable.auto.commit, kafka.interceptor.classes, kafka.key.deserializer, "
@@ -324,7 +332,7 @@ class ReadOptions:
     """The validated options of a read. `None` means that an option was not given."""
 
     bootstrap: str
-    settings: Mapping[str, str]
+    settings: Mapping[str, str] = field(repr=False)  # may hold passwords
     subscription: Subscription
     start: Bound
     end: Bound
@@ -410,7 +418,7 @@ class WriteOptions:
     """The validated options of a write."""
 
     bootstrap: str
-    settings: Mapping[str, str]
+    settings: Mapping[str, str] = field(repr=False)  # may hold passwords
     topic: str | None
     value_format: str | None
 

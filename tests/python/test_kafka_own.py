@@ -38,17 +38,13 @@ def values(target: Target, topic: str, count: int, **settings: Any) -> list[Any]
 @pytest.mark.parametrize(
     ("name", "value"),
     [
-        ("security_protocol", "SASL_SSL"),
-        ("security_protocol", "SSL"),
-        ("ssl_cafile", "ca.pem"),
-        ("ssl_check_hostname", False),
-        ("sasl_mechanism", "PLAIN"),
-        ("sasl_plain_password", "secret"),
+        ("ssl_context", object()),
+        ("sasl_kerberos_name", "kafka"),
         ("proxy_url", "socks5://localhost"),
         ("kafka_client", object),
     ],
 )
-def test_unsupported_security_settings_are_rejected(
+def test_unsupported_settings_are_rejected(
     client: Callable[..., Any], name: str, value: Any, broker: headwater.Broker
 ) -> None:
     with pytest.raises(errors.KafkaConfigurationError, match=f"{name}=.* does not support .* yet"):

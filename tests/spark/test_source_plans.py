@@ -70,8 +70,9 @@ READ = {"kafka.bootstrap.servers": "localhost:9092", "subscribe": "t"}
             {"kafka.isolation.level": "serial"},
             "a kafka.* option cannot be used: isolation.level expects read_uncommitted",
         ),
-        ({"kafka.security.protocol": "SASL_SSL"}, "security.protocol=SASL_SSL is not supported yet"),
-        ({"kafka.sasl.mechanism": "PLAIN"}, "option kafka.sasl.mechanism is unknown to Headwater's client"),
+        ({"kafka.security.protocol": "SASL_SSL"}, "SASL needs `sasl.mechanism`"),
+        ({"kafka.sasl.mechanism": "PLAIN"}, "`sasl.mechanism` is set, but `security.protocol` is not"),
+        ({"kafka.ssl.truststore.locaton": "x"}, "did you mean ssl.truststore.location"),
     ],
 )
 def test_invalid_options_of_a_read(options: dict[str, str], message: str) -> None:

@@ -19,8 +19,9 @@ Names, arguments, defaults, results and errors are those of kafka-python 3.0; bo
 names them.
 
 All clients raise `KafkaConfigurationError` for arguments that are unknown (`KafkaProducer`: `ValueError`), that
-contradict each other, or that need an unsupported feature: encryption, authentication, proxies, custom assignors.
-They raise `KafkaTimeoutError` if no broker responds within `bootstrap_timeout_ms`.
+contradict each other, or that need an unsupported feature: Kerberos, `ssl_context`, proxies, custom assignors.
+They raise `KafkaTimeoutError` if no broker responds within `bootstrap_timeout_ms`. A failed login raises
+`SaslAuthenticationFailedError` at once, and a failed TLS handshake `KafkaConnectionError`.
 """
 
 from headwater._headwater import __version__

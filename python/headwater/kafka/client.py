@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NoReturn, TypeAlias, TypeVar
 
 from headwater._headwater import Admin, Broker, __version__
+from headwater.errors import AuthenticationError
 from headwater.kafka import errors
 from headwater.kafka.serializer import is_function
 from headwater.kafka.structs import as_text, expect_type
@@ -56,8 +57,11 @@ Accepted without effect, because Headwater's client handles these things itself:
 the buffer sizes, client_dns_lookup, receive_message_max_bytes, metrics_num_samples, metrics_sample_window_ms.
 """
 
-# Rejected rather than ignored, like the security arguments, so that callers never rely on a missing feature.
+# Rejected rather than ignored, so that callers never rely on a missing feature.
 _UNSUPPORTED = {
+    "ssl_context": "SSLContext objects (use ssl_cafile, ssl_certfile and ssl_keyfile)",
+    "ssl_ciphers": "OpenSSL's cipher lists",
+    **dict.fromkeys(["sasl_kerberos_name", "sasl_kerberos_domain_name", "sasl_kerberos_service_name"], "Kerberos"),
     "proxy_url": "proxies",
     "socks5_proxy": "proxies",
     "kafka_client": "custom network clients",
@@ -84,17 +88,22 @@ class Client:
         self._pid = os.getpid()
         self.config: dict[str, Any] = {**self.DEFAULT_CONFIG, **given}
         for name, default in self.DEFAULT_CONFIG.items():
-            is_about_security = name.startswith(("security_", "ssl_", "sasl_"))
-            what = "encrypted or authenticated connections" if is_about_security else _UNSUPPORTED.get(name)
-            if what is not None and self.config[name] != default:
+            if name in _UNSUPPORTED and self.config[name] != default:
                 raise errors.KafkaConfigurationError(
-                    f"{name}={self.config[name]!r}: headwater.kafka does not support {what} yet; "
+                    f"{name}={self.config[name]!r}: headwater.kafka does not support {_UNSUPPORTED[name]} yet; "
                     f"leave {name} at {default!r}"
                 )
+        # Defaults are left out, so that they do not override a `client.properties` file in the environment.
+        self._security = {
+            name: _password(value) if name == "ssl_password" else value
+            for name, value in given.items()
+            if name == "security_protocol"
+            or (name.startswith(("ssl_", "sasl_")) and value != self.DEFAULT_CONFIG[name])
+        }
 
     def _create(self, client: Callable[..., T], names: Iterable[str] = (), **others: Any) -> T:
         """Creates one of Headwater's clients with the common settings, those in `names`, and `others`."""
-        chosen = {name: self.config[name] for name in ("client_id", *_PASSED_ON, *names)} | others
+        chosen = {name: self.config[name] for name in ("client_id", *_PASSED_ON, *names)} | self._security | others
         settings = {name: as_text(value) if name in _TEXTS else _whole(value) for name, value in chosen.items()}
         return errors.translating(client, bootstrap_target(self.config["bootstrap_servers"]), **settings)
 
@@ -105,6 +114,8 @@ class Client:
         try:
             first_contact.describe_cluster()
         except errors.KafkaError as error:
+            if isinstance(error.__cause__, AuthenticationError):
+                raise
             problem = "no broker answered at {bootstrap_servers} within {bootstrap_timeout_ms} ms".format(**self.config)
             raise errors.KafkaTimeoutError(f"{problem}: {error.__cause__}") from error.__cause__
 
@@ -156,6 +167,12 @@ class RecordClient(Client):
 def uses_greenlets() -> bool:
     """Whether gevent has patched the standard library. A wait in Headwater's client would stop all greenlets."""
     return getattr(time.sleep, "__module__", "").startswith("gevent")
+
+
+def _password(value: Any) -> Any:
+    # kafka-python passes it to `ssl`, which also accepts bytes and a function.
+    value = value() if callable(value) else value
+    return value.decode() if isinstance(value, bytes | bytearray) else value
 
 
 def _whole(value: Any) -> Any:

@@ -16,7 +16,8 @@ use headwater_record::TopicPartition;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
 
-use crate::config::{pairs, text_map};
+use crate::client_settings::{ClientSettings, warn};
+use crate::config::text_map;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
 use crate::offset_spec::{read_isolation, read_offset_spec};
@@ -43,9 +44,12 @@ impl Admin {
     #[pyo3(signature = (target, **config))]
     fn new(target: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyDict>>) -> PyResult<Self> {
         let py = target.py();
-        let settings = AdminConfig::from_pairs(pairs(config)?).map_err(|error| error.into_py_err(py))?;
+        let given = ClientSettings::read(target, config, &AdminConfig::keys())?;
+        let mut settings = AdminConfig::from_pairs(given.pairs()).map_err(|error| error.into_py_err(py))?;
+        given.complete(&mut settings.client);
         let inner = headwater_client::Admin::new(Runtime::new(env()?), target::bootstrap(target)?, settings)
             .map_err(|error| error.into_py_err(py))?;
+        warn(py, inner.client().warnings())?;
         Ok(Self { inner, target: target.clone().unbind(), owner: OwnerProcess::current() })
     }
 
@@ -375,7 +379,7 @@ impl Admin {
             topic,
             to: &to,
             plan: selection::plan(py, topic, start, end, partitions, on_data_loss)?,
-            config: ReadConfig::read(py, None, isolation_level)?,
+            config: ReadConfig::like(py, self.inner.client(), isolation_level)?,
             options: ExportOptions { table, overwrite, widen_earlier, ..ExportOptions::default() },
         };
         export::run(py, &self.target, request, progress)

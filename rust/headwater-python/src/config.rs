@@ -1,4 +1,4 @@
-//! Converts keyword arguments to Kafka settings: names with underscores, values as str, number, bool or list.
+//! Converts keyword arguments to Kafka settings: names with underscores, values as str, number, bool, path or list.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +32,9 @@ pub(crate) fn text(key: &str, value: &Bound<'_, PyAny>) -> PyResult<String> {
         || value.is_instance_of::<PyFloat>()
     {
         return Ok(value.str()?.to_string());
+    }
+    if value.hasattr("__fspath__")? {
+        return value.call_method0("__fspath__")?.extract();
     }
     if value.is_instance_of::<PyList>() || value.is_instance_of::<PyTuple>() {
         let parts = value.try_iter()?.map(|part| text(key, &part?)).collect::<PyResult<Vec<_>>>()?;

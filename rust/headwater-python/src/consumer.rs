@@ -20,7 +20,8 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
 use pyo3::{PyTraverseError, PyVisit};
 
-use crate::config::{pairs, take_callable};
+use crate::client_settings::{ClientSettings, warn};
+use crate::config::take_callable;
 use crate::errors::{IntoPyErr, misuse};
 use crate::listener::Listener;
 use crate::offset_spec::read_timestamp;
@@ -78,20 +79,21 @@ impl Consumer {
             key: take_callable(config, "key_deserializer")?,
             value: take_callable(config, "value_deserializer")?,
         };
+        let mut given = ClientSettings::read(target, config, &ConsumerConfig::keys())?;
+        given.of_file.extend(group.map(|group| ("group.id".to_owned(), group)));
         // A misspelled name must not create a topic.
-        let mut settings = vec![("allow.auto.create.topics".to_owned(), "false".to_owned())];
-        settings.extend(group.map(|group| ("group.id".to_owned(), group)));
-        let given = pairs(config)?;
-        if !settings.iter().chain(&given).any(|(name, _)| matches!(name.as_str(), "group.id" | "group_id")) {
-            settings.push(("auto.offset.reset".to_owned(), "earliest".to_owned()));
-            settings.push(("enable.auto.commit".to_owned(), "false".to_owned()));
+        let mut defaults = vec![("allow.auto.create.topics", "false")];
+        if !given.pairs().any(|(name, _)| matches!(name, "group.id" | "group_id")) {
+            defaults.extend([("auto.offset.reset", "earliest"), ("enable.auto.commit", "false")]);
         }
         // Later pairs override earlier ones, so the caller's settings replace these defaults.
-        settings.extend(given);
-        let settings = ConsumerConfig::from_pairs(settings).map_err(|error| error.into_py_err(py))?;
+        let settings = ConsumerConfig::from_pairs(defaults.into_iter().chain(given.pairs()));
+        let mut settings = settings.map_err(|error| error.into_py_err(py))?;
+        given.complete(&mut settings.client);
         let inner =
             headwater_client::Consumer::new(Runtime::new(env()?), target::bootstrap(target)?, settings)
                 .map_err(|error| error.into_py_err(py))?;
+        warn(py, inner.client().warnings())?;
         let consumer = Self {
             ahead: ReadAhead::new(inner.clone()),
             inner,

@@ -9,6 +9,7 @@ use crate::hints;
 /// The exception classes of `headwater.errors`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ExceptionClass {
+    Authentication,
     Broker,
     Closed,
     Config,
@@ -24,6 +25,7 @@ pub(crate) enum ExceptionClass {
 impl ExceptionClass {
     const fn name(self) -> &'static str {
         match self {
+            Self::Authentication => "AuthenticationError",
             Self::Broker => "BrokerError",
             Self::Closed => "ClosedError",
             Self::Config => "ConfigError",
@@ -102,6 +104,10 @@ impl IntoPyErr for ClientError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
         let class = match &self {
             Self::Unreachable { .. } | Self::Disconnected { .. } => ExceptionClass::ConnectionFailed,
+            Self::Authentication { .. } => ExceptionClass::Authentication,
+            Self::ProducerFailed(cause) if matches!(**cause, Self::Authentication { .. }) => {
+                ExceptionClass::Authentication
+            }
             Self::TimedOut { .. } => ExceptionClass::TimedOut,
             Self::OffsetOutOfRange { .. } | Self::NoOffset { .. } => ExceptionClass::Offset,
             Self::CorruptBatch { .. } => ExceptionClass::CorruptRecord,

@@ -24,14 +24,18 @@ const READ_BYTES: usize = 64 << 10;
 
 /// Returns `(partition, first offset, offset after the last record)` for every partition, ordered by number.
 #[pyfunction]
-pub(crate) fn partition_bounds(topic: &str, target: &Bound<'_, PyAny>) -> PyResult<Vec<(i32, i64, i64)>> {
+pub(crate) fn partition_bounds(
+    topic: &str,
+    target: &Bound<'_, PyAny>,
+    config: Option<&Bound<'_, PyAny>>,
+) -> PyResult<Vec<(i32, i64, i64)>> {
     let py = target.py();
     let interrupt = python_interrupt();
     let sources = sources::open(
         target,
         topic,
         BytesLayout::Binary,
-        &ReadConfig::read(py, None, Some("read_uncommitted"))?,
+        &ReadConfig::read(target, config, Some("read_uncommitted"))?,
         &interrupt,
     )?;
     let bounds = without_gil(py, || {
@@ -51,11 +55,17 @@ pub(crate) fn read_records(
     target: &Bound<'_, PyAny>,
     ranges: BTreeMap<i32, (i64, i64)>,
     limit: usize,
+    config: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<BTreeMap<i32, Vec<Py<Record>>>> {
     let interrupt = python_interrupt();
     let py = target.py();
-    let sources =
-        sources::open(target, topic, BytesLayout::Binary, &ReadConfig::read(py, None, None)?, &interrupt)?;
+    let sources = sources::open(
+        target,
+        topic,
+        BytesLayout::Binary,
+        &ReadConfig::read(target, config, None)?,
+        &interrupt,
+    )?;
     let mut found = BTreeMap::new();
     for mut source in sources {
         if let Some((start, end)) = ranges.get(&source.partition()) {

@@ -6,14 +6,16 @@
 //!     runtime.rs  one tokio runtime per process, created lazily, fork-aware
 //! ```
 //!
-//! Runtime threads never touch Python: callbacks run on the thread that polls. The classes are documented in the stub
-//! `python/headwater/_headwater.pyi`. Deliberately absent: logic that a Rust caller could use too.
+//! Runtime threads never touch Python: callbacks run on the thread that polls, and token callbacks on a thread for
+//! blocking work. The classes are documented in the stub `python/headwater/_headwater.pyi`. Deliberately absent:
+//! logic that a Rust caller could use too.
 
 mod admin;
 mod broker;
 mod bytes_like;
 mod capsule;
 mod cli;
+mod client_settings;
 mod config;
 mod consumer;
 mod delivery;

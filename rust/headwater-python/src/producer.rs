@@ -14,7 +14,8 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
 
 use crate::bytes_like::{OwnedHeaders, bytes_like, check_serialized, headers};
-use crate::config::{pairs, take_callable};
+use crate::client_settings::{ClientSettings, warn};
+use crate::config::take_callable;
 use crate::consumer::Consumer;
 use crate::delivery::{Delivery, Reports};
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
@@ -66,13 +67,17 @@ impl Producer {
         let py = target.py();
         let key_serializer = take_callable(config, "key_serializer")?;
         let value_serializer = take_callable(config, "value_serializer")?;
-        let settings = ProducerConfig::from_pairs(pairs(config)?).map_err(|error| error.into_py_err(py))?;
+        let given = ClientSettings::read(target, config, &ProducerConfig::keys())?;
+        let mut settings =
+            ProducerConfig::from_pairs(given.pairs()).map_err(|error| error.into_py_err(py))?;
+        given.complete(&mut settings.client);
         let reports = Arc::new(Reports::default());
         let bootstrap = target::bootstrap(target)?;
         let runtime = Runtime::new(env()?);
         let sink = Arc::clone(&reports);
         let inner = headwater_client::Producer::with_sink(runtime, bootstrap, settings, sink)
             .map_err(|error| error.into_py_err(py))?;
+        warn(py, inner.client().warnings())?;
         let inner = Arc::new(inner);
         open_producers::add(py, &inner, &reports)?;
         Ok(Self {

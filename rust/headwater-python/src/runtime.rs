@@ -9,7 +9,7 @@
 //!
 //! A runtime does not survive a fork, because its threads are gone, and dropping it in the child would wait for them
 //! forever. So the fork handler only updates two atomics and closes inherited listeners and sockets, and the old
-//! runtime is leaked. The runtime is also leaked at exit, which is safe because its threads never touch Python.
+//! runtime is leaked. The runtime is also leaked at exit, which is safe because its workers never touch Python.
 
 use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};

@@ -78,7 +78,8 @@ pub(crate) fn scan(
     let limits = BatchLimits { rows: batch_size, bytes: BATCH_BYTES, ..BatchLimits::default() };
     let plan = ScanPlan { limits, ..selection::plan(py, &topic, start, end, partitions, on_data_loss)? };
     let table = values::table_options(py, columns, value_format, value_schema, bad_rows, sample)?;
-    Scan::new(py, topic, target, plan, table, ReadConfig::read(py, config, isolation_level)?)
+    let config = ReadConfig::read(target.bind(py), config, isolation_level)?;
+    Scan::new(py, topic, target, plan, table, config)
 }
 
 /// Infers the value schema as a scan without `value_schema` does.
@@ -102,7 +103,8 @@ pub(crate) fn infer_schema(
 ) -> PyResult<InferredSchema> {
     let plan = selection::plan(py, &topic, start, end, partitions, "fail")?;
     let table = values::table_options(py, None, Some(value_format), None, None, sample)?;
-    let scan = Scan::new(py, topic, target, plan, table, ReadConfig::read(py, config, isolation_level)?)?;
+    let config = ReadConfig::read(target.bind(py), config, isolation_level)?;
+    let scan = Scan::new(py, topic, target, plan, table, config)?;
     Ok(scan.inferred(py)?.clone().into())
 }
 

@@ -8,13 +8,13 @@ use headwater_arrow::source::{
     StoppedDirError,
 };
 use headwater_arrow::{BytesLayout, Interrupt};
-use headwater_client::{ConsumerConfig, Runtime};
+use headwater_client::{AdminConfig, Client, ConsumerConfig, Runtime};
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
 
 use crate::broker::Broker;
-use crate::config::pairs;
+use crate::client_settings::{ClientSettings, warn};
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
 use crate::offset_spec::read_isolation;
@@ -27,13 +27,15 @@ use crate::wait::without_gil;
 pub(crate) struct ReadConfig(ConsumerConfig);
 
 impl ReadConfig {
-    /// Reads a mapping of Kafka's consumer settings, names with dots or underscores.
+    /// Reads a mapping of Kafka's consumer settings, names with dots or underscores. Of a `client.properties` file, only
+    /// the settings of connections apply.
     pub(crate) fn read(
-        py: Python<'_>,
+        target: &Bound<'_, PyAny>,
         config: Option<&Bound<'_, PyAny>>,
         isolation_level: Option<&str>,
     ) -> PyResult<ReadConfig> {
-        let mut given = Vec::new();
+        let py = target.py();
+        let mut copy = None;
         if let Some(config) = config {
             let Ok(settings) = py.get_type::<PyDict>().call1((config,)) else {
                 let kind = config.get_type().name()?;
@@ -42,12 +44,33 @@ impl ReadConfig {
                     &format!("config expects a mapping of consumer settings, got {kind}"),
                 ));
             };
-            given = pairs(Some(settings.cast::<PyDict>()?))?;
+            copy = Some(settings.cast_into::<PyDict>()?);
         }
-        if given.iter().any(|(key, _)| matches!(key.as_str(), "group.id" | "group_id")) {
+        let given = ClientSettings::read(target, copy.as_ref(), &AdminConfig::keys())?;
+        if given.pairs().any(|(key, _)| matches!(key, "group.id" | "group_id")) {
             return Err(misuse(py, "config has group.id, but a scan does not use a group; remove it"));
         }
-        let given = given.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        let mut config = Self::parse(py, given.pairs(), isolation_level)?;
+        given.complete(&mut config.0.client);
+        Ok(config)
+    }
+
+    /// Connects in the same way as `client`.
+    pub(crate) fn like(
+        py: Python<'_>,
+        client: &Client,
+        isolation_level: Option<&str>,
+    ) -> PyResult<ReadConfig> {
+        let mut config = Self::parse(py, std::iter::empty(), isolation_level)?;
+        config.0.client = client.config().clone();
+        Ok(config)
+    }
+
+    fn parse<'a>(
+        py: Python<'_>,
+        given: impl Iterator<Item = (&'a str, &'a str)>,
+        isolation_level: Option<&str>,
+    ) -> PyResult<ReadConfig> {
         let settings = ConsumerConfig::from_pairs(SCAN_SETTINGS.into_iter().chain(given));
         let mut settings = settings.map_err(|error| error.into_py_err(py))?;
         if let Some(level) = isolation_level {
@@ -97,6 +120,7 @@ fn of_cluster(
     let settings = config.0.clone();
     let consumer = ClusterSources::consumer(Runtime::new(env()?), target::bootstrap(target)?, settings)
         .map_err(|error| error.into_py_err(py))?;
+    warn(py, consumer.client().warnings())?;
     let sources = ClusterSources::new(consumer, runtime()?.handle().clone());
     let found = without_gil(py, || sources.of_topic(topic, &**interrupt));
     match found {

@@ -68,6 +68,8 @@ def translate(config: dict[str, Any]) -> tuple[dict[str, Any], bool]:
         "default_api_timeout_ms": config["request_timeout_ms"],
         "enable_auto_commit": bool(config["enable_auto_commit"]) and config["group_id"] is not None,
         "group": config["group_id"],
+        # Overrides a `client.properties` file in the environment.
+        "group_id": None,
         "isolation_level": isolation.name.lower(),
         "partition_assignment_strategy": [strategy.name for strategy in strategies],
     }

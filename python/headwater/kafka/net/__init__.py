@@ -1,0 +1,1 @@
+"""The part of `kafka.net` that programs import."""

@@ -1,0 +1,1 @@
+"""The part of `kafka.net.sasl` that programs import."""

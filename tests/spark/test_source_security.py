@@ -1,0 +1,55 @@
+"""The Spark source with TLS and SASL."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import headwater
+import pytest
+from pyspark.sql import SparkSession
+from pyspark_headwater.cluster import Cluster
+from pyspark_headwater.options import ReadOptions, Use, WriteOptions
+from secured_kafka import MODULES, PASSWORD, make_keys, secured_kafka
+
+JAAS = f'{MODULES}.scram.ScramLoginModule required username="alice" password="{PASSWORD}";'
+
+
+@pytest.mark.filterwarnings("ignore:ignoring `")
+def test_plans_show_no_secrets(
+    spark: SparkSession, bootstrap: str, topic: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    options = {"kafka.bootstrap.servers": bootstrap, "kafka.security.protocol": "PLAINTEXT"}
+    options |= {"kafka.sasl.jaas.config": JAAS, "kafka.ssl.keystore.key": PASSWORD}
+    rows = spark.read.format("headwater").options(**options, subscribe=topic).load()
+    rows.explain("extended")
+    rows.explain("formatted")
+    plans = capsys.readouterr().out
+    assert "headwater" in plans
+    parsed = [ReadOptions.parse(options | {"subscribe": topic}, Use.BATCH), WriteOptions.parse(options)]
+    assert PASSWORD not in plans + repr(parsed)
+
+
+def test_planning_uses_the_security_settings(bootstrap: str, tmp_path: Path) -> None:
+    (tmp_path / "client.properties").write_text(f"sasl.jaas.config={JAAS}\n")
+    options = {"kafka.bootstrap.servers": bootstrap, "subscribe": "t", "kafka.sasl.mechanism": "PLAIN"}
+    options |= {"kafka.security.protocol": "SASL_PLAINTEXT", "kafka.config.file": str(tmp_path / "client.properties")}
+    read = ReadOptions.parse(options, Use.BATCH)
+    with pytest.raises(headwater.AuthenticationError, match="does not use SASL"):
+        Cluster(read.bootstrap, read.settings)
+
+
+@pytest.mark.slow
+def test_a_secured_apache_kafka(spark: SparkSession, tmp_path: Path) -> None:
+    make_keys(tmp_path)
+    settings = {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", "sasl.jaas.config": JAAS}
+    settings["ssl.truststore.location"] = str(tmp_path / "trust.jks")
+    file = tmp_path / "client.properties"
+    file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()) + "group.id=unused\n")
+    with secured_kafka(tmp_path, tmp_path) as addresses:
+        cluster = {"kafka.bootstrap.servers": addresses["sasltls"]}
+        options = cluster | {f"kafka.{name}": value for name, value in settings.items()}
+        rows = spark.range(10).selectExpr("to_json(struct(id)) as value")
+        rows.write.format("headwater").mode("append").options(**options, topic="t").save()
+        for given in (options, cluster | {"kafka.config.file": str(file)}):
+            read = spark.read.format("headwater").options(**given, subscribe="t", valueFormat="json").load()
+            assert sorted(row.id for row in read.collect()) == list(range(10))
