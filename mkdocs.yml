@@ -123,6 +123,7 @@ nav:
       - guides/index.md
       - Share work in a consumer group: guides/consumer-groups.md
       - Process each record exactly once: guides/transactions.md
+      - Connect to a secured cluster: guides/secured-clusters.md
       - Read topics as tables: guides/tables.md
       - Export to Parquet: guides/parquet.md
       - Test code that uses Kafka: guides/testing.md
@@ -149,6 +150,7 @@ nav:
           - Errors: reference/python/errors.md
       - Command line: reference/cli.md
       - Configuration: configuration.md
+      - Security settings: reference/security.md
       - Spark options: spark-options.md
       - Protocol versions: reference/protocol.md
       - Metrics: reference/metrics.md
