@@ -1,6 +1,7 @@
 //! Options that select a cluster, and a quick check that it is reachable.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -47,7 +48,7 @@ pub(crate) struct Connect {
         value_parser = read_file,
         help_heading = "Connection"
     )]
-    client_config_file: Option<ConfigFile>,
+    client_config_file: Option<Arc<ConfigFile>>,
 
     /// Client setting by its Kafka name, for example `request.timeout.ms=5000`; may be repeated
     #[arg(short = 'X', long = "client-config", value_name = "KEY=VALUE", value_parser = key_value, help_heading = "Connection")]
@@ -55,13 +56,13 @@ pub(crate) struct Connect {
 }
 
 /// Reads the file, unless its name is empty.
-fn read_file(path: &str) -> Result<ConfigFile, headwater_client::ConfigError> {
+fn read_file(path: &str) -> Result<Arc<ConfigFile>, headwater_client::ConfigError> {
     let file =
         if path.is_empty() { ConfigFile::default() } else { ConfigFile::read(&RealDisk, Path::new(path))? };
     if let Some(warning) = &file.warning {
         print_to_stderr(&format!("warning: {warning}"));
     }
-    Ok(file)
+    Ok(Arc::new(file))
 }
 
 impl Connect {

@@ -179,7 +179,7 @@ fn a_batch_is_not_retried_after_the_delivery_timeout() {
             broker.script().produce.clear();
             let error = handles[0].wait().await.unwrap_err();
             assert!(matches!(error, ClientError::TimedOut { .. }), "{error}");
-            assert_eq!(numbers(&broker), []);
+            assert!(numbers(&broker).is_empty());
         });
     }
 }
