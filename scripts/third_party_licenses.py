@@ -38,7 +38,7 @@ def license_texts(crate: dict[str, Any]) -> set[str]:
     paths = Path(crate["manifest_path"]).parent.rglob("*")
     if files := [path for path in paths if path.is_file() and path.name.upper().startswith(FILE_PREFIXES)]:
         return {path.read_text(encoding="utf-8").strip("\n") for path in files}
-    if crate["license"] in ("Apache-2.0", "MIT OR Apache-2.0", "Apache-2.0 OR MIT"):
+    if crate["license"] in ("Apache-2.0", "MIT OR Apache-2.0", "Apache-2.0 OR MIT", "MIT/Apache-2.0"):
         return {APACHE}
     sys.exit(f"`{crate['name']}` has no file for its license `{crate['license']}`; add the text to {__file__}")
 

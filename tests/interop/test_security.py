@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -330,14 +330,16 @@ def test_clients_report_and_survive_a_time_without_valid_tokens(kafka: dict[str,
         with fails_at_once("invalid_token"):
             consumer.poll(timeout=30)
         provider.lifetime_seconds = 600
-        producer.send(topic, b"after").result()
-        for _ in range(20):
-            try:
-                assert next(consumer).value == b"after"
-                return
-            except headwater.AuthenticationError:
-                continue
-        pytest.fail("the consumer has not recovered")
+        recovered(lambda: producer.send(topic, b"after").result())
+        assert recovered(lambda: next(consumer).value) == b"after"
+
+
+def recovered(call: Callable[[], Any]) -> Any:
+    """Calls again after the errors of logins that had already begun."""
+    for _ in range(10):
+        with suppress(headwater.AuthenticationError):
+            return call()
+    return call()
 
 
 def test_client_credentials(kafka: dict[str, str], topic: str) -> None:

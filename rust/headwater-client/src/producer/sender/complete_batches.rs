@@ -248,10 +248,12 @@ impl Sender {
             if self.leader(index) != Some(node) {
                 continue;
             }
+            // Taken first: a record that the application produces after it has seen the error gets its own attempt.
+            let unsent = self.partitions[index].queue.take_all();
             while let Some(batch) = self.partitions[index].retry.pop_front() {
                 self.fail_with_possible_gap(index, batch, error.clone());
             }
-            for batch in self.partitions[index].queue.take_all() {
+            for batch in unsent {
                 self.never_sent(batch, Some(error));
             }
         }
