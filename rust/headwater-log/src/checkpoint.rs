@@ -23,8 +23,8 @@ pub(crate) const FORGOTTEN: &str = "headwater-forgotten-offset-checkpoint";
 /// High watermarks.
 pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 
-/// The topic of the entry that holds a checksum.
-const CHECKSUM: &str = "#crc32c";
+/// The first word of the entry that holds a checksum.
+pub(crate) const CHECKSUM: &str = "#crc32c";
 
 /// Upper bound for the size of a checkpoint: enough for 100,000 partitions with names of maximum length.
 pub(crate) const CHECKPOINT_SIZE_MAX: usize = 32 << 20;
@@ -115,10 +115,10 @@ fn decode_entries(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Checkpoin
         .collect()
 }
 
-/// Reads a text file; `None` if it does not exist.
+/// Reads a text file; `None` if it does not exist. Invalid UTF-8 is replaced, so that parsers report it.
 pub(crate) fn read_text<D: Disk>(disk: &D, path: &Path) -> io::Result<Option<String>> {
     match crashsafe::read_file(disk, path, CHECKPOINT_SIZE_MAX) {
-        Ok(bytes) => String::from_utf8(bytes).map(Some).map_err(|_| io::ErrorKind::InvalidData.into()),
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }

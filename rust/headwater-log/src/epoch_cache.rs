@@ -3,7 +3,9 @@
 //! A follower requests the end offset of an epoch from its leader and truncates to it. Epochs and start offsets both
 //! increase; a new entry removes older entries that contradict this.
 
-use crate::checkpoint::{self, CheckpointError};
+use headwater_record::crc32c;
+
+use crate::checkpoint::{self, CHECKSUM, CheckpointError};
 use crate::types::{EpochEnd, EpochStart};
 
 /// Name of the file.
@@ -82,15 +84,34 @@ impl EpochCache {
         EpochEnd { epoch: known, end_offset: next.start_offset }
     }
 
+    /// Returns the text of the file. Unlike in Kafka, a last entry has a checksum: with wrong epochs, replicas would not
+    /// find where their logs diverge.
     pub(crate) fn encode(&self) -> String {
-        checkpoint::encode(
-            self.entries.iter().map(|EpochStart { epoch, start_offset }| format!("{epoch} {start_offset}")),
-        )
+        let mut lines = self.lines();
+        lines.push(checksum_line(&lines));
+        checkpoint::encode(lines.into_iter())
     }
 
+    fn lines(&self) -> Vec<String> {
+        self.entries
+            .iter()
+            .map(|EpochStart { epoch, start_offset }| format!("{epoch} {start_offset}"))
+            .collect()
+    }
+
+    /// Returns the entries of a file, verified if it has a checksum.
     pub(crate) fn decode(text: &str) -> Result<EpochCache, CheckpointError> {
         let mut cache = EpochCache::default();
         for (number, line) in checkpoint::decode(text)? {
+            if line.starts_with(CHECKSUM) {
+                if line == checksum_line(&cache.lines()) {
+                    continue;
+                }
+                return Err(CheckpointError {
+                    line: number,
+                    reason: "the checksum does not match the entries",
+                });
+            }
             let malformed = || CheckpointError { line: number, reason: "expected an epoch and an offset" };
             let (epoch, start) = line.split_once(' ').ok_or_else(malformed)?;
             let (epoch, start) =
@@ -103,6 +124,10 @@ impl EpochCache {
         }
         Ok(cache)
     }
+}
+
+fn checksum_line(lines: &[String]) -> String {
+    format!("{CHECKSUM} {}", crc32c(lines.join("\n").as_bytes()))
 }
 
 #[cfg(test)]
@@ -160,7 +185,8 @@ mod tests {
     #[test]
     fn text_round_trip() {
         let epochs = cache(&[(0, 0), (7, 123)]);
-        assert_eq!(epochs.encode(), "0\n2\n0 0\n7 123\n");
+        assert_eq!(EpochCache::decode("0\n2\n0 0\n7 123\n").unwrap(), epochs);
+        assert!(EpochCache::decode(&epochs.encode().replace("7 123", "7 122")).is_err());
         assert_eq!(EpochCache::decode(&epochs.encode()).unwrap(), epochs);
         for text in ["", "1\n0\n", "0\n1\n", "0\n1\n3\n", "0\n2\n3 5\n2 7\n", "0\n1\nx y\n"] {
             assert!(EpochCache::decode(text).is_err(), "{text:?}");

@@ -21,7 +21,6 @@ pub use connection::{Connection, Listener};
 pub use fork::close_inherited_in_child;
 pub use local::{LocalListener, LocalStream, ReadOnlyFile, connect_local, listen_local};
 #[cfg(feature = "sim")]
-#[cfg(feature = "sim")]
 pub(crate) use memory::frame_size;
 pub(crate) use memory::{Addresses, Hangup};
 pub use memory::{

@@ -352,7 +352,11 @@ fn load_state<E: Env>(
 ) -> Result<(), OpenError> {
     let path = loaded.folder.join(epoch_cache::FILE_NAME);
     let text = read_text(context.env.disk(), &path).map_err(|error| read_failed(&path, error))?;
-    let epochs = text.as_deref().map(EpochCache::decode);
+    let epochs = text.as_deref().map(|text| match EpochCache::decode(text) {
+        // Only logs of Apache Kafka have neither a range nor a checksum.
+        Ok(epochs) if listing.range.is_some() && epochs.encode() != text => Err("no checksum".to_owned()),
+        decoded => decoded.map_err(|error| error.to_string()),
+    });
     let known_epochs = matches!(epochs, Some(Ok(_)));
     if let Some(Err(error)) = &epochs {
         loaded.report.warnings.push(format!("{}: {error}; rebuilt from the log", path.display()));

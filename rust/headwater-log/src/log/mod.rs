@@ -41,7 +41,7 @@ use headwater_env::sync::{Mutex, MutexGuard};
 pub(crate) use load::{LoadedLog, SNAPSHOT_SIZE_MAX, load, parse_name};
 use preallocate::Preallocation;
 pub(crate) use preallocate::TRIM_DELAY;
-pub(crate) use repair::{METADATA_FILE, read_topic_id};
+pub(crate) use repair::{METADATA_FILE, parse_topic_id, read_topic_id};
 pub(crate) use scrub::Scrub;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -16,31 +16,28 @@ use crate::checkpoint::read_text;
 use crate::config::LogIdentity;
 use crate::context::{Context, read_failed};
 use crate::descriptors::FileKind;
-use crate::error::{Damage, OpenError, StorageError};
+use crate::error::{OpenError, StorageError};
 use crate::segment::{Segment, file_path};
 
 /// Name of the file with the topic id.
 pub(crate) const METADATA_FILE: &str = "partition.metadata";
 
-/// Reads the topic id from a folder's `partition.metadata`; `None` if there is no such file.
+/// Returns the topic id in the text of `partition.metadata`.
+pub(crate) fn parse_topic_id(text: &str) -> Option<Uuid> {
+    text.strip_prefix("version: 0\ntopic_id: ")?.trim_end().parse().ok()
+}
+
+/// Reads the topic id from a folder's `partition.metadata`; `None` if the file is missing or damaged.
 pub(crate) fn read_topic_id<D: Disk>(disk: &D, folder: &Path) -> Result<Option<Uuid>, StorageError> {
     let path = folder.join(METADATA_FILE);
     let Some(text) = read_text(disk, &path).map_err(|error| read_failed(&path, error))? else {
         return Ok(None);
     };
-    let mut lines = text.lines();
-    let version = lines.next().and_then(|line| line.strip_prefix("version: "));
-    let topic_id =
-        lines.next().and_then(|line| line.strip_prefix("topic_id: ")).and_then(|id| id.parse().ok());
-    match (version, topic_id) {
-        (Some("0"), Some(topic_id)) => Ok(Some(topic_id)),
-        _ => Err(Damage {
-            file: path,
-            position: 0,
-            reason: "invalid partition metadata, expected version 0".to_owned(),
-        }
-        .into()),
+    let topic_id = parse_topic_id(&text);
+    if topic_id.is_none() {
+        tracing::warn!(path = %path.display(), "ignoring a damaged file");
     }
+    Ok(topic_id)
 }
 
 /// Creates the folder if it is missing, and compares or writes the topic id.

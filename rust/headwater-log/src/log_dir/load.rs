@@ -23,7 +23,7 @@ use crate::types::RecoveryReport;
 pub struct FoundLog {
     /// The partition, from the folder's name.
     pub topic_partition: TopicPartition,
-    /// The topic id, from `partition.metadata`; `None` if there is no such file.
+    /// The topic id, from `partition.metadata`; `None` if the file is missing or damaged.
     pub topic_id: Option<Uuid>,
     /// The folder.
     pub folder: PathBuf,
@@ -81,7 +81,7 @@ pub(super) fn find<E: Env>(
         } else if OTHER_SUFFIXES.iter().all(|suffix| !entry.name.ends_with(suffix))
             && let Some(topic_partition) = TopicPartition::from_folder_name(&entry.name)
         {
-            // A damaged file is reported when the log is opened.
+            // An unreadable file is reported when the log is opened.
             let topic_id = read_topic_id(context.env.disk(), &folder).ok().flatten();
             found.push(FoundLog { topic_partition, topic_id, folder });
         }
@@ -180,7 +180,12 @@ impl<E: Env> LogDir<E> {
             // Drop the checkpointed offsets of missing folders. A new partition with the same name must not inherit
             // them.
             let there: BTreeSet<_> = found.iter().map(|found| &found.topic_partition).collect();
-            self.0.checkpoints().carried.retain(|partition, _| there.contains(partition));
+            let carried = &mut self.0.checkpoints().carried;
+            carried.retain(|partition, _| there.contains(partition));
+            // Also without checkpoints, damage must not pass for an incomplete write after a clean shutdown.
+            for partition in there.into_iter().filter(|_| self.0.was_closed) {
+                carried.entry(partition.clone()).or_default().clean_shutdown = true;
+            }
         }
         let (mut to_open, mut stray) = (Vec::new(), Vec::new());
         for found in found {

@@ -55,20 +55,17 @@ impl StoredOffsets {
         let (mut offsets, mut damaged, mut intact) = (Offsets::new(), Vec::new(), Vec::new());
         for (name, field) in FILES {
             let path = directory.join(name);
-            let entries = match read_text(disk, &path) {
-                Ok(None) => continue,
-                Ok(Some(text)) => decode_offsets(&text).map_err(|error| error.to_string()),
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => Err("not valid UTF-8".to_owned()),
-                Err(error) => return Err(read_failed(&path, error)),
+            let Some(text) = read_text(disk, &path).map_err(|error| read_failed(&path, error))? else {
+                continue;
             };
-            match entries {
+            match decode_offsets(&text) {
                 Ok(entries) => {
                     for (partition, offset) in entries {
                         *field(offsets.entry(partition).or_default()) = offset.max(0);
                     }
                     intact.push(name);
                 }
-                Err(reason) => damaged.push((path, reason)),
+                Err(error) => damaged.push((path, error.to_string())),
             }
         }
         // Only Headwater writes the forgotten offsets, and it writes the log starts before them.

@@ -12,7 +12,7 @@ use crate::checkpoint::read_text;
 use crate::config::OpenHints;
 use crate::descriptors::FileKind;
 use crate::epoch_cache::{self, EpochCache};
-use crate::log::{METADATA_FILE, SNAPSHOT_SIZE_MAX, parse_name};
+use crate::log::{METADATA_FILE, SNAPSHOT_SIZE_MAX, parse_name, parse_topic_id};
 use crate::producer_state::Producers;
 use crate::segment::{file_path, snapshot_path};
 use crate::segment_range::{SegmentRange, missing_segment};
@@ -132,34 +132,22 @@ fn ends(folder: &Path, log_end: i64, hints: OpenHints, report: &mut VerifyReport
 
 fn metadata<D: Disk>(disk: &D, folder: &Path, report: &mut VerifyReport) -> io::Result<()> {
     let path = folder.join(METADATA_FILE);
-    match read_text(disk, &path) {
-        Ok(Some(text)) => {
-            let topic_id = text.strip_prefix("version: 0\ntopic_id: ").map(str::trim_end);
-            if topic_id.is_none_or(|id| id.parse::<headwater_record::Uuid>().is_err()) {
-                report.error(&path, None, "invalid partition metadata, expected version 0");
-            }
+    match read_text(disk, &path)? {
+        Some(text) if parse_topic_id(&text).is_none() => {
+            report.error(&path, None, "invalid partition metadata, expected version 0");
         }
-        Ok(None) => report.note(&path, None, "missing"),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            report.error(&path, None, "not valid UTF-8")
-        }
-        Err(error) => return Err(error),
+        Some(_) => {}
+        None => report.note(&path, None, "missing"),
     }
     Ok(())
 }
 
 fn epochs<D: Disk>(disk: &D, folder: &Path, report: &mut VerifyReport) -> io::Result<Option<EpochCache>> {
     let path = folder.join(epoch_cache::FILE_NAME);
-    match read_text(disk, &path) {
-        Ok(Some(text)) => match EpochCache::decode(&text) {
-            Ok(epochs) => return Ok(Some(epochs)),
-            Err(error) => report.error(&path, None, error.to_string()),
-        },
-        Ok(None) => report.note(&path, None, "missing"),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            report.error(&path, None, "not valid UTF-8")
-        }
-        Err(error) => return Err(error),
+    match read_text(disk, &path)?.as_deref().map(EpochCache::decode) {
+        Some(Ok(epochs)) => return Ok(Some(epochs)),
+        Some(Err(error)) => report.error(&path, None, error.to_string()),
+        None => report.note(&path, None, "missing"),
     }
     Ok(None)
 }

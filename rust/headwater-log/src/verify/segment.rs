@@ -219,10 +219,10 @@ fn epoch_fits(path: &Path, expectations: &Expectations, found: &Found, report: &
     if flushed
         && visible
         && header.partition_leader_epoch != -1
-        && known != Some(header.partition_leader_epoch)
+        && let Some(known) = known.filter(|known| *known != header.partition_leader_epoch)
     {
         let what = format!(
-            "leader epoch {} at offset {}, but the epoch checkpoint has {known:?}",
+            "leader epoch {} at offset {}, but the epoch checkpoint has {known}",
             header.partition_leader_epoch, header.base_offset
         );
         report.error(path, Some(found.position), what);

@@ -9,7 +9,8 @@ use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
 use headwater_log::verify::verify_directory;
 use headwater_log::{
-    Isolation, LoadedLogs, Log, LogDir, LogDirOptions, LogIdentity, Origin, Placement, ReadError, ReadOnlyDir,
+    EpochStart, Isolation, LoadedLogs, Log, LogDir, LogDirOptions, LogIdentity, Origin, Placement, ReadError,
+    ReadOnlyDir,
 };
 use headwater_record::{TopicPartition, batches};
 
@@ -245,6 +246,50 @@ fn a_damaged_checkpoint_is_reported_and_ignored() {
                 directory.close().await.unwrap();
             }
         }
+    });
+}
+
+#[test]
+fn no_change_of_the_leader_epochs_or_the_topic_id_harms_a_log() {
+    sim::run(1, |env| async move {
+        let bytes = filled(&env, "/data").await;
+        let check = async || {
+            let (directory, loaded) = start(&env, "/data").await;
+            let log = &loaded.logs[0].0;
+            assert!(
+                readable(log) == bytes && log.leader_epochs() == [EpochStart { epoch: 0, start_offset: 0 }]
+            );
+            directory.close().await.unwrap();
+            assert!(verify_directory(env.disk(), Path::new("/data")).unwrap().has_no_errors());
+        };
+        let (epochs, topic_id) =
+            (files(&env, "epoch-checkpoint").remove(0), files(&env, ".metadata").remove(0));
+        for bit in 0..20 * 8 {
+            flip(
+                &env,
+                &epochs,
+                bit / 8 % env.disk().open(&epochs, OpenMode::Read).unwrap().len().unwrap(),
+                bit % 8,
+            );
+            check().await;
+        }
+        for (path, text) in [(&epochs, "0\n0\n"), (&epochs, "0\n1\n7 0\n"), (&topic_id, "")] {
+            crashsafe::write_file(env.disk(), path, text.as_bytes()).unwrap();
+            check().await;
+        }
+    });
+}
+
+#[test]
+fn damage_after_a_clean_shutdown_is_not_truncated_without_checkpoints() {
+    sim::run(1, |env| async move {
+        filled(&env, "/data").await;
+        for name in ["recovery-point-offset-checkpoint", "replication-offset-checkpoint"] {
+            env.disk().remove_file(&Path::new("/data").join(name)).unwrap();
+        }
+        flip(&env, files(&env, ".log").last().unwrap(), 100, 0);
+        let (_directory, loaded) = start(&env, "/data").await;
+        assert_eq!(loaded.logs[0].0.log_end(), 120);
     });
 }
 
