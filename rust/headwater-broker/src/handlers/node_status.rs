@@ -31,7 +31,8 @@ pub(super) async fn describe<E: Env>(
     let metadata = cluster.controller.defect().map(|defect| {
         format!("this node can no longer apply metadata: {defect}; fix the cause, then restart the node")
     });
-    let own = [disk.or_else(|| replica_problem(partitions)), metadata].into_iter().flatten();
+    let offline = offline_replicas(partitions);
+    let own = [disk.or_else(|| replica_problem(partitions, &offline)), metadata].into_iter().flatten();
     let image = cluster.controller.image();
     NodeStatus {
         node_id: cluster.node_id,
@@ -47,6 +48,7 @@ pub(super) async fn describe<E: Env>(
             .map(|broker| broker.node_id)
             .filter(|id| image.is_drained(*id))
             .collect(),
+        offline: offline.into_iter().map(Str::from).collect(),
     }
 }
 
@@ -67,22 +69,27 @@ async fn disk_problem<E: Env>(env: &E, log_dir: &LogDir<E>) -> Option<String> {
     })
 }
 
-/// Describes the replicas that have no usable log, if there are any.
-fn replica_problem<E: Env>(partitions: &LocalPartitions<E>) -> Option<String> {
+/// Returns the names of the partitions whose log cannot be opened.
+fn offline_replicas<E: Env>(partitions: &LocalPartitions<E>) -> Vec<String> {
     let table = partitions.table();
-    let mut offline = table.topics().flat_map(|topic| {
+    let offline = table.topics().flat_map(|topic| {
         let slots = topic.slots.iter().enumerate();
-        slots.filter(|(_, slot)| matches!(slot, Slot::Offline)).map(|(index, _)| (topic.name.clone(), index))
+        slots
+            .filter(|(_, slot)| matches!(slot, Slot::Offline))
+            .map(|(index, _)| format!("{}-{index}", topic.name))
     });
-    let Some((topic, index)) = offline.next() else {
-        return table.creation_failure().map(|reason| reason.to_string());
+    offline.collect()
+}
+
+/// Describes the replicas that have no usable log, if there are any.
+fn replica_problem<E: Env>(partitions: &LocalPartitions<E>, offline: &[String]) -> Option<String> {
+    let Some((first, others)) = offline.split_first() else {
+        return partitions.table().creation_failure().map(|reason| reason.to_string());
     };
-    let others = match offline.count() {
+    let others = match others.len() {
         0 => String::new(),
         count => format!(" and {count} more"),
     };
     let path = partitions.log_dir.path().display();
-    Some(format!(
-        "cannot open the log of {topic}-{index}{others} in {path}; the log of the node has the reason"
-    ))
+    Some(format!("cannot open the log of {first}{others} in {path}; the log of the node has the reason"))
 }

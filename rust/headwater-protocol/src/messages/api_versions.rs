@@ -320,6 +320,8 @@ pub struct NodeStatus {
     pub voters: Vec<i32>,
     /// The nodes that get no new replicas.
     pub drained: Vec<i32>,
+    /// The partitions, as `topic-0`, whose replica on this node has no usable log.
+    pub offline: Vec<Str>,
 }
 
 impl Default for NodeStatus {
@@ -333,12 +335,13 @@ impl Default for NodeStatus {
             quorum_leader: -1,
             voters: Vec::new(),
             drained: Vec::new(),
+            offline: Vec::new(),
         }
     }
 }
 
 impl Part for NodeStatus {
-    const MIN_SIZE: usize = 22;
+    const MIN_SIZE: usize = 23;
 
     fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
         let value = Self {
@@ -350,6 +353,7 @@ impl Part for NodeStatus {
             quorum_leader: reader.int32()?,
             voters: reader.int32s(true)?,
             drained: reader.int32s(true)?,
+            offline: reader.strings(true)?,
         };
         reader.skip_tags()?;
         Ok(value)
@@ -364,6 +368,7 @@ impl Part for NodeStatus {
         writer.put_int32(self.quorum_leader);
         writer.put_int32s(true, &self.voters)?;
         writer.put_int32s(true, &self.drained)?;
+        writer.put_strings(true, &self.offline)?;
         writer.put_unsigned_varint(0);
         Ok(())
     }

@@ -20,6 +20,8 @@ struct Working {
     serving: BTreeSet<i32>,
     /// Those of them that can also write.
     writing: BTreeSet<i32>,
+    /// The nodes that cannot open their log of a partition, by the name of the partition.
+    offline: BTreeMap<String, Vec<i32>>,
 }
 
 pub(super) fn judge(survey: &Survey<'_>, details: Details) -> ClusterHealth {
@@ -117,6 +119,11 @@ impl ClusterHealth {
             let is_fenced = cluster.is_some_and(|cluster| cluster.fenced.contains(&node.id));
             let rejects_writes =
                 answer.iter().flat_map(|answer| &answer.status).any(|status| status.rejects_writes);
+            for partition in
+                answer.iter().flat_map(|answer| &answer.status).flat_map(|status| &status.offline)
+            {
+                working.offline.entry(partition.to_string()).or_default().push(node.id);
+            }
             let state = match &answer {
                 Ok(answer) if answer.is_isolated() => NodeState::Isolated,
                 _ if is_fenced => NodeState::Fenced,
@@ -174,7 +181,7 @@ impl ClusterHealth {
             };
             for partition in &topic.partitions {
                 let adding = adding.get(&(name, partition.partition_index)).copied();
-                let condition = Condition::of(partition, adding.unwrap_or_default(), min_isr, working);
+                let condition = Condition::of(name, partition, adding.unwrap_or_default(), min_isr, working);
                 let add = |holds: bool, count: &mut usize, list: &mut Vec<PartitionHealth>| {
                     *count += usize::from(holds);
                     list.extend(holds.then(|| PartitionHealth {
@@ -274,18 +281,24 @@ enum Condition {
 
 impl Condition {
     fn of(
+        topic: &str,
         partition: &MetadataResponsePartition,
         adding: &[i32],
         min_isr: usize,
         working: &Working,
     ) -> Condition {
-        let works = |id: &i32| working.writing.contains(id) && !partition.offline_replicas.contains(id);
+        let offline = working.offline.get(&format!("{topic}-{}", partition.partition_index));
+        let has_log = |id: &i32| offline.is_none_or(|offline| !offline.contains(id));
+        let works = |id: &i32| {
+            working.writing.contains(id) && !partition.offline_replicas.contains(id) && has_log(id)
+        };
         let in_sync: Vec<i32> = partition.isr_nodes.iter().copied().filter(works).collect();
         let fails_over = partition.leader_id >= 0 && working.has_quorum && !in_sync.is_empty();
         let expected =
             partition.replica_nodes.iter().filter(|id| !adding.contains(id) || in_sync.contains(id));
         let expected = expected.count();
-        if !working.serving.contains(&partition.leader_id) && !fails_over {
+        let is_led = working.serving.contains(&partition.leader_id) && has_log(&partition.leader_id);
+        if !is_led && !fails_over {
             Condition::Leaderless
         } else if in_sync.len() < min_isr.min(expected) {
             Condition::BelowMinIsr
