@@ -230,8 +230,13 @@ async fn bring_up<E: Env>(
 ) -> Result<(), StartError> {
     let Node { env, config, cluster, partitions, .. } = node;
     let recovery = RecoveryWatch::new(env, config.clone(), cluster.clone());
-    let lost_page_cache = Box::pin(register(node, &recovery, endpoints)).await?.lost_page_cache;
-    let reconciler = Box::pin(open_logs(node, lost_page_cache)).await?;
+    let created = {
+        let (disk, path) = (env.disk().clone(), config.data_dir().to_owned());
+        let loaded = env.blocking(move || CreatedPartitions::load(&disk, &path)).await;
+        loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
+    };
+    let lost_page_cache = Box::pin(register(node, &recovery, endpoints, &created)).await?.lost_page_cache;
+    let reconciler = Box::pin(open_logs(node, created, lost_page_cache)).await?;
     node.startup.wait_for("the other replicas of leaderless partitions to report their logs");
     let behind = replication::find_shorter_logs(cluster, partitions).await;
     node.startup.wait_for("the cluster to unfence this node");
@@ -254,6 +259,7 @@ async fn register<E: Env>(
     node: &Node<E>,
     recovery: &RecoveryWatch<E>,
     endpoints: Vec<Endpoint>,
+    created: &CreatedPartitions,
 ) -> Result<BrokerRegistration, StartError> {
     let Node { env, config, cluster, partitions, .. } = node;
     node.startup.wait_for(
@@ -267,7 +273,7 @@ async fn register<E: Env>(
         incarnation: cluster.incarnation,
         listeners: endpoints,
         rack: config.text("broker.rack").filter(|rack| !rack.is_empty()),
-        directories: vec![partitions.log_dir.directory_id()],
+        directories: directories(node, created),
         lost_page_cache: membership::has_lost_page_cache(env, config, &partitions.log_dir).await?,
         metadata_level_max: METADATA_LEVEL_MAX,
         last_run: last_run::begin(env, config, cluster.incarnation).await?,
@@ -293,16 +299,30 @@ async fn register<E: Env>(
     Ok(registration)
 }
 
-async fn open_logs<E: Env>(node: &Node<E>, lost_page_cache: bool) -> Result<Reconciler<E>, StartError> {
+/// Returns the id of the data directory. The replicas of a directory with a new id count as lost, so it keeps its
+/// registered id if only `meta.properties` has changed. The list of created partitions then reveals lost folders.
+fn directories<E: Env>(node: &Node<E>, created: &CreatedPartitions) -> Vec<Uuid> {
+    let (controller, own) = (&node.cluster.controller, vec![node.partitions.log_dir.directory_id()]);
+    match controller.image().brokers.get(node.cluster.node_id) {
+        Some(known)
+            if known.raft_id == controller.raft_id() && known.directories != own && !created.is_empty() =>
+        {
+            tracing::warn!("`meta.properties` was lost or changed; using the directory id from the metadata");
+            known.directories.clone()
+        }
+        _ => own,
+    }
+}
+
+async fn open_logs<E: Env>(
+    node: &Node<E>,
+    created: CreatedPartitions,
+    lost_page_cache: bool,
+) -> Result<Reconciler<E>, StartError> {
     let Node { env, config, partitions, .. } = node;
     node.startup.wait_for(format!("the logs in {} to be opened and recovered", config.data_dir().display()));
     // Only after the registration: if it fails, the next start must detect the lost page cache again.
     membership::remember_boot(env, config).await?;
-    let created = {
-        let (env, path) = (node.env.clone(), config.data_dir().to_owned());
-        let loaded = node.env.blocking(move || CreatedPartitions::load(env.disk(), &path)).await;
-        loaded.map_err(|source| StartError::File { path: config.data_dir().to_owned(), source })?
-    };
     if !lost_page_cache {
         partitions.log_dir.assume_page_cache_survived();
     }

@@ -38,7 +38,8 @@ fn missing_quorum<E: Env>(cluster: &Cluster<E>) -> String {
             .to_owned();
     }
     let cause = format!(
-        "the metadata quorum has no leader; more than half of its voters ({}) must run and reach each other",
+        "the metadata quorum has no leader; more than half of its voters ({}) must run and reach each other \
+         (if their disks are lost, see `headwater cluster recover`)",
         voters.join(", ")
     );
     [cause].into_iter().chain(cluster.peers.failures()).collect::<Vec<_>>().join("; ")

@@ -54,6 +54,11 @@ impl CreatedPartitions {
         }
     }
 
+    /// Returns whether no partition is known to have been created here.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Returns whether the partition was created here.
     pub(crate) fn contains(&self, topic_id: Uuid, partition: i32) -> bool {
         self.all || self.entries.contains(&(topic_id, partition))

@@ -404,8 +404,9 @@ impl<E: Env> Reconciler<E> {
                 let id = TopicPartition::new(topic.name.clone(), request.index);
                 let folder = self.context.partitions.log_dir.path().join(id.to_string());
                 let message = format!(
-                    "{} is missing, and no other replica has all its records: restore the folder, or create it empty to \
-                     give up the records, and restart the node",
+                    "{} is missing, and no other replica has all its records: restore the folder (one with another \
+                     topic id is renamed to end with `-stray`), or create it empty to give up the records, and restart \
+                     the node",
                     folder.display()
                 );
                 self.context.cluster.problems.report(format!("log of {id}"), message);

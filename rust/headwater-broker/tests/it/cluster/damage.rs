@@ -350,6 +350,8 @@ fn without_another_copy_consumers_get_an_error_until_the_damage_is_skipped() {
             let error = cluster.consume(&env).await.1.expect("an error");
             assert!(error.code() == Some(ErrorCode::CorruptMessage), "{harm:?}: {error}");
             assert!(cluster.broker(0).problems()[0].contains("headwater repair"));
+            let health = super::health::health(&env, &cluster.addresses).await;
+            assert_eq!(health.leaderless.is_empty(), matches!(harm, Flip(..)), "{harm:?}: {health:#?}");
 
             cluster.stop(0).await;
             let directory = ReadOnlyDir::open(cluster.machines[0].env.clone(), Path::new("/data")).unwrap();
@@ -366,6 +368,20 @@ fn without_another_copy_consumers_get_an_error_until_the_damage_is_skipped() {
             assert_eq!(cluster.broker(0).problems(), [""; 0]);
         });
     }
+}
+
+#[test]
+fn a_single_server_keeps_its_records_without_meta_properties() {
+    sim::run(1, |env| async move {
+        let mut cluster = filled(&env, 1, SETTINGS, &[]).await;
+        cluster.stop(0).await;
+        cluster.machines[0].env.disk().remove_file(Path::new("/data/meta.properties")).unwrap();
+        for _ in 0..2 {
+            cluster.start(&[0]).await;
+            assert!(cluster.consume(&env).await.0.into_iter().eq(0..RECORDS));
+            cluster.kill(0).await;
+        }
+    });
 }
 
 #[test]
