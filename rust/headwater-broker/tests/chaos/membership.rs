@@ -211,8 +211,11 @@ impl Operator {
                 is_empty &= !partition.replicas.contains(&id);
                 let mut target = partition.target();
                 let free: Vec<i32> = self.ids.iter().copied().filter(|id| !target.contains(id)).collect();
-                if let Some(replica) = target.iter_mut().find(|replica| **replica == id) {
-                    *replica = pick(&self.env, &free);
+                if let Some(position) = target.iter().position(|replica| *replica == id) {
+                    match free.is_empty() {
+                        true => drop(target.remove(position)),
+                        false => target[position] = pick(&self.env, &free),
+                    }
                     targets.insert(TopicPartition::new(topic.name.clone(), index), target);
                 }
             }
