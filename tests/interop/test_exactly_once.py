@@ -13,6 +13,7 @@ import headwater
 import pytest
 from cluster import SECONDS_MAX, Cluster, until
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 PARTITIONS = 3
 NAME = "copier"
@@ -124,7 +125,13 @@ def test_the_coordinator_of_the_group_leaves_the_metadata_of_an_idle_producer(cl
     cluster.until_in_sync()
     coordinator = cluster.coordinator("__consumer_offsets", NAME)
     coordinator.stop()
-    until(lambda: len(producer.list_topics(timeout=SECONDS_MAX).brokers) == 2, "the broker stays listed")
+    # The coordinator of the transaction only helps a producer once it knows that a broker has left.
+    admins = [AdminClient(common | {"bootstrap.servers": n.listen}) for n in cluster.nodes if n is not coordinator]
+    clients = [*admins, producer]
+    until(
+        lambda: all(len(client.list_topics(timeout=SECONDS_MAX).brokers) == 2 for client in clients),
+        "the broker stays listed",
+    )
     commit_later = threading.Thread(target=commit, args=[2], daemon=True)
     commit_later.start()
     commit_later.join(SECONDS_MAX)
