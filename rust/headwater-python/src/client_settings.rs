@@ -49,7 +49,7 @@ impl ClientSettings {
         self.of_file.iter().chain(&self.given).map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Adds what is not text to the parsed settings.
+    /// Adds the token callback to the parsed settings.
     pub(crate) fn complete(self, config: &mut ClientConfig) {
         config.security.token_callback = self.token_callback;
     }
