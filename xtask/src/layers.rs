@@ -11,9 +11,10 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 12] = [
+const LAYERS: [(&str, u8); 13] = [
     ("headwater-env", 0),
     ("headwater-record", 0),
+    ("headwater-access", 0),
     ("headwater-protocol", 1),
     ("headwater-log", 1),
     ("headwater-security", 1),
@@ -30,11 +31,12 @@ const LAYERS: [(&str, u8); 12] = [
 const DEVELOPMENT: [&str; 2] = ["headwater-bench", "xtask"];
 
 /// Prefixes of external crates, and the crates that may import them.
-const OWNERS: [(&str, &[&str]); 6] = [
+const OWNERS: [(&str, &[&str]); 7] = [
     ("openraft", &["headwater-controller"]),
     ("pyo3", &["headwater-python"]),
     ("arrow", &["headwater-arrow"]),
     ("parquet", &["headwater-arrow"]),
+    ("rcgen", &["headwater-security"]),
     ("ring", &["headwater-security"]),
     ("tokio-rustls", &["headwater-security"]),
 ];
