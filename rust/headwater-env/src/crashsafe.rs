@@ -88,7 +88,7 @@ pub fn parent(path: &Path) -> &Path {
     }
 }
 
-fn temporary_path(path: &Path) -> PathBuf {
+pub(crate) fn temporary_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(TEMPORARY_SUFFIX);
     name.into()

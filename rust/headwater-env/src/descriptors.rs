@@ -4,9 +4,9 @@
 //! and also counts those of other brokers and of the program that embeds them.
 //!
 //! ```text
-//!  0 ───────────────────── half ──────────────── reserve ─────── limit
+//!  0 ───────────────────── half ─────────── nodes ──── reserve ─────── limit
 //!    files may stay open        files are closed after each use
-//!    connections are accepted                    connections are rejected
+//!    connections are accepted               only nodes   connections are rejected
 //! ```
 
 use std::io;
@@ -42,6 +42,17 @@ pub fn are_exhausted() -> bool {
 /// Returns whether half of the descriptors were in use when this one was opened.
 pub(crate) fn is_scarce(descriptor: impl AsFd) -> bool {
     limit().is_some_and(|limit| number(descriptor) >= limit / 2)
+}
+
+/// Returns whether a new connection uses one of the last descriptors for connections, which other nodes may need. There
+/// are half as many of these as in the reserve for files.
+pub fn is_for_nodes(accepted: impl AsFd) -> bool {
+    limit().is_some_and(|limit| number(accepted) >= limit - RESERVED.min(limit / 4) * 3 / 2)
+}
+
+/// Returns how many connections of one listener may wait for their login, without using up the descriptors.
+pub fn for_logins() -> usize {
+    limit().and_then(|limit| usize::try_from(limit.div_ceil(8)).ok()).unwrap_or(usize::MAX)
 }
 
 /// Returns an error if a new connection uses a reserved descriptor. Rejecting a client is better than being unable to

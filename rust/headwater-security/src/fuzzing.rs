@@ -3,6 +3,10 @@
 use crate::keys::{Password, Passwords, Store};
 use crate::sasl::endpoint::{Response, Url};
 use crate::sasl::{jaas, scram};
+use crate::server::jwt::{Expected, Jwt, parse_keys};
+use crate::server::principal::{MappingRules, distinguished_name};
+use crate::server::sasl::{parse_bearer, parse_plain};
+use crate::server::scram::{First, ScramCredential};
 use crate::settings::Given;
 
 /// Decodes PEM, PKCS12 or JKS. The store has no password, so that no checksum stops a mutated input.
@@ -20,8 +24,31 @@ pub fn login(bytes: &[u8]) {
         drop(response.token(1));
     }
     let (challenge, outcome) = text.split_once('\n').unwrap_or((&text, ""));
-    let (started, _) = scram::Started::new(scram::Hash::Sha256, "user", "secret", "nonce");
+    let (started, _) = scram::Started::new(scram::ScramMechanism::Sha256, "user", "secret", "nonce");
     if let Ok((proved, _)) = started.prove(challenge.as_bytes()) {
         drop(proved.verify(outcome.as_bytes()));
+    }
+}
+
+/// Decodes the two halves of `bytes` as everything that a listener reads during a login: the messages of each
+/// mechanism, a token and its keys, a stored credential, mapping rules and the subject of a certificate.
+pub fn server_login(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let (first, second) = text.split_once('\n').unwrap_or((&text, ""));
+    drop((parse_plain(bytes), parse_bearer(bytes), ScramCredential::parse(first)));
+    if let Some(message) = First::parse(first.as_bytes()) {
+        let credential = ScramCredential::decoy(scram::ScramMechanism::Sha256, b"secret", &message.user);
+        assert!(message.challenge(credential, b"random").0.verify(second.as_bytes()).is_none());
+    }
+    if let (Some(token), Ok(keys)) = (Jwt::parse(first), parse_keys(second.as_bytes())) {
+        drop(token.check(&keys, &Expected::default(), 0));
+    }
+    if let Ok(rules) = MappingRules::parse(first) {
+        drop(rules.apply(second));
+    }
+    if let Ok((_, name)) =
+        <x509_parser::x509::X509Name<'_> as x509_parser::prelude::FromDer<'_, _>>::from_der(bytes)
+    {
+        drop(distinguished_name(&name));
     }
 }

@@ -1,30 +1,43 @@
-//! TLS and SASL, configured as in Kafka's clients.
+//! TLS and SASL, configured as in Kafka's clients and brokers.
 //!
 //! ```text
 //!  SecuritySettings ── load ──► ClientSecurity ─┬► Tls  ── connect ──► TlsStream
 //!   names of Java, librdkafka    reads keys     └► Sasl ── begin ────► Conversation: bytes in, bytes out
 //!   and kafka-python             and checks all
+//!
+//!  ListenerSettings ─┬─ load_tls ────► ServerTls  ── accept ──► ServerTlsStream, user
+//!   a listener's     ├─ load_sasl ───► ServerSasl ── begin ───► Exchange: bytes in, bytes out, user
+//!   part of a broker └─ load_client ─► ClientSecurity, for connections to other nodes
 //! ```
 //!
 //! No type of this crate shows a password, key or token in `Debug` or in an error.
 //!
-//! Deliberately absent: Kafka's messages, which the caller wraps around those of a [`Conversation`], and Kerberos.
+//! Deliberately absent: Kafka's messages, which the caller wraps around those of a login, and Kerberos.
 
+mod authority;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod host;
 mod keys;
 mod sasl;
+mod server;
 mod settings;
 mod tls;
 
+pub use authority::Authority;
 use headwater_env::Env;
+pub use sasl::scram::ScramMechanism;
 pub use sasl::{Conversation, LoginError, Sasl, Token, TokenCallback};
+pub use server::sasl::{Exchange, ServerSasl, Step};
+pub use server::scram::ScramCredential;
+pub use server::tls::{Expiry, ServerTls, ServerTlsStream};
+pub use server::{ListenerSettings, SecurityProtocol};
 use settings::Unread;
 pub use settings::{SecuritySettings, SettingsError};
 pub use tls::{Tls, TlsStream};
 
-/// How a client secures its connections.
+/// How a client secures its connections. The default is `PLAINTEXT`.
+#[derive(Clone, Default)]
 pub struct ClientSecurity {
     /// `None` for `PLAINTEXT` and `SASL_PLAINTEXT`.
     pub tls: Option<Tls>,
@@ -48,7 +61,7 @@ impl ClientSecurity {
         let Some(protocol) = settings.one_of("security.protocol", &protocols)? else {
             // A warning is too little if the user expects protection and would get none.
             return match settings.names().first() {
-                None => Ok(Self { tls: None, sasl: None, warnings: Vec::new() }),
+                None => Ok(Self::default()),
                 Some(name) => Err(SettingsError(format!(
                     "`{name}` is set, but `security.protocol` is not; set it to SSL, SASL_SSL or SASL_PLAINTEXT"
                 ))),

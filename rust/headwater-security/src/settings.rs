@@ -131,11 +131,16 @@ pub(crate) fn at_most_one(alternatives: [Option<Given>; 2]) -> Result<Option<Giv
 }
 
 /// The settings that have not been used yet.
+#[derive(Default)]
 pub(crate) struct Unread(SecuritySettings);
 
 impl Unread {
     pub(crate) fn new(settings: &SecuritySettings) -> Self {
         Self(settings.clone())
+    }
+
+    pub(crate) fn put(&mut self, key: &str, given: Given) {
+        self.0.given.insert(key.to_owned(), given);
     }
 
     /// Adds an option of `sasl.jaas.config`, under the key `jaas.<option>`.

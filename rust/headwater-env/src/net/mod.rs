@@ -21,8 +21,7 @@ pub use connection::{Connection, Listener};
 pub use fork::close_inherited_in_child;
 pub use local::{LocalListener, LocalStream, ReadOnlyFile, connect_local, listen_local};
 #[cfg(feature = "sim")]
-pub(crate) use memory::frame_size;
-pub(crate) use memory::{Addresses, Hangup};
+pub(crate) use memory::{Addresses, Hangup, frame_size};
 pub use memory::{
     DIRECTION_BYTES_MAX, FRAME_OVERHEAD_BYTES, Frame, MemoryConnection, MemoryListener, MemoryNetwork,
     MemoryReceiver, MemorySender, PENDING_CONNECTIONS_MAX,

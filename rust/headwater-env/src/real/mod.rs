@@ -3,6 +3,7 @@
 mod disk;
 mod liveness_mark;
 mod lock;
+pub mod private;
 
 use std::io;
 use std::panic;

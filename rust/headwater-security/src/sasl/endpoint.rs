@@ -1,4 +1,5 @@
-//! Requests tokens with client credentials (RFC 6749, section 4.4; KIP-768): one HTTP request per connection.
+//! Requests to an OAuth server, one per connection: for tokens with client credentials (RFC 6749, section 4.4;
+//! KIP-768), and for its public keys.
 //!
 //! Deliberately absent: proxies, and redirects, which would send the secret elsewhere.
 
@@ -24,20 +25,20 @@ const HEADERS_MAX: usize = 128;
 /// How many characters of the endpoint's explanation an error shows.
 const EXPLANATION_MAX: usize = 300;
 
-pub(super) struct Endpoint {
+pub(crate) struct Endpoint {
     host: String,
     port: u16,
     tls: Option<Tls>,
-    /// The whole HTTP request, with the secret.
+    /// The whole HTTP request, with the secret if there is one.
     request: String,
 }
 
 impl Endpoint {
-    pub(super) fn read(host: &Shared, url: &Given, settings: &mut Unread) -> Result<Self, SettingsError> {
-        // The URL is not shown, because it may hold a password.
-        let parts = Url::parse(&url.value).ok_or_else(|| {
-            SettingsError(format!("`{}` expects https://host[:port]/path, http://… or file:…", url.name))
-        })?;
+    pub(super) fn for_tokens(
+        host: &Shared,
+        url: &Given,
+        settings: &mut Unread,
+    ) -> Result<Self, SettingsError> {
         let is_encoded = settings.flag("sasl.oauthbearer.header.urlencode")?.unwrap_or(false);
         let mut credential = |key: &str, option| match settings.take_either(key, option)? {
             Some(given) => Ok(if is_encoded { form_encoded(&given.value) } else { given.value }),
@@ -48,17 +49,55 @@ impl Endpoint {
         let scope = settings.take_either("sasl.oauthbearer.scope", "jaas.scope")?;
         let scope = scope.map(|scope| format!("&scope={}", form_encoded(&scope.value))).unwrap_or_default();
         let body = format!("grant_type=client_credentials{scope}");
-        let request = format!(
-            "POST /{} HTTP/1.1\r\nHost: {}\r\nAuthorization: Basic {}\r\nAccept: application/json\r\n\
-             User-Agent: headwater\r\nConnection: close\r\nContent-Type: application/x-www-form-urlencoded\r\n\
-             Content-Length: {}\r\n\r\n{body}",
-            parts.path,
-            parts.authority,
+        let rest = format!(
+            "Authorization: Basic {}\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
             BASE64_STANDARD.encode(format!("{id}:{secret}")),
             body.len(),
         );
+        Self::new(host, ("POST", url, &rest), settings)
+    }
+
+    pub(crate) fn for_document(
+        host: &Shared,
+        url: &Given,
+        settings: &mut Unread,
+    ) -> Result<Self, SettingsError> {
+        Self::new(host, ("GET", url, "\r\n"), settings)
+    }
+
+    /// `rest` is the end of the request, after the usual headers.
+    fn new(
+        host: &Shared,
+        (method, url, rest): (&str, &Given, &str),
+        settings: &mut Unread,
+    ) -> Result<Self, SettingsError> {
+        // The URL is not shown, because it may hold a password.
+        let parts = Url::parse(&url.value).ok_or_else(|| {
+            SettingsError(format!("`{}` expects https://host[:port]/path, http://… or file:…", url.name))
+        })?;
+        let request = format!(
+            "{method} /{} HTTP/1.1\r\nHost: {}\r\nAccept: application/json\r\nUser-Agent: headwater\r\n\
+             Connection: close\r\n{rest}",
+            parts.path, parts.authority,
+        );
         let tls = parts.is_https.then(|| Tls::for_token_endpoint(host, settings)).transpose()?;
         Ok(Self { host: parts.host.to_owned(), port: parts.port, tls, request })
+    }
+
+    /// Returns the body of the response, or why there is none.
+    pub(crate) async fn document(&self, host: &Shared) -> Result<Vec<u8>, String> {
+        match tokio::time::timeout(TIMEOUT, self.exchange(host))
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        {
+            Ok(Response { status: 200, body }) => Ok(body),
+            Ok(response) => Err(format!("HTTP status {}", response.status)),
+            Err(error) => Err(self
+                .tls
+                .as_ref()
+                .and_then(|tls| tls.explain(&error))
+                .unwrap_or_else(|| error.to_string())),
+        }
     }
 
     pub(super) async fn request(&self, host: &Shared) -> Result<Token, LoginError> {

@@ -23,7 +23,7 @@ pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
         return Err("it must start with a login module and `required`");
     };
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.to_ascii_lowercase().as_str()) {
-        return Err("the login module must be followed by `required`");
+        return Err("the login module must be followed by `required`, and have no section name before it");
     }
     let (mut rest, mut options) = (rest, Vec::new());
     loop {

@@ -2,7 +2,7 @@
 
 pub(crate) mod endpoint;
 pub(crate) mod jaas;
-mod oauth;
+pub(crate) mod oauth;
 pub(crate) mod scram;
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub use oauth::{Token, TokenCallback};
 use crate::host::{self, Shared};
 use crate::settings::{SettingsError, Unread};
 
-const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
+pub(crate) const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
 /// Why a login cannot continue. The message has the cause and the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -37,7 +37,7 @@ pub struct Sasl {
 }
 
 enum Credentials {
-    Password { username: String, password: String, scram: Option<scram::Hash> },
+    Password { username: String, password: String, scram: Option<scram::ScramMechanism> },
     Tokens(Box<Tokens>),
 }
 
@@ -49,8 +49,8 @@ impl Sasl {
         read_jaas(settings, mechanism)?;
         let credentials = match mechanism {
             "OAUTHBEARER" => Credentials::Tokens(Box::new(Tokens::read(host, settings)?)),
-            "SCRAM-SHA-256" => read_password(settings, Some(scram::Hash::Sha256))?,
-            "SCRAM-SHA-512" => read_password(settings, Some(scram::Hash::Sha512))?,
+            "SCRAM-SHA-256" => read_password(settings, Some(scram::ScramMechanism::Sha256))?,
+            "SCRAM-SHA-512" => read_password(settings, Some(scram::ScramMechanism::Sha512))?,
             _ => read_password(settings, None)?,
         };
         Ok(Self { host: Arc::clone(host), mechanism, credentials: Arc::new(credentials) })
@@ -92,7 +92,7 @@ impl Sasl {
 }
 
 /// Adds the options of `sasl.jaas.config` to the settings.
-fn read_jaas(settings: &mut Unread, mechanism: &str) -> Result<(), SettingsError> {
+pub(crate) fn read_jaas(settings: &mut Unread, mechanism: &str) -> Result<(), SettingsError> {
     let Some(config) = settings.take("sasl.jaas.config") else { return Ok(()) };
     let module = jaas::parse(&config.value)
         .map_err(|why| SettingsError(format!("invalid `sasl.jaas.config`: {why}")))?;
@@ -113,7 +113,10 @@ fn read_jaas(settings: &mut Unread, mechanism: &str) -> Result<(), SettingsError
     Ok(())
 }
 
-fn read_password(settings: &mut Unread, scram: Option<scram::Hash>) -> Result<Credentials, SettingsError> {
+fn read_password(
+    settings: &mut Unread,
+    scram: Option<scram::ScramMechanism>,
+) -> Result<Credentials, SettingsError> {
     let mut take = |part: &str| match settings
         .take_either(&format!("sasl.{part}"), &format!("jaas.{part}"))?
     {

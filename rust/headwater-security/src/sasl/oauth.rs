@@ -104,10 +104,10 @@ impl Tokens {
             (None, url) => {
                 check_handler(settings)?;
                 match url {
-                    Some(url) if url.value.starts_with("file:") => {
-                        Source::Callback(from_file(host, &url.value))
+                    Some(url) if let Some(path) = path_of(&url.value) => {
+                        Source::Callback(from_file(host, path))
                     }
-                    Some(url) => Source::Endpoint(Box::new(Endpoint::read(host, &url, settings)?)),
+                    Some(url) => Source::Endpoint(Box::new(Endpoint::for_tokens(host, &url, settings)?)),
                     None => Source::Callback(unsecured(host, settings)?),
                 }
             }
@@ -187,9 +187,13 @@ fn check_extensions(extensions: &BTreeMap<String, String>) -> Result<(), String>
     Ok(())
 }
 
+/// Returns the path of a `file:` URL.
+pub(crate) fn path_of(url: &str) -> Option<PathBuf> {
+    Some(url.strip_prefix("file:")?.trim_start_matches("//").into())
+}
+
 /// Reads the token from a file at each login, so that another program can replace it.
-fn from_file(host: &Shared, url: &str) -> TokenCallback {
-    let path = PathBuf::from(url.trim_start_matches("file:").trim_start_matches("//"));
+fn from_file(host: &Shared, path: PathBuf) -> TokenCallback {
     let host = Arc::clone(host);
     TokenCallback::new("sasl.oauthbearer.token.endpoint.url", move || {
         let bytes = host.read(&path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;

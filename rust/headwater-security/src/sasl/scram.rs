@@ -1,4 +1,4 @@
-//! SCRAM (RFC 5802, RFC 7677) as a state machine. As in Kafka, there is no channel binding and no SASLprep.
+//! The client's side of SCRAM (RFC 5802, RFC 7677). As in Kafka, there is no channel binding and no SASLprep.
 //!
 //! ```text
 //!  Started ── the server's salt and nonce / our proof ──► Proved ── the server's signature ──► done
@@ -14,14 +14,51 @@ use ring::{digest, hmac, pbkdf2};
 /// Fewer iterations would make the password easy to guess from the proof. Kafka allows at most 16,384.
 const ITERATIONS: RangeInclusive<u32> = 4096..=1_000_000;
 
-#[derive(Clone, Copy)]
-pub(crate) enum Hash {
-    Sha256,
-    Sha512,
+/// The hash function of SCRAM, with Kafka's code (KIP-554).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(i8)]
+pub enum ScramMechanism {
+    /// `SCRAM-SHA-256`.
+    Sha256 = 1,
+    /// `SCRAM-SHA-512`.
+    Sha512 = 2,
 }
 
-impl Hash {
-    fn algorithms(self) -> (pbkdf2::Algorithm, hmac::Algorithm) {
+impl ScramMechanism {
+    /// All mechanisms.
+    pub const ALL: [Self; 2] = [Self::Sha256, Self::Sha512];
+
+    /// Returns the mechanism with Kafka's `code`.
+    pub fn from_code(code: i8) -> Option<Self> {
+        Self::ALL.into_iter().find(|mechanism| *mechanism as i8 == code)
+    }
+
+    /// Returns the mechanism with this name in `sasl.mechanism`.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+    }
+
+    /// Returns the name in `sasl.mechanism`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Sha256 => "SCRAM-SHA-256",
+            Self::Sha512 => "SCRAM-SHA-512",
+        }
+    }
+
+    /// Derives the `SaltedPassword` of RFC 5802. Blocks for some milliseconds.
+    pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
+        let (derivation, mac) = self.algorithms();
+        let mut salted = vec![0; mac.digest_algorithm().output_len()];
+        pbkdf2::derive(derivation, iterations, salt, password, &mut salted);
+        salted
+    }
+
+    pub(crate) fn sign(self, key: &[u8], text: &str) -> hmac::Tag {
+        hmac::sign(&hmac::Key::new(self.algorithms().1, key), text.as_bytes())
+    }
+
+    pub(crate) fn algorithms(self) -> (pbkdf2::Algorithm, hmac::Algorithm) {
         match self {
             Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, hmac::HMAC_SHA256),
             Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, hmac::HMAC_SHA512),
@@ -31,7 +68,7 @@ impl Hash {
 
 /// The client has sent its first message.
 pub(crate) struct Started {
-    hash: Hash,
+    hash: ScramMechanism,
     password: String,
     nonce: String,
     first_bare: String,
@@ -45,7 +82,7 @@ pub(crate) struct Proved {
 
 impl Started {
     /// Returns the state and the first message. `nonce` must be unpredictable and have no comma.
-    pub(crate) fn new(hash: Hash, username: &str, password: &str, nonce: &str) -> (Self, Vec<u8>) {
+    pub(crate) fn new(hash: ScramMechanism, username: &str, password: &str, nonce: &str) -> (Self, Vec<u8>) {
         let first_bare = format!("n={},r={nonce}", username.replace('=', "=3D").replace(',', "=2C"));
         let message = format!("n,,{first_bare}").into_bytes();
         (Self { hash, password: password.to_owned(), nonce: nonce.to_owned(), first_bare }, message)
@@ -68,10 +105,9 @@ impl Started {
             return Err(format!("it asks for {iterations} SCRAM iterations, expected {ITERATIONS:?}"));
         }
 
-        let (derivation, mac) = self.hash.algorithms();
-        let mut salted = vec![0; mac.digest_algorithm().output_len()];
-        pbkdf2::derive(derivation, iterations, &salt, self.password.as_bytes(), &mut salted);
-        let sign = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(mac, key), text.as_bytes());
+        let (_, mac) = self.hash.algorithms();
+        let salted = self.hash.salted_password(self.password.as_bytes(), &salt, iterations);
+        let sign = |key: &[u8], text: &str| self.hash.sign(key, text);
         let client_key = sign(&salted, "Client Key");
         let stored_key = digest::digest(mac.digest_algorithm(), client_key.as_ref());
         let server_key = hmac::Key::new(mac, sign(&salted, "Server Key").as_ref());
@@ -110,7 +146,7 @@ mod tests {
     const NONCE: &str = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
 
     fn prove(nonce: &str, iterations: &str) -> Result<(Proved, Vec<u8>), String> {
-        let (started, first) = Started::new(Hash::Sha256, "user", "pencil", &NONCE[..20]);
+        let (started, first) = Started::new(ScramMechanism::Sha256, "user", "pencil", &NONCE[..20]);
         assert_eq!(first, b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         started.prove(format!("r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i={iterations}").as_bytes())
     }
@@ -139,6 +175,6 @@ mod tests {
 
     #[test]
     fn user_names_are_escaped() {
-        assert_eq!(Started::new(Hash::Sha512, "a=b,c", "", "x").1, b"n,,n=a=3Db=2Cc,r=x");
+        assert_eq!(Started::new(ScramMechanism::Sha512, "a=b,c", "", "x").1, b"n,,n=a=3Db=2Cc,r=x");
     }
 }

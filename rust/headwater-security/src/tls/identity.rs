@@ -1,11 +1,12 @@
-//! The client's own certificates, for mutual TLS.
+//! The own keys and certificates of a server, or of a client for mutual TLS.
 
 use std::sync::Arc;
 
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
@@ -14,9 +15,9 @@ use crate::host::Shared;
 use crate::keys::{Password, Passwords, Store};
 use crate::settings::{SettingsError, Unread, at_most_one};
 
-/// The keys that the client can present, each with its chain of certificates.
+/// The keys to choose from, each with its chain of certificates.
 #[derive(Debug, Default)]
-pub(super) struct Identities(Vec<Identity>);
+pub(crate) struct Identities(Vec<Identity>);
 
 #[derive(Debug)]
 struct Identity {
@@ -26,7 +27,7 @@ struct Identity {
 }
 
 impl Identities {
-    pub(super) fn read(
+    pub(crate) fn read(
         host: &Shared,
         settings: &mut Unread,
         provider: &CryptoProvider,
@@ -57,9 +58,8 @@ impl Identities {
             all.keys.extend(store.keys);
             all.certificates.extend(store.certificates);
         }
-        Self::of(all, provider, host.wall_ms() / 1000).map_err(|why| {
-            SettingsError(format!("no usable client certificate in {}: {why}", names.join(" and ")))
-        })
+        Self::of(all, provider, host.wall_ms() / 1000)
+            .map_err(|why| SettingsError(format!("no usable certificate in {}: {why}", names.join(" and "))))
     }
 
     /// Pairs the keys of a store with their certificates. Fails if no key is usable.
@@ -78,6 +78,10 @@ impl Identities {
             }
         }
         if usable.is_empty() { Err(problem) } else { Ok(Self(usable)) }
+    }
+
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.0.iter().flat_map(|own| &own.key.cert)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -116,6 +120,23 @@ impl Identity {
                 None => return Ok(Self { key: Arc::new(CertifiedKey::new(chain, key)), issuers }),
             }
         }
+    }
+}
+
+impl ResolvesServerCert for Identities {
+    /// Chooses a key whose signatures the client can verify, if possible with the host name that it asks for.
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let name = hello.server_name().and_then(|name| ServerName::try_from(name).ok());
+        let has_name = |key: &CertifiedKey| {
+            let certificate = ParsedCertificate::try_from(key.cert.first()?).ok()?;
+            rustls::client::verify_server_name(&certificate, name.as_ref()?).ok()
+        };
+        let usable = self
+            .0
+            .iter()
+            .map(|own| &own.key)
+            .filter(|own| own.key.choose_scheme(hello.signature_schemes()).is_some());
+        usable.min_by_key(|key| has_name(key).is_none()).cloned()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The client's side of TLS 1.2 and 1.3, on rustls with ring. Errors say which setting to change.
 
-mod identity;
-mod trust;
+pub(crate) mod identity;
+pub(crate) mod trust;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,8 @@ use crate::settings::{SettingsError, Unread};
 /// An encrypted connection. Flush it after writing.
 pub type TlsStream = tokio_rustls::client::TlsStream<TcpStream>;
 
-/// Opens TLS connections.
+/// Opens TLS connections. Cheap to clone.
+#[derive(Clone)]
 pub struct Tls {
     connector: TlsConnector,
     trust: Arc<Trust>,
@@ -59,9 +60,7 @@ impl Tls {
         let (trust, has_identity) = (Arc::new(trust), !identities.is_empty());
         let mut config = ClientConfig::builder_with_details(provider, Arc::new(Clock(Arc::clone(host))))
             .with_protocol_versions(versions)
-            .map_err(|_| {
-                SettingsError("`ssl.cipher.suites` has no suite for the enabled TLS versions".into())
-            })?
+            .map_err(|_| no_cipher_suite())?
             .dangerous()
             .with_custom_certificate_verifier(Arc::clone(&trust) as _)
             .with_client_cert_resolver(Arc::new(identities));
@@ -116,11 +115,25 @@ impl Tls {
     deprecated,
     reason = "ring lacks post-quantum algorithms, but aws-lc does not build reliably with zig"
 )]
-fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+pub(crate) fn provider() -> CryptoProvider {
+    let mut provider = rustls::crypto::ring::default_provider();
+    // The first suite is preferred, and AES-128 is the fastest.
+    provider.cipher_suites.sort_by_key(|suite| !suite_name(suite).contains("AES_128"));
+    provider
 }
 
-fn versions(settings: &mut Unread) -> Result<Vec<&'static SupportedProtocolVersion>, SettingsError> {
+pub(crate) fn no_cipher_suite() -> SettingsError {
+    SettingsError("`ssl.cipher.suites` has no suite for the enabled TLS versions".into())
+}
+
+/// Returns the name that Java uses.
+fn suite_name(suite: &SupportedCipherSuite) -> String {
+    format!("{:?}", suite.suite()).replace("TLS13_", "TLS_")
+}
+
+pub(crate) fn versions(
+    settings: &mut Unread,
+) -> Result<Vec<&'static SupportedProtocolVersion>, SettingsError> {
     let mut versions = vec![("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
     // As in Java, this is the newest version to use.
     if settings.one_of("ssl.protocol", &["TLS", "SSL", "TLSv1.2", "TLSv1.3"])? == Some("TLSv1.2") {
@@ -135,14 +148,13 @@ fn versions(settings: &mut Unread) -> Result<Vec<&'static SupportedProtocolVersi
     Ok(versions.into_iter().map(|(_, version)| version).collect())
 }
 
-fn select_cipher_suites(
+pub(crate) fn select_cipher_suites(
     suites: &mut Vec<SupportedCipherSuite>,
     settings: &mut Unread,
 ) -> Result<(), SettingsError> {
     let Some(allowed) = settings.take("ssl.cipher.suites") else { return Ok(()) };
-    let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-    let supported: Vec<String> = suites.iter().map(name).collect();
-    suites.retain(|suite| is_listed(&allowed.value, &name(suite)));
+    let supported: Vec<String> = suites.iter().map(suite_name).collect();
+    suites.retain(|suite| is_listed(&allowed.value, &suite_name(suite)));
     if suites.is_empty() {
         return Err(allowed.expects(&format!("a list with at least one of {}", supported.join(", "))));
     }
@@ -153,7 +165,7 @@ fn is_listed(list: &str, name: &str) -> bool {
     list.split(',').any(|item| item.trim().eq_ignore_ascii_case(name))
 }
 
-struct Clock(Shared);
+pub(crate) struct Clock(pub(crate) Shared);
 
 impl TimeProvider for Clock {
     fn current_time(&self) -> Option<UnixTime> {

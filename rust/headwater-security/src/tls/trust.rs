@@ -58,20 +58,10 @@ impl Trust {
                 unknown_issuer,
             });
         }
-        settings.one_of("ssl.truststore.type", &["JKS", "PKCS12", "PEM"])?;
-        // `probe` is librdkafka's name for the system's certificates.
-        let file = settings.take("ssl.truststore.location").filter(|path| path.value != "probe");
-        let password = file.as_ref().and_then(|_| settings.take("ssl.truststore.password"));
-        let passwords =
-            Passwords { store: Password::new("ssl.truststore.password", password.as_ref()), key: None };
-        let is_file = file.is_some();
-        let source = at_most_one([file, settings.take("ssl.truststore.certificates")])?;
-        let mut store = match &source {
-            Some(path) if is_file => Store::of_file(host, path, passwords)?,
-            Some(text) => Store::of_text(text, passwords)?,
-            None => system_store(),
-        };
+        let (store, source) = read_store(host, settings)?.unzip();
+        let mut store = store.unwrap_or_else(system_store);
         if let Some(path) = settings.take("ssl.crl.location") {
+            let passwords = Passwords { store: Password::new("ssl.truststore.password", None), key: None };
             store.revocations = Store::of_file(host, &path, passwords)?.revocations;
             if store.revocations.is_empty() {
                 return Err(path.expects("a PEM file with a certificate revocation list"));
@@ -163,13 +153,33 @@ impl Trust {
     }
 }
 
+/// Reads the trust store, and returns it with its setting; `None` if none is set.
+pub(crate) fn read_store(
+    host: &Shared,
+    settings: &mut Unread,
+) -> Result<Option<(Store, Given)>, SettingsError> {
+    settings.one_of("ssl.truststore.type", &["JKS", "PKCS12", "PEM"])?;
+    // `probe` is librdkafka's name for the system's certificates.
+    let file = settings.take("ssl.truststore.location").filter(|path| path.value != "probe");
+    let password = file.as_ref().and_then(|_| settings.take("ssl.truststore.password"));
+    let passwords =
+        Passwords { store: Password::new("ssl.truststore.password", password.as_ref()), key: None };
+    let is_file = file.is_some();
+    let Some(source) = at_most_one([file, settings.take("ssl.truststore.certificates")])? else {
+        return Ok(None);
+    };
+    let store =
+        if is_file { Store::of_file(host, &source, passwords) } else { Store::of_text(&source, passwords) }?;
+    Ok(Some((store, source)))
+}
+
 fn system_store() -> Store {
     let certificates = headwater_env::real::trusted_certificates().into_iter().map(Into::into).collect();
     Store { certificates, ..Store::default() }
 }
 
 /// Fails with the end of the sentence "the certificate" if it is not valid at this time.
-pub(super) fn check_validity(certificate: &X509Certificate<'_>, now_seconds: i64) -> Result<(), String> {
+pub(crate) fn check_validity(certificate: &X509Certificate<'_>, now_seconds: i64) -> Result<(), String> {
     let validity = certificate.validity();
     if now_seconds > validity.not_after.timestamp() {
         return Err(format!("expired on {}; renew it", validity.not_after));
@@ -180,7 +190,7 @@ pub(super) fn check_validity(certificate: &X509Certificate<'_>, now_seconds: i64
     Ok(())
 }
 
-fn unsuitable(why: impl Into<String>) -> Error {
+pub(crate) fn unsuitable(why: impl Into<String>) -> Error {
     CertificateError::Other(OtherError(Arc::new(Unsuitable(why.into())))).into()
 }
 

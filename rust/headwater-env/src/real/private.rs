@@ -1,0 +1,37 @@
+//! Files and directories that only their owner can read, for keys and passwords.
+
+#![expect(clippy::disallowed_methods, reason = "this module implements file access")]
+
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+
+use super::RealDisk;
+use crate::{Disk, crashsafe};
+
+/// Durably creates a directory. Its missing parents get the usual permissions. Does nothing if it exists.
+pub fn create_directory(path: &Path) -> io::Result<()> {
+    crashsafe::create_dir_all(&RealDisk, crashsafe::parent(path))?;
+    if !path.is_dir() {
+        DirBuilder::new().mode(0o700).create(path)?;
+    }
+    RealDisk.sync_dir(crashsafe::parent(path))
+}
+
+/// Durably creates a file. Fails with `AlreadyExists` if the name exists, also as a link.
+pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    // Best effort: the first error is the one to report.
+    written.inspect_err(|_| drop(fs::remove_file(path)))?;
+    RealDisk.sync_dir(crashsafe::parent(path))
+}
+
+/// Atomically and durably creates or replaces a file.
+pub fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temporary = crashsafe::temporary_path(path);
+    crashsafe::remove_file_durably(&RealDisk, &temporary)?;
+    create_file(&temporary, bytes)?;
+    crashsafe::rename(&RealDisk, &temporary, path)
+}

@@ -1,0 +1,184 @@
+//! The server's side: TLS and SASL of one listener, configured as in Kafka's `server.properties`.
+
+pub(crate) mod jwt;
+pub(crate) mod principal;
+pub(crate) mod sasl;
+pub(crate) mod scram;
+pub(crate) mod tls;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use headwater_env::Env;
+use ring::digest::{Context, SHA256};
+
+use crate::settings::{Given, SettingsError, Unread};
+use crate::{ClientSecurity, ServerSasl, ServerTls, host};
+
+/// The settings that both ends of a connection between nodes use.
+const SHARED_TLS_KEYS: [&str; 14] = [
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.protocol",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+
+/// What a listener requires of its connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SecurityProtocol {
+    /// Nothing.
+    Plaintext,
+    /// TLS.
+    Ssl,
+    /// A login.
+    SaslPlaintext,
+    /// TLS, then a login.
+    SaslSsl,
+}
+
+impl SecurityProtocol {
+    /// Returns the protocol with Kafka's name, in any case.
+    pub fn from_name(name: &str) -> Option<Self> {
+        let all = [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl];
+        all.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
+    }
+
+    /// Returns Kafka's name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plaintext => "PLAINTEXT",
+            Self::Ssl => "SSL",
+            Self::SaslPlaintext => "SASL_PLAINTEXT",
+            Self::SaslSsl => "SASL_SSL",
+        }
+    }
+
+    /// Returns whether connections are encrypted.
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    /// Returns whether clients must log in.
+    pub fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+}
+
+/// The settings of a broker, as one listener sees them: a key with the prefix `listener.name.<listener>.` takes
+/// precedence over the key alone.
+#[derive(Clone)]
+pub struct ListenerSettings {
+    protocol: SecurityProtocol,
+    prefix: String,
+    values: BTreeMap<String, String>,
+}
+
+impl ListenerSettings {
+    /// `values` are checked settings with names in lower case, including the defaults.
+    pub fn new(listener: &str, protocol: SecurityProtocol, values: BTreeMap<String, String>) -> Self {
+        Self { protocol, prefix: format!("listener.name.{}.", listener.to_ascii_lowercase()), values }
+    }
+
+    /// Reads the keys and certificates of the listener; `None` if it has no TLS. Blocks for some milliseconds.
+    ///
+    /// # Errors
+    /// If a setting is missing or invalid, a file is unusable, or the certificate has expired.
+    pub fn load_tls<E: Env>(&self, env: &E) -> Result<Option<ServerTls>, SettingsError> {
+        self.protocol.has_tls().then(|| ServerTls::read(&host::of(env), self)).transpose()
+    }
+
+    /// Reads the mechanisms of the listener; `None` if it has no SASL. Blocks for some milliseconds.
+    ///
+    /// `is_between_nodes` makes the user of a SCRAM `sasl.jaas.config` known without metadata.
+    ///
+    /// # Errors
+    /// If a setting is missing or invalid.
+    pub fn load_sasl<E: Env>(
+        &self,
+        env: &E,
+        is_between_nodes: bool,
+    ) -> Result<Option<ServerSasl>, SettingsError> {
+        self.protocol.has_sasl().then(|| ServerSasl::read(&host::of(env), self, is_between_nodes)).transpose()
+    }
+
+    /// Reads how this node connects to the same listener of other nodes. Blocks for some milliseconds.
+    ///
+    /// # Errors
+    /// If the node has no credentials for that.
+    pub fn load_client<E: Env>(&self, env: &E) -> Result<ClientSecurity, SettingsError> {
+        let mut settings = self.tls_settings();
+        let named = |name: &str, value: &str| Given { name: name.to_owned(), value: value.to_owned() };
+        settings.put("security.protocol", named("security.inter.broker.protocol", self.protocol.name()));
+        if self.protocol.has_sasl() {
+            let chosen = self.get("sasl.mechanism.inter.broker.protocol").map(|given| given.value);
+            let enabled = sasl::mechanisms(self)?;
+            let mechanism = chosen.as_deref().unwrap_or(enabled[0]).to_ascii_uppercase();
+            if !enabled.contains(&mechanism.as_str()) {
+                return Err(SettingsError(format!(
+                    "`sasl.mechanism.inter.broker.protocol` is {mechanism}, which is not in `sasl.enabled.mechanisms`"
+                )));
+            }
+            if self.get_for(&mechanism, "sasl.jaas.config").is_none() {
+                let name = self.name_for(&mechanism, "sasl.jaas.config");
+                return Err(SettingsError(format!("set `{name}` to the login of this node")));
+            }
+            settings.put("sasl.mechanism", named("sasl.mechanism.inter.broker.protocol", &mechanism));
+            for key in [
+                "sasl.jaas.config",
+                "sasl.login.callback.handler.class",
+                "sasl.oauthbearer.token.endpoint.url",
+            ] {
+                self.get_for(&mechanism, key).into_iter().for_each(|given| settings.put(key, given));
+            }
+        }
+        ClientSecurity::read(&host::of(env), settings)
+    }
+
+    /// Returns a value that changes whenever the key store or the trust store does. Reads them.
+    pub fn fingerprint<E: Env>(&self, env: &E) -> Vec<u8> {
+        let (host, mut hash) = (host::of(env), Context::new(&SHA256));
+        for file in
+            ["ssl.keystore.location", "ssl.truststore.location"].iter().filter_map(|key| self.get(key))
+        {
+            let path = Path::new(&file.value);
+            let content = host.read(path).or_else(|_| host.read_all(path).map(|files| files.concat()));
+            hash.update(&content.unwrap_or_default());
+        }
+        hash.finish().as_ref().to_vec()
+    }
+
+    fn exactly(&self, name: String) -> Option<Given> {
+        Some(Given { value: self.values.get(&name)?.clone(), name })
+    }
+
+    fn get(&self, key: &str) -> Option<Given> {
+        self.exactly(format!("{}{key}", self.prefix)).or_else(|| self.exactly(key.to_owned()))
+    }
+
+    fn name_for(&self, mechanism: &str, key: &str) -> String {
+        format!("{}{}.{key}", self.prefix, mechanism.to_ascii_lowercase())
+    }
+
+    /// Like [`get`](Self::get), for a key that can also have the prefix of a SASL mechanism.
+    fn get_for(&self, mechanism: &str, key: &str) -> Option<Given> {
+        self.exactly(self.name_for(mechanism, key)).or_else(|| self.get(key))
+    }
+
+    fn tls_settings(&self) -> Unread {
+        let mut settings = Unread::default();
+        for key in SHARED_TLS_KEYS {
+            self.get(key).into_iter().for_each(|given| settings.put(key, given));
+        }
+        settings
+    }
+}
