@@ -7,9 +7,11 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use headwater_access::{AccessRequest, Acl};
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use crate::decide::access;
 use crate::decide::brokers::{self, BrokerEpoch, BrokerRegistration};
 use crate::decide::configs::{self, ConfigChange};
 use crate::decide::election::{self, Election};
@@ -23,8 +25,8 @@ use crate::decide::restore::{self, TakeOver};
 use crate::decide::topics::{self, NewPartitions, NewTopic, TopicRef, TopicSummary};
 use crate::draft::Draft;
 use crate::error::{
-    BrokerError, ConfigError, ElectionError, FeatureError, JoinError, PartitionError, ProducerIdError,
-    ProposeError, TopicError,
+    AccessError, BrokerError, ConfigError, ElectionError, FeatureError, JoinError, PartitionError,
+    ProducerIdError, ProposeError, TopicError,
 };
 use crate::image::BrokerState;
 use crate::records::MetadataRecord;
@@ -56,6 +58,7 @@ pub(crate) enum Command {
     Activate { node_id: i32, epoch: i64, behind: BTreeSet<(Uuid, i32)> },
     TakeOver { node_id: i32, broker_epoch: i64, requests: Vec<TakeOver> },
     ElectMissingLeaders,
+    AlterAccess { requests: Vec<AccessRequest>, validate_only: bool },
 }
 
 /// The reply to a command.
@@ -71,6 +74,8 @@ pub(crate) enum Reply {
     Preferred(usize),
     Feature(Result<(), FeatureError>),
     Elections(Vec<Result<(), ElectionError>>),
+    /// The ACLs that each request has removed.
+    Access(Vec<Result<Vec<Acl>, AccessError>>),
 }
 
 impl Command {
@@ -79,7 +84,8 @@ impl Command {
         match self {
             Command::CreateTopics { validate_only, .. }
             | Command::CreatePartitions { validate_only, .. }
-            | Command::AlterConfigs { validate_only, .. } => !validate_only,
+            | Command::AlterConfigs { validate_only, .. }
+            | Command::AlterAccess { validate_only, .. } => !validate_only,
             Command::DeleteTopics(_) | Command::Reassign(_) | Command::UnregisterBroker { .. } => true,
             // The others compare an epoch, an incarnation or a directory, or at worst waste a block of ids. If an
             // election is repeated, the reply is that it was not needed.
@@ -130,6 +136,9 @@ impl Command {
             Command::Reassign(requests) => Reply::Topics(each(draft, requests, false, change_replicas)),
             Command::AlterConfigs { changes, validate_only } => {
                 Reply::Configs(each(draft, changes, *validate_only, alter_config))
+            }
+            Command::AlterAccess { requests, validate_only } => {
+                Reply::Access(each(draft, requests, *validate_only, alter_access))
             }
             Command::AllocateProducerIds { node_id, broker_epoch } => {
                 let decided = producer_ids::allocate(draft.image(), *node_id, *broker_epoch);
@@ -225,6 +234,12 @@ fn alter_config(draft: &mut Draft, change: &ConfigChange) -> Result<(), ConfigEr
         draft.take(reassign::complete_waiting(draft.image()));
     }
     Ok(())
+}
+
+fn alter_access(draft: &mut Draft, request: &AccessRequest) -> Result<Vec<Acl>, AccessError> {
+    let (records, removed) = access::alter(draft.image(), request)?;
+    draft.take(records);
+    Ok(removed)
 }
 
 fn summary(draft: &Draft, name: &str) -> Result<TopicSummary, TopicError> {

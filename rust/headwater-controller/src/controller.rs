@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_access::{AccessRequest, Acl};
 use headwater_env::{Disk, Env, TaskHandle};
 use headwater_record::Uuid;
 use tokio::sync::{mpsc, watch};
@@ -30,10 +31,11 @@ use crate::decide::members::{JoiningNode, Membership};
 use crate::decide::reassign::Reassignment;
 use crate::decide::recovery::Generation;
 use crate::decide::topics::{NewPartitions, NewTopic, TopicRef, TopicSummary};
+use crate::decide::{access, features};
 use crate::decider::{Decider, Submission};
 use crate::draft::IdSource;
 use crate::error::{
-    BrokerError, ConfigError, ElectionError, FeatureError, JoinError, OpenError, PartitionError,
+    AccessError, BrokerError, ConfigError, ElectionError, FeatureError, JoinError, OpenError, PartitionError,
     ProducerIdError, ProposeError, TopicError,
 };
 use crate::image::{BrokerState, MetadataImage};
@@ -596,6 +598,30 @@ impl<E: Env> Controller<E> {
             Ok(other) => all_failed(count, &unexpected(&other)),
             Err(error) => all_failed(count, &error),
         }
+    }
+
+    /// Changes users, ACLs and quotas. Each request succeeds or fails on its own, and returns the ACLs that it removes.
+    pub async fn alter_access(
+        &self,
+        requests: Vec<AccessRequest>,
+        validate_only: bool,
+    ) -> Vec<Result<Vec<Acl>, AccessError>> {
+        let count = requests.len();
+        if count == 0 || count > access::CHANGES_MAX {
+            return vec![Err(access::too_many(count)); count];
+        }
+        match self.submit(Command::AlterAccess { requests, validate_only }).await {
+            Ok(Reply::Access(outcomes)) if outcomes.len() == count => outcomes,
+            Ok(other) => all_failed(count, &unexpected(&other)),
+            // The leader has an older version.
+            Err(ProposeError::UnknownCommand) => vec![Err(AccessError::NotUpgraded); count],
+            Err(error) => all_failed(count, &error),
+        }
+    }
+
+    /// Checks whether [`update_feature`](Self::update_feature) would succeed, as far as this node knows.
+    pub fn check_feature(&self, name: &str, level: i16) -> Result<(), FeatureError> {
+        features::update(&self.image(), name, level).map(drop)
     }
 
     /// Raises the level of a feature, once every registered node supports it.

@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 
+use headwater_access::Rejection;
 use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,7 @@ pub(crate) const UNKNOWN_SERVER_ERROR: i16 = -1;
 pub(crate) const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 pub(crate) const REQUEST_TIMED_OUT: i16 = 7;
 pub(crate) const INVALID_TOPIC_EXCEPTION: i16 = 17;
+pub(crate) const UNSUPPORTED_VERSION: i16 = 35;
 pub(crate) const TOPIC_ALREADY_EXISTS: i16 = 36;
 pub(crate) const INVALID_PARTITIONS: i16 = 37;
 pub(crate) const INVALID_REPLICATION_FACTOR: i16 = 38;
@@ -28,8 +30,9 @@ pub(crate) const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
 pub(crate) const ELIGIBLE_LEADERS_NOT_AVAILABLE: i16 = 83;
 pub(crate) const ELECTION_NOT_NEEDED: i16 = 84;
 pub(crate) const NO_REASSIGNMENT_IN_PROGRESS: i16 = 85;
+pub(crate) const RESOURCE_NOT_FOUND: i16 = 91;
+pub(crate) const UNACCEPTABLE_CREDENTIAL: i16 = 93;
 pub(crate) const INVALID_UPDATE_VERSION: i16 = 95;
-pub(crate) const FEATURE_UPDATE_FAILED: i16 = 96;
 pub(crate) const UNKNOWN_TOPIC_ID: i16 = 100;
 pub(crate) const DUPLICATE_BROKER_REGISTRATION: i16 = 101;
 pub(crate) const BROKER_ID_NOT_REGISTERED: i16 = 102;
@@ -335,8 +338,9 @@ pub enum BrokerError {
     Last(i32),
     /// The node was removed from the cluster, or a newer data directory has taken over its id.
     #[error(
-        "node {0} was removed from the cluster or replaced by another machine: keep this data directory until you are \
-         sure that its records are not needed, and start with a new one and another `--node-id`"
+        "node {0} was removed from the cluster or replaced by another machine or data directory: keep this data \
+         directory until you are sure that its records are not needed, and start with the one that has replaced it, or \
+         with a new one and another `--node-id`"
     )]
     Replaced(i32),
     /// The quorum could not commit it.
@@ -493,8 +497,38 @@ impl FeatureError {
     /// Returns the Kafka error code for clients.
     pub fn kafka_code(&self) -> i16 {
         match self {
-            FeatureError::Invalid(_) => FEATURE_UPDATE_FAILED,
+            FeatureError::Invalid(_) => INVALID_UPDATE_VERSION,
             FeatureError::Propose(error) => error.kafka_code(),
+        }
+    }
+}
+
+/// Errors of changing users, ACLs and quotas.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum AccessError {
+    /// Correct the request.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    /// Raise the metadata level.
+    #[error(
+        "the metadata of this cluster has a version without users, ACLs and quotas; upgrade all nodes, then run \
+         `headwater cluster upgrade`"
+    )]
+    NotUpgraded,
+    /// The quorum could not commit it.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
+impl AccessError {
+    /// Returns the Kafka error code for clients.
+    pub fn kafka_code(&self) -> i16 {
+        match self {
+            AccessError::Rejected(Rejection::Invalid(_)) => INVALID_REQUEST,
+            AccessError::Rejected(Rejection::UnacceptableCredential(_)) => UNACCEPTABLE_CREDENTIAL,
+            AccessError::Rejected(Rejection::UnknownCredential) => RESOURCE_NOT_FOUND,
+            AccessError::NotUpgraded => UNSUPPORTED_VERSION,
+            AccessError::Propose(error) => error.kafka_code(),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Cluster metadata (topics, partitions, configs, brokers and producer ids), replicated by a raft quorum.
+//! Cluster metadata (topics, partitions, configs, brokers, producer ids, users, ACLs and quotas), replicated by a raft
+//! quorum.
 //!
 //! ```text
 //!   command ──▶ decide ──▶ records ──▶ propose ──▶ commit ──▶ replay ──▶ image ──▶ reply
@@ -44,7 +45,7 @@ pub use decide::configs::{
     AcceptAnyConfig, ConfigChange, ConfigOperation, ConfigOperationKind, ConfigPolicy,
 };
 pub use decide::election::Election;
-pub use decide::features::METADATA_LEVEL_MAX;
+pub use decide::features::{METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_MAX};
 pub use decide::isr::{AlterPartition, IsrMember, LostReplica};
 pub use decide::members::{JoiningNode, Membership};
 pub use decide::names::check as check_topic_name;
@@ -56,7 +57,7 @@ pub use decide::topics::{
 };
 pub use decide::voters::VOTERS_SETTING;
 pub use error::{
-    BrokerError, ConfigError, ElectionError, FeatureError, JoinError, OpenError, PartitionError,
+    AccessError, BrokerError, ConfigError, ElectionError, FeatureError, JoinError, OpenError, PartitionError,
     ProducerIdError, ProposeError, TopicError,
 };
 pub use image::{

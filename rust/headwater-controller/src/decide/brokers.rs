@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use super::configs::ConfigPolicy;
 use super::election::{self, Loss};
+use super::features::{self, METADATA_FEATURE};
 use super::isr::move_directory;
 use super::members::has_only_copy;
 use super::recovery::Generation;
 use super::restore::{self, LastRun};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, JoinError};
 use crate::image::{
     BrokerImage, BrokerState, ConfigResource, Endpoint, MetadataImage, PartitionImage, TopicImage,
 };
@@ -73,6 +74,13 @@ pub(crate) fn register(
             "node id {id} belongs to a running node: stop that node to replace it"
         )));
     }
+    if let Some(cluster) =
+        image.features.level(METADATA_FEATURE).filter(|level| *level > request.metadata_level_max)
+    {
+        return Err(BrokerError::Invalid(
+            JoinError::TooOld { cluster, node: request.metadata_level_max }.to_string(),
+        ));
+    }
     let repeated = known.filter(|known| known.incarnation == request.incarnation);
     if repeated.is_some_and(|known| is_same(known, request)) {
         return Ok(Vec::new());
@@ -88,6 +96,7 @@ pub(crate) fn register(
         state: repeated.map_or(BrokerState::Fenced, |known| known.state),
         metadata_level_max: request.metadata_level_max,
     })];
+    records.extend(features::of_new_cluster(image, request.metadata_level_max));
     if repeated.is_none() {
         let is_outdated = restore::check_directory(image, request)?;
         let loss = |topic: &TopicImage, partition: &PartitionImage| match is_outdated

@@ -1,15 +1,27 @@
-//! Feature levels: what every node of the cluster supports.
+//! Feature levels: what every node of the cluster supports (KIP-584).
+//!
+//! A node only writes the records that the cluster's metadata level allows, so nodes of different versions can run
+//! together during an upgrade. A new cluster gets the newest level of its first node. Later, only the operator raises
+//! it, because older versions cannot be used from then on.
 
 use crate::error::FeatureError;
 use crate::image::MetadataImage;
 use crate::records::MetadataRecord;
 
 /// The feature that determines which metadata records may be written.
-pub(crate) const METADATA_FEATURE: &str = "headwater.metadata.version";
-/// The level of every new cluster. It must be the same in all versions.
-pub(crate) const METADATA_LEVEL_FIRST: i16 = 1;
+pub const METADATA_FEATURE: &str = "headwater.metadata.version";
+/// The level before the first record. It must be the same in all versions.
+pub const METADATA_LEVEL_FIRST: i16 = 1;
+/// The level that adds users, ACLs and quotas.
+pub(crate) const METADATA_LEVEL_ACCESS: i16 = 2;
 /// The newest level that this version supports.
-pub const METADATA_LEVEL_MAX: i16 = 1;
+pub const METADATA_LEVEL_MAX: i16 = METADATA_LEVEL_ACCESS;
+
+/// Returns the record that gives a new cluster the level of its first node, when that node registers.
+pub(crate) fn of_new_cluster(image: &MetadataImage, level: i16) -> Option<MetadataRecord> {
+    let is_new = image.brokers.iter().next().is_none() && image.raft_ids.len() == 1;
+    update(image, METADATA_FEATURE, level).ok().flatten().filter(|_| is_new)
+}
 
 /// Returns the record that sets the metadata feature to a new level; `None` if it has that level.
 pub(crate) fn update(
@@ -19,7 +31,7 @@ pub(crate) fn update(
 ) -> Result<Option<MetadataRecord>, FeatureError> {
     if name != METADATA_FEATURE {
         return Err(FeatureError::Invalid(format!(
-            "feature `{name}` does not exist in this cluster, or cannot be changed"
+            "feature `{name}` does not exist in this cluster, or cannot be changed to level {level}"
         )));
     }
     let current = image.features.level(name).unwrap_or(0);

@@ -3,6 +3,7 @@
 //! A manager is pure: it changes nothing, and time and random values are arguments. So every rule can be tested without
 //! a disk, a clock or a quorum.
 
+pub(crate) mod access;
 pub(crate) mod brokers;
 pub(crate) mod configs;
 pub(crate) mod election;

@@ -56,7 +56,7 @@ impl NewTopic {
     }
 
     /// Returns an upper limit for the number of partitions, before the request is checked.
-    pub(crate) fn partition_count(&self) -> usize {
+    pub fn partition_count(&self) -> usize {
         usize::try_from(self.partitions).unwrap_or(0).max(self.assignment.len())
     }
 }

@@ -19,6 +19,7 @@ pub use brokers::{BrokerImage, BrokerState, BrokersImage, Endpoint};
 pub(crate) use completed_requests::CompletedRequests;
 pub use configs::{ConfigResource, ConfigResourceKind, ConfigsImage};
 pub use features::FeaturesImage;
+use headwater_access::Access;
 use headwater_record::{Uuid, crc32c};
 pub use topics::{NO_LEADER, PartitionImage, TopicChange, TopicImage, TopicsImage};
 
@@ -45,6 +46,8 @@ pub struct MetadataImage {
     pub configs: Arc<ConfigsImage>,
     /// The finalized features.
     pub features: Arc<FeaturesImage>,
+    /// The users, ACLs and quotas.
+    pub access: Arc<Access>,
     /// The first producer id that is not assigned to a broker.
     pub next_producer_id: i64,
     /// Every raft id that was ever assigned. None is reused, because a voter whose disk was wiped could vote twice.
@@ -74,6 +77,7 @@ impl MetadataImage {
             topics: Arc::default(),
             configs: Arc::default(),
             features: Arc::default(),
+            access: Arc::default(),
             next_producer_id: 0,
             raft_ids: Arc::default(),
             completed: Arc::default(),
@@ -142,6 +146,10 @@ impl MetadataImage {
                 Arc::make_mut(&mut self.completed).replay(record);
                 Ok(())
             }
+            MetadataRecord::Access(change) => {
+                Arc::make_mut(&mut self.access).apply(change);
+                Ok(())
+            }
             MetadataRecord::Checksum { crc } => match self.checksum() {
                 own if own == *crc => Ok(()),
                 own => Err(RecordError::Diverged { index, own, leaders: *crc }),
@@ -202,6 +210,7 @@ impl MetadataImage {
         self.brokers.push_records(&mut records);
         self.topics.push_records(&mut records);
         self.configs.push_records(&mut records);
+        records.extend(self.access.changes().map(MetadataRecord::Access));
         self.completed.push_records(&mut records);
         if self.next_producer_id > 0 {
             records.push(MetadataRecord::ProducerIds(ProducerIdsRecord {

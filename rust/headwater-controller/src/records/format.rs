@@ -4,6 +4,7 @@ use super::codec::{Decoder, Encoder};
 use super::{
     BrokerRecord, BrokerStateRecord, CompletedRecord, ConfigRecord, MetadataRecord, MinInsyncRecord,
     PartitionChangeRecord, PartitionRecord, ProducerIdsRecord, RaftIdRecord, RecordError, TopicRecord,
+    access,
 };
 use crate::image::{BrokerState, ConfigResource, ConfigResourceKind, Endpoint};
 
@@ -31,6 +32,7 @@ const MIN_INSYNC: u16 = 12;
 const COMPLETED: u16 = 13;
 const CHECKSUM: u16 = 14;
 const DELETED_TOPIC: u16 = 15;
+// The types 16 to 19 are in `access.rs`.
 
 /// The encoded epoch of a broker record that uses the index of its entry.
 const EPOCH_OF_ENTRY: i64 = -1;
@@ -54,6 +56,7 @@ impl MetadataRecord {
             MetadataRecord::MinInsync(_) => MIN_INSYNC,
             MetadataRecord::Completed(_) => COMPLETED,
             MetadataRecord::Checksum { .. } => CHECKSUM,
+            MetadataRecord::Access(change) => access::record_type(change),
         }
     }
 
@@ -123,6 +126,7 @@ impl MetadataRecord {
                 encoder.raw(&record.reply);
             }
             MetadataRecord::Checksum { crc } => encoder.u32(*crc),
+            MetadataRecord::Access(change) => access::encode(change, encoder),
         }
         encoder.close_length(opened);
     }
@@ -181,6 +185,9 @@ impl MetadataRecord {
                 reply: body.raw(body.remaining())?.to_vec(),
             }),
             CHECKSUM => MetadataRecord::Checksum { crc: body.u32()? },
+            access::ADD_ACL..=access::QUOTA => {
+                MetadataRecord::Access(access::decode(record_type, &mut body)?)
+            }
             _ => return Err(RecordError::Newer { record_type, version }),
         };
         body.finish()?;

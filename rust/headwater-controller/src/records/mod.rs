@@ -8,15 +8,16 @@
 //! All integers are big-endian. A raft entry contains one batch; a snapshot contains several. Types and versions are
 //! never reused. An unknown type or version was written by a newer version of this program. It is rejected
 //! ([`RecordError::Newer`]) and never skipped, because skipping a record would make the image wrong.
-//!
-//! Deliberately absent: ACLs, SCRAM credentials and quotas. They can be added as new types.
+//! A new type may only be written at a new metadata level; see `decide/features.rs`.
 
+mod access;
 pub(crate) mod codec;
 pub(crate) mod format;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use codec::{Decoder, Encoder};
+use headwater_access::Change;
 use headwater_record::Uuid;
 
 use crate::image::{BrokerState, ConfigResource, Endpoint, PartitionImage};
@@ -259,6 +260,8 @@ pub(crate) enum MetadataRecord {
     Checksum {
         crc: u32,
     },
+    /// Changes a user, an ACL or a quota.
+    Access(Change),
 }
 
 /// Encodes records as one batch.

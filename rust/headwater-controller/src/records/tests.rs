@@ -1,9 +1,13 @@
 //! Tests that every record type round-trips, that a stored batch stays readable, and that malicious bytes are rejected.
 
+use headwater_access::{
+    Acl, Entity, EntityKind, Operation, PatternKind, Permission, QuotaKind, Rate, ResourceKind, Verifier,
+};
 use headwater_record::Uuid;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
+use proptest::sample::select;
 
 use super::*;
 use crate::image::ConfigResourceKind;
@@ -110,9 +114,45 @@ fn brokers() -> impl Strategy<Value = BrokerRecord> {
         })
 }
 
+fn acls() -> impl Strategy<Value = Acl> {
+    let codes = (
+        select(ResourceKind::ALL),
+        select(PatternKind::ALL),
+        select(Operation::ALL),
+        select(Permission::ALL),
+    );
+    (codes, ".*", ".*", ".*").prop_map(
+        |((resource, pattern, operation, permission), name, principal, host)| Acl {
+            resource,
+            pattern,
+            name,
+            principal,
+            host,
+            operation,
+            permission,
+        },
+    )
+}
+
+fn access() -> impl Strategy<Value = Change> {
+    let entities = vec((select(EntityKind::ALL), option::of(".*")), 0..3).prop_map(Entity);
+    prop_oneof![
+        acls().prop_map(Change::AddAcl),
+        acls().prop_map(Change::RemoveAcl),
+        (".*", any::<i8>(), option::of(".*")).prop_map(|(user, code, text)| Change::User(
+            user,
+            code,
+            text.map(Verifier)
+        )),
+        (entities, select(QuotaKind::ALL), any::<Option<u64>>())
+            .prop_map(|(entity, kind, bits)| Change::Quota(entity, kind, bits.map(Rate))),
+    ]
+}
+
 fn records() -> impl Strategy<Value = MetadataRecord> {
     prop_oneof![
         Just(MetadataRecord::NoOp),
+        access().prop_map(MetadataRecord::Access),
         (".*", any::<i16>()).prop_map(|(name, level)| MetadataRecord::FeatureLevel { name, level }),
         (any::<u64>(), any::<i32>(), uuids(), vec(endpoints(), 0..3), any::<bool>()).prop_map(
             |(raft_id, node_id, directory, endpoints, retired)| {
