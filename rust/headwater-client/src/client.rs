@@ -69,7 +69,7 @@ impl Client {
         let closed = CancellationToken::new();
         let memory = match &bootstrap {
             Bootstrap::Memory(_) if !config.security.is_plaintext() => {
-                let conflict = "a broker in this process needs no TLS or SASL; remove `security.protocol`";
+                let conflict = "a broker in this process needs no TLS or SASL; remove `security.protocol`, or connect to its address";
                 return Err(ConfigError::Conflict(conflict.into()).into());
             }
             Bootstrap::Memory(network) => Some(network.clone()),
@@ -452,7 +452,7 @@ impl Client {
     }
 
     /// Returns the known brokers and the bootstrap servers: first those with an open connection, last those with a late
-    /// response, otherwise in random order.
+    /// response or a throttle time, otherwise in random order.
     fn candidates(&self, lane: Lane) -> Vec<(Target, Address)> {
         let mut candidates: Vec<(Target, Address)> = match &self.inner.bootstrap {
             Bootstrap::Memory(network) => {
@@ -476,7 +476,7 @@ impl Client {
         }
         candidates.sort_by_cached_key(|(target, address)| {
             match self.inner.pool.existing(*target, lane, address) {
-                Some(connection) if !connection.is_late() => 0,
+                Some(connection) if !connection.is_late() && connection.throttled_until().is_none() => 0,
                 None => 1,
                 Some(_) => 2,
             }
@@ -595,9 +595,9 @@ async fn refresh(client: Weak<Inner>, cache: Arc<MetadataCache>, closed: Cancell
                 // Without tracked topics, the image keeps those that an `Admin` has fetched.
                 let image = cache.publish(&answer, tracks_topics);
                 client.inner.pool.close_late(&image.nodes);
-                // A topic that is being created needs another refresh soon.
-                !(tracks_topics
-                    && image.topics.values().any(|topic| topic.as_ref().is_err_and(ClientError::retriable)))
+                // A topic that is being created, or for which an ACL is missing, needs another refresh soon.
+                let may_change = |error: &ClientError| error.retriable() || error.is_authorization();
+                !(tracks_topics && image.topics.values().any(|topic| topic.as_ref().is_err_and(may_change)))
             }
             Err(error) => {
                 tracing::debug!(%error, "metadata refresh failed");
@@ -621,5 +621,7 @@ impl std::fmt::Debug for Client {
     }
 }
 
+#[cfg(test)]
+mod limit_tests;
 #[cfg(test)]
 mod tests;

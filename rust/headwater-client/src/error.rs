@@ -196,13 +196,29 @@ impl ClientError {
                 code,
                 ErrorCode::FencedInstanceId
                     | ErrorCode::ProducerFenced
-                    | ErrorCode::GroupAuthorizationFailed
-                    | ErrorCode::ClusterAuthorizationFailed
                     | ErrorCode::InconsistentGroupProtocol
                     | ErrorCode::UnsupportedForMessageFormat
             ),
             _ => false,
         }
+    }
+
+    /// Returns whether the ACLs do not allow the request. Later calls try again, unless the error is also fatal.
+    pub fn is_authorization(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(
+                ErrorCode::TopicAuthorizationFailed
+                    | ErrorCode::GroupAuthorizationFailed
+                    | ErrorCode::ClusterAuthorizationFailed
+                    | ErrorCode::TransactionalIdAuthorizationFailed
+            )
+        )
+    }
+
+    /// Returns whether a login or a permission is missing. Background tasks report that at once, and keep trying.
+    pub(crate) fn is_denial(&self) -> bool {
+        self.is_authentication() || self.is_authorization()
     }
 
     /// Returns whether to retry when `waited` has passed since the first attempt.

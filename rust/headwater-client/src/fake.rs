@@ -7,11 +7,15 @@ mod transactions;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_env::net::{Frame, MemoryConnection, MemoryNetwork};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
+use headwater_protocol::messages::create_topics::{
+    CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+};
 use headwater_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use headwater_protocol::messages::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
@@ -69,6 +73,14 @@ pub(crate) struct Script {
     pub(crate) commit_errors: VecDeque<ErrorCode>,
     /// The accepted commits, in order.
     pub(crate) committed_offsets: Vec<i64>,
+    /// The error of every topic in the metadata.
+    pub(crate) topic_error: Option<ErrorCode>,
+    /// The throttle times of the next responses to Produce and CreateTopics, which then creates only one topic.
+    pub(crate) throttles: VecDeque<Duration>,
+    /// The throttle time of the response that is being sent.
+    pub(crate) throttle: Duration,
+    pub(crate) sent_while_throttled: usize,
+    pub(crate) created: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -91,7 +103,7 @@ impl FakeBroker {
         runtime.spawn("fake-broker", async move {
             while let Some(connection) = listener.accept().await {
                 serving.script().connections += 1;
-                runtime_too.spawn("fake-connection", serve(serving.clone(), connection));
+                runtime_too.spawn("fake-connection", serve(serving.clone(), runtime_too.clone(), connection));
             }
         });
     }
@@ -101,18 +113,32 @@ impl FakeBroker {
     }
 }
 
-async fn serve(broker: FakeBroker, mut connection: MemoryConnection) {
+async fn serve(broker: FakeBroker, runtime: Runtime, mut connection: MemoryConnection) {
     // Responses are sent in the order of the requests, so a missing one holds back all later ones.
     let mut is_silent = false;
-    while let Ok(Some(chunks)) = connection.recv().await {
+    let mut held = VecDeque::new();
+    loop {
+        if held.is_empty() {
+            held.extend(connection.recv().await.ok().flatten());
+        }
+        let Some(chunks) = held.pop_front() else { return };
         if is_silent {
             continue;
         }
-        let whole = Bytes::from(chunks.concat());
-        match broker.answer(whole) {
+        let answer = broker.answer(Bytes::from(chunks.concat()));
+        let (began, throttle) = (runtime.now(), std::mem::take(&mut broker.script().throttle));
+        match answer {
             Some(Some(answer)) => connection.send(answer).await.unwrap_or(()),
             Some(None) => is_silent = true,
             None => return,
+        }
+        while !throttle.is_zero()
+            && let Ok(Ok(Some(chunks))) = tokio::time::timeout_at(began + throttle, connection.recv()).await
+        {
+            // Requests that arrive at once were already in flight.
+            let waited = runtime.now() - began;
+            broker.script().sent_while_throttled += usize::from(!waited.is_zero() && waited < throttle);
+            held.push_back(chunks);
         }
     }
 }
@@ -141,6 +167,7 @@ impl FakeBroker {
                     entry(ApiKey::AddPartitionsToTxn, 3),
                     entry(ApiKey::EndTxn, 5),
                     entry(ApiKey::OffsetCommit, 8),
+                    entry(ApiKey::CreateTopics, 7),
                 ];
                 let level = if script.coordinator.uses_transactions_v2 { 2 } else { 1 };
                 let transactions = FinalizedFeatureKey {
@@ -170,18 +197,20 @@ impl FakeBroker {
                 let next = script.produce.pop_front();
                 let fault = next.or(script.forever).unwrap_or(Fault::None);
                 let (_, request) = frame::decode_request::<ProduceRequest>(whole).unwrap();
-                let response = match fault {
+                let mut response = match fault {
                     Fault::None | Fault::LoseAnswer | Fault::HandleSilently => script.append(&request),
                     Fault::Reject(code) => outcome(code, -1),
                     Fault::LoseRequest => return None,
                     Fault::Silence => return Some(None),
                 };
+                response.throttle_time_ms = script.start_throttle();
                 match fault {
                     Fault::LoseAnswer => return None,
                     Fault::HandleSilently => return Some(None),
                     _ => frame::encode_response(&response, key, version, id),
                 }
             }
+            ApiKey::CreateTopics => frame::encode_response(&script.create(whole), key, version, id),
             ApiKey::OffsetCommit => frame::encode_response(&script.commit(whole), key, version, id),
             _ => return script.coordinate(whole).map(|answer| answer.map(Writer::into_chunks)),
         };
@@ -190,6 +219,27 @@ impl FakeBroker {
 }
 
 impl Script {
+    fn start_throttle(&mut self) -> i32 {
+        self.throttle = self.throttles.pop_front().unwrap_or_default();
+        self.throttle.as_millis() as i32
+    }
+
+    fn create(&mut self, whole: Bytes) -> CreateTopicsResponse {
+        let (_, request) = frame::decode_request::<CreateTopicsRequest>(whole).unwrap();
+        let mut response =
+            CreateTopicsResponse { throttle_time_ms: self.start_throttle(), ..Default::default() };
+        for topic in request.topics {
+            let mut result = CreatableTopicResult { name: topic.name, ..Default::default() };
+            if response.topics.is_empty() || self.throttle.is_zero() {
+                self.created.push(result.name.to_string());
+            } else {
+                result.error_code = ErrorCode::ThrottlingQuotaExceeded.code();
+            }
+            response.topics.push(result);
+        }
+        response
+    }
+
     fn commit(&mut self, whole: Bytes) -> OffsetCommitResponse {
         let (_, request) = frame::decode_request::<OffsetCommitRequest>(whole).unwrap();
         let code = self.commit_errors.pop_front().unwrap_or(ErrorCode::None);
@@ -284,7 +334,13 @@ fn metadata(whole: Bytes, script: &Script) -> MetadataResponse {
         ..Default::default()
     };
     let partitions: Vec<_> = (0..=i32::from(script.has_second_partition)).map(partition).collect();
-    let topic = |name| MetadataResponseTopic { name, partitions: partitions.clone(), ..Default::default() };
+    let error_code = script.topic_error.unwrap_or(ErrorCode::None).code();
+    let topic = |name| MetadataResponseTopic {
+        name,
+        error_code,
+        partitions: partitions.clone(),
+        ..Default::default()
+    };
     MetadataResponse {
         brokers: vec![MetadataResponseBroker {
             node_id: 1,

@@ -2,7 +2,7 @@
 //! talking to each other.
 //!
 //! Unlike the connections of a [`Client`](crate::Client) it is not pooled and never reopened. The caller chooses the
-//! version of each request; there is no version handshake, TLS or SASL.
+//! version of each request; there is no version handshake.
 
 use std::future::Future;
 use std::io;
@@ -10,36 +10,35 @@ use std::time::Duration;
 
 use headwater_protocol::Request;
 use headwater_record::Recycler;
+use headwater_security::ClientSecurity;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::ClientConfig;
 use crate::error::ClientError;
-use crate::net::{Connection, streams_of};
+use crate::net::{Connection, Connector};
 use crate::runtime::Runtime;
 
 /// An open connection to one broker. Dropping it closes the connection.
 pub struct Link(Connection);
 
 impl Link {
-    /// Connects to `host`:`port`. Cancelling `closed` closes the connection; large responses use the buffers of
-    /// `recycler`.
+    /// Connects to `host`:`port`, secured by `security` instead of the settings in `config`. Cancelling `closed` closes
+    /// the connection; large responses use the buffers of `recycler`.
     ///
     /// # Errors
-    /// Returns the error of the operating system, which distinguishes a refused connection from a timeout, and
-    /// `Unsupported` if `config` asks for TLS or SASL.
+    /// Returns the error of the operating system, which distinguishes a refused connection from a timeout, or why TLS
+    /// or the login has failed.
     pub async fn connect(
         runtime: &Runtime,
-        config: &ClientConfig,
+        (config, security): (&ClientConfig, ClientSecurity),
         (host, port): (&str, u16),
         recycler: Recycler,
         closed: &CancellationToken,
     ) -> io::Result<Link> {
-        if !config.security.is_plaintext() {
-            return Err(io::Error::new(io::ErrorKind::Unsupported, "a link supports only PLAINTEXT"));
-        }
-        let connection = runtime.connect(host, port).await?;
-        let streams = streams_of(connection, config.headwater_receive_bytes_max, recycler);
-        Ok(Link(Connection::start(runtime, config, format!("{host}:{port}"), streams, closed)))
+        let socket = runtime.connect(host, port).await?;
+        let (runtime, config, closed) = (runtime.clone(), config.clone(), closed.clone());
+        let connector = Connector { runtime, config, security, memory: None, recycler, closed };
+        connector.open_link(socket, host, port).await.map(Link).map_err(io::Error::other)
     }
 
     /// Queues a request immediately, so requests are sent in call order. The returned future waits for the response. A

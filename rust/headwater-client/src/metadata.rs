@@ -84,6 +84,11 @@ impl ClusterMetadata {
         self.topics.get(name)?.as_ref().ok()
     }
 
+    /// Returns the error of a topic that this client is not allowed to see.
+    pub(crate) fn authorization_error(&self, topic: &str) -> Option<&ClientError> {
+        self.topics.get(topic)?.as_ref().err().filter(|error| error.is_authorization())
+    }
+
     /// Returns a partition, if its topic is known and has no error.
     pub fn partition(&self, topic: &str, partition: i32) -> Option<&PartitionMetadata> {
         self.topic(topic)?.partitions.get(usize::try_from(partition).ok()?)

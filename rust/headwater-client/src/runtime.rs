@@ -22,6 +22,8 @@ trait Environment: Send + Sync {
     fn wall_ms(&self) -> i64;
     fn now(&self) -> Instant;
     fn random_u64(&self) -> u64;
+    fn fill_random(&self, buffer: &mut [u8]);
+    fn blocking(&self, work: Box<dyn FnOnce() + Send>) -> Task;
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a>;
     fn load_security(&self, settings: &SecuritySettings) -> Result<ClientSecurity, SettingsError>;
 }
@@ -44,6 +46,14 @@ impl<E: Env> Environment for Adapter<E> {
 
     fn random_u64(&self) -> u64 {
         self.0.random_u64()
+    }
+
+    fn fill_random(&self, buffer: &mut [u8]) {
+        self.0.fill_random(buffer);
+    }
+
+    fn blocking(&self, work: Box<dyn FnOnce() + Send>) -> Task {
+        Box::pin(self.0.blocking(work))
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
@@ -83,6 +93,22 @@ impl Runtime {
 
     pub(crate) fn load_security(&self, settings: &SecuritySettings) -> Result<ClientSecurity, SettingsError> {
         self.0.load_security(settings)
+    }
+
+    /// Runs `work` outside the threads that serve connections. Returns `None` if the runtime shuts down first.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, outcome) = tokio::sync::oneshot::channel();
+        self.0.blocking(Box::new(move || drop(sender.send(work())))).await;
+        outcome.await.ok()
+    }
+
+    pub(crate) fn random_bytes(&self, count: usize) -> Vec<u8> {
+        let mut bytes = vec![0; count];
+        self.0.fill_random(&mut bytes);
+        bytes
     }
 
     /// Returns a random number below `bound`, or 0 if `bound` is 0.

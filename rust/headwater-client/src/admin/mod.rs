@@ -1,17 +1,21 @@
-//! Administers topics, configurations, groups and offsets.
+//! Administers topics, configurations, groups, offsets, users, ACLs, quotas and features.
 //!
 //! One method per operation. Each retries retriable errors within `default.api.timeout.ms`. A call fails as a whole
 //! only if the cluster cannot be reached; otherwise each requested item has its own result.
 //!
-//! Not supported yet: ACLs, quotas, SCRAM users, log directories, transactions.
+//! Not supported yet: log directories, transactions, delegation tokens.
 
+mod acls;
 mod cluster;
 mod configs;
+mod features;
 mod groups;
 mod health;
 mod quorum;
+mod quotas;
 mod reassignments;
 mod records;
+mod scram;
 mod topics;
 mod types;
 
@@ -19,9 +23,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use acls::{Acl, AclFilter, AclOperation, PatternType, Permission, ResourceType};
+pub use features::{Feature, Features, UpgradeType};
 use headwater_env::sync::Mutex;
+use headwater_protocol::ErrorCode;
+pub use headwater_security::ScramMechanism;
 pub use health::{ClusterHealth, Move, NodeHealth, NodeState, PartitionHealth, TopicHealth, Verdict};
 pub use quorum::QuorumMembers;
+pub use quotas::{QuotaChanges, QuotaEntity, Quotas};
+pub use scram::{ScramChanges, ScramCredentials, ScramPassword, parse_scram_mechanism};
 pub use types::*;
 
 use crate::client::Client;
@@ -83,4 +93,12 @@ impl Admin {
     fn request_timeout_ms(&self) -> i32 {
         i32::try_from(self.client.config().request_timeout_ms).unwrap_or(i32::MAX)
     }
+}
+
+/// Fails the whole attempt if any item reports NOT_CONTROLLER, so that the request is retried.
+fn fail_if_controller_moved<'a, T: 'a>(
+    outcomes: impl IntoIterator<Item = &'a Result<T, ClientError>>,
+) -> Result<(), ClientError> {
+    let mut errors = outcomes.into_iter().filter_map(|outcome| outcome.as_ref().err());
+    errors.find(|error| error.is(ErrorCode::NotController)).cloned().map_or(Ok(()), Err)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use headwater_protocol::messages::create_partitions::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
@@ -15,6 +16,7 @@ use headwater_protocol::{ErrorCode, Str};
 
 use super::{
     Admin, ConfigEntry, CreatedTopic, ItemResults, NewPartitions, NewTopic, TopicDescription, TopicListing,
+    fail_if_controller_moved,
 };
 use crate::client::Destination;
 use crate::error::ClientError;
@@ -28,38 +30,28 @@ impl Admin {
         topics: &[NewTopic],
         validate_only: bool,
     ) -> Result<ItemResults<String, CreatedTopic>, ClientError> {
-        let operation = || "creating topics".to_owned();
-        let attempt = || async {
-            let request = CreateTopicsRequest {
-                topics: topics.iter().map(creatable).collect(),
-                timeout_ms: self.request_timeout_ms(),
-                validate_only,
-            };
-            let timeout = self.client.config().request_timeout();
-            let reply = self
-                .client
-                .call(&Destination::Controller, Lane::General, i16::MAX, timeout, |_| request)
-                .await?;
-            let outcomes: ItemResults<String, CreatedTopic> =
-                reply.body.topics.iter().map(|topic| (topic.name.to_string(), created(topic))).collect();
-            controller_moved(outcomes)
+        let attempt = |topics| async move {
+            let request =
+                CreateTopicsRequest { topics, timeout_ms: self.request_timeout_ms(), validate_only };
+            let answer = self.client.send(&Destination::Controller, request).await?;
+            let outcomes = answer.topics.iter().map(|topic| (topic.name.to_string(), created(topic)));
+            Ok((outcomes.collect(), answer.throttle_time_ms))
         };
-        self.client.retrying(self.limit(), &operation, attempt).await
+        let topics = topics.iter().map(|topic| (topic.name.as_str(), creatable(topic))).collect();
+        self.mutate("creating topics", topics, attempt).await
     }
 
     /// Deletes topics.
     pub async fn delete_topics(&self, topics: &[&str]) -> Result<ItemResults<String, ()>, ClientError> {
-        let operation = || "deleting topics".to_owned();
-        let attempt = || async {
+        let attempt = |names: Vec<Str>| async move {
             let build = |version: i16| {
                 let mut request =
                     DeleteTopicsRequest { timeout_ms: self.request_timeout_ms(), ..Default::default() };
                 if version >= 6 {
-                    let state =
-                        |name: &&str| DeleteTopicState { name: Some(Str::from(*name)), ..Default::default() };
-                    request.topics = topics.iter().map(state).collect();
+                    let state = |name| DeleteTopicState { name: Some(name), ..Default::default() };
+                    request.topics = names.into_iter().map(state).collect();
                 } else {
-                    request.topic_names = topics.iter().map(|name| Str::from(*name)).collect();
+                    request.topic_names = names;
                 }
                 request
             };
@@ -72,9 +64,10 @@ impl Admin {
                 let outcome = ClientError::check_with(topic.error_code, message, || format!("topic {name}"));
                 (name, outcome)
             });
-            controller_moved(outcomes.collect())
+            Ok((outcomes.collect(), reply.body.throttle_time_ms))
         };
-        self.client.retrying(self.limit(), &operation, attempt).await
+        let topics = topics.iter().map(|name| (*name, Str::from(*name))).collect();
+        self.mutate("deleting topics", topics, attempt).await
     }
 
     /// Increases the partition count of topics, or only validates the request.
@@ -83,13 +76,9 @@ impl Admin {
         additions: &BTreeMap<String, NewPartitions>,
         validate_only: bool,
     ) -> Result<ItemResults<String, ()>, ClientError> {
-        let operation = || "creating partitions".to_owned();
-        let attempt = || async {
-            let request = CreatePartitionsRequest {
-                topics: additions.iter().map(growing).collect(),
-                timeout_ms: self.request_timeout_ms(),
-                validate_only,
-            };
+        let attempt = |topics| async move {
+            let request =
+                CreatePartitionsRequest { topics, timeout_ms: self.request_timeout_ms(), validate_only };
             let answer = self.client.send(&Destination::Controller, request).await?;
             let outcomes = answer.results.iter().map(|topic| {
                 let message = topic.error_message.as_deref();
@@ -97,9 +86,58 @@ impl Admin {
                     ClientError::check_with(topic.error_code, message, || format!("topic {}", topic.name));
                 (topic.name.to_string(), outcome)
             });
-            controller_moved(outcomes.collect())
+            Ok((outcomes.collect(), answer.throttle_time_ms))
         };
-        self.client.retrying(self.limit(), &operation, attempt).await
+        let topics = additions.iter().map(|addition| (addition.0.as_str(), growing(addition))).collect();
+        self.mutate("creating partitions", topics, attempt).await
+    }
+
+    /// Sends `topics`, which are names with their parts of a request, to the controller. `attempt` returns their results
+    /// and the throttle time. Topics that exceed the quota (KIP-599) are sent again after that time, unless it ends
+    /// after the timeout.
+    async fn mutate<I: Clone, T, A>(
+        &self,
+        operation: &str,
+        mut topics: Vec<(&str, I)>,
+        attempt: impl Fn(Vec<I>) -> A,
+    ) -> Result<ItemResults<String, T>, ClientError>
+    where
+        A: Future<Output = Result<(ItemResults<String, T>, i32), ClientError>>,
+    {
+        let (runtime, operation) = (self.client.runtime(), || operation.to_owned());
+        let deadline = runtime.now() + self.limit();
+        let (mut outcomes, mut limit) = (ItemResults::new(), self.limit());
+        loop {
+            let items: Vec<I> = topics.iter().map(|(_, item)| item.clone()).collect();
+            let round = self.client.retrying(limit, &operation, || {
+                let answer = attempt(items.clone());
+                async {
+                    let (answered, throttle_time_ms) = answer.await?;
+                    fail_if_controller_moved(answered.values())?;
+                    Ok((answered, throttle_time_ms))
+                }
+            });
+            let (answered, throttle_time_ms) = match round.await {
+                Ok(answer) => answer,
+                Err(error) if outcomes.is_empty() => return Err(error),
+                Err(error) => {
+                    outcomes.extend(topics.iter().map(|(name, _)| ((*name).to_owned(), Err(error.clone()))));
+                    return Ok(outcomes);
+                }
+            };
+            outcomes.extend(answered);
+            let is_throttled = |error: &ClientError| error.is(ErrorCode::ThrottlingQuotaExceeded);
+            topics.retain(|(name, _)| {
+                outcomes.get(*name).is_some_and(|one| one.as_ref().is_err_and(is_throttled))
+            });
+            let throttle_time = Duration::from_millis(throttle_time_ms.try_into().unwrap_or(0));
+            let pause = throttle_time.max(self.client.backoff().next(runtime));
+            limit = deadline.saturating_duration_since(runtime.now() + pause);
+            if topics.is_empty() || limit.is_zero() {
+                return Ok(outcomes);
+            }
+            self.client.closed().run_until_cancelled(tokio::time::sleep(pause)).await;
+        }
     }
 
     /// Returns all topics, sorted by name.
@@ -143,18 +181,6 @@ impl Admin {
         Ok(named
             .map(|(name, topic)| (name.to_owned(), read_topic(name.into(), topic, None).map(describe)))
             .collect())
-    }
-}
-
-/// Fails the whole attempt if any topic reports NOT_CONTROLLER, so that the request is retried.
-fn controller_moved<T>(outcomes: ItemResults<String, T>) -> Result<ItemResults<String, T>, ClientError> {
-    let moved = outcomes
-        .values()
-        .filter_map(|outcome| outcome.as_ref().err())
-        .find(|e| e.is(ErrorCode::NotController));
-    match moved {
-        Some(error) => Err(error.clone()),
-        None => Ok(outcomes),
     }
 }
 

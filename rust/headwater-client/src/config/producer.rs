@@ -80,7 +80,7 @@ settings! {
         "max.request.size" max_request_size: usize = 1 << 20, BYTES;
         /// Maximum number of retries per batch; `delivery.timeout.ms` usually ends them first.
         "retries" retries: u32 = i32::MAX as u32, RETRIES;
-        /// Milliseconds from `produce` until a record is reported as delivered or failed.
+        /// Milliseconds from `produce` until a record is reported as delivered or failed. Throttle times extend it for a record that has been sent.
         "delivery.timeout.ms" delivery_timeout_ms: u64 = 120_000, TIMEOUT;
         /// Enables transactions under this id. A new producer with the same id fences the previous one and aborts its open transaction.
         "transactional.id" transactional_id: Option<String> = None, TEXT_IF_SET;

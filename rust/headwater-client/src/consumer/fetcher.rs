@@ -134,12 +134,22 @@ impl Fetcher {
     }
 
     fn metadata_changed(&self) {
-        if let Some(error) = &self.shared.client.metadata().authentication_error {
-            self.shared.state().fail_once(error.clone());
-        }
+        self.report_denial();
         self.assign_current_partitions();
         self.shared.restart_recreated();
         self.shared.changed.notify_waiters();
+    }
+
+    /// Reports a failed login or a topic that this client may not see. Polls would otherwise just return no records.
+    fn report_denial(&self) {
+        let image = self.shared.client.metadata();
+        let mut state = self.shared.state();
+        let subscribed = state.subscription.topics();
+        let mut topics = subscribed.iter().chain(state.partitions.keys().map(|name| &name.topic));
+        let of_topic = topics.find_map(|topic| image.authorization_error(topic));
+        if let Some(error) = image.authentication_error.as_ref().or(of_topic) {
+            state.fail(error.clone());
+        }
     }
 
     /// Updates the assignment of `assign_topics` to the current partitions of its topics.

@@ -383,7 +383,12 @@ impl Consumer {
             if let Some(error) = &self.client().metadata().authentication_error {
                 return Some(Err(error.clone()));
             }
-            let is_assigned = self.shared().state().partitions.contains_key(partition);
+            let mut state = self.shared().state();
+            if let Some(error) = state.take_denial() {
+                return Some(Err(error));
+            }
+            let is_assigned = state.partitions.contains_key(partition);
+            drop(state);
             (!is_assigned).then(|| Err(self.not_assigned(partition)))
         });
         let after = self.limit();

@@ -125,6 +125,8 @@ impl State {
             self.acknowledge.clear();
             self.partitions.values_mut().for_each(|partition| partition.revoking = false);
         }
+        // They are reported again if they also apply to the new subscription.
+        self.errors.retain(|error| !error.is_authorization());
         self.subscription = subscription;
         self.subscription_version += 1;
     }
@@ -273,8 +275,10 @@ impl State {
         self.push_event(RebalanceKind::Revoked, partitions)
     }
 
+    /// Queues an error for the polling thread. A denial is repeated until its cause is gone, so it is queued only once.
     pub(super) fn fail(&mut self, error: ClientError) {
-        if self.errors.len() < ERRORS_MAX {
+        let queued_max = if error.is_denial() { 1 } else { ERRORS_MAX };
+        if self.errors.len() < queued_max {
             self.errors.push_back(error);
         }
     }
@@ -284,6 +288,11 @@ impl State {
         if self.errors.is_empty() {
             self.fail(error);
         }
+    }
+
+    /// Removes and returns a queued error about a login or a permission.
+    pub(super) fn take_denial(&mut self) -> Option<ClientError> {
+        self.errors.remove(self.errors.iter().position(ClientError::is_denial)?)
     }
 
     /// Sets the position of a partition, and drops queued errors about its old position. Returns false if it is not

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) use self::tasks::Route;
 use self::tasks::{Path, read, write};
 use super::login::Session;
+use super::throttle::throttle_time;
 use super::transport::{FrameReader, FrameWriter};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
@@ -53,6 +54,8 @@ struct Shared {
     read_error: OnceLock<io::Error>,
     /// Set from the end of the handshakes to the next response.
     awaits_first_response: AtomicBool,
+    /// The end of the last throttle time, which may have passed.
+    throttle_end: Mutex<Option<Instant>>,
 }
 
 struct Outgoing {
@@ -114,7 +117,40 @@ impl Shared {
         })
     }
 
-    /// Waits until a request is written or answered. Closes the connection on a timeout.
+    /// Decodes a response, and starts its throttle time.
+    fn decode<R: Request>(&self, frame: Bytes, version: i16) -> Result<R::Response, ClientError> {
+        let (_, answer) =
+            frame::decode_response::<R>(frame, version).map_err(|error| ClientError::Malformed {
+                node: self.node.clone(),
+                api: R::API_KEY.name(),
+                reason: error.to_string(),
+            })?;
+        if let Some(time) = throttle_time(&answer, version) {
+            tracing::debug!(node = self.node, api = R::API_KEY.name(), ?time, "throttled by a quota");
+            let mut end = self.throttle_end.lock();
+            *end = (*end).max(Some(self.runtime.now() + time));
+        }
+        Ok(answer)
+    }
+
+    fn throttle_end(&self) -> Option<Instant> {
+        *self.throttle_end.lock()
+    }
+
+    fn throttled_until(&self) -> Option<Instant> {
+        self.throttle_end().filter(|end| *end > self.runtime.now())
+    }
+
+    /// Returns whether the oldest request has waited longer than `limit` since it was queued and the throttle time ended.
+    fn has_waited(&self, limit: impl FnOnce(&Pending) -> Duration) -> bool {
+        let oldest = self.pending().front().map(|oldest| (oldest.queued_at, limit(oldest)));
+        let Some((queued_at, limit)) = oldest else { return false };
+        let is_long_ago = |time| self.runtime.now().saturating_duration_since(time) > limit;
+        is_long_ago(queued_at) && self.throttle_end().is_none_or(is_long_ago)
+    }
+
+    /// Waits until a request is written or answered. Closes the connection on a timeout, which starts again at the end
+    /// of each throttle time.
     async fn wait_for<T>(
         &self,
         mut outcome: oneshot::Receiver<T>,
@@ -129,13 +165,20 @@ impl Shared {
                 () = self.closed.cancelled() => outcome.try_recv().ok(),
             }
         };
-        match tokio::time::timeout(timeout, outcome).await {
-            Ok(outcome) => outcome.ok_or_else(|| self.disconnected(api)),
-            Err(_) => {
-                self.close(|| format!("{api} took longer than {timeout:?}"));
-                Err(ClientError::TimedOut { operation: format!("{api} to {}", self.node), after: timeout })
+        tokio::pin!(outcome);
+        let mut left = timeout;
+        loop {
+            if let Ok(outcome) = tokio::time::timeout(left, &mut outcome).await {
+                return outcome.ok_or_else(|| self.disconnected(api));
+            }
+            let now = self.runtime.now();
+            match self.throttle_end().map(|end| end + timeout).filter(|deadline| *deadline > now) {
+                Some(deadline) => left = deadline - now,
+                None => break,
             }
         }
+        self.close(|| format!("{api} took longer than {timeout:?}"));
+        Err(ClientError::TimedOut { operation: format!("{api} to {}", self.node), after: timeout })
     }
 }
 
@@ -174,6 +217,7 @@ impl Connection {
             reason: OnceLock::new(),
             read_error: OnceLock::new(),
             awaits_first_response: AtomicBool::new(false),
+            throttle_end: Mutex::default(),
         });
         let (outgoing, queue) = mpsc::channel(config.headwater_connection_queue_requests_max);
         let idle = Duration::from_millis(config.connections_max_idle_ms);
@@ -221,11 +265,7 @@ impl Connection {
         timeout: Duration,
         is_monitor: bool,
     ) -> Result<ApiVersionsResponse, ClientError> {
-        let request = ApiVersionsRequest {
-            client_software_name: Str::from_static("headwater"),
-            client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
-            is_monitor,
-        };
+        let request = api_versions_request(is_monitor);
         let mut version = ApiVersionsRequest::MAX_VERSION;
         let mut frame = self.enqueue(&request, version, timeout)?.await?;
         if api_versions_error(&frame) == Some(ErrorCode::UnsupportedVersion.code()) {
@@ -233,7 +273,7 @@ impl Connection {
             version = 0;
             frame = self.enqueue(&request, version, timeout)?.await?;
         }
-        let answer: ApiVersionsResponse = self.decode::<ApiVersionsRequest>(frame, version)?;
+        let answer: ApiVersionsResponse = self.shared.decode::<ApiVersionsRequest>(frame, version)?;
         ClientError::check(answer.error_code, || format!("ApiVersions of {}", self.shared.node))?;
         Ok(answer)
     }
@@ -264,18 +304,18 @@ impl Connection {
 
     /// Returns whether a request has waited longer than [`LATE_AFTER`] for its response.
     pub(crate) fn is_late(&self) -> bool {
-        let now = self.shared.runtime.now();
-        let pending = self.shared.pending();
-        pending.front().is_some_and(|oldest| now.saturating_duration_since(oldest.queued_at) > LATE_AFTER)
+        self.shared.has_waited(|_| LATE_AFTER)
+    }
+
+    /// Returns the end of the throttle time, while there is one.
+    pub(crate) fn throttled_until(&self) -> Option<Instant> {
+        self.shared.throttled_until()
     }
 
     /// Closes the connection if its oldest request has timed out. Normally the caller of that request does this, but it
     /// may have stopped waiting.
     pub(super) fn close_if_overdue(&self) {
-        let now = self.shared.runtime.now();
-        let is_overdue = |oldest: &Pending| now.saturating_duration_since(oldest.queued_at) > oldest.timeout;
-        let overdue = self.shared.pending().front().is_some_and(is_overdue);
-        if overdue {
+        if self.shared.has_waited(|oldest| oldest.timeout) {
             self.close("an earlier request timed out");
         }
     }
@@ -311,8 +351,8 @@ impl Connection {
         timeout: Duration,
     ) -> Result<impl Future<Output = Result<R::Response, ClientError>> + Send + 'static, ClientError> {
         let answer = self.enqueue(request, version, timeout)?;
-        let node = self.shared.node.clone();
-        Ok(async move { decode::<R>(&node, answer.await?, version) })
+        let shared = Arc::clone(&self.shared);
+        Ok(async move { shared.decode::<R>(answer.await?, version) })
     }
 
     /// Queues a request without a response. The returned future completes when the request has been written, and closes
@@ -351,20 +391,13 @@ impl Connection {
             },
         })
     }
-
-    fn decode<R: Request>(&self, frame: Bytes, version: i16) -> Result<R::Response, ClientError> {
-        decode::<R>(&self.shared.node, frame, version)
-    }
 }
 
-fn decode<R: Request>(node: &str, frame: Bytes, version: i16) -> Result<R::Response, ClientError> {
-    match frame::decode_response::<R>(frame, version) {
-        Ok((_, answer)) => Ok(answer),
-        Err(error) => Err(ClientError::Malformed {
-            node: node.to_owned(),
-            api: R::API_KEY.name(),
-            reason: error.to_string(),
-        }),
+pub(crate) fn api_versions_request(is_monitor: bool) -> ApiVersionsRequest {
+    ApiVersionsRequest {
+        client_software_name: Str::from_static("headwater"),
+        client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
+        is_monitor,
     }
 }
 
@@ -381,20 +414,20 @@ impl Drop for Connection {
 
 #[cfg(test)]
 mod tests {
-    use headwater_env::net::{self, MemoryConnection};
+    use headwater_env::net::MemoryConnection;
     use headwater_env::sim::{self, SimEnv};
     use headwater_protocol::messages::produce::ProduceRequest;
     use headwater_record::Recycler;
 
     use super::*;
-    use crate::net::streams_of;
+    use crate::net::connector::over_memory;
 
     const LIMIT: Duration = Duration::from_secs(1);
 
     /// Returns a connection with room for one frame, and the broker's end of it.
     fn connect(env: SimEnv) -> (Connection, MemoryConnection) {
         let (near, far) = MemoryConnection::pair(1);
-        let streams = streams_of(net::Connection::Memory(near), 1 << 20, Recycler::new(0));
+        let streams = over_memory(near, Recycler::new(0));
         let (runtime, config) = (Runtime::new(env), ClientConfig::default());
         (Connection::start(&runtime, &config, "a broker".into(), streams, &CancellationToken::new()), far)
     }

@@ -22,13 +22,13 @@ use crate::runtime::Runtime;
 /// Both directions of a connection.
 pub(super) type FrameStreams = (FrameWriter, FrameReader);
 
-pub(super) struct Connector {
-    pub(super) runtime: Runtime,
-    pub(super) config: ClientConfig,
-    pub(super) security: ClientSecurity,
-    pub(super) memory: Option<MemoryNetwork>,
-    pub(super) recycler: Recycler,
-    pub(super) closed: CancellationToken,
+pub(crate) struct Connector {
+    pub(crate) runtime: Runtime,
+    pub(crate) config: ClientConfig,
+    pub(crate) security: ClientSecurity,
+    pub(crate) memory: Option<MemoryNetwork>,
+    pub(crate) recycler: Recycler,
+    pub(crate) closed: CancellationToken,
 }
 
 /// Why a connection is opened.
@@ -55,7 +55,7 @@ impl Connector {
         let (streams, same_machine) = self.streams(address).await?;
         let timeout = self.config.request_timeout();
         let mut connection = self.start(address, streams);
-        let status = match connection.negotiate(timeout, purpose == Purpose::Monitor).await {
+        let mut status = match connection.negotiate(timeout, purpose == Purpose::Monitor).await {
             Ok(status) => status,
             Err(error) => {
                 return Err(connection
@@ -68,12 +68,33 @@ impl Connector {
             Some(sasl) => {
                 let session = Box::pin(Session::open(&connection, sasl, timeout)).await?;
                 connection.keep_alive(session);
+                if purpose == Purpose::Monitor {
+                    // A node only reports its status after the login.
+                    status = connection.negotiate(timeout, true).await?;
+                }
             }
             None if purpose == Purpose::Requests => {}
             None => login::check_not_required(&connection, timeout).await?,
         }
         connection.mark_ready();
         Ok(Opened { connection, status, may_be_local: same_machine && self.config.security.is_plaintext() })
+    }
+
+    /// Secures a connection to another node of the same cluster, without a version handshake.
+    pub(crate) async fn open_link(
+        &self,
+        socket: net::Connection,
+        host: &str,
+        port: u16,
+    ) -> Result<Connection, ClientError> {
+        let address = Address::Tcp { host: host.to_owned(), port };
+        let mut connection = self.start(&address, self.secure(socket, &address, (host, port)).await?);
+        if let Some(sasl) = &self.security.sasl {
+            let session =
+                Box::pin(Session::between_nodes(&connection, sasl, self.config.request_timeout())).await?;
+            connection.keep_alive(session);
+        }
+        Ok(connection)
     }
 
     pub(super) fn start(&self, address: &Address, streams: FrameStreams) -> Connection {
@@ -92,22 +113,36 @@ impl Connector {
             (Address::Tcp { host, port }, _) => {
                 let connection = self.runtime.connect(host, *port).await.map_err(unreachable)?;
                 let same_machine = is_on_this_machine(&connection);
-                let streams = match (&self.security.tls, connection) {
-                    (None, connection) => self.unencrypted(connection),
-                    (Some(tls), net::Connection::Tcp(stream)) => {
-                        Box::pin(self.encrypted(tls, stream, address, (host, *port))).await?
-                    }
-                    (Some(_), net::Connection::Memory(_)) => {
-                        return Err(unreachable(io::ErrorKind::Unsupported.into()));
-                    }
-                };
-                Ok((streams, same_machine))
+                Ok((self.secure(connection, address, (host, *port)).await?, same_machine))
+            }
+        }
+    }
+
+    /// Performs the TLS handshake, if one is configured.
+    async fn secure(
+        &self,
+        socket: net::Connection,
+        address: &Address,
+        to: (&str, u16),
+    ) -> Result<FrameStreams, ClientError> {
+        match (&self.security.tls, socket) {
+            (None, socket) => Ok(self.unencrypted(socket)),
+            (Some(tls), net::Connection::Tcp(stream)) => {
+                Box::pin(self.encrypted(tls, stream, address, to)).await
+            }
+            (Some(_), net::Connection::Memory(_)) => {
+                Err(unreachable(address, &io::ErrorKind::Unsupported.into()))
             }
         }
     }
 
     fn unencrypted(&self, connection: net::Connection) -> FrameStreams {
-        streams_of(connection, self.config.headwater_receive_bytes_max, self.recycler.clone())
+        match connection {
+            net::Connection::Tcp(stream) => {
+                over_tcp(stream, self.config.headwater_receive_bytes_max, self.recycler.clone())
+            }
+            net::Connection::Memory(connection) => over_memory(connection, self.recycler.clone()),
+        }
     }
 
     async fn encrypted(
@@ -162,16 +197,7 @@ fn mismatch(address: &Address, reason: String) -> ClientError {
     ClientError::Authentication { node: address.to_string(), reason, code: None }
 }
 
-/// Returns both directions of an open connection. Frames above `bytes_max` are rejected; large ones use the buffers of
-/// `recycler`.
-pub(crate) fn streams_of(connection: net::Connection, bytes_max: usize, recycler: Recycler) -> FrameStreams {
-    match connection {
-        net::Connection::Tcp(stream) => over_tcp(stream, bytes_max, recycler),
-        net::Connection::Memory(connection) => over_memory(connection, recycler),
-    }
-}
-
-fn over_memory(connection: MemoryConnection, recycler: Recycler) -> FrameStreams {
+pub(super) fn over_memory(connection: MemoryConnection, recycler: Recycler) -> FrameStreams {
     let (sender, receiver) = connection.split();
     (FrameWriter::Memory(sender), FrameReader::Memory(receiver, recycler))
 }

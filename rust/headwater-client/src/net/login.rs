@@ -19,6 +19,8 @@ use crate::error::ClientError;
 const RENEW_AFTER_PERCENT: u64 = 85;
 /// Version 0 is followed by SASL messages without Kafka's framing.
 const HANDSHAKE_VERSION: i16 = 1;
+/// The version of SaslAuthenticate between nodes.
+const NODE_VERSION: i16 = 2;
 
 /// The SASL session of one connection.
 pub(super) struct Session {
@@ -38,7 +40,25 @@ impl Session {
         timeout: Duration,
     ) -> Result<Self, ClientError> {
         let version = connection.version_of::<SaslAuthenticateRequest>(i16::MAX);
-        let version = version.map_err(|_| without_sasl(connection.node()))?;
+        Self::with_version(connection, sasl, version.map_err(|_| without_sasl(connection.node()))?, timeout)
+            .await
+    }
+
+    /// Logs in at a Headwater node, without a version handshake.
+    pub(super) async fn between_nodes(
+        connection: &Connection,
+        sasl: &Sasl,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        Self::with_version(connection, sasl, NODE_VERSION, timeout).await
+    }
+
+    async fn with_version(
+        connection: &Connection,
+        sasl: &Sasl,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
         let mut session = Self { sasl: sasl.clone(), version, timeout, renew_at: None };
         session.log_in(connection.route()).await?;
         Ok(session)

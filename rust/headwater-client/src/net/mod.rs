@@ -1,4 +1,4 @@
-//! Connections to brokers: framing, pipelining, timeouts, version handshake, TLS, SASL, reconnecting with backoff.
+//! Connections to brokers: framing, pipelining, timeouts, throttling, version handshake, TLS, SASL, reconnecting.
 //!
 //! ```text
 //!  caller ─ submit ─▶ bounded queue ─▶ writer task ─▶ wire
@@ -17,10 +17,11 @@ mod connector;
 mod local;
 mod login;
 mod pool;
+mod throttle;
 mod transport;
 
-pub(crate) use connection::{Connection, LATE_AFTER, Reply};
-pub(crate) use connector::streams_of;
+pub(crate) use connection::{Connection, LATE_AFTER, Reply, api_versions_request};
+pub(crate) use connector::Connector;
 use headwater_env::net::MemoryNetwork;
 pub(crate) use pool::{Address, Lane, Pool, Target};
 

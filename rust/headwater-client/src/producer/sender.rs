@@ -215,6 +215,10 @@ impl Sender {
             } else if let Some(metadata) = image.topics.get(&topic.name) {
                 self.accumulator.update_topic(&topic, metadata.as_ref().map(|topic| &**topic));
             }
+            // These batches have no leader, and would wait for one until they expire.
+            if let Some(error) = image.authorization_error(&topic.name) {
+                self.fail_where(|sender, index| sender.partitions[index].queue.topic == topic.name, error);
+            }
             unknown |= matches!(**topic.partitions.load(), Partitions::Unknown);
         }
         if unknown {
@@ -279,7 +283,7 @@ impl Sender {
         next.add(self.metadata_not_before);
         let mut again = false;
         for (node, indexes) in by_node {
-            if let Some(connection) = self.usable_connection(node) {
+            if let Some(connection) = self.usable_connection(node, next) {
                 again |= self.send(node, &connection, &indexes, now);
             }
         }
@@ -331,8 +335,9 @@ impl Sender {
         self.client.metadata().leader(&queue.topic, queue.partition)
     }
 
-    /// Returns an open connection with room for another request; starts connecting if there is none.
-    fn usable_connection(&mut self, node: i32) -> Option<Arc<Connection>> {
+    /// Returns an open connection with room for another request; starts connecting if there is none. During a throttle
+    /// time, batches stay in their queues, where they can grow and expire.
+    fn usable_connection(&mut self, node: i32, next: &mut Earliest) -> Option<Arc<Connection>> {
         let state = self.nodes.entry(node).or_default();
         if state.in_flight >= self.accumulator.config.max_in_flight_requests_per_connection
             || state.connecting
@@ -340,7 +345,9 @@ impl Sender {
             return None;
         }
         if let Some(connection) = self.client.existing_connection(node, Lane::General) {
-            return Some(connection);
+            let throttled_until = connection.throttled_until();
+            next.add(throttled_until);
+            return throttled_until.is_none().then_some(connection);
         }
         state.connecting = true;
         let client = self.client.clone();

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use headwater_protocol::Str;
 use headwater_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use headwater_protocol::messages::describe_quorum::ReplicaState;
 use headwater_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use headwater_protocol::messages::metadata::MetadataResponseTopic;
+use headwater_protocol::{ErrorCode, Str};
 use tokio::time::Instant;
 
 use super::Move;
@@ -32,6 +32,8 @@ pub(super) struct Details {
     pub(super) moves: Vec<Move>,
     /// Why the partitions are unknown.
     pub(super) failure: Option<ClientError>,
+    /// A permission that the client lacks, so that it may miss a problem.
+    pub(super) denied: Option<&'static str>,
 }
 
 /// The metadata quorum.
@@ -53,7 +55,7 @@ pub(super) async fn read(client: &Client, survey: &Survey<'_>, deadline: Instant
         Ok(metadata) => details.topics = metadata.topics,
         Err(error) => details.failure = Some(error),
     }
-    details.min_isr = reader.min_isr(&details.topics).await.unwrap_or_default();
+    let min_isr = reader.min_isr(&details.topics).await;
     details.quorum = match source.status {
         Some(_) => Some(Quorum {
             leader: survey.leader(),
@@ -66,7 +68,13 @@ pub(super) async fn read(client: &Client, survey: &Survey<'_>, deadline: Instant
             Err(error) => error.retriable().then(Quorum::default),
         },
     };
-    details.moves = reader.moves().await.unwrap_or_default();
+    let moves = reader.moves().await;
+    details.denied = match (&moves, &min_isr) {
+        (Err(error), _) if error.is_authorization() => Some("describe cluster"),
+        (_, Ok((_, true))) => Some("describe-configs topic '*'"),
+        _ => None,
+    };
+    (details.min_isr, details.moves) = (min_isr.unwrap_or_default().0, moves.unwrap_or_default());
     details
 }
 
@@ -77,10 +85,11 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    /// Also returns whether the client may not read the setting of a topic.
     async fn min_isr(
         &self,
         topics: &[MetadataResponseTopic],
-    ) -> Result<BTreeMap<String, usize>, ClientError> {
+    ) -> Result<(BTreeMap<String, usize>, bool), ClientError> {
         let resource = |name: &Str| DescribeConfigsResource {
             resource_type: TOPIC_RESOURCE,
             resource_name: name.clone(),
@@ -93,7 +102,8 @@ impl Reader<'_> {
             let value = result.configs.iter().find(|config| *config.name == *MIN_ISR)?.value.as_deref()?;
             Some((result.resource_name.to_string(), value.parse().ok()?))
         });
-        Ok(values.collect())
+        let denial = ErrorCode::TopicAuthorizationFailed.code();
+        Ok((values.collect(), response.results.iter().any(|result| result.error_code == denial)))
     }
 
     async fn quorum(&self) -> Result<Quorum, ClientError> {
@@ -120,6 +130,7 @@ impl Reader<'_> {
     async fn moves(&self) -> Result<Vec<Move>, ClientError> {
         let request = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
         let response = self.source.call(self.client, self.deadline, |_| request).await?;
+        ClientError::check(response.error_code, || "the reassignments".to_owned())?;
         let moves = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| Move {
                 topic: topic.name.to_string(),

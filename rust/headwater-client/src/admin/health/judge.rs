@@ -232,6 +232,11 @@ impl ClusterHealth {
         minor.extend(
             details.failure.iter().map(|error| format!("the state of the partitions is unknown: {error}")),
         );
+        minor.extend(
+            details
+                .denied
+                .map(|permission| format!("the check is incomplete without the permission `{permission}`")),
+        );
         self.verdict = match (fatal.is_empty(), minor.is_empty()) {
             (false, _) => Verdict::Unavailable,
             (true, false) => Verdict::Degraded,

@@ -44,9 +44,7 @@ impl Fetcher {
         let now_ms = self.shared.client.runtime().wall_ms();
         let mut state = self.shared.state();
         if let Err(error) = &outcome {
-            if error.is_authentication() {
-                state.fail_once(error.clone());
-            } else if !error.retriable() {
+            if !error.retriable() {
                 state.fail(error.clone());
             }
             tracing::debug!(%error, "reading committed offsets failed");
@@ -95,9 +93,9 @@ impl Fetcher {
                 }
                 // No record is that recent: start after the last one.
                 Some(Ok(None)) => partition.position = Position::Reset(offsets::LATEST),
-                Some(Err(error)) if error.is_authentication() => {
+                Some(Err(error)) if error.is_denial() => {
                     partition.not_before = Some(pause);
-                    state.fail_once(error.clone());
+                    state.fail(error.clone());
                 }
                 Some(Err(error)) if !error.retriable() => {
                     partition.resolving = true;
@@ -135,9 +133,7 @@ impl Fetcher {
                 }
                 state.not_before = Some(pause);
                 self.shared.client.request_refresh();
-                if error.is_authentication() {
-                    self.shared.state().fail_once(error);
-                } else if !error.retriable() {
+                if !error.retriable() {
                     self.shared.state().fail(error);
                 }
                 return;

@@ -165,7 +165,7 @@ impl Member {
         }
     }
 
-    /// Passes an error to the application and keeps trying, because the next login may succeed.
+    /// Passes an error to the application and keeps trying, because the credentials or the ACLs may change.
     fn report(&self, error: ClientError) {
         self.shared.client.request_refresh();
         self.shared.state().fail_once(error);

@@ -10,7 +10,7 @@ use headwater_protocol::Request;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::{Connection, Outgoing, Shared, decode};
+use super::{Connection, Outgoing, Shared};
 use crate::error::ClientError;
 use crate::net::login::Session;
 use crate::net::transport::{FrameReader, FrameWriter};
@@ -57,7 +57,7 @@ impl Route<'_> {
                 }
             }
         }
-        decode::<R>(&shared.node, shared.wait_for(answered, R::API_KEY.name(), timeout).await?, version)
+        shared.decode::<R>(shared.wait_for(answered, R::API_KEY.name(), timeout).await?, version)
     }
 }
 
@@ -92,6 +92,9 @@ async fn write_all(
             Ok(_) => {}
             Err(_) if shared.pending().is_empty() => return "idle for connections.max.idle.ms".into(),
             Err(_) => continue,
+        }
+        while let Some(end) = shared.throttled_until() {
+            tokio::time::sleep_until(end).await;
         }
         session = session.or_else(|| logged_in.try_recv().ok());
         if let Some(session) = &mut session

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::{EXPIRY_CHECK, Earliest, Event, Sender};
 use crate::error::ClientError;
+use crate::net::Lane;
 use crate::producer::accumulator::Batch;
 use crate::producer::delivery::{BatchReport, Completion, Delivered, DeliveryResult, Token};
 use crate::producer::response::{Action, evaluate};
@@ -22,7 +23,7 @@ impl Sender {
                 if let Err(error) = outcome {
                     tracing::debug!(node, %error, "connecting to a leader failed");
                     if error.is_authentication() {
-                        self.fail_led_by(node, &error);
+                        self.fail_where(|sender, index| sender.leader(index) == Some(node), &error);
                     }
                     self.refresh_later();
                 }
@@ -213,7 +214,7 @@ impl Sender {
         for index in self.active.clone() {
             self.expire_retries(index, now);
             for batch in self.partitions[index].queue.take_older(horizon) {
-                self.never_sent(batch, None);
+                self.never_sent(batch, &self.expired_unsent(index));
             }
         }
     }
@@ -229,23 +230,32 @@ impl Sender {
         }
     }
 
-    /// Fails a batch that was never sent. `None` means that `delivery.timeout.ms` has passed.
-    pub(super) fn never_sent(&mut self, batch: Batch, error: Option<&ClientError>) {
-        let (topic, partition) = (&batch.completion.topic, batch.completion.partition);
-        let error = error.cloned().unwrap_or_else(|| ClientError::TimedOut {
-            operation: format!("delivering to {topic}-{partition}, which had no reachable leader"),
-            after: self.delivery_timeout(),
-        });
+    /// Returns the error of a batch that was not sent within `delivery.timeout.ms`.
+    fn expired_unsent(&self, index: usize) -> ClientError {
+        let connection =
+            self.leader(index).and_then(|node| self.client.existing_connection(node, Lane::General));
+        let why = match connection.and_then(|connection| connection.throttled_until()) {
+            Some(_) => "whose leader throttles this client for exceeding its quota",
+            None => "which had no reachable leader",
+        };
+        let queue = &self.partitions[index].queue;
+        let operation = format!("delivering to {}-{}, {why}", queue.topic, queue.partition);
+        ClientError::TimedOut { operation, after: self.delivery_timeout() }
+    }
+
+    /// Fails a batch that was never sent.
+    pub(super) fn never_sent(&mut self, batch: Batch, error: &ClientError) {
+        let error = error.clone();
         self.transaction_failed(&error, false);
         self.unclaimed.add(batch.unclaimed(), &error);
         self.report_delivery(&batch.completion, Err(error.clone()), batch.tokens);
         self.accumulator.complete(&batch.completion, batch.id, batch.reserved, DeliveryResult::Failed(error));
     }
 
-    /// Fails the batches that wait to be sent to a node.
-    fn fail_led_by(&mut self, node: i32, error: &ClientError) {
+    /// Fails the batches that wait to be sent to the partitions for which `is_affected` holds.
+    pub(super) fn fail_where(&mut self, is_affected: impl Fn(&Self, usize) -> bool, error: &ClientError) {
         for index in self.active.clone() {
-            if self.leader(index) != Some(node) {
+            if !is_affected(self, index) {
                 continue;
             }
             // Taken first: a record that the application produces after it has seen the error gets its own attempt.
@@ -254,7 +264,7 @@ impl Sender {
                 self.fail_with_possible_gap(index, batch, error.clone());
             }
             for batch in unsent {
-                self.never_sent(batch, Some(error));
+                self.never_sent(batch, error);
             }
         }
     }
@@ -266,7 +276,7 @@ impl Sender {
                 self.failed(index, batch, error.clone());
             }
             for batch in self.partitions[index].queue.take_all() {
-                self.never_sent(batch, Some(error));
+                self.never_sent(batch, error);
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::init_producer_id::InitProducerIdRequest;
 use tokio::time::Instant;
 
@@ -57,7 +58,7 @@ impl Sender {
             Err(error) => {
                 for index in self.active.clone() {
                     for batch in self.partitions[index].queue.take_all() {
-                        self.never_sent(batch, Some(&error));
+                        self.never_sent(batch, &error);
                     }
                 }
                 let pause = Duration::from_millis(self.client.config().retry_backoff_max_ms);
@@ -88,6 +89,8 @@ async fn init_producer_id(client: &Client) -> Result<Identity, ClientError> {
         ..Default::default()
     };
     let answer = client.call_any(INIT_PRODUCER_ID_VERSION_MAX, request).await?.body;
-    ClientError::check(answer.error_code, || "producer id".to_owned())?;
+    let is_denied = answer.error_code == ErrorCode::ClusterAuthorizationFailed.code();
+    let message = is_denied.then_some("not authorized to write to any topic");
+    ClientError::check_with(answer.error_code, message, || "producer id".to_owned())?;
     Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch })
 }

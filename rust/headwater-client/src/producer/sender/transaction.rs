@@ -21,7 +21,7 @@ impl Sender {
                         continue;
                     }
                     for batch in self.partitions[index].queue.take_all() {
-                        self.never_sent(batch, Some(&error));
+                        self.never_sent(batch, &error);
                     }
                 }
             }

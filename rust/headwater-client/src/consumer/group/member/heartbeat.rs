@@ -118,6 +118,11 @@ impl Member {
                 self.report(error);
                 None
             }
+            // The session expires without heartbeats, so the partitions go to other members.
+            _ if error.is_authorization() => {
+                self.report(error);
+                Some(Change::Lost)
+            }
             _ => Some(self.fatal(error)),
         }
     }

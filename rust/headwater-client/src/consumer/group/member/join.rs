@@ -275,6 +275,10 @@ impl Member {
             Some(ErrorCode::RebalanceInProgress) => return Change::Rejoin,
             _ if error.retriable() => self.shared.client.coordinator_failed(Kind::Group, &self.group, &error),
             _ if error.is_authentication() => self.report(error),
+            _ if error.is_authorization() => {
+                self.lost();
+                self.report(error);
+            }
             _ => return self.fatal(error),
         }
         self.interruptible(tokio::time::sleep(pause)).await;
