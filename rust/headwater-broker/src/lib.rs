@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   lifecycle/       joins the cluster, creates the parts below, starts and stops
-//!   network/         frames, request order                     independent of the APIs
+//!   network/         logins, frames, request order             independent of the APIs
 //!   handlers/        one file per API, and the table of them   independent of sockets
 //!   server/          what connections share; the table passes parts of it to each handler
 //!   fetch_sessions/  the partitions of incremental fetches
@@ -13,6 +13,7 @@
 //!   partition/       logs, high watermark, waiting requests    independent of requests
 //!   cluster/         the identity and session of this broker, the metadata, failures of other nodes
 //!   peers/           connections to the other nodes
+//!   security/        TLS and SASL of the listeners, identities, certificates
 //!   metrics/         counters and gauges
 //!   start_error.rs   why a broker cannot start
 //!   startup.rs       what a starting broker waits for
@@ -23,7 +24,7 @@
 //! No module imports one that is listed above it; `cargo xtask layers` rejects import cycles.
 //!
 //! [`Broker::start`] runs a broker in the caller's runtime. There is no global state: one process can run several
-//! brokers. Deliberately absent: TLS and SASL.
+//! brokers.
 
 // The futures that start and stop a broker are nested too deeply for the default.
 #![recursion_limit = "256"]
@@ -42,6 +43,7 @@ mod reconcile;
 mod repair;
 mod replication;
 mod request;
+mod security;
 mod server;
 mod start_error;
 mod startup;

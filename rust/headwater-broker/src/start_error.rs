@@ -74,7 +74,9 @@ impl StartError {
             StartError::Directory(error) => directory_hint(error),
             StartError::Metadata(error) => metadata_hint(error),
             StartError::Listen { source, .. } => match source.kind() {
-                io::ErrorKind::AddrInUse => "`--listen HOST:0` picks a free port",
+                io::ErrorKind::AddrInUse => {
+                    "stop the program that uses the port, or choose another one; `--listen HOST:0` picks a free port"
+                }
                 _ => "choose an address of this machine and a port above 1023 with `--listen`",
             },
             StartError::Register(BrokerError::Propose(error))
@@ -111,7 +113,7 @@ fn directory_hint(error: &OpenDirError) -> &'static str {
         OpenDirError::Lock(LockError::Held { .. }) => STOP_OTHER,
         OpenDirError::Lock(LockError::Io { source, .. }) => io_hint(source),
         OpenDirError::Foreign { what: "node.id", .. } => {
-            "start without `--node-id`, or choose the directory of that node with `--data`"
+            "start without `--node-id` and the setting `node.id`, or choose the directory of that node with `--data`"
         }
         OpenDirError::Foreign { .. } => "choose another directory with `--data`",
         OpenDirError::Malformed { .. } | OpenDirError::Storage(StorageError::Damaged(_)) => REPLACE,

@@ -25,9 +25,10 @@ impl BrokerConfig {
         Duration::from_millis(u64::try_from(interval_ms).unwrap_or(1).max(1))
     }
 
-    /// Returns how many connections the clients at `address` may have.
-    pub(crate) fn connections_max_from(&self, image: &MetadataImage, address: IpAddr) -> usize {
-        let layers = self.layers_in(image);
+    /// Returns how many connections the clients at `address` may have. `image` is `None` before the metadata is open.
+    pub(crate) fn connections_max_from(&self, image: Option<&MetadataImage>, address: IpAddr) -> usize {
+        let fixed = Layers { broker: None, cluster: None, fixed: self.values() };
+        let layers = image.map_or(fixed, |image| self.layers_in(image));
         let overrides = broker_key("max.connections.per.ip.overrides")
             .and_then(|key| layers.broker_value(key).value)
             .unwrap_or_default();

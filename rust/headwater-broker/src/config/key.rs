@@ -211,6 +211,11 @@ impl Key {
         Key::new(name, Kind::List, Some(default), doc)
     }
 
+    /// Creates a key for text that is never shown.
+    pub(super) const fn password(name: &'static str, doc: &'static str) -> Key {
+        Key::new(name, Kind::Password, None, doc)
+    }
+
     /// Removes the default.
     pub(super) const fn null(mut self) -> Key {
         self.default = None;
@@ -394,6 +399,14 @@ pub enum ConfigError {
         key: String,
         /// The reason.
         reason: &'static str,
+    },
+    /// The TLS or SASL of a listener cannot be set up.
+    #[error("listener {name}: {error}")]
+    Listener {
+        /// The name of the listener.
+        name: String,
+        /// The setting, and what to do.
+        error: headwater_security::SettingsError,
     },
     /// Two keys contradict each other.
     #[error("{0}")]

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::key::ConfigError;
 
-/// The only supported security protocol, and the usual name of a listener that uses it.
+/// The name of the default listener, and of its security protocol.
 pub const PLAINTEXT: &str = "PLAINTEXT";
 
 /// An address to listen on, or to advertise to clients.

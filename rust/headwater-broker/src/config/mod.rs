@@ -17,6 +17,7 @@ mod listener;
 pub(crate) mod policy;
 mod properties;
 mod reference;
+mod security;
 mod topic;
 mod topic_config;
 
@@ -25,7 +26,6 @@ pub(crate) use key::elements;
 pub use key::{ConfigError, Effect, Key, Kind, Restriction, Unit, Update, Valid};
 pub use layers::{Layers, Resolved, Source, Synonym, Values};
 pub use listener::{Listener, PLAINTEXT, is_loopback};
-pub(crate) use properties::check_security;
 pub use properties::{BrokerConfig, settings_without_file};
 pub use reference::reference_page;
 pub(crate) use topic_config::{TopicCompression, TopicSettings, check_topic_configs};

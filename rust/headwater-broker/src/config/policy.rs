@@ -6,9 +6,9 @@ use headwater_controller::{
     ConfigPolicy, ConfigResource, ConfigResourceKind, DRAINED_SETTING, MetadataImage, VOTERS_SETTING,
 };
 
+use super::security::configures_security;
 use crate::config::{
-    BrokerConfig, Key, Kind, Layers, Source, Update, broker_key, check_security, check_topic_configs,
-    topic_key,
+    BrokerConfig, Key, Kind, Layers, Source, Update, broker_key, check_topic_configs, topic_key,
 };
 
 /// The config policy of a broker. Defaults come from the broker's own configuration.
@@ -33,8 +33,12 @@ fn key(kind: ConfigResourceKind, name: &str) -> Option<&'static Key> {
 
 fn check_broker_configs(values: &BTreeMap<String, String>, changed: &BTreeSet<String>) -> Result<(), String> {
     for name in changed {
-        check_security(name, values.get(name).map_or("", String::as_str))
-            .map_err(|error| error.to_string())?;
+        if configures_security(name) && values.contains_key(name) {
+            return Err(format!(
+                "`{name}` can only be set in the broker's configuration; to change certificates, replace their files, \
+                 which the broker reloads within seconds"
+            ));
+        }
         let Some(key) = broker_key(name) else {
             match values.contains_key(name) {
                 true => return Err(format!("unknown broker config name: {name}")),

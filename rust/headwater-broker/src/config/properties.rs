@@ -1,18 +1,18 @@
 //! The configuration that a broker starts with: `server.properties` keys, checked against the table.
 //!
-//! Keys that configure security (TLS, SASL, authorization) are rejected: a broker that ignored them would be open
-//! although its operator configured it to be protected. Unknown keys are returned to the caller, which logs a
-//! warning.
+//! Unknown keys are returned to the caller, which logs a warning, unless they configure [security](super::security).
 
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use super::broker_key;
 use super::key::{ConfigError, elements};
 use super::layers::{Layers, Values};
-use super::listener::{Listener, PLAINTEXT, is_loopback};
+use super::listener::{Listener, is_loopback};
+use super::security::{configures_security, security_key, unknown_key};
 
 /// The configuration of a broker.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct BrokerConfig {
     data_dir: PathBuf,
     values: Values,
@@ -22,30 +22,16 @@ pub struct BrokerConfig {
     controllers: Vec<Listener>,
 }
 
-/// Prefixes of keys that configure security.
-const SECURITY_PREFIXES: &[&str] = &["ssl.", "sasl.", "authorizer.", "delegation.token.", "listener.name."];
-/// Keys that configure security and have none of the prefixes.
-const SECURITY_KEYS: &[&str] = &[
-    "super.users",
-    "allow.everyone.if.no.acl.found",
-    "principal.builder.class",
-    "connections.max.reauth.ms",
-];
-
-/// Rejects a security key that has a value. Without a value the key counts as not set: container images write empty
-/// lines for everything that is not configured.
-pub(crate) fn check_security(name: &str, value: &str) -> Result<(), ConfigError> {
-    if value.trim().is_empty() || !configures_security(name) {
-        return Ok(());
+impl fmt::Debug for BrokerConfig {
+    /// Shows no values, because some are secret.
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut config = formatter.debug_struct("BrokerConfig");
+        config
+            .field("data_dir", &self.data_dir)
+            .field("listeners", &self.listeners)
+            .field("keys", &self.values.keys());
+        config.finish_non_exhaustive()
     }
-    Err(ConfigError::Unsupported {
-        key: name.to_owned(),
-        reason: "this broker does not support TLS, SASL or authorization yet",
-    })
-}
-
-fn configures_security(name: &str) -> bool {
-    SECURITY_KEYS.contains(&name) || SECURITY_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Returns the settings of a broker started without a configuration file, where they differ from the defaults.
@@ -190,11 +176,18 @@ impl BrokerConfig {
     }
 
     fn put(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
-        check_security(name, value)?;
-        if configures_security(name) {
+        let lower_case = name.to_ascii_lowercase();
+        if configures_security(&lower_case) {
+            // Container images write empty values for everything that is not configured.
+            if value.trim().is_empty() && !lower_case.ends_with("ssl.endpoint.identification.algorithm") {
+                self.values.remove(&lower_case);
+            } else {
+                let value = security_key(&lower_case)?.check(value)?;
+                self.values.insert(lower_case, value);
+            }
             return Ok(());
         }
-        let key = broker_key(name).ok_or_else(|| ConfigError::Unknown(name.to_owned()))?;
+        let key = broker_key(name).ok_or_else(|| unknown_key(name))?;
         if name == headwater_controller::DRAINED_SETTING && !value.trim().is_empty() {
             let reason =
                 "it can only be set at run time, for example with `headwater cluster rebalance --drain`";
@@ -236,7 +229,7 @@ impl BrokerConfig {
             self.controllers.extend(controllers);
         }
         for listener in self.listeners.iter().chain(&self.advertised) {
-            self.check_protocol(&listener.name)?;
+            self.protocol_of(&listener.name)?;
         }
         if let Some(one) =
             self.advertised.iter().find(|one| !one.host.is_empty() && one.is_on_all_interfaces())
@@ -252,24 +245,6 @@ impl BrokerConfig {
                 unknown.name
             ))),
             None => Ok(()),
-        }
-    }
-
-    fn check_protocol(&self, listener: &str) -> Result<(), ConfigError> {
-        let map = self.text("listener.security.protocol.map").unwrap_or_default();
-        let protocol = elements(&map)
-            .filter_map(|entry| entry.split_once(':'))
-            .find(|(name, _)| name.eq_ignore_ascii_case(listener))
-            .map(|(_, protocol)| protocol.trim().to_ascii_uppercase());
-        match protocol.as_deref() {
-            Some(PLAINTEXT) => Ok(()),
-            Some(_) => Err(ConfigError::Unsupported {
-                key: "listeners".to_owned(),
-                reason: "only the security protocol PLAINTEXT is supported",
-            }),
-            None => Err(ConfigError::Contradiction(format!(
-                "`listener.security.protocol.map` has no security protocol for the listener `{listener}`"
-            ))),
         }
     }
 }
@@ -329,35 +304,6 @@ mod tests {
         );
         assert!(!config.is_own_controller("localhost", 9092), "a listener for brokers");
         assert!(!config.is_own_controller("b.example", 9093), "another node");
-    }
-
-    #[test]
-    fn security_keys_are_rejected() {
-        for (key, value) in [
-            ("ssl.keystore.location", "/k"),
-            ("sasl.enabled.mechanisms", "PLAIN"),
-            ("authorizer.class.name", "x"),
-            ("super.users", "User:a"),
-            ("listeners", "SASL_SSL://:9092"),
-            ("listeners", "SSL://:9092"),
-        ] {
-            let error = parse(&[(key, value)]).unwrap_err();
-            assert!(matches!(error, ConfigError::Unsupported { .. }), "{key}: {error}");
-        }
-        let mapped =
-            parse(&[("listeners", "OUT://:1"), ("listener.security.protocol.map", "OUT:SASL_PLAINTEXT")]);
-        assert!(matches!(mapped, Err(ConfigError::Unsupported { .. })));
-        assert!(parse(&[("listeners", "OUT://:1")]).is_err(), "a name without a protocol");
-        assert!(
-            parse(&[("listeners", "OUT://:1"), ("listener.security.protocol.map", "OUT:PLAINTEXT")]).is_ok()
-        );
-    }
-
-    #[test]
-    fn security_keys_without_a_value_are_ignored() {
-        let pairs = [("ssl.keystore.location", ""), ("sasl.enabled.mechanisms", " "), ("super.users", "")];
-        let (config, unknown) = parse(&pairs).unwrap();
-        assert_eq!((config.values().len(), unknown), (1, vec![]), "only the data directory");
     }
 
     #[test]

@@ -33,6 +33,9 @@ const STALE_AFTER_MS: i64 = 120_000;
 /// send all their partitions with each request.
 const PARTITIONS_MAX: usize = 500_000;
 
+/// No topic has a longer name. A session must not keep one, or any client could fill the memory.
+const NAME_BYTES_MAX: usize = 249;
+
 /// The minimum interval between checks of a follower's caught-up partitions. An idle follower fetches less often than
 /// this. Without the limit, each request of a busy follower would cause work for all partitions.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -123,6 +126,8 @@ pub(crate) enum Kind {
     Sessionless,
     /// It starts a session.
     Full {
+        /// The principal of the client.
+        owner: String,
         /// Whether the request contains topic ids.
         uses_ids: bool,
         /// The node id of a follower.
@@ -173,6 +178,8 @@ impl Kind {
 #[derive(Debug)]
 struct Entry {
     session: Arc<Mutex<Session>>,
+    /// Only this principal can use or close the session.
+    owner: String,
     created_ms: i64,
     used_ms: i64,
     size: usize,
@@ -203,23 +210,30 @@ impl FetchSessions {
         &self,
         request: &FetchRequest,
         uses_ids: bool,
-        follower: Option<i32>,
+        (principal, follower): (&str, Option<i32>),
         now_ms: i64,
     ) -> Result<(Kind, Vec<PartitionFetch>), ErrorCode> {
+        let has_long_name = request.topics.iter().any(|topic| topic.topic.len() > NAME_BYTES_MAX);
         if matches!(request.session_epoch, FINAL_EPOCH | INITIAL_EPOCH) {
-            if request.session_id != 0 {
-                self.lock().remove(&request.session_id);
+            if request.session_id != 0
+                && let hash_map::Entry::Occupied(entry) = self.lock().entry(request.session_id)
+                && entry.get().owner == principal
+            {
+                entry.remove();
             }
-            let kind = if request.session_epoch == FINAL_EPOCH {
+            let kind = if request.session_epoch == FINAL_EPOCH || has_long_name {
                 Kind::Sessionless
             } else {
-                Kind::Full { uses_ids, follower, changed: Arc::default() }
+                Kind::Full { owner: principal.to_owned(), uses_ids, follower, changed: Arc::default() }
             };
             return Ok((kind, deduplicate(requested_partitions(request, uses_ids))));
         }
         let session = {
             let mut entries = self.lock();
-            let entry = entries.get_mut(&request.session_id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+            let entry = entries
+                .get_mut(&request.session_id)
+                .filter(|entry| entry.owner == principal && !has_long_name);
+            let entry = entry.ok_or(ErrorCode::FetchSessionIdNotFound)?;
             entry.used_ms = now_ms;
             entry.session.clone()
         };
@@ -257,9 +271,9 @@ impl FetchSessions {
     ) -> (i32, Vec<bool>) {
         match kind {
             Kind::Sessionless => (0, vec![true; answers.len()]),
-            Kind::Full { uses_ids, follower, changed } => {
+            Kind::Full { owner, uses_ids, follower, changed } => {
                 let session = Session::new(uses_ids, follower, changed);
-                let id = self.create(session, answers, now_ms, new_id).unwrap_or(0);
+                let id = self.create(owner, session, answers, now_ms, new_id).unwrap_or(0);
                 (id, vec![true; answers.len()])
             }
             Kind::Incremental(session) => {
@@ -273,6 +287,7 @@ impl FetchSessions {
 
     fn create(
         &self,
+        owner: String,
         mut session: Session,
         answers: &[(PartitionFetch, Answer)],
         now_ms: i64,
@@ -302,7 +317,7 @@ impl FetchSessions {
             session.answered(requested, answer);
         }
         let session = Arc::new(Mutex::new(session));
-        entries.insert(id, Entry { session, created_ms: now_ms, used_ms: now_ms, size, is_follower });
+        entries.insert(id, Entry { session, owner, created_ms: now_ms, used_ms: now_ms, size, is_follower });
         Some(id)
     }
 

@@ -4,6 +4,7 @@ use headwater_protocol::messages::fetch::{FetchPartition, FetchTopic, ForgottenT
 
 use super::*;
 
+const OWNER: &str = "User:alice";
 const IDLE: Answer =
     Answer { high_watermark: 0, log_start: 0, has_records: false, is_error: false, is_complete: false };
 
@@ -27,7 +28,7 @@ fn run(
     answer: Answer,
     now_ms: i64,
 ) -> Result<(i32, Vec<(String, bool)>), ErrorCode> {
-    let (kind, requested) = sessions.begin(request, false, None, now_ms)?;
+    let (kind, requested) = sessions.begin(request, false, (OWNER, None), now_ms)?;
     let answers: Vec<_> = requested.into_iter().map(|requested| (requested, answer)).collect();
     let mut next = 100;
     let (id, sent) = sessions.finish(kind, &answers, now_ms, || {
@@ -59,8 +60,28 @@ fn only_changes_are_sent_and_epochs_must_be_consecutive() {
     );
     assert_eq!(run(&sessions, &request(id, 4, &[]), IDLE, 0), Err(ErrorCode::InvalidFetchSessionEpoch));
     assert_eq!(run(&sessions, &request(7, 1, &[]), IDLE, 0), Err(ErrorCode::FetchSessionIdNotFound));
-    let with_ids = sessions.begin(&request(id, 5, &[]), true, None, 0);
+    let with_ids = sessions.begin(&request(id, 5, &[]), true, (OWNER, None), 0);
     assert!(matches!(with_ids, Err(ErrorCode::FetchSessionTopicIdError)));
+}
+
+#[test]
+fn other_principals_can_neither_use_nor_close_a_session() {
+    let sessions = FetchSessions::new(10);
+    let (id, _) = run(&sessions, &request(0, 0, &[("a", 0)]), IDLE, 0).unwrap();
+    let as_other = |epoch| sessions.begin(&request(id, epoch, &[]), false, ("User:eve", None), 0).err();
+    assert_eq!((as_other(1), as_other(FINAL_EPOCH)), (Some(ErrorCode::FetchSessionIdNotFound), None));
+    assert_eq!(run(&sessions, &request(id, 1, &[]), IDLE, 0).unwrap().0, id);
+}
+
+#[test]
+fn a_name_that_no_topic_can_have_is_not_kept() {
+    let (sessions, long) = (FetchSessions::new(10), "x".repeat(250));
+    assert_eq!(run(&sessions, &request(0, 0, &[(&long, 0)]), IDLE, 0).unwrap().0, 0);
+    let (id, _) = run(&sessions, &request(0, 0, &[(&long[1..], 0)]), IDLE, 0).unwrap();
+    assert_eq!(
+        (id, run(&sessions, &request(id, 1, &[(&long, 0)]), IDLE, 0)),
+        (101, Err(ErrorCode::FetchSessionIdNotFound))
+    );
 }
 
 #[test]
@@ -85,7 +106,7 @@ fn partitions_can_be_added_and_removed_and_an_empty_session_is_closed() {
 fn partitions_with_records_move_to_the_end_of_the_queue() {
     let sessions = FetchSessions::new(10);
     let (id, _) = run(&sessions, &request(0, 0, &[("a", 0), ("b", 0), ("c", 0)]), IDLE, 0).unwrap();
-    let (kind, requested) = sessions.begin(&request(id, 1, &[]), false, None, 0).unwrap();
+    let (kind, requested) = sessions.begin(&request(id, 1, &[]), false, (OWNER, None), 0).unwrap();
     let answers: Vec<_> = (0..)
         .zip(requested)
         .map(|(index, requested)| (requested, Answer { has_records: index == 0, ..IDLE }))
@@ -113,7 +134,7 @@ fn followers_replace_consumers_but_not_the_other_way_round() {
     let sessions = FetchSessions::new(1);
     let big = request(0, 0, &[("a", 0), ("a", 1)]);
     let create = |follower, now_ms| {
-        let (kind, requested) = sessions.begin(&big, false, follower, now_ms).unwrap();
+        let (kind, requested) = sessions.begin(&big, false, (OWNER, follower), now_ms).unwrap();
         let answers: Vec<_> = requested.into_iter().map(|requested| (requested, IDLE)).collect();
         sessions.finish(kind, &answers, now_ms, || 7).0
     };
@@ -143,17 +164,17 @@ fn a_caught_up_partition_is_only_read_again_after_a_change() {
         sessions.finish(kind, &answers, 0, || 7).0
     };
     let all = request(0, 0, &[("", 0), ("", 1), ("", 2), ("", 3)]);
-    let (kind, requested) = sessions.begin(&all, true, FOLLOWER, 0).unwrap();
+    let (kind, requested) = sessions.begin(&all, true, (OWNER, FOLLOWER), 0).unwrap();
     let changed = kind.changed();
     assert_eq!(indexes(&requested), [0, 1, 2, 3]);
     assert_eq!(finish(kind, requested), 7);
 
     changed.mark(Uuid::ZERO, 1);
-    let (kind, requested) = sessions.begin(&request(7, 1, &[("", 0)]), true, FOLLOWER, 0).unwrap();
+    let (kind, requested) = sessions.begin(&request(7, 1, &[("", 0)]), true, (OWNER, FOLLOWER), 0).unwrap();
     assert_eq!(indexes(&requested), [0, 1, 3]);
     finish(kind, requested);
 
-    let (kind, requested) = sessions.begin(&request(7, 2, &[]), true, FOLLOWER, 0).unwrap();
+    let (kind, requested) = sessions.begin(&request(7, 2, &[]), true, (OWNER, FOLLOWER), 0).unwrap();
     assert_eq!(indexes(&requested), [3]);
     let (now, mut checked) = (now(), Vec::new());
     let mut check = |now| {
@@ -169,7 +190,7 @@ fn a_caught_up_partition_is_only_read_again_after_a_change() {
     let again = kind.read_again(std::iter::empty(), &BTreeSet::from([(Uuid::ZERO, 0), (Uuid::ZERO, 9)]));
     assert_eq!(indexes(&again), [0, 2, 3]);
 
-    let consumer = sessions.begin(&request(7, 3, &[]), true, None, 0);
+    let consumer = sessions.begin(&request(7, 3, &[]), true, (OWNER, None), 0);
     assert!(matches!(consumer, Err(ErrorCode::FetchSessionIdNotFound)));
 }
 

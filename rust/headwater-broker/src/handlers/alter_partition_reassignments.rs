@@ -3,8 +3,8 @@
 use headwater_controller::{Controller, Reassignment, ReplicaTarget};
 use headwater_env::Env;
 use headwater_protocol::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartitionResponse,
-    ReassignableTopicResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
+    ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use headwater_protocol::{ErrorCode, Str};
 
@@ -28,6 +28,16 @@ pub(crate) async fn handle<E: Env>(
     if !authorize(&call.context, Operation::Alter, Resource::Cluster) {
         response.error_code = ErrorCode::ClusterAuthorizationFailed.code();
         response.error_message = Some(Str::from(ErrorCode::ClusterAuthorizationFailed.message()));
+        let denied = |partition: &ReassignablePartition| ReassignablePartitionResponse {
+            partition_index: partition.partition_index,
+            error_code: response.error_code,
+            error_message: response.error_message.clone(),
+        };
+        let topics = request.topics.into_iter().map(|topic| ReassignableTopicResponse {
+            partitions: topic.partitions.iter().map(denied).collect(),
+            name: topic.name,
+        });
+        response.responses = topics.collect();
         return call.reply(&response);
     }
     let named = request.topics.iter().flat_map(|topic| {

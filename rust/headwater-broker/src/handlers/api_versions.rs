@@ -4,9 +4,8 @@
 //! ApiVersions, so that newer clients can downgrade. Headwater's own client on the same machine also gets the name of
 //! the socket for local reads; other clients never see this field. A monitor gets the [`node_status`].
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use headwater_controller::{METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_MAX, MetadataImage};
 use headwater_env::Env;
 use headwater_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -16,9 +15,9 @@ use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Str};
 use super::{HandlerResult, advertised, node_status};
 use crate::cluster::Cluster;
 use crate::partition::LocalPartitions;
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
-use crate::request::context::{ConnectionContext, RequestContext};
+use crate::request::context::ConnectionContext;
 use crate::request::reply::{HandlerError, Reply};
 use crate::startup::Startup;
 
@@ -32,7 +31,7 @@ const OWN_SOFTWARE_NAME: &str = "headwater";
 const FEATURES_FROM_ZERO_SINCE: i16 = 4;
 
 /// The feature (and its level) that makes producers bump their epoch after each transaction (KIP-890).
-const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
+pub(super) const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
 
 /// The parts of the broker that ApiVersions uses.
 pub(crate) struct Parts<'a, E: Env> {
@@ -50,44 +49,57 @@ pub(crate) async fn handle<E: Env>(
     parts: &Parts<'_, E>,
 ) -> HandlerResult<E> {
     let Parts { env, cluster, partitions, startup, local_name } = *parts;
+    let (image, connection) = (cluster.controller.image(), &call.context.connection);
+    let mut response = response::<E>(connection, &request, call.version(), Some(&image));
+    let is_ours = response.error_code == 0 && &*request.client_software_name == OWN_SOFTWARE_NAME;
+    response.local_name = local_name.filter(|_| is_ours && connection.is_from_this_machine()).map(Str::from);
+    if request.is_monitor && is_allowed(&call.context, Operation::Describe, Resource::Cluster) {
+        response.node_status = Some(node_status::describe(env, cluster, partitions, startup).await);
+    }
+    call.reply(&response)
+}
+
+/// Returns what any client may know, also before its login. `image` is `None` before the metadata is open.
+pub(crate) fn response<E: Env>(
+    connection: &ConnectionContext,
+    request: &ApiVersionsRequest,
+    version: i16,
+    image: Option<&MetadataImage>,
+) -> ApiVersionsResponse {
     let names = [&request.client_software_name, &request.client_software_version];
-    if call.version() >= SOFTWARE_NAME_SINCE && !names.into_iter().all(|name| is_software_name(name)) {
-        let response = ApiVersionsResponse {
+    if version >= SOFTWARE_NAME_SINCE && !names.into_iter().all(|name| is_software_name(name)) {
+        return ApiVersionsResponse {
             error_code: ErrorCode::InvalidRequest.code(),
-            throttle_time_ms: call.throttle_ms(),
             ..ApiVersionsResponse::default()
         };
-        return call.reply(&response);
     }
-    call.context.connection.set_software(&request.client_software_name, &request.client_software_version);
-    let api_keys =
-        advertised::<E>().map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect();
-    let is_ours = &*request.client_software_name == OWN_SOFTWARE_NAME;
-    let may_read_locally = is_ours && call.context.connection.is_from_this_machine();
-    let local_name = local_name.filter(|_| may_read_locally).map(Str::from);
-    let (feature, level) = TRANSACTION_VERSION;
-    let name = Str::from_static(feature);
-    let supported = SupportedFeatureKey { name: name.clone(), min_version: 0, max_version: level };
-    let is_understood = call.version() >= FEATURES_FROM_ZERO_SINCE;
-    let node_status =
-        match request.is_monitor && authorize(&call.context, Operation::Describe, Resource::Cluster) {
-            true => Some(node_status::describe(env, cluster, partitions, startup).await),
-            false => None,
-        };
-    call.reply(&ApiVersionsResponse {
-        api_keys,
-        supported_features: is_understood.then_some(supported).into_iter().collect(),
-        finalized_features_epoch: i64::try_from(cluster.controller.image().index).unwrap_or(i64::MAX),
-        finalized_features: vec![FinalizedFeatureKey {
-            name,
-            max_version_level: level,
-            min_version_level: level,
-        }],
-        local_name,
-        node_status,
-        throttle_time_ms: call.throttle_ms(),
+    connection.set_software(&request.client_software_name, &request.client_software_version);
+    let supported = [
+        (METADATA_FEATURE, METADATA_LEVEL_FIRST, METADATA_LEVEL_MAX),
+        (TRANSACTION_VERSION.0, 0, TRANSACTION_VERSION.1),
+    ]
+    .into_iter()
+    .filter(|(_, min_version, _)| *min_version > 0 || version >= FEATURES_FROM_ZERO_SINCE)
+    .map(|(name, min_version, max_version)| SupportedFeatureKey {
+        name: name.into(),
+        min_version,
+        max_version,
+    });
+    let finalized = image.into_iter().flat_map(|image| image.features.iter()).chain([TRANSACTION_VERSION]);
+    let finalized = finalized.map(|(name, level)| FinalizedFeatureKey {
+        name: name.into(),
+        max_version_level: level,
+        min_version_level: level,
+    });
+    ApiVersionsResponse {
+        api_keys: advertised::<E>()
+            .map(|(key, versions)| api(key, *versions.start(), *versions.end()))
+            .collect(),
+        supported_features: supported.collect(),
+        finalized_features_epoch: image.map_or(0, |image| i64::try_from(image.index).unwrap_or(i64::MAX)),
+        finalized_features: finalized.collect(),
         ..ApiVersionsResponse::default()
-    })
+    }
 }
 
 fn api(key: ApiKey, min_version: i16, max_version: i16) -> ApiVersion {
@@ -105,29 +117,18 @@ fn is_software_name(name: &str) -> bool {
 
 /// Responds to a request of an unsupported version. Only ApiVersions gets a response; for all other APIs the
 /// connection is closed, as in Kafka.
-pub(crate) fn unsupported_version<E: Env>(
-    connection: Arc<ConnectionContext>,
-    api_key: ApiKey,
-    frame: &Bytes,
-) -> HandlerResult<E> {
+pub(crate) fn unsupported_version<E: Env>(api_key: ApiKey, frame: &Bytes) -> HandlerResult<E> {
     if api_key != ApiKey::ApiVersions {
         return Err(HandlerError::Disconnect("the request has an unsupported version"));
     }
     let header = RequestHeader::decode(&mut Reader::new(frame.clone()))?;
-    let context = RequestContext {
-        connection,
-        api_key,
-        api_version: 0,
-        correlation_id: header.correlation_id,
-        client_id: None,
-    };
     let itself = advertised::<E>().filter(|(key, _)| *key == ApiKey::ApiVersions);
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
         api_keys: itself.map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect(),
         ..ApiVersionsResponse::default()
     };
-    Reply::message(&context, &response, 0)
+    Reply::to(&RequestHeader { api_version: 0, ..header }, &response)
 }
 
 #[cfg(test)]

@@ -12,35 +12,51 @@ use super::duplicates::{Occurrence, Occurrences};
 use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
+use crate::server::quotas::QuotaUsage;
+
+/// From this version on a topic can be rejected because of a quota (KIP-599).
+const QUOTA_ERROR_SINCE: i16 = 3;
 
 /// Handles a CreatePartitions request.
 pub(crate) async fn handle<E: Env>(
-    call: Call,
+    mut call: Call,
     request: CreatePartitionsRequest,
     controller: &Controller<E>,
     partitions: &LocalPartitions<E>,
+    quotas: &QuotaUsage<E>,
 ) -> HandlerResult<E> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.clone()));
     let mut results: Vec<CreatePartitionsTopicResult> = Vec::new();
-    let mut accepted = Vec::new();
+    let (mut accepted, image) = (Vec::new(), controller.image());
+    let mut mutations = quotas.mutations(&call.context, call.version() >= QUOTA_ERROR_SINCE);
+    let added = |topic: &str, count: i32| {
+        let existing = image.topics.by_name(topic).map_or(0, |known| known.partitions.len());
+        usize::try_from(count).unwrap_or(0).saturating_sub(existing)
+    };
     for topic in request.topics {
         let code = match occurrences.next(&topic.name) {
-            Occurrence::Only if authorize(&call.context, Operation::Alter, Resource::Topic(&topic.name)) => {
+            Occurrence::Only if !authorize(&call.context, Operation::Alter, Resource::Topic(&topic.name)) => {
+                ErrorCode::TopicAuthorizationFailed
+            }
+            Occurrence::Only if mutations.admit(added(&topic.name, topic.count)) => {
                 accepted.push(new_partitions(topic));
                 continue;
             }
-            Occurrence::Only => ErrorCode::TopicAuthorizationFailed,
+            Occurrence::Only => ErrorCode::ThrottlingQuotaExceeded,
             Occurrence::First => ErrorCode::InvalidRequest,
             Occurrence::Repeated => continue,
         };
         results.push(result(topic.name, code, Some(code.message().to_owned())));
     }
-    let names: Vec<String> = accepted.iter().map(|topic| topic.topic.clone()).collect();
+    let requested: Vec<_> = accepted.iter().map(|topic| (topic.topic.clone(), topic.count)).collect();
     let outcomes = controller.create_partitions(accepted, request.validate_only).await;
     if !request.validate_only {
         partitions.caught_up().await;
     }
-    for (name, outcome) in names.into_iter().zip(outcomes) {
+    for ((name, count), outcome) in requested.into_iter().zip(outcomes) {
+        if outcome.is_err() || request.validate_only {
+            mutations.refund(added(&name, count));
+        }
         results.push(match outcome {
             Ok(_) => result(Str::from(name), ErrorCode::None, None),
             Err(error) => {
@@ -48,6 +64,7 @@ pub(crate) async fn handle<E: Env>(
             }
         });
     }
+    call.throttle(mutations.finish());
     call.reply(&CreatePartitionsResponse { throttle_time_ms: call.throttle_ms(), results })
 }
 

@@ -16,24 +16,33 @@ use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::config::{BrokerConfig, topic_keys};
 use crate::partition::LocalPartitions;
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, authorize_creation, is_allowed};
 use crate::request::call::Call;
+use crate::server::quotas::QuotaUsage;
+
+/// From this version on a topic can be rejected because of a quota (KIP-599).
+const QUOTA_ERROR_SINCE: i16 = 6;
 
 /// Handles a CreateTopics request.
 pub(crate) async fn handle<E: Env>(
-    call: Call,
+    mut call: Call,
     request: CreateTopicsRequest,
     config: &BrokerConfig,
     controller: &Controller<E>,
     partitions: &LocalPartitions<E>,
+    quotas: &QuotaUsage<E>,
 ) -> HandlerResult<E> {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
     let mut accepted = Vec::new();
+    let mut mutations = quotas.mutations(&call.context, call.version() >= QUOTA_ERROR_SINCE);
     for topic in &request.topics {
         match occurrences.next(&&topic.name) {
-            Occurrence::Only if authorize(&call.context, Operation::Create, Resource::Topic(&topic.name)) => {
-                accepted.push(new_topic(config, topic));
+            Occurrence::Only if authorize_creation(&call.context, &topic.name) => {
+                match new_topic(config, topic) {
+                    new if mutations.admit(new.partition_count()) => accepted.push(new),
+                    _ => results.push(rejected(&topic.name, ErrorCode::ThrottlingQuotaExceeded, None)),
+                }
             }
             Occurrence::Only => {
                 results.push(rejected(&topic.name, ErrorCode::TopicAuthorizationFailed, None))
@@ -53,11 +62,24 @@ pub(crate) async fn handle<E: Env>(
     }
     let image = controller.image();
     for ((name, requested), outcome) in names.iter().zip(&requested).zip(created) {
+        if outcome.is_err() || request.validate_only {
+            mutations.refund(requested.partition_count());
+        }
         results.push(match outcome {
+            Ok(topic) if !is_allowed(&call.context, Operation::DescribeConfigs, Resource::Topic(name)) => {
+                CreatableTopicResult {
+                    topic_config_error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                    num_partitions: -1,
+                    replication_factor: -1,
+                    configs: Some(Vec::new()),
+                    ..created_result(config, &image, &topic, requested, request.validate_only)
+                }
+            }
             Ok(topic) => created_result(config, &image, &topic, requested, request.validate_only),
             Err(error) => failed(name, &error),
         });
     }
+    call.throttle(mutations.finish());
     call.reply(&CreateTopicsResponse { throttle_time_ms: call.throttle_ms(), topics: results })
 }
 

@@ -12,19 +12,23 @@ use super::HandlerResult;
 use super::duplicates::{Occurrence, Occurrences};
 use crate::config::BrokerConfig;
 use crate::partition::LocalPartitions;
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, authorize, is_allowed};
 use crate::request::call::Call;
+use crate::server::quotas::QuotaUsage;
 
+/// From this version on a topic can be rejected because of a quota (KIP-599).
+const QUOTA_ERROR_SINCE: i16 = 5;
 /// From this version on topics can be given by id.
 const TOPIC_IDS_SINCE: i16 = 6;
 
 /// Handles a DeleteTopics request.
 pub(crate) async fn handle<E: Env>(
-    call: Call,
+    mut call: Call,
     request: DeleteTopicsRequest,
     config: &BrokerConfig,
     controller: &Controller<E>,
     partitions: &LocalPartitions<E>,
+    quotas: &QuotaUsage<E>,
 ) -> HandlerResult<E> {
     let requested: Vec<DeleteTopicState> = if call.version() < TOPIC_IDS_SINCE {
         let state = |name: Str| DeleteTopicState { name: Some(name), ..DeleteTopicState::default() };
@@ -35,63 +39,83 @@ pub(crate) async fn handle<E: Env>(
     let image = controller.image();
     let mut responses: Vec<DeletableTopicResult> = Vec::with_capacity(requested.len());
     let mut accepted = Vec::new();
-    for topic in requested {
-        match reference(&call, config, controller, &topic) {
+    for mut topic in requested {
+        match reference(&call, config, &image, &mut topic) {
             Ok(reference) => accepted.push((identity(&image, &topic), topic, reference)),
             Err((code, message)) => responses.push(result(topic, code, Some(message.to_owned()))),
         }
     }
     let mut occurrences = Occurrences::of(accepted.iter().map(|(identity, ..)| identity.clone()));
+    let mut mutations = quotas.mutations(&call.context, call.version() >= QUOTA_ERROR_SINCE);
+    let size = |(id, _): &Identity| image.topics.by_id(*id).map_or(0, |topic| topic.partitions.len());
     accepted.retain(|(identity, topic, _)| {
-        let occurrence = occurrences.next(identity);
-        if occurrence == Occurrence::First {
-            let message = "duplicate topic in the request".to_owned();
-            responses.push(result(topic.clone(), ErrorCode::InvalidRequest, Some(message)));
-        }
-        occurrence == Occurrence::Only
+        let (code, message) = match occurrences.next(identity) {
+            Occurrence::Only if mutations.admit(size(identity)) => return true,
+            Occurrence::Only => {
+                (ErrorCode::ThrottlingQuotaExceeded, ErrorCode::ThrottlingQuotaExceeded.message())
+            }
+            Occurrence::First => (ErrorCode::InvalidRequest, "duplicate topic in the request"),
+            Occurrence::Repeated => return false,
+        };
+        responses.push(result(topic.clone(), code, Some(message.to_owned())));
+        false
     });
     let references = accepted.iter().map(|(_, _, reference)| reference.clone()).collect();
     let deleted = controller.delete_topics(references).await;
     partitions.caught_up().await;
-    for ((_, requested, _), outcome) in accepted.into_iter().zip(deleted) {
+    for ((identity, requested, _), outcome) in accepted.into_iter().zip(deleted) {
         responses.push(match outcome {
             Ok(topic) => {
                 let named = DeleteTopicState { name: Some(Str::from(&*topic.name)), topic_id: topic.id };
                 result(named, ErrorCode::None, None)
             }
-            Err(error) => failed(requested, &error),
+            Err(error) => {
+                mutations.refund(size(&identity));
+                failed(requested, &error)
+            }
         });
     }
+    call.throttle(mutations.finish());
     call.reply(&DeleteTopicsResponse { throttle_time_ms: call.throttle_ms(), responses })
 }
 
-fn reference<E: Env>(
+/// Checks a requested topic. If it is given by id and the client may only describe it, adds its name for the response.
+fn reference(
     call: &Call,
     config: &BrokerConfig,
-    controller: &Controller<E>,
-    topic: &DeleteTopicState,
+    image: &MetadataImage,
+    topic: &mut DeleteTopicState,
 ) -> Result<TopicRef, (ErrorCode, &'static str)> {
     if !config.flag("delete.topic.enable") {
         return Err((ErrorCode::TopicDeletionDisabled, "`delete.topic.enable` is false"));
     }
-    let image = controller.image();
-    let (reference, name) = match &topic.name {
+    let (reference, known) = match &topic.name {
         Some(_) if topic.topic_id != Uuid::ZERO => {
             return Err((ErrorCode::InvalidRequest, "a topic must be given by name or by id, not both"));
         }
-        Some(name) => (TopicRef::Name(name.to_string()), Some(name.to_string())),
+        Some(name) => (TopicRef::Name(name.to_string()), image.topics.by_name(name)),
         None if topic.topic_id == Uuid::ZERO => {
             return Err((ErrorCode::InvalidRequest, "a topic must be given by name or by id"));
         }
-        None => {
-            let known = image.topics.by_id(topic.topic_id).map(|topic| topic.name.to_string());
-            (TopicRef::Id(topic.topic_id), known)
-        }
+        None => (TopicRef::Id(topic.topic_id), image.topics.by_id(topic.topic_id)),
     };
-    let allowed = |name: &String| authorize(&call.context, Operation::Delete, Resource::Topic(name));
-    match name {
-        Some(name) if !allowed(&name) => Err((ErrorCode::TopicAuthorizationFailed, "not authorized")),
-        _ => Ok(reference),
+    if is_allowed(&call.context, Operation::Delete, Resource::Cluster) {
+        return Ok(reference);
+    }
+    let plain = |code: ErrorCode| (code, code.message());
+    // The controller may already know an id that this node does not, and would delete it without a check.
+    let name = known
+        .map(|known| Str::from(&*known.name))
+        .or(topic.name.clone())
+        .ok_or(plain(ErrorCode::UnknownTopicId))?;
+    let may_describe = is_allowed(&call.context, Operation::Describe, Resource::Topic(&name));
+    match authorize(&call.context, Operation::Delete, Resource::Topic(&name)) {
+        true if may_describe => Ok(reference),
+        false if may_describe && known.is_none() => Err(plain(ErrorCode::UnknownTopicOrPartition)),
+        _ => {
+            topic.name = may_describe.then_some(name).or(topic.name.take());
+            Err(plain(ErrorCode::TopicAuthorizationFailed))
+        }
     }
 }
 

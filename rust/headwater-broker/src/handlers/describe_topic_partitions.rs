@@ -15,7 +15,7 @@ use super::{HandlerResult, is_internal};
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::partition::LocalPartitions;
-use crate::request::authorize::{Operation, Resource, authorize, authorized_operations};
+use crate::request::authorize::{Operation, Resource, authorize, authorized_operations, is_allowed};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
 use crate::request::reply::HandlerError;
@@ -65,7 +65,7 @@ fn names(
 ) -> Vec<Str> {
     let mut names: Vec<Str> = if request.topics.is_empty() {
         let visible =
-            |topic: &&Arc<TopicImage>| authorize(context, Operation::Describe, Resource::Topic(&topic.name));
+            |topic: &&Arc<TopicImage>| is_allowed(context, Operation::Describe, Resource::Topic(&topic.name));
         image.topics.iter().filter(visible).map(|topic| Str::from(&*topic.name)).collect()
     } else {
         request.topics.iter().map(|topic| topic.name.clone()).collect()
@@ -96,6 +96,7 @@ fn describe<E: Env>(
         described.error_code = ErrorCode::TopicAuthorizationFailed.code();
         return (described, None);
     }
+    described.topic_authorized_operations = authorized_operations(&call.context, Resource::Topic(name));
     let Some(topic) = image.topics.by_name(name) else {
         let code = match check_topic_name(name) {
             Ok(()) => ErrorCode::UnknownTopicOrPartition,
@@ -106,7 +107,6 @@ fn describe<E: Env>(
     };
     described.topic_id = topic.id;
     described.is_internal = is_internal(name);
-    described.topic_authorized_operations = authorized_operations(&call.context, Resource::Topic(name));
     let mut next = None;
     for (index, partition_image) in (0..).zip(&topic.partitions).skip(usize::try_from(first).unwrap_or(0)) {
         if *left == 0 {

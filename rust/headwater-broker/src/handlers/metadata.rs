@@ -1,10 +1,12 @@
 //! Metadata: the brokers, and topics with the leaders of their partitions. Creates missing topics if both the broker
 //! and the client allow it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use headwater_controller::{Controller, MetadataImage, NewTopic, PartitionImage, TopicError, TopicImage};
+use headwater_controller::{
+    Controller, MetadataImage, NewTopic, PartitionImage, TopicError, TopicImage, check_topic_name,
+};
 use headwater_env::Env;
 use headwater_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
@@ -20,23 +22,33 @@ use crate::cluster::departures::Departures;
 use crate::cluster::failed_brokers::FailedBrokers;
 use crate::config::BrokerConfig;
 use crate::partition::{LocalPartitions, Unavailable};
-use crate::request::authorize::{Operation, Resource, authorize, authorized_operations};
+use crate::request::authorize::{
+    Operation, Resource, authorize, authorize_creation, authorized_operations, is_allowed,
+};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
+use crate::server::quotas::QuotaUsage;
 
 /// From this version on topics can be requested by id.
 const TOPIC_IDS_SINCE: i16 = 12;
+
+/// The parts of the broker that Metadata uses.
+pub(crate) struct Parts<'a, E: Env> {
+    pub(super) config: &'a BrokerConfig,
+    pub(super) cluster: &'a Cluster<E>,
+    pub(super) partitions: &'a LocalPartitions<E>,
+    pub(super) failed_brokers: &'a FailedBrokers<E>,
+    pub(super) departures: &'a Departures<E>,
+    pub(super) quotas: &'a QuotaUsage<E>,
+}
 
 /// Handles a Metadata request.
 pub(crate) async fn handle<E: Env>(
     call: Call,
     mut request: MetadataRequest,
-    config: &BrokerConfig,
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
-    failed_brokers: &FailedBrokers<E>,
-    departures: &Departures<E>,
+    parts: &Parts<'_, E>,
 ) -> HandlerResult<E> {
+    let Parts { config, cluster, partitions, failed_brokers, departures, .. } = *parts;
     // The topic id takes precedence: the Java client sends an empty name with it.
     for topic in request.topics.iter_mut().flatten().filter(|topic| topic.topic_id != Uuid::ZERO) {
         topic.name = topic.name.take().filter(|_| call.version() < TOPIC_IDS_SINCE);
@@ -47,9 +59,7 @@ pub(crate) async fn handle<E: Env>(
         _ => None,
     };
     let create = request.allow_auto_topic_creation && config.flag("auto.create.topics.enable");
-    let illegal =
-        create_missing(&call, config, &cluster.controller, partitions, requested.unwrap_or_default(), create)
-            .await;
+    let rejected = create_missing(&call, parts, requested.unwrap_or_default(), create).await;
     if !call.context.connection.is_from_monitor() {
         // A fenced broker leads nothing, and may still be opening its logs.
         let is_fenced = !cluster.controller.image().brokers.is_unfenced(cluster.node_id);
@@ -67,7 +77,7 @@ pub(crate) async fn handle<E: Env>(
         None => image
             .topics
             .iter()
-            .filter(|topic| authorize(&call.context, Operation::Describe, Resource::Topic(&topic.name)))
+            .filter(|topic| is_allowed(&call.context, Operation::Describe, Resource::Topic(&topic.name)))
             .map(describe)
             .collect(),
         Some(requested) => requested
@@ -75,7 +85,7 @@ pub(crate) async fn handle<E: Env>(
             .filter(|requested| {
                 occurrences.next(&(&requested.name, requested.topic_id)) != Occurrence::Repeated
             })
-            .map(|topic| match find(&call.context, &image, &request, topic, &illegal) {
+            .map(|topic| match find(&call.context, &image, &request, topic, &rejected) {
                 Ok(topic) => describe(&topic),
                 Err(missing) => missing,
             })
@@ -95,44 +105,49 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&response)
 }
 
-/// Creates the requested topics that do not exist; without `create`, only validates them. Returns the invalid names.
-/// After other failures the topic is missing from the metadata, which the response reports.
-async fn create_missing<E: Env>(
+/// Creates the requested topics that do not exist; without `create`, only checks their names. Returns those that are
+/// invalid or forbidden. After other failures the topic is missing from the metadata, which the response reports.
+async fn create_missing<'a, E: Env>(
     call: &Call,
-    config: &BrokerConfig,
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
-    requested: &[MetadataRequestTopic],
+    Parts { config, cluster, partitions, quotas, .. }: &Parts<'_, E>,
+    requested: &'a [MetadataRequestTopic],
     create: bool,
-) -> BTreeSet<String> {
-    let image = controller.image();
+) -> BTreeMap<&'a str, ErrorCode> {
+    let image = cluster.controller.image();
     let missing: BTreeSet<&str> = requested
         .iter()
         .filter_map(|topic| topic.name.as_deref())
         .filter(|name| image.topics.by_name(name).is_none() && !is_internal(name))
-        .filter(|name| authorize(&call.context, Operation::Create, Resource::Topic(name)))
+        .filter(|name| is_allowed(&call.context, Operation::Describe, Resource::Topic(name)))
         .collect();
-    if missing.is_empty() {
-        return BTreeSet::new();
-    }
-    let replication_factor = i16::try_from(config.int("default.replication.factor")).unwrap_or(i16::MAX);
-    let new = |name: &str| NewTopic::new(name, config.int("num.partitions"), replication_factor);
-    let new_topics = missing.iter().map(|name| new(name)).collect();
-    let created = controller.create_topics(new_topics, !create).await;
-    let mut illegal = BTreeSet::new();
-    for (name, outcome) in missing.into_iter().zip(created) {
-        match outcome {
-            Ok(_) | Err(TopicError::AlreadyExists(_)) => {}
-            Err(TopicError::InvalidName(_)) => {
-                illegal.insert(name.to_owned());
-            }
-            Err(error) => tracing::warn!(%error, "cannot create topic"),
+    let (mut rejected, mut new_topics) = (BTreeMap::new(), Vec::new());
+    let mut mutations = quotas.mutations(&call.context, true);
+    for name in missing {
+        if create && !authorize_creation(&call.context, name) {
+            rejected.insert(name, ErrorCode::TopicAuthorizationFailed);
+        } else if check_topic_name(name).is_err() {
+            rejected.insert(name, ErrorCode::InvalidTopicException);
+        } else if create && mutations.admit(config.count("num.partitions")) {
+            let replication_factor =
+                i16::try_from(config.int("default.replication.factor")).unwrap_or(i16::MAX);
+            new_topics.push((name, NewTopic::new(name, config.int("num.partitions"), replication_factor)));
         }
     }
-    if create {
-        partitions.caught_up().await;
+    if new_topics.is_empty() {
+        return rejected;
     }
-    illegal
+    let (names, new_topics): (Vec<_>, _) = new_topics.into_iter().unzip();
+    for (name, outcome) in names.into_iter().zip(cluster.controller.create_topics(new_topics, false).await) {
+        let Err(error) = outcome else { continue };
+        mutations.refund(config.count("num.partitions"));
+        match error {
+            TopicError::AlreadyExists(_) => {}
+            TopicError::InvalidName(_) => drop(rejected.insert(name, ErrorCode::InvalidTopicException)),
+            error => tracing::warn!(%error, "cannot create topic"),
+        }
+    }
+    partitions.caught_up().await;
+    rejected
 }
 
 /// Whether the metadata contains a requested topic that this broker does not serve yet. A client that learned about
@@ -189,7 +204,7 @@ fn find(
     image: &MetadataImage,
     request: &MetadataRequest,
     requested: &MetadataRequestTopic,
-    illegal: &BTreeSet<String>,
+    rejected: &BTreeMap<&str, ErrorCode>,
 ) -> Result<Arc<TopicImage>, MetadataResponseTopic> {
     let missing = |code: ErrorCode| {
         let mut missing = MetadataResponseTopic {
@@ -204,27 +219,26 @@ fn find(
         };
         if request.include_topic_authorized_operations
             && let Some(topic) = requested.name.as_deref().map(Resource::Topic)
-            && authorize(context, Operation::Describe, topic)
+            && code != ErrorCode::TopicAuthorizationFailed
         {
             missing.topic_authorized_operations = authorized_operations(context, topic);
         }
         missing
     };
+    let may_describe = |name: &str| authorize(context, Operation::Describe, Resource::Topic(name));
     let found = match &requested.name {
-        Some(name) if illegal.contains(&**name) => {
-            return Err(missing(ErrorCode::InvalidTopicException));
-        }
+        Some(name) if !may_describe(name) => Err(ErrorCode::TopicAuthorizationFailed),
+        Some(name) if let Some(code) = rejected.get(name.as_str()) => Err(*code),
         Some(name) => image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition),
         None if requested.topic_id == Uuid::ZERO || context.api_version < TOPIC_IDS_SINCE => {
             Err(ErrorCode::InvalidRequest)
         }
-        None => image.topics.by_id(requested.topic_id).ok_or(ErrorCode::UnknownTopicId),
+        None => match image.topics.by_id(requested.topic_id) {
+            Some(topic) if !may_describe(&topic.name) => Err(ErrorCode::TopicAuthorizationFailed),
+            found => found.ok_or(ErrorCode::UnknownTopicId),
+        },
     };
-    let topic = found.map_err(missing)?;
-    if !authorize(context, Operation::Describe, Resource::Topic(&topic.name)) {
-        return Err(missing(ErrorCode::TopicAuthorizationFailed));
-    }
-    Ok(topic.clone())
+    found.cloned().map_err(missing)
 }
 
 fn describe<E: Env>(

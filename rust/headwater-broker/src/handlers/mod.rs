@@ -16,16 +16,14 @@
 //! - reports errors inside the response, with the codes of [`errors`](crate::handlers::error_codes); an `Err` closes the connection;
 //! - is dropped when the client disconnects, so work that must finish is spawned and not awaited.
 
+mod access;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod api_versions;
-mod create_acls;
 mod create_partitions;
 mod create_topics;
-mod delete_acls;
 mod delete_records;
 mod delete_topics;
-mod describe_acls;
 mod describe_cluster;
 mod describe_configs;
 mod describe_log_dirs;
@@ -48,11 +46,14 @@ mod node_status;
 mod offset_for_leader_epoch;
 mod peer;
 mod produce;
+mod sasl_authenticate;
+mod sasl_handshake;
 mod table;
 mod transactions;
 mod unregister_broker;
+mod update_features;
 
-pub(crate) use api_versions::unsupported_version;
+pub(crate) use api_versions::{response as versions_response, unsupported_version};
 use headwater_controller::MetadataImage;
 use headwater_env::Env;
 use headwater_protocol::ErrorCode;

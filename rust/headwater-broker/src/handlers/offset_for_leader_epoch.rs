@@ -13,7 +13,7 @@ use super::{HandlerResult, check_leader_epoch};
 use crate::cluster::isolation::SessionExpiry;
 use crate::handlers::error_codes;
 use crate::partition::LocalPartitions;
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, authorize, is_allowed};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
 
@@ -51,7 +51,8 @@ fn end_of<E: Env>(
     topic: &str,
     requested: &OffsetForLeaderPartition,
 ) -> Result<EpochEnd, ErrorCode> {
-    if !authorize(context, Operation::Describe, Resource::Topic(topic)) {
+    let is_node = is_allowed(context, Operation::ClusterAction, Resource::Cluster);
+    if !is_node && !authorize(context, Operation::Describe, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
     let partition = partitions.led(topic, requested.partition).map_err(error_codes::unavailable)?;

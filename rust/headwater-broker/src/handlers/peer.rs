@@ -20,7 +20,7 @@ use crate::cluster::addresses;
 use crate::config::BrokerConfig;
 use crate::coordinator::TransactionCoordinator;
 use crate::partition::LocalPartitions;
-use crate::peers::{Hello, Kind, RecordsRequest, RecordsResponse, decode, encode};
+use crate::peers::{Hello, Kind, RecordsRequest, RecordsResponse, decode, denial, encode};
 use crate::replication::log_ends;
 use crate::request::call::Call;
 use crate::request::reply::HandlerError;
@@ -38,6 +38,9 @@ pub(crate) async fn handle<E: Env>(
     partitions: &LocalPartitions<E>,
     transactions: &TransactionCoordinator<E>,
 ) -> HandlerResult<E> {
+    if let Err(remedy) = call.context.connection.authorize_node(&call.context.access) {
+        return call.reply(&denial(remedy));
+    }
     let own_cluster = cluster.cluster_id;
     let kind =
         Kind::from_code(request.kind).ok_or(HandlerError::Disconnect("unknown kind of peer message"))?;

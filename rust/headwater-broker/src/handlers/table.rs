@@ -1,4 +1,5 @@
-//! The table of supported APIs: key, first and last version, handler, and the parts of the broker that it uses.
+//! The table of supported APIs: key, first and last version, the operations that it authorizes, its handler, and the
+//! parts of the broker that the handler uses. `docs/reference/authorization.md` says when each operation is needed.
 //!
 //! Each row is a plain function pointer that decodes the body in the version of the request and calls the handler.
 //! `handler(a, b)` passes the parts as arguments, and `handler { a, b }` passes them in the handler's `Parts` struct.
@@ -10,9 +11,14 @@ use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use headwater_access::{Operation, ResourceKind};
 use headwater_env::Env;
 use headwater_protocol::{ApiKey, Message, Reader};
 
+use super::access::{
+    alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
+    describe_client_quotas, describe_user_scram_credentials,
+};
 use super::groups::{
     delete_groups, describe_groups, heartbeat, join_group, leave_group, list_groups, offset_commit,
     offset_delete, offset_fetch, sync_group,
@@ -36,6 +42,8 @@ pub(crate) struct ApiRow<E: Env> {
     pub(crate) min: i16,
     /// The last supported version.
     pub(crate) max: i16,
+    /// The operations that a client may need, depending on its request.
+    pub(crate) needs: &'static [(Operation, ResourceKind)],
     /// Decodes the body of a request and calls the handler.
     pub(crate) handle: fn(Arc<Server<E>>, Call, Reader) -> HandlerFuture<E>,
 }
@@ -60,11 +68,12 @@ macro_rules! call_handler {
 }
 
 macro_rules! rows {
-    ($($key:ident $min:literal ..= $max:literal => $module:ident $parts:tt;)*) => {
+    ($($key:ident $min:literal ..= $max:literal [$($operation:ident $kind:ident),*] => $module:ident $parts:tt;)*) => {
         &[$(ApiRow {
             key: ApiKey::$key,
             min: $min,
             max: $max,
+            needs: &[$((Operation::$operation, ResourceKind::$kind)),*],
             // The handlers that use no part leave `_server` unused.
             handle: |_server, call, mut reader| Box::pin(async move {
                 let request = Message::decode(&mut reader, call.version())?;
@@ -78,56 +87,116 @@ macro_rules! rows {
 struct Table<E>(PhantomData<E>);
 
 impl<E: Env> Table<E> {
-    #[rustfmt::skip] // One line per API.
+    #[rustfmt::skip] // Two lines per API.
     const ROWS: &'static [ApiRow<E>] = rows! {
         // Versions 0 to 2 are handled by `produce::reject`.
-        Produce                  3..=13 => produce { env, cluster, partitions, transactions, compute_pool, metrics };
-        Fetch                    4..=18 => fetch { env, config, cluster, partitions, session_expiry, fetch_sessions, throttle, metrics, stop };
-        ListOffsets              1..=11 => list_offsets(partitions, session_expiry, compute_pool);
-        Metadata                 0..=13 => metadata(config, cluster, partitions, failed_brokers, departures);
-        OffsetCommit             2..=10 => offset_commit(controller, groups);
-        OffsetFetch              1..=10 => offset_fetch(controller, groups);
-        FindCoordinator          0..=6  => find_coordinator { controller, groups, transactions, session_expiry, failed_brokers };
-        JoinGroup                0..=9  => join_group(env, groups);
-        Heartbeat                0..=4  => heartbeat(groups);
-        LeaveGroup               0..=5  => leave_group(groups);
-        SyncGroup                0..=5  => sync_group(groups);
-        DescribeGroups           0..=6  => describe_groups(controller, groups);
-        ListGroups               0..=5  => list_groups(groups);
-        ApiVersions              0..=4  => api_versions { env, cluster, partitions, startup, local_name };
-        CreateTopics             2..=7  => create_topics(config, controller, partitions);
-        DeleteTopics             1..=6  => delete_topics(config, controller, partitions);
-        DeleteRecords            0..=2  => delete_records(env, partitions);
-        InitProducerId           0..=5  => init_producer_id(producer_ids, transactions);
-        OffsetForLeaderEpoch     2..=4  => offset_for_leader_epoch(partitions, session_expiry);
-        AddPartitionsToTxn       0..=3  => add_partitions_to_txn(controller, transactions);
-        AddOffsetsToTxn          0..=4  => add_offsets_to_txn(controller, groups, transactions, departures);
-        EndTxn                   0..=5  => end_txn(transactions);
-        WriteTxnMarkers          1..=2  => write_txn_markers(groups, pending_markers);
-        TxnOffsetCommit          0..=5  => txn_offset_commit(controller, partitions, groups, transactions);
-        DescribeAcls             1..=3  => describe_acls();
-        CreateAcls               1..=3  => create_acls();
-        DeleteAcls               1..=3  => delete_acls();
-        DescribeConfigs          1..=4  => describe_configs(config, cluster);
-        AlterConfigs             0..=2  => alter_configs(controller, partitions);
-        DescribeLogDirs          1..=5  => describe_log_dirs(env, partitions);
-        CreatePartitions         0..=3  => create_partitions(controller, partitions);
-        DeleteGroups             0..=2  => delete_groups(controller, groups);
-        ElectLeaders             0..=2  => elect_leaders(controller);
-        IncrementalAlterConfigs  0..=1  => incremental_alter_configs(controller, partitions);
-        AlterPartitionReassignments 0..=1 => alter_partition_reassignments(controller);
-        ListPartitionReassignments 0..=0 => list_partition_reassignments(controller);
-        OffsetDelete             0..=0  => offset_delete(controller, groups);
-        DescribeQuorum           0..=2  => describe_quorum(env, controller);
-        DescribeCluster          0..=2  => describe_cluster(cluster);
-        DescribeProducers        0..=0  => describe_producers(partitions);
-        UnregisterBroker         0..=0  => unregister_broker(controller);
-        DescribeTransactions     0..=0  => describe_transactions(transactions);
-        ListTransactions         0..=2  => list_transactions(transactions);
-        ListConfigResources      0..=1  => list_config_resources(controller);
-        DescribeTopicPartitions  0..=0  => describe_topic_partitions(config, cluster, partitions);
+        Produce 3..=13 [Write Topic, Write TransactionalId]
+            => produce { env, cluster, partitions, transactions, compute_pool, quotas, metrics };
+        Fetch 4..=18 [Read Topic, ClusterAction Cluster]
+            => fetch { env, config, cluster, partitions, session_expiry, fetch_sessions, throttle, quotas, metrics, stop };
+        ListOffsets 1..=11 [Describe Topic]
+            => list_offsets(partitions, session_expiry, compute_pool);
+        Metadata 0..=13 [Describe Topic, Create Topic, Create Cluster]
+            => metadata { config, cluster, partitions, failed_brokers, departures, quotas };
+        OffsetCommit 2..=10 [Read Group, Read Topic]
+            => offset_commit(controller, groups);
+        OffsetFetch 1..=10 [Describe Group, Describe Topic]
+            => offset_fetch(controller, groups);
+        FindCoordinator 0..=6 [Describe Group, Describe TransactionalId]
+            => find_coordinator { controller, groups, transactions, session_expiry, failed_brokers };
+        JoinGroup 0..=9 [Read Group]
+            => join_group(env, groups);
+        Heartbeat 0..=4 [Read Group]
+            => heartbeat(groups);
+        LeaveGroup 0..=5 [Read Group]
+            => leave_group(groups);
+        SyncGroup 0..=5 [Read Group]
+            => sync_group(groups);
+        DescribeGroups 0..=6 [Describe Group]
+            => describe_groups(controller, groups);
+        ListGroups 0..=5 [Describe Group, Describe Cluster]
+            => list_groups(groups);
+        SaslHandshake 0..=1 []
+            => sasl_handshake();
+        ApiVersions 0..=4 [Describe Cluster]
+            => api_versions { env, cluster, partitions, startup, local_name };
+        CreateTopics 2..=7 [Create Topic, Create Cluster, DescribeConfigs Topic]
+            => create_topics(config, controller, partitions, quotas);
+        DeleteTopics 1..=6 [Delete Topic, Delete Cluster]
+            => delete_topics(config, controller, partitions, quotas);
+        DeleteRecords 0..=2 [Delete Topic]
+            => delete_records(env, partitions);
+        InitProducerId 0..=5 [Write TransactionalId, Write Topic, IdempotentWrite Cluster]
+            => init_producer_id(producer_ids, transactions);
+        OffsetForLeaderEpoch 2..=4 [Describe Topic, ClusterAction Cluster]
+            => offset_for_leader_epoch(partitions, session_expiry);
+        AddPartitionsToTxn 0..=3 [Write TransactionalId, Write Topic]
+            => add_partitions_to_txn(controller, transactions);
+        AddOffsetsToTxn 0..=4 [Write TransactionalId, Read Group]
+            => add_offsets_to_txn(controller, groups, transactions, departures);
+        EndTxn 0..=5 [Write TransactionalId]
+            => end_txn(transactions);
+        WriteTxnMarkers 1..=2 [ClusterAction Cluster, Alter Cluster]
+            => write_txn_markers(groups, pending_markers);
+        TxnOffsetCommit 0..=5 [Write TransactionalId, Read Group, Read Topic]
+            => txn_offset_commit(controller, partitions, groups, transactions);
+        DescribeAcls 1..=3 [Describe Cluster]
+            => describe_acls(config);
+        CreateAcls 1..=3 [Alter Cluster]
+            => create_acls(config, controller);
+        DeleteAcls 1..=3 [Alter Cluster]
+            => delete_acls(config, controller);
+        DescribeConfigs 1..=4 [DescribeConfigs Topic, DescribeConfigs Cluster]
+            => describe_configs(config, cluster);
+        AlterConfigs 0..=2 [AlterConfigs Topic, AlterConfigs Cluster]
+            => alter_configs(controller, partitions);
+        DescribeLogDirs 1..=5 [Describe Cluster]
+            => describe_log_dirs(env, partitions);
+        SaslAuthenticate 0..=2 []
+            => sasl_authenticate(env);
+        CreatePartitions 0..=3 [Alter Topic]
+            => create_partitions(controller, partitions, quotas);
+        DeleteGroups 0..=2 [Delete Group]
+            => delete_groups(controller, groups);
+        ElectLeaders 0..=2 [Alter Cluster]
+            => elect_leaders(controller);
+        IncrementalAlterConfigs 0..=1 [AlterConfigs Topic, AlterConfigs Cluster]
+            => incremental_alter_configs(controller, partitions);
+        AlterPartitionReassignments 0..=1 [Alter Cluster]
+            => alter_partition_reassignments(controller);
+        ListPartitionReassignments 0..=0 [Describe Cluster]
+            => list_partition_reassignments(controller);
+        OffsetDelete 0..=0 [Delete Group, Read Topic]
+            => offset_delete(controller, groups);
+        DescribeClientQuotas 0..=1 [DescribeConfigs Cluster]
+            => describe_client_quotas();
+        AlterClientQuotas 0..=1 [AlterConfigs Cluster]
+            => alter_client_quotas(controller);
+        DescribeUserScramCredentials 0..=0 [Describe Cluster]
+            => describe_user_scram_credentials();
+        AlterUserScramCredentials 0..=0 [Alter Cluster]
+            => alter_user_scram_credentials(controller);
+        DescribeQuorum 0..=2 [Describe Cluster]
+            => describe_quorum(env, controller);
+        UpdateFeatures 0..=2 [Alter Cluster]
+            => update_features(controller);
+        DescribeCluster 0..=2 []
+            => describe_cluster(cluster);
+        DescribeProducers 0..=0 [Read Topic]
+            => describe_producers(partitions);
+        UnregisterBroker 0..=0 [Alter Cluster]
+            => unregister_broker(controller);
+        DescribeTransactions 0..=0 [Describe TransactionalId, Describe Topic]
+            => describe_transactions(transactions);
+        ListTransactions 0..=2 [Describe TransactionalId]
+            => list_transactions(transactions);
+        ListConfigResources 0..=1 [DescribeConfigs Cluster]
+            => list_config_resources(controller);
+        DescribeTopicPartitions 0..=0 [Describe Topic]
+            => describe_topic_partitions(config, cluster, partitions);
         // Only used between the nodes of a cluster, so not advertised.
-        Peer                     0..=0  => peer(env, config, cluster, partitions, transactions);
+        Peer 0..=0 [ClusterAction Cluster]
+            => peer(env, config, cluster, partitions, transactions);
     };
 }
 
@@ -163,5 +232,18 @@ mod tests {
     fn the_table_is_sorted_by_number() {
         let keys: Vec<i16> = advertised::<RealEnv>().map(|(key, _)| key as i16).collect();
         assert!(keys.is_sorted_by(|a, b| a < b), "{keys:?}");
+    }
+
+    #[test]
+    fn the_reference_names_what_each_api_needs() {
+        let page = include_str!("../../../../docs/reference/authorization.md");
+        for ApiRow { key, needs, .. } in Table::<RealEnv>::ROWS {
+            let line = page.lines().find(|line| line.starts_with(&format!("| {} |", key.name())));
+            let line = line.unwrap_or_else(|| panic!("{key:?} is missing"));
+            assert_eq!(line.matches("` on ").count(), needs.len(), "{line}");
+            for (operation, kind) in *needs {
+                assert!(line.contains(&format!("`{operation:?}` on {kind:?}")), "{line}");
+            }
+        }
     }
 }

@@ -13,6 +13,7 @@
 //! | `accept-local` | [`Broker::start`], with a TCP listener | the broker stops | starts connections |
 //! | `accept-memory` | [`Broker::start`] | the broker stops, or another one takes the node id | starts connections |
 //! | `connection`, one each | the accepting tasks | the connection closes, is idle or fails; the broker stops | none |
+//! | `watch-certificates`, one per listener with TLS | [`Broker::start`] | the broker stops | none |
 //! | `reconcile-partitions` | [`Broker::start`] | the broker stops | metadata images in, the applied index out |
 //! | `repair-replicas` | [`Broker::start`] | the broker stops | damage in, replacements of logs out |
 //! | `change-roles` | [`Broker::start`] | the broker stops | metadata images in |
@@ -25,7 +26,7 @@
 //! | replication | see [`replication`](crate::replication) | | |
 //!
 //! A stop cancels all of them and waits until they have ended. The data directory and the controller
-//! run their own tasks. An idle single-node broker has no periodic tasks.
+//! run their own tasks. An idle single-node broker without TLS has no periodic tasks.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_controller::{
-    BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
+    AccessError, BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
 };
 use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryNetwork, listen_local};
@@ -56,6 +57,7 @@ use crate::partition::LocalReplica;
 use crate::reconcile::{CreatedPartitions, Reconciler, open_partitions};
 use crate::repair::Repairs;
 use crate::replication;
+use crate::security::{SecuredListener, Security, certificates, users};
 use crate::server::Server;
 use crate::start_error::StartError;
 use crate::tasks::BrokerFailure;
@@ -104,7 +106,8 @@ impl Broker {
                 "accepted settings that have no effect on this broker"
             );
         }
-        let entrance = Arc::new(Entrance::new(env.clone(), &config));
+        let security = Security::load(&env, &config).await?;
+        let entrance = Arc::new(Entrance::new(env.clone(), &config, security));
         // Closes the listeners if the caller gives up.
         let stop_on_drop = entrance.tasks.stop.clone().drop_guard();
         let started = tokio::select! { biased;
@@ -131,11 +134,10 @@ async fn start_behind<E: Env>(
     let has_tcp = sockets.iter().any(|(_, socket, _)| matches!(socket, net::Listener::Tcp(_)));
     let local = if has_tcp { bind_local(env, &config) } else { None };
     let mut addresses = Vec::new();
-    for (listener, socket, address) in sockets {
+    for ((listener, socket, address), secured) in sockets.into_iter().zip(&entrance.security.listeners) {
         tracing::info!(listener = listener.name, %address, "listening");
-        entrance
-            .tasks
-            .spawn("accept-tcp", accept_tcp(entrance.clone(), listener.name.as_str().into(), socket));
+        entrance.tasks.spawn("accept-tcp", accept_tcp(entrance.clone(), secured.clone(), socket));
+        watch_certificates(entrance, secured);
         addresses.push((listener, address));
     }
     let local_name = local.map(|(name, listener)| {
@@ -154,6 +156,23 @@ async fn start_behind<E: Env>(
         tracing::warn!(%error, "cannot close the data directory");
     }
     started
+}
+
+fn watch_certificates<E: Env>(entrance: &Arc<Entrance<E>>, listener: &Arc<SecuredListener>) {
+    if listener.tls.load().is_none() {
+        return;
+    }
+    let (own, subject) = (entrance.clone(), format!("certificates of {}", listener.name));
+    let set_problem = move |problem| match (own.server(), problem) {
+        (Some(server), Some(message)) => server.cluster.problems.report(subject.clone(), message),
+        (Some(server), None) => server.cluster.problems.clear(&subject),
+        (None, _) => {}
+    };
+    let (env, between_nodes) = (entrance.tasks.env().clone(), entrance.security.between_nodes.clone());
+    entrance.tasks.spawn_until_stop(
+        "watch-certificates",
+        certificates::watch(env, listener.clone(), between_nodes, set_problem),
+    );
 }
 
 async fn open_log_dir<E: Env>(env: &E, identity: &NodeIdentity) -> Result<LogDir<E>, OpenDirError> {
@@ -211,6 +230,8 @@ async fn start_in<E: Env>(
         node.cluster.controller.shutdown().await;
         return Err(error);
     }
+    Box::pin(create_initial_users(&node, &entrance.security)).await;
+    entrance.security.warn_of_mismatch(&node.config, &node.cluster.controller.image().access);
     node.startup.finish();
     entrance.open_to_clients();
     if let Some(memory) = memory {
@@ -218,6 +239,21 @@ async fn start_in<E: Env>(
         node.tasks.spawn("accept-memory", accept_memory(entrance.clone(), PLAINTEXT.into(), listener));
     }
     Ok(handle)
+}
+
+/// Creates the users of `headwater.initial.users`. Without them the node still runs, so that the next one of a rolling
+/// upgrade can be stopped, and create them when it starts.
+async fn create_initial_users<E: Env>(node: &Node<E>, security: &Security) {
+    node.startup.wait_for("the cluster to create the users of `headwater.initial.users`");
+    loop {
+        match users::create_initial(&node.cluster.controller, &security.initial_users).await {
+            Ok(()) => return,
+            Err(AccessError::Propose(ProposeError::NoQuorum)) => {}
+            Err(error) => {
+                return tracing::error!(%error, "cannot create the users of `headwater.initial.users`");
+            }
+        }
+    }
 }
 
 /// Registers the broker, opens the logs and sets the broker active. Until then it is fenced, because it must not lead
@@ -382,10 +418,13 @@ async fn bind<E: Env>(env: &E, listeners: &[Listener]) -> Result<Vec<Bound>, Sta
 }
 
 /// Binds a local socket with a random name, over which clients on this machine can read segment files directly. Without
-/// it they read over TCP. The socket does not authenticate clients: if a TCP listener ever does, it must not reveal the
-/// socket's name.
+/// it they read over TCP. The socket does not authenticate clients, and a file descriptor cannot be taken back, so a
+/// broker with TLS, SASL or ACLs has none.
 fn bind_local<E: Env>(env: &E, config: &BrokerConfig) -> Option<(Arc<str>, LocalListener)> {
-    if !config.flag("headwater.local.reads.enable") {
+    if !config.flag("headwater.local.reads.enable")
+        || config.has_secured_listener()
+        || config.has_authorizer()
+    {
         return None;
     }
     let mut unique = [0; 16];

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::Cluster;
 use crate::cluster::addresses;
-use crate::config::{BrokerConfig, Listener, PLAINTEXT};
+use crate::config::{BrokerConfig, ConfigError, Listener};
 use crate::lifecycle::joining::{Search, SearchOutcome, check_cluster};
 use crate::network::Entrance;
 use crate::partition::LocalPartitions;
@@ -83,7 +83,9 @@ pub(crate) async fn find<E: Env>(
     let sender = Sender { cluster_id: Uuid::ZERO, node_id: -1, incarnation };
     let searching = CancellationToken::new();
     let _end_on_drop = searching.clone().drop_guard();
-    let peers = Peers::new(env.clone(), sender, listener_between_nodes(&config), searching);
+    let security = entrance.security.between_nodes.clone();
+    security.credentials().map_err(|error| ConfigError::Contradiction(error.to_string()))?;
+    let peers = Peers::new(env.clone(), sender, security, searching);
     if let Some(own) = cluster_id {
         check_cluster(&peers, own, &addresses).await?;
         return Ok(NodeIdentity { config, cluster_id, incarnation, is_new: false });
@@ -128,12 +130,6 @@ fn check_no_partitions(disk: &impl Disk, path: PathBuf) -> Result<(), StartError
 /// Returns whether the node id is configured.
 fn names_node(config: &BrokerConfig) -> bool {
     ["node.id", "broker.id"].iter().any(|key| config.values().contains_key(*key))
-}
-
-/// Returns the name of the listener for connections between nodes.
-pub(crate) fn listener_between_nodes(config: &BrokerConfig) -> String {
-    let named = config.text("inter.broker.listener.name").filter(|name| !name.is_empty());
-    named.map_or_else(|| PLAINTEXT.to_owned(), |name| name.to_ascii_uppercase())
 }
 
 /// Regularly asks the other nodes to register this one, until the future is dropped. If this node has a new address,

@@ -20,7 +20,6 @@ use crate::config::BrokerConfig;
 use crate::config::policy::TablePolicy;
 use crate::coordinator::{CoordinatorContext, GroupCoordinator, PendingMarkers, TransactionCoordinator};
 use crate::fetch_sessions::FetchSessions;
-use crate::lifecycle::membership;
 use crate::metrics::Metrics;
 use crate::network::Entrance;
 use crate::partition::LocalPartitions;
@@ -30,6 +29,7 @@ use crate::replication::{Replication, ReplicationContext, Throttle};
 use crate::server::Server;
 use crate::server::compute_pool::ComputePool;
 use crate::server::limits::Limits;
+use crate::server::quotas::QuotaUsage;
 use crate::server::tcp_clients::TcpClients;
 use crate::startup::Startup;
 use crate::tasks::Tasks;
@@ -45,6 +45,7 @@ pub(crate) struct Node<E: Env> {
     pub(crate) roles: Arc<RoleChanges<E>>,
     pub(crate) metrics: Metrics,
     limits: Limits,
+    quotas: Arc<QuotaUsage<E>>,
     session_expiry: Arc<SessionExpiry<E>>,
     failed_brokers: Arc<FailedBrokers<E>>,
     /// Dropped last, because it holds the lock of the data directory.
@@ -63,7 +64,7 @@ impl<E: Env> Node<E> {
         let (env, tasks) = (entrance.tasks.env().clone(), entrance.tasks.clone());
         let sender = Sender { cluster_id: log_dir.cluster_id(), node_id, incarnation };
         let peers =
-            Peers::new(env.clone(), sender, membership::listener_between_nodes(&config), tasks.stop.clone());
+            Peers::new(env.clone(), sender, entrance.security.between_nodes.clone(), tasks.stop.clone());
         let session_timeout = config.duration("broker.session.timeout.ms");
         let options = ControllerOptions {
             cluster_id: Some(log_dir.cluster_id()),
@@ -95,6 +96,7 @@ impl<E: Env> Node<E> {
             config: Arc::new(config),
             metrics: entrance.metrics.clone(),
             limits: entrance.limits.clone(),
+            quotas: entrance.quotas.clone(),
             startup: entrance.startup.clone(),
             env,
             tasks,
@@ -143,7 +145,7 @@ impl<E: Env> Node<E> {
             fetch_sessions: FetchSessions::new(
                 self.config.count("max.incremental.fetch.session.cache.slots"),
             ),
-            connections_per_address: Arc::default(),
+            quotas: self.quotas.clone(),
             limits: self.limits.clone(),
             compute_pool: ComputePool::new(self.env.clone()),
             local_name,

@@ -9,6 +9,7 @@
 //! Old voters can still form their own quorum while they cannot reach a node of the new one. They stop as soon as they
 //! can.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,9 +27,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::cluster::Cluster;
 use crate::cluster::addresses::{self, Address};
 use crate::cluster::isolation::SessionExpiry;
-use crate::config::{BrokerConfig, PLAINTEXT};
-use crate::lifecycle::membership::listener_between_nodes;
-use crate::peers::{Kind, Peers, Sender, decode, encode};
+use crate::config::{BrokerConfig, ConfigError};
+use crate::peers::{Hello, Kind, Peers, Sender, decode, encode};
+use crate::security::{BetweenNodes, Security};
 use crate::start_error::{JoinFailure, StartError};
 use crate::tasks::{BrokerFailure, Tasks};
 
@@ -53,6 +54,17 @@ pub enum RecoveryError {
     /// The metadata cannot be read or written.
     #[error(transparent)]
     Metadata(#[from] OpenError),
+    /// The security settings of the node are unusable.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// Another node may be running, but does not accept the credentials of this one.
+    #[error("the node at {address} may be running, but this one cannot ask it: {reason}")]
+    Rejected {
+        /// The address of the other node.
+        address: String,
+        /// Why the connection has failed.
+        reason: String,
+    },
     /// Enough voters are left.
     #[error(
         "the metadata quorum is not lost: more than half of its voters are running, or are once node {0} starts"
@@ -70,25 +82,32 @@ pub enum RecoveryError {
 pub struct Recovery<E: Env> {
     env: E,
     survivor: Survivor,
+    security: Arc<BetweenNodes>,
     _lock: DirLock,
 }
 
 impl<E: Env> Recovery<E> {
-    /// Reads the metadata in a data directory.
+    /// Reads the metadata in the data directory of `config`, whose security settings are used to ask the other nodes.
     ///
     /// # Errors
     /// Returns a [`RecoveryError`] if the node is running, or has no usable metadata.
-    pub async fn open(env: E, data_dir: &Path) -> Result<Recovery<E>, RecoveryError> {
+    pub async fn open(env: E, config: &BrokerConfig) -> Result<Recovery<E>, RecoveryError> {
+        let (data_dir, security) = (config.data_dir(), Security::load(&env, config).await?.between_nodes);
         let no_member = || RecoveryError::NoMember(data_dir.to_owned());
         let lock = match lock(&env, data_dir).await {
-            Err(LockError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+            Err(LockError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 return Err(no_member());
             }
             lock => lock?,
         };
         let survivor = Survivor::read(&env, data_dir.join(METADATA_DIRECTORY)).await?;
         let is_member = |survivor: &Survivor| survivor.image.brokers.get(survivor.standing.node_id).is_some();
-        Ok(Recovery { env, survivor: survivor.filter(is_member).ok_or_else(no_member)?, _lock: lock })
+        Ok(Recovery {
+            env,
+            survivor: survivor.filter(is_member).ok_or_else(no_member)?,
+            security,
+            _lock: lock,
+        })
     }
 
     /// Returns the node's place in the lost quorum.
@@ -102,12 +121,24 @@ impl<E: Env> Recovery<E> {
     }
 
     /// Returns the other nodes that are running.
-    pub async fn ask_others(&self) -> Vec<Standing> {
-        let asker = Asker::new(&self.env, self.metadata().cluster_id, PLAINTEXT.to_owned());
+    ///
+    /// # Errors
+    /// If a node rejects the connection or the login. It would otherwise count as lost.
+    pub async fn ask_others(&self) -> Result<Vec<Standing>, RecoveryError> {
+        let asker = Asker::new(&self.env, self.metadata().cluster_id, self.security.clone());
         let others =
-            self.metadata().brokers.iter().filter(|broker| broker.node_id != self.standing().node_id);
-        let answers = asker.ask(asker.addresses_of(others), ASK_TIMEOUT).await;
-        answers.into_iter().map(|(_, standing)| standing).collect()
+            || self.metadata().brokers.iter().filter(|broker| broker.node_id != self.standing().node_id);
+        let answers = asker.ask(asker.addresses_of(others()), ASK_TIMEOUT).await;
+        let standings: Vec<Standing> = answers.into_iter().map(|(_, standing)| standing).collect();
+        let silent =
+            others().filter(|broker| standings.iter().all(|standing| standing.node_id != broker.node_id));
+        // Without a cluster id, so that nodes with an empty disk or of another cluster answer too.
+        let stranger = Asker::new(&self.env, Uuid::ZERO, self.security.clone());
+        join_all(asker.addresses_of(silent).iter().map(|address| stranger.check_accepted(address)))
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+        Ok(standings)
     }
 
     /// Checks that the quorum should be recovered from this node, given the `others` that are running.
@@ -133,7 +164,7 @@ impl<E: Env> Recovery<E> {
     /// # Errors
     /// Returns a [`RecoveryError`] if the check fails or the metadata cannot be written.
     pub async fn run(self) -> Result<(), RecoveryError> {
-        self.check(&self.ask_others().await)?;
+        self.check(&self.ask_others().await?)?;
         Ok(self.survivor.recover(&self.env).await?)
     }
 }
@@ -150,11 +181,11 @@ struct Asker<E: Env> {
 }
 
 impl<E: Env> Asker<E> {
-    fn new(env: &E, cluster_id: Uuid, listener: String) -> Asker<E> {
+    fn new(env: &E, cluster_id: Uuid, security: Arc<BetweenNodes>) -> Asker<E> {
         let (sender, stop) =
             (Sender { cluster_id, node_id: -1, incarnation: Uuid::ZERO }, CancellationToken::new());
         Asker {
-            peers: Peers::new(env.clone(), sender, listener, stop.clone()),
+            peers: Peers::new(env.clone(), sender, security, stop.clone()),
             _disconnect_on_drop: stop.drop_guard(),
         }
     }
@@ -162,6 +193,27 @@ impl<E: Env> Asker<E> {
     fn addresses_of<'a>(&self, brokers: impl Iterator<Item = &'a Arc<BrokerImage>>) -> Vec<Address> {
         let endpoints = brokers.flat_map(|broker| self.peers.endpoints(&broker.endpoints));
         endpoints.map(|Endpoint { host, port, .. }| Address { host: host.clone(), port: *port }).collect()
+    }
+
+    /// Fails if something accepts a connection at the address, but then rejects this node.
+    async fn check_accepted(&self, address: &Address) -> Result<(), RecoveryError> {
+        let hello = Hello {
+            incarnation: Uuid::ZERO,
+            cluster_id: Some(Uuid::ZERO),
+            node_id: None,
+            addresses: Vec::new(),
+        };
+        match self
+            .peers
+            .send_to_address((&address.host, address.port), (Kind::Hello, encode(&hello)), ASK_TIMEOUT)
+            .await
+        {
+            // Errors of the network have other kinds.
+            Err(error) if error.kind() == io::ErrorKind::Other => {
+                Err(RecoveryError::Rejected { address: address.to_string(), reason: error.to_string() })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the nodes that answer in time.
@@ -184,7 +236,7 @@ pub(crate) struct RecoveryWatch<E: Env> {
 
 impl<E: Env> RecoveryWatch<E> {
     pub(crate) fn new(env: &E, config: Arc<BrokerConfig>, cluster: Arc<Cluster<E>>) -> RecoveryWatch<E> {
-        let asker = Asker::new(env, cluster.cluster_id, listener_between_nodes(&config));
+        let asker = Asker::new(env, cluster.cluster_id, cluster.peers.security());
         RecoveryWatch { config, cluster, asker }
     }
 

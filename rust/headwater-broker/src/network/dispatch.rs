@@ -3,10 +3,11 @@
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use headwater_access::{Operation, QuotaKind, ResourceKind};
 use headwater_env::{Env, panic_message};
 use headwater_protocol::frame::decode_request;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
@@ -14,11 +15,15 @@ use headwater_protocol::{ApiKey, Reader, RequestHeader, Str};
 
 use super::{ConnectionError, Frame};
 use crate::handlers;
-use crate::metrics::Metrics;
 use crate::request::call::Call;
 use crate::request::context::{ConnectionContext, Order, PeerAddress, RequestContext};
 use crate::request::reply::{HandlerError, Reply};
+use crate::security::session::Session;
 use crate::server::Server;
+
+/// The memory for the decoded lists of a request, enough for 100,000 topics or partitions. Handlers and responses need
+/// a multiple of this, even if the client may do nothing.
+const LISTS_BYTES_MAX: usize = 8 << 20;
 
 /// The reply to a request, or the error that closes the connection.
 pub(super) type Outcome<E> = Result<Reply<E>, ConnectionError>;
@@ -54,6 +59,9 @@ async fn handle<E: Env>(
     let HeaderStart { key, version } = peek(&frame.bytes)?;
     let api_key =
         ApiKey::from_i16(key).ok_or(HandlerError::Disconnect("the request has an unknown API key"))?;
+    if let Some(session) = &connection.session {
+        check_session(&server.env, session, api_key)?;
+    }
     if is_from_monitor(&frame.bytes) {
         connection.set_monitor();
     }
@@ -61,33 +69,62 @@ async fn handle<E: Env>(
         check_serving(&server, &connection)?;
     }
     if handlers::is_rejected_produce(api_key, version) {
-        let (call, reader) = open(&server.metrics, connection, api_key, version, frame, order)?;
+        let (call, reader) = open(&server, connection, &[], frame, order)?;
         return handlers::reject_produce(&call, reader);
     }
     let row = handlers::row::<E>(api_key).ok_or(HandlerError::Disconnect("this API is not supported"))?;
     if !(row.min..=row.max).contains(&version) {
-        return handlers::unsupported_version(connection, api_key, &frame.bytes);
+        return handlers::unsupported_version(api_key, &frame.bytes);
     }
-    let (call, reader) = open(&server.metrics, connection, api_key, version, frame, order)?;
-    (row.handle)(server, call, reader).await
+    let (call, reader) = open(&server, connection, row.needs, frame, order)?;
+    if call.context.quota(QuotaKind::Requests).is_none() || is_exempt(&call.context) {
+        return (row.handle)(server, call, reader).await;
+    }
+    let quotas = server.quotas.clone();
+    quotas.time(call, |call| (row.handle)(server, call, reader)).await
+}
+
+/// Returns whether a request does not count against `request_percentage`: it is part of a login, or comes from a node.
+fn is_exempt(RequestContext { connection, api_key, access, .. }: &RequestContext) -> bool {
+    matches!(api_key, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate)
+        || connection.is_from_node()
+        || (*api_key == ApiKey::Peer && connection.may_act_as_node(access))
+}
+
+/// Fails if the client must log in again before it can send this request (KIP-368).
+fn check_session(env: &impl Env, session: &Session, api_key: ApiKey) -> Result<(), HandlerError> {
+    let is_login = matches!(api_key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
+    if session.has_failed() || (!is_login && session.has_expired(env)) {
+        return Err(HandlerError::Disconnect(
+            "the SASL session has ended, and the client has not logged in again",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns whether a request is also served while the broker starts or is cut off.
 fn is_always_served(connection: &ConnectionContext, api_key: ApiKey) -> bool {
     match api_key {
-        ApiKey::Peer => true,
+        ApiKey::Peer => !is_provisional(connection),
         ApiKey::ApiVersions
         | ApiKey::DescribeCluster
         | ApiKey::DescribeConfigs
         | ApiKey::ListPartitionReassignments
         | ApiKey::Metadata => connection.is_from_monitor(),
+        ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {
+            connection.is_from_monitor() || connection.is_from_node()
+        }
         _ => false,
     }
 }
 
+fn is_provisional(connection: &ConnectionContext) -> bool {
+    connection.session.as_ref().is_some_and(Session::is_provisional)
+}
+
 /// Fails if the broker does not serve Kafka requests on this connection now.
 fn check_serving<E: Env>(server: &Server<E>, connection: &ConnectionContext) -> Result<(), HandlerError> {
-    if !server.is_ready.load(Ordering::Acquire) {
+    if !server.is_ready.load(Ordering::Acquire) || is_provisional(connection) {
         return Err(HandlerError::NotRunning);
     }
     let is_tcp_client = || matches!(connection.peer, PeerAddress::Tcp(_)) && !connection.is_from_node();
@@ -98,24 +135,26 @@ fn check_serving<E: Env>(server: &Server<E>, connection: &ConnectionContext) -> 
 }
 
 /// Decodes the request header and returns the arguments for the handler.
-fn open(
-    metrics: &Metrics,
+fn open<E: Env>(
+    server: &Server<E>,
     connection: Arc<ConnectionContext>,
-    api_key: ApiKey,
-    version: i16,
+    needs: &'static [(Operation, ResourceKind)],
     frame: Frame,
     order: Order,
 ) -> Result<(Call, Reader), HandlerError> {
-    let mut reader = Reader::new(frame.bytes);
+    let mut reader = Reader::new(frame.bytes).with_memory_limit(LISTS_BYTES_MAX);
     let header = RequestHeader::decode(&mut reader)?;
-    metrics.count_request(api_key.name(), version);
+    server.metrics.count_request(header.api_key.name(), header.api_version);
     let context = RequestContext {
         connection,
-        api_key,
-        api_version: version,
+        api_key: header.api_key,
+        api_version: header.api_version,
         correlation_id: header.correlation_id,
         // Copied, because a slice would keep the whole frame in memory.
         client_id: header.client_id.as_ref().map(Str::detach),
+        access: server.cluster.controller.image().access.clone(),
+        needs,
+        denials: AtomicUsize::new(0),
     };
     Ok((Call::new(context, order, frame.memory), reader))
 }

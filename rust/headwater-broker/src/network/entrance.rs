@@ -10,27 +10,34 @@
 //! | monitor | learns what the start waits for | served |
 //! | node | gets a `Hello` during the search for a cluster, otherwise held | served; Kafka's APIs close the connection |
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headwater_env::Env;
+use headwater_access::Access;
+use headwater_controller::MetadataImage;
 use headwater_env::sync::Mutex;
+use headwater_env::{Env, descriptors};
 use headwater_protocol::messages::api_versions::{ApiVersionsResponse, NodeStatus};
 use headwater_protocol::messages::peer::{PeerRequest, PeerResponse};
 use headwater_protocol::{ApiKey, Reader, RequestHeader, Str, frame};
+use headwater_security::ScramCredential;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::counts::Clients;
 use super::{ConnectionError, Frame, Transport, dispatch};
 use crate::config::BrokerConfig;
 use crate::metrics::Metrics;
-use crate::peers::{Hello, Kind, decode, encode};
-use crate::request::authorize::{Operation, Resource, authorize};
-use crate::request::context::{ConnectionContext, RequestContext};
+use crate::peers::{Hello, Kind, decode, denial, encode};
+use crate::request::authorize::{Operation, Resource};
+use crate::request::context::ConnectionContext;
 use crate::request::reply::{HandlerError, Reply};
+use crate::security::{Security, users};
 use crate::server::Server;
 use crate::server::limits::Limits;
+use crate::server::quotas::QuotaUsage;
 use crate::startup::Startup;
 use crate::tasks::Tasks;
 
@@ -43,8 +50,19 @@ const HOLD_MIN: Duration = Duration::from_secs(5);
 pub(crate) struct Entrance<E: Env> {
     pub(crate) tasks: Arc<Tasks<E>>,
     pub(crate) startup: Arc<Startup>,
+    pub(crate) security: Security,
+    /// The limits of clients.
     pub(crate) limits: Limits,
+    /// The same limits with separate memory, which clients cannot use up.
+    pub(super) node_limits: Limits,
+    pub(super) login_limits: Limits,
+    pub(super) login_timeout: Duration,
+    pub(super) newcomers_max: usize,
+    pub(super) clients: Arc<Clients>,
+    pub(crate) quotas: Arc<QuotaUsage<E>>,
     pub(crate) metrics: Metrics,
+    /// Lacks the node id, which the server has.
+    config: BrokerConfig,
     began: Instant,
     /// The answer to other nodes while this one searches for a cluster.
     hello: Mutex<Option<Hello>>,
@@ -61,12 +79,20 @@ pub(super) struct Admission<E: Env> {
 
 impl<E: Env> Entrance<E> {
     /// Creates the entrance of a node that begins to start.
-    pub(crate) fn new(env: E, config: &BrokerConfig) -> Self {
+    pub(crate) fn new(env: E, config: &BrokerConfig, security: Security) -> Self {
         Entrance {
             began: env.now(),
+            quotas: Arc::new(QuotaUsage::new(env.clone(), config)),
             tasks: Arc::new(Tasks::new(env)),
             startup: Arc::new(Startup::new("the addresses of the listeners to resolve".to_owned())),
+            security,
             limits: Limits::new(config),
+            node_limits: Limits::new(config),
+            login_limits: Limits::for_logins(config),
+            login_timeout: config.duration("headwater.login.timeout.ms"),
+            newcomers_max: config.count("headwater.login.connections.max").min(descriptors::for_logins()),
+            clients: Arc::default(),
+            config: config.clone(),
             metrics: Metrics::new(),
             hello: Mutex::default(),
             server: watch::Sender::new(None),
@@ -88,6 +114,60 @@ impl<E: Env> Entrance<E> {
         self.server.send_modify(|server| {
             server.iter().for_each(|server| server.is_ready.store(true, Ordering::Release));
         });
+    }
+
+    /// Returns the server, once the metadata is open.
+    pub(crate) fn server(&self) -> Option<Arc<Server<E>>> {
+        self.server.borrow().clone()
+    }
+
+    /// Returns the metadata, once it is open.
+    pub(super) fn image(&self) -> Option<Arc<MetadataImage>> {
+        Some(self.server()?.cluster.controller.image())
+    }
+
+    /// Returns the users, ACLs and quotas; none until the metadata is open.
+    pub(super) fn access(&self) -> Arc<Access> {
+        self.image().map(|image| image.access.clone()).unwrap_or_default()
+    }
+
+    /// Returns how many connections the clients at `address` may have.
+    pub(super) fn connections_max_from(&self, address: IpAddr) -> usize {
+        let server = self.server();
+        let config = server.as_ref().map_or(&self.config, |server| &server.config);
+        config.connections_max_from(self.image().as_deref(), address)
+    }
+
+    /// Returns what a new transport needs.
+    pub(super) fn transport_parts(&self) -> (E, Limits, Metrics) {
+        (self.tasks.env().clone(), self.limits.clone(), self.metrics.clone())
+    }
+
+    /// Returns the credentials of a user. While the node starts, its users may be outdated, so this waits. Only a monitor
+    /// gets them at once, for a provisional session.
+    pub(super) async fn credentials(
+        &self,
+        connection: &ConnectionContext,
+        user: String,
+    ) -> Vec<ScramCredential> {
+        let is_starting = self.server().is_none_or(|server| !server.is_ready.load(Ordering::Acquire));
+        if let Some(session) =
+            connection.session.as_ref().filter(|_| is_starting && connection.is_from_monitor())
+        {
+            let access = self.access();
+            let initial = self
+                .security
+                .initial_users
+                .iter()
+                .filter(|(name, _)| *name == user && access.users.is_empty());
+            let mut known = users::credentials(&access, &user);
+            known.extend(initial.map(|(_, credential)| credential.clone()));
+            if !known.is_empty() {
+                session.make_provisional();
+                return known;
+            }
+        }
+        users::credentials(&self.server_for(true).await.cluster.controller.image().access, &user)
     }
 
     /// Waits until the server can take a connection. Returns `None` if the sender disconnects first.
@@ -138,13 +218,12 @@ impl<E: Env> Entrance<E> {
         request: &Frame,
     ) -> Result<Reply<E>, HandlerError> {
         let header = RequestHeader::decode(&mut Reader::new(request.bytes.clone()))?;
-        let context = context(connection, ApiKey::ApiVersions, &header);
-        if !authorize(&context, Operation::Describe, Resource::Cluster) {
+        if !connection.is_allowed(&Access::default(), Operation::Describe, Resource::Cluster) {
             return Err(HandlerError::NotRunning);
         }
         let waiting_for = self.startup.waiting_for().map(Str::from);
         let node_status = Some(NodeStatus { waiting_for, ..NodeStatus::default() });
-        Reply::message(&context, &ApiVersionsResponse { node_status, ..ApiVersionsResponse::default() }, 0)
+        Reply::to(&header, &ApiVersionsResponse { node_status, ..ApiVersionsResponse::default() })
     }
 }
 
@@ -154,6 +233,9 @@ fn answer_hello<E: Env>(
     hello: &Hello,
 ) -> Result<Reply<E>, HandlerError> {
     let (header, request): (RequestHeader, PeerRequest) = frame::decode_request(request.bytes.clone())?;
+    if let Err(remedy) = connection.authorize_node(&Access::default()) {
+        return Reply::to(&header, &denial(remedy));
+    }
     if request.kind != Kind::Hello.code() {
         return Err(HandlerError::NotRunning);
     }
@@ -162,16 +244,5 @@ fn answer_hello<E: Env>(
         let (own, other) = (hello.addresses.join(","), other.addresses.join(","));
         tracing::warn!(own, other, "another node was started with a different list of addresses to join");
     }
-    let response = PeerResponse { error_code: 0, body: encode(hello) };
-    Reply::message(&context(connection, ApiKey::Peer, &header), &response, 0)
-}
-
-fn context(connection: &Arc<ConnectionContext>, api_key: ApiKey, header: &RequestHeader) -> RequestContext {
-    RequestContext {
-        connection: Arc::clone(connection),
-        api_key,
-        api_version: header.api_version,
-        correlation_id: header.correlation_id,
-        client_id: None,
-    }
+    Reply::to(&header, &PeerResponse { error_code: 0, body: encode(hello) })
 }

@@ -19,7 +19,7 @@ const IDLE_BUFFER_BYTES: usize = TINY_BYTES_MAX;
 #[derive(Debug)]
 pub(super) struct FrameBuffer {
     bytes: BytesMut,
-    limit: usize,
+    pub(super) limit: usize,
     /// The length of the current frame, once its prefix has been removed from `bytes`.
     announced: Option<usize>,
 }

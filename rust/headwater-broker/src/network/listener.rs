@@ -1,57 +1,82 @@
 //! Accepts connections and starts a task for each.
 
+use std::future::ready;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_env::net::{self, LocalListener, MemoryConnection, MemoryListener, SendFileError};
-use headwater_env::sync::Mutex;
+use headwater_env::{Env, descriptors};
+use headwater_protocol::FrameError;
 
-use super::address_limit::AddressLimited;
-use super::connection;
-use super::entrance::{Admission, Entrance};
+use super::arrival::Arrival;
+use super::counts::Newcomers;
+use super::entrance::Entrance;
 use super::local::LocalTransport;
 use super::memory::MemoryTransport;
 use super::tcp::TcpTransport;
+use super::tls::TlsTransport;
 use super::{ConnectionError, Transport};
 use crate::metrics::Metrics;
-use crate::request::context::{ConnectionContext, PeerAddress, Principal};
+use crate::request::context::{ConnectionContext, PeerAddress};
 use crate::request::reply::HandlerError;
+use crate::security::SecuredListener;
 
+/// The first two bytes of a TLS handshake, which look like the start of a length.
+const TLS_HANDSHAKE: usize = 0x1603;
 /// The pause after a failed accept, for example when the process has no file descriptors left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts TCP or simulated network connections until the broker stops.
-pub(crate) async fn accept_tcp<E: Env>(entrance: Arc<Entrance<E>>, name: Arc<str>, listener: net::Listener) {
+pub(crate) async fn accept_tcp<E: Env>(
+    entrance: Arc<Entrance<E>>,
+    listener: Arc<SecuredListener>,
+    socket: net::Listener,
+) {
+    let newcomers = Newcomers::new(entrance.newcomers_max);
     loop {
         let accepted = tokio::select! { biased;
             () = entrance.tasks.stop.cancelled() => return,
-            accepted = listener.accept() => accepted,
+            accepted = socket.accept() => accepted,
         };
-        match accepted {
-            Ok((connection, peer)) => {
-                // A listener for both IP versions returns IPv4 addresses as IPv6 addresses.
-                let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-                let local = connection.local_addr().map(|address| address.ip().to_canonical());
-                let context = context(&name, PeerAddress::Tcp(peer), local);
-                let (env, limits, metrics) =
-                    (entrance.tasks.env().clone(), entrance.limits.clone(), entrance.metrics.clone());
-                match connection {
-                    net::Connection::Tcp(stream) => {
-                        serve(&entrance, context, TcpTransport::new(env, stream, limits, metrics));
-                    }
-                    net::Connection::Memory(connection) => {
-                        serve(&entrance, context, MemoryTransport::new(env, connection, limits, metrics));
-                    }
-                }
-            }
+        let (connection, peer) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
+                continue;
             }
+        };
+        // A listener for both IP versions returns IPv4 addresses as IPv6 addresses.
+        let peer = PeerAddress::Tcp(SocketAddr::new(peer.ip().to_canonical(), peer.port()));
+        let context = ConnectionContext {
+            session: listener.session(),
+            is_between_nodes: listener.is_between_nodes,
+            local: connection.local_addr().map(|address| address.ip().to_canonical()),
+            ..ConnectionContext::new(listener.name.clone(), peer)
+        };
+        let is_last =
+            matches!(&connection, net::Connection::Tcp(stream) if descriptors::is_for_nodes(&**stream));
+        let limits = (Some(&newcomers), is_last);
+        match (connection, listener.tls.load_full(), entrance.transport_parts()) {
+            (net::Connection::Tcp(stream), Some(tls), (env, own, metrics)) => {
+                serve(&entrance, context, limits, async move {
+                    TlsTransport::accept(env, (&tls, stream), own, metrics).await
+                });
+            }
+            (net::Connection::Tcp(stream), None, (env, own, metrics)) => {
+                serve(&entrance, context, limits, opened(TcpTransport::new(env, stream, own, metrics)));
+            }
+            (net::Connection::Memory(connection), None, (env, own, metrics)) => {
+                serve(
+                    &entrance,
+                    context,
+                    limits,
+                    opened(MemoryTransport::new(env, connection, own, metrics)),
+                );
+            }
+            (net::Connection::Memory(_), Some(_), _) => tracing::error!("the simulated network has no TLS"),
         }
     }
 }
@@ -69,10 +94,15 @@ pub(crate) async fn accept_local<E: Env>(
         };
         match accepted {
             Ok(stream) => {
-                let context = context(&name, PeerAddress::Local, None);
-                let (env, limits, metrics) =
-                    (entrance.tasks.env().clone(), entrance.limits.clone(), entrance.metrics.clone());
-                serve(&entrance, context, LocalTransport::new(env, stream, limits, metrics));
+                let context = ConnectionContext::new(name.clone(), PeerAddress::Local);
+                let (env, limits, metrics) = entrance.transport_parts();
+                let is_last = descriptors::is_for_nodes(&*stream);
+                serve(
+                    &entrance,
+                    context,
+                    (None, is_last),
+                    opened(LocalTransport::new(env, stream, limits, metrics)),
+                );
             }
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 tracing::debug!("rejected a local connection of another user");
@@ -98,75 +128,44 @@ pub(crate) async fn accept_memory<E: Env>(
         };
         // Another broker in this process has taken over the node id. TCP listeners are not affected.
         let Some(connection) = accepted else { return };
-        let context = context(&name, PeerAddress::Memory, None);
-        let (env, limits, metrics) =
-            (entrance.tasks.env().clone(), entrance.limits.clone(), entrance.metrics.clone());
-        serve(&entrance, context, MemoryTransport::new(env, connection, limits, metrics));
+        let context = ConnectionContext {
+            is_between_nodes: true,
+            ..ConnectionContext::new(name.clone(), PeerAddress::Memory)
+        };
+        let (env, limits, metrics) = entrance.transport_parts();
+        serve(
+            &entrance,
+            context,
+            (None, false),
+            opened(MemoryTransport::new(env, connection, limits, metrics)),
+        );
     }
 }
 
-/// Returns the context of a new connection.
-fn context(listener: &Arc<str>, peer: PeerAddress, local: Option<IpAddr>) -> Arc<ConnectionContext> {
-    let (principal, listener) = (Principal::anonymous(), listener.clone());
-    Arc::new(ConnectionContext {
-        principal,
-        listener,
-        peer,
-        local,
-        peer_node: OnceLock::new(),
-        is_librdkafka: OnceLock::new(),
-        is_monitor: AtomicBool::new(false),
-        idle_max: Mutex::default(),
-    })
+/// Wraps a transport that has no handshake, and so no certificate.
+fn opened<T>(transport: T) -> impl Future<Output = Result<(T, Option<String>), ConnectionError>> {
+    ready(Ok((transport, None)))
 }
 
-/// Starts the task of a connection, or closes it if there are too many.
+/// Starts the task of a connection, or closes it if there is no room; see [`Arrival`].
 fn serve<E: Env, T: Transport<E> + 'static>(
     entrance: &Arc<Entrance<E>>,
-    context: Arc<ConnectionContext>,
-    transport: T,
+    context: ConnectionContext,
+    (newcomers, has_last_descriptor): (Option<&Arc<Newcomers>>, bool),
+    open: impl Future<Output = Result<(T, Option<String>), ConnectionError>> + Send + 'static,
 ) {
-    let open = entrance.metrics.connections.inc();
-    if usize::try_from(open).unwrap_or(0) >= entrance.limits.connections_max {
-        entrance.metrics.connections.dec();
-        entrance.metrics.connections_rejected.inc();
-        return;
-    }
-    let (tasks, entrance) = (&entrance.tasks, entrance.clone());
-    tasks.spawn("connection", async move {
-        if let Err(error) = admit_and_run(&entrance, &context, transport).await {
-            log_connection_error(&entrance.metrics, context.peer, &error);
+    let (peer, metrics) = (context.peer, entrance.metrics.clone());
+    let arrival = match Arrival::new(entrance, context, newcomers, has_last_descriptor) {
+        Ok(arrival) => arrival,
+        Err(error) => return log_connection_error(&metrics, peer, &error),
+    };
+    metrics.connections.inc();
+    entrance.tasks.spawn("connection", async move {
+        if let Err(error) = arrival.serve(open).await {
+            log_connection_error(&metrics, peer, &error);
         }
-        entrance.metrics.connections.dec();
+        metrics.connections.dec();
     });
-}
-
-async fn admit_and_run<E: Env>(
-    entrance: &Entrance<E>,
-    context: &Arc<ConnectionContext>,
-    mut transport: impl Transport<E>,
-) -> Result<(), ConnectionError> {
-    let admitted = tokio::select! { biased;
-        () = entrance.tasks.stop.cancelled() => None,
-        admitted = entrance.admit(context, &mut transport) => admitted?,
-    };
-    let Some(Admission { server, first }) = admitted else { return Ok(()) };
-    let Some(mut transport) = AddressLimited::new(&server, context.peer, transport) else {
-        server.metrics.connections_rejected.inc();
-        return Ok(());
-    };
-    let first = transport.check(first)?;
-    let stop = match context.peer {
-        PeerAddress::Tcp(_) => server.tcp_clients.stop_token(),
-        PeerAddress::Local | PeerAddress::Memory => server.tasks.stop.clone(),
-    };
-    let outcome = connection::run(&server, context, transport, first, stop).await;
-    if let Some((node_id, incarnation)) = context.peer_node.get() {
-        // The other node may be down: let the controller check.
-        server.cluster.controller.connection_lost(*node_id, *incarnation);
-        server.failed_brokers.connection_lost(*node_id);
-    }
-    outcome
 }
 
 /// Returns whether an error of `sendfile` comes from the socket, and not from the file.
@@ -187,10 +186,13 @@ fn log_connection_error(metrics: &Metrics, peer: PeerAddress, error: &Connection
         ConnectionError::Handler(HandlerError::NotRunning | HandlerError::Isolated) => {
             tracing::debug!(%peer, %error, "connection closed")
         }
-        // Not a warning, because clients reconnect in a loop.
-        ConnectionError::TooManyFromAddress => {
+        ConnectionError::NoRoom(reason) => {
             metrics.connections_rejected.inc();
-            tracing::debug!(%peer, %error, "connection closed");
+            tracing::warn!(%peer, "closing a connection, because {reason}");
+        }
+        ConnectionError::Frame(FrameError::TooLarge { length, .. }) if length >> 16 == TLS_HANDSHAKE => {
+            metrics.connections_failed.inc();
+            tracing::warn!(%peer, "closing a connection, because the client uses TLS and this listener does not");
         }
         ConnectionError::Panic(_) => {
             metrics.connections_failed.inc();

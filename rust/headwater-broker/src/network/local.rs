@@ -106,6 +106,10 @@ impl Outbound {
 }
 
 impl<E: Env> Transport<E> for LocalTransport<E> {
+    fn set_limits(&mut self, limits: &Limits) {
+        self.inbound.set_limits(limits);
+    }
+
     fn buffered(&mut self) -> Result<Option<Frame>, ConnectionError> {
         self.inbound.buffered()
     }

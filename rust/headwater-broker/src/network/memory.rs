@@ -35,6 +35,10 @@ impl<E: Env> MemoryTransport<E> {
 }
 
 impl<E: Env> Transport<E> for MemoryTransport<E> {
+    fn set_limits(&mut self, limits: &Limits) {
+        self.limits = limits.clone();
+    }
+
     fn buffered(&mut self) -> Result<Option<Frame>, ConnectionError> {
         let Some(bytes) = self.waiting.take() else { return Ok(None) };
         match self.limits.memory.try_reserve(bytes.len()) {

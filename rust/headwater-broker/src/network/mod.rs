@@ -8,21 +8,24 @@
 //!
 //! Each connection is one task. It reads a frame, decodes the header and polls the handler once before it reads the
 //! next frame. Requests therefore take effect in arrival order, and only their waits overlap. Requests that are not
-//! ready go into an ordered queue, and replies are sent in request order. TCP, local and memory connections differ
-//! only in their [`Transport`]. Deliberately absent: TLS and SASL.
+//! ready go into an ordered queue, and replies are sent in request order. TCP, TLS, local and memory connections
+//! differ only in their [`Transport`]. Before all this, a connection is counted and authenticated; see [`arrival`].
 
-mod address_limit;
+mod arrival;
 mod connection;
+mod counts;
 mod disconnect;
 mod dispatch;
 mod entrance;
 mod frame;
 mod listener;
 mod local;
+mod login;
 mod memory;
 mod requests;
 mod stream;
 mod tcp;
+mod tls;
 
 use std::io;
 
@@ -34,6 +37,7 @@ pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
 
 use crate::request::memory::Reservation;
 use crate::request::reply::Chunk;
+use crate::server::limits::Limits;
 
 /// A received request, with the memory that is reserved for it.
 pub(crate) struct Frame {
@@ -55,9 +59,15 @@ pub(crate) enum ConnectionError {
     /// The handler rejected the request by closing the connection.
     #[error("{0}")]
     Handler(#[from] crate::request::reply::HandlerError),
-    /// The address of the client has reached its limit.
-    #[error("the address has reached `max.connections.per.ip`")]
-    TooManyFromAddress,
+    /// A limit on connections is reached.
+    #[error("{0}")]
+    NoRoom(&'static str),
+    /// One side has rejected the other.
+    #[error("the TLS handshake failed: {0}")]
+    Handshake(io::Error),
+    /// A range of a segment could not be read for encryption.
+    #[error("cannot read a segment file: {0}")]
+    ReadFile(io::Error),
     /// A handler panicked. Only its connection is closed.
     #[error("a handler panicked: {0}")]
     Panic(String),
@@ -68,6 +78,9 @@ pub(crate) enum ConnectionError {
 
 /// Reads frames from a connection and writes replies to it.
 pub(crate) trait Transport<E: Env>: Send {
+    /// Replaces the limits on the size and the memory of requests, from the next one on.
+    fn set_limits(&mut self, limits: &Limits);
+
     /// Returns the next frame if it has already been received and there is memory for it.
     fn buffered(&mut self) -> Result<Option<Frame>, ConnectionError>;
 

@@ -4,6 +4,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -82,11 +83,13 @@ impl<E: Env> Requests<E> {
     pub(super) fn status(&self) -> Status {
         let limits = &self.server.limits;
         let has_room = self.muted_until.is_none()
+            && (self.pending.is_empty() || !self.order.is_throttled.load(Ordering::Relaxed))
             && self.pending.len() < limits.connection_requests_max
             && self.outbox.len() < READY_REPLIES_MAX
             && self.bytes_in_flight + self.outbox_bytes < limits.connection_bytes_max;
         let can_start = has_room && self.deferred.is_none() && !self.order.is_held();
-        let is_idle = can_start && self.pending.is_empty();
+        // A muted connection is not read, so it would not notice that its client has left.
+        let is_idle = (can_start || self.muted_until.is_some()) && self.pending.is_empty();
         Status {
             has_replies: !self.outbox.is_empty(),
             has_room,
@@ -147,6 +150,7 @@ impl<E: Env> Requests<E> {
     /// Ends the pause after a throttled reply.
     pub(super) fn unmute(&mut self) {
         self.muted_until = None;
+        self.order.is_throttled.store(false, Ordering::Relaxed);
     }
 
     fn queue_reply(&mut self, outcome: Outcome<E>) -> Result<(), ConnectionError> {

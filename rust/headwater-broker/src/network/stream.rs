@@ -6,6 +6,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use headwater_env::net::{is_cached, read_ahead};
+use headwater_env::{DiskFile, Env};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::Sleep;
 
@@ -13,6 +15,7 @@ use super::frame::FrameBuffer;
 use super::{ConnectionError, Frame};
 use crate::metrics::Metrics;
 use crate::request::memory::Reservation;
+use crate::request::reply::FileRange;
 use crate::server::limits::Limits;
 
 /// The maximum number of slices in one vectored write.
@@ -39,6 +42,11 @@ impl Inbound {
     pub(super) fn new(limits: Limits, metrics: Metrics) -> Inbound {
         let buffer = FrameBuffer::new(limits.request_bytes_max);
         Inbound { buffer, admitted: None, arrival: None, limits, metrics }
+    }
+
+    /// Replaces the limits. Must be called between two frames.
+    pub(super) fn set_limits(&mut self, limits: &Limits) {
+        (self.buffer.limit, self.limits) = (limits.request_bytes_max, limits.clone());
     }
 
     /// Returns the next frame if it has already been received and there is memory for it.
@@ -119,6 +127,20 @@ impl Inbound {
         }
         Ok(())
     }
+}
+
+/// Loads a part of a range into the page cache on the blocking pool. Otherwise reading it would block a worker thread.
+pub(super) async fn warm_page_cache<E: Env>(
+    env: &E,
+    range: &FileRange<E>,
+    position: u64,
+    length: usize,
+) -> io::Result<()> {
+    if range.file.raw_fd().is_some_and(|file| !is_cached(file, position, length)) {
+        let file = range.file.clone();
+        env.blocking(move || file.raw_fd().map_or(Ok(()), |file| read_ahead(file, position, length))).await?;
+    }
+    Ok(())
 }
 
 /// Writes all pending bytes.

@@ -2,13 +2,12 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
 
 use bytes::Bytes;
-use headwater_env::net::{SENDFILE_BYTES_MAX, TcpStream, is_cached, read_ahead, sendfile};
+use headwater_env::net::{SENDFILE_BYTES_MAX, TcpStream, sendfile};
 use headwater_env::{DiskFile, Env};
 
-use super::stream::{Inbound, write_bytes};
+use super::stream::{Inbound, warm_page_cache, write_bytes};
 use super::{ConnectionError, Frame, Transport};
 use crate::metrics::Metrics;
 use crate::request::reply::{Chunk, FileRange, length_prefix};
@@ -39,7 +38,7 @@ impl<E: Env> TcpTransport<E> {
         let mut left = range.length;
         while left > 0 {
             let turn = left.min(SENDFILE_BYTES_MAX);
-            self.warm_page_cache(&range, position, turn).await?;
+            warm_page_cache(&self.env, &range, position, turn).await?;
             let Some(file) = range.file.raw_fd() else {
                 // Files without a descriptor are copied.
                 let rest: FileRange<E> = FileRange { file: range.file, position, length: left };
@@ -53,21 +52,13 @@ impl<E: Env> TcpTransport<E> {
         }
         Ok(())
     }
-
-    /// Loads the range into the page cache on the blocking pool. Otherwise `sendfile` would block a worker thread.
-    async fn warm_page_cache(&self, range: &FileRange<E>, position: u64, length: usize) -> io::Result<()> {
-        let cold = |file: BorrowedFd<'_>| !is_cached(file, position, length);
-        if range.file.raw_fd().is_some_and(cold) {
-            let file = range.file.clone();
-            let read =
-                move || file.raw_fd().map_or(Ok(()), |file| read_ahead(file.as_fd(), position, length));
-            self.env.blocking(read).await?;
-        }
-        Ok(())
-    }
 }
 
 impl<E: Env> Transport<E> for TcpTransport<E> {
+    fn set_limits(&mut self, limits: &Limits) {
+        self.inbound.set_limits(limits);
+    }
+
     fn buffered(&mut self) -> Result<Option<Frame>, ConnectionError> {
         self.inbound.buffered()
     }

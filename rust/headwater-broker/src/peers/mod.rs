@@ -31,6 +31,8 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::security::BetweenNodes;
+
 /// The only version of `Peer` requests.
 const PEER_VERSION: i16 = 0;
 /// The timeout for connecting. A machine that is down does not answer at all.
@@ -84,8 +86,7 @@ struct Shared<E: Env> {
     runtime: Runtime,
     config: ClientConfig,
     sender: Sender,
-    /// The name of the listener for connections between nodes.
-    listener: String,
+    security: Arc<BetweenNodes>,
     slots: Mutex<Slots>,
     /// The nodes that were logged as unreachable, with the latest error.
     down: Mutex<BTreeMap<i32, TransportError>>,
@@ -112,13 +113,23 @@ impl Default for Slot {
 
 impl<E: Env> Peers<E> {
     /// Creates `Peers` without connections. Cancelling `stop` closes all connections.
-    pub(crate) fn new(env: E, sender: Sender, listener: String, stop: CancellationToken) -> Peers<E> {
+    pub(crate) fn new(
+        env: E,
+        sender: Sender,
+        security: Arc<BetweenNodes>,
+        stop: CancellationToken,
+    ) -> Peers<E> {
         let config =
             ClientConfig { client_id: format!("headwater-node-{}", sender.node_id), ..Default::default() };
         let runtime = Runtime::new(env.clone());
         let recycler = Recycler::new(FREE_BYTES_MAX);
         let (slots, down) = (Mutex::default(), Mutex::default());
-        Peers(Arc::new(Shared { env, runtime, config, sender, listener, slots, down, recycler, stop }))
+        Peers(Arc::new(Shared { env, runtime, config, sender, security, slots, down, recycler, stop }))
+    }
+
+    /// Returns the listener and the credentials that the connections use.
+    pub(crate) fn security(&self) -> Arc<BetweenNodes> {
+        self.0.security.clone()
     }
 
     /// Sends a Kafka request and waits for the response.
@@ -165,7 +176,8 @@ impl<E: Env> Peers<E> {
 
     async fn open(&self, address: (&str, u16)) -> io::Result<Link> {
         let shared = &self.0;
-        Link::connect(&shared.runtime, &shared.config, address, shared.recycler.clone(), &shared.stop).await
+        let config = (&shared.config, shared.security.credentials()?);
+        Link::connect(&shared.runtime, config, address, shared.recycler.clone(), &shared.stop).await
     }
 
     async fn exchange(&self, link: &Link, message: (Kind, Bytes), timeout: Duration) -> io::Result<Bytes> {
@@ -183,9 +195,9 @@ impl<E: Env> Peers<E> {
     /// The probe does not name this node. Otherwise the other node would probe this one when the connection closes, and
     /// the two would never stop.
     pub(crate) async fn probe(&self, peer: &Peer) -> Result<(), TransportError> {
-        let Shared { env, sender, listener, stop, .. } = &*self.0;
+        let Shared { env, sender, security, stop, .. } = &*self.0;
         let anonymous =
-            Peers::new(env.clone(), Sender { node_id: -1, ..*sender }, listener.clone(), stop.clone());
+            Peers::new(env.clone(), Sender { node_id: -1, ..*sender }, security.clone(), stop.clone());
         anonymous.connect(peer).await.map(drop)
     }
 
@@ -297,7 +309,8 @@ impl<E: Env> Peers<E> {
     /// Returns the endpoints of the listener for nodes, or all endpoints if there is no such listener.
     pub(crate) fn endpoints<'a>(&self, all: &'a [Endpoint]) -> Vec<&'a Endpoint> {
         let known = || all.iter().filter(|endpoint| !endpoint.host.is_empty());
-        let named: Vec<&Endpoint> = known().filter(|endpoint| endpoint.name == self.0.listener).collect();
+        let named: Vec<&Endpoint> =
+            known().filter(|endpoint| endpoint.name == self.0.security.listener).collect();
         if named.is_empty() { known().collect() } else { named }
     }
 }
@@ -311,6 +324,11 @@ impl<E: Env> Transport for Peers<E> {
     }
 }
 
+/// Returns the response for a sender that may not act as a node.
+pub(crate) fn denial(remedy: String) -> PeerResponse {
+    PeerResponse { error_code: ErrorCode::ClusterAuthorizationFailed.code(), body: remedy.into() }
+}
+
 /// Returns the body of a response, or why the other node did not handle the message.
 fn body(response: PeerResponse) -> Result<Bytes, String> {
     match ErrorCode::from_wire(response.error_code) {
@@ -319,6 +337,7 @@ fn body(response: PeerResponse) -> Result<Bytes, String> {
             Err("it belongs to another cluster; to join that cluster, start this node with an empty data directory"
                 .to_owned())
         }
+        ErrorCode::ClusterAuthorizationFailed => Err(String::from_utf8_lossy(&response.body).into_owned()),
         code => Err(code.message().to_owned()),
     }
 }

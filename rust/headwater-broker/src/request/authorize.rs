@@ -1,31 +1,18 @@
-//! Authorization. There are no ACLs yet, so every operation is allowed.
+//! Authorization: what the principal of a connection may do, according to the ACLs when its request arrived.
 //!
-//! Handlers call `authorize` before they read any state: an authorization error must not reveal whether a topic
-//! exists. The bit fields follow KIP-430.
+//! Handlers call [`authorize`] before they read any state: an authorization error must not reveal whether a topic
+//! exists. The table of APIs lists the operations that each one checks.
 
-use crate::request::context::RequestContext;
+use std::fmt;
+use std::sync::atomic::Ordering;
 
-/// An operation on a resource, with Kafka's code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub(crate) enum Operation {
-    /// Fetch, join a group, commit offsets.
-    Read = 3,
-    /// Produce.
-    Write = 4,
-    /// Create topics.
-    Create = 5,
-    /// Delete topics, records, groups.
-    Delete = 6,
-    /// Change the number of partitions.
-    Alter = 7,
-    /// Metadata and offsets.
-    Describe = 8,
-    /// Read configs.
-    DescribeConfigs = 10,
-    /// Change configs.
-    AlterConfigs = 11,
-}
+pub(crate) use headwater_access::Operation;
+use headwater_access::{Access, CLUSTER_NAME, ResourceKind};
+
+use crate::request::context::{ConnectionContext, RequestContext};
+
+/// How many denials of one request are logged. It can name millions of resources.
+const LOGGED_DENIALS_MAX: usize = 16;
 
 /// The target of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,50 +27,111 @@ pub(crate) enum Resource<'a> {
     TransactionalId(&'a str),
 }
 
-/// Returns whether the principal of `context` may perform `operation` on `resource`.
-pub(crate) fn authorize(context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
-    tracing::trace!(principal = %context.connection.principal, ?operation, ?resource, "allowed");
-    true
+impl<'a> Resource<'a> {
+    fn parts(self) -> (ResourceKind, &'a str) {
+        match self {
+            Resource::Cluster => (ResourceKind::Cluster, CLUSTER_NAME),
+            Resource::Topic(name) => (ResourceKind::Topic, name),
+            Resource::Group(name) => (ResourceKind::Group, name),
+            Resource::TransactionalId(name) => (ResourceKind::TransactionalId, name),
+        }
+    }
 }
 
-/// Returns the operations that the principal may perform on `resource`, as a bit field of operation codes.
+impl fmt::Display for Resource<'_> {
+    /// Shortens long names, which clients choose.
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name) = self.parts();
+        write!(formatter, "{kind:?}:{name:.300}")
+    }
+}
+
+impl ConnectionContext {
+    /// Returns whether the client may perform an operation. Before its authentication, it may do nothing.
+    pub(crate) fn is_allowed(&self, access: &Access, operation: Operation, resource: Resource<'_>) -> bool {
+        let (kind, name) = resource.parts();
+        self.identity.get().is_some_and(|identity| {
+            identity
+                .requester(self.peer.ip())
+                .is_none_or(|requester| access.acls.allows(requester, operation, kind, name))
+        })
+    }
+
+    /// Returns whether the client may send the requests of nodes.
+    pub(crate) fn may_act_as_node(&self, access: &Access) -> bool {
+        self.is_between_nodes && self.is_allowed(access, Operation::ClusterAction, Resource::Cluster)
+    }
+
+    /// Like [`may_act_as_node`](Self::may_act_as_node), but logs a denial, and returns the remedy.
+    pub(crate) fn authorize_node(&self, access: &Access) -> Result<(), String> {
+        if self.may_act_as_node(access) {
+            return Ok(());
+        }
+        self.log_denial(Operation::ClusterAction, Resource::Cluster);
+        Err(match self.is_between_nodes {
+            true => {
+                format!("{} may not act as a node; add it to `super.users` on all nodes", self.principal())
+            }
+            false => format!(
+                "the listener {} is only for clients; use the address of the listener between nodes",
+                self.listener
+            ),
+        })
+    }
+
+    fn log_denial(&self, operation: Operation, resource: Resource<'_>) {
+        let (principal, peer, listener) = (self.principal(), self.peer, &*self.listener);
+        tracing::warn!(principal, %peer, ?operation, resource = resource.to_string(), listener, "access denied");
+    }
+}
+
+/// Returns whether the client may perform an operation that it has requested, and logs a denial.
+pub(crate) fn authorize(context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
+    debug_assert!(
+        context.needs.contains(&(operation, resource.parts().0)),
+        "{operation:?} is not in the table of APIs"
+    );
+    let is_allowed = is_allowed(context, operation, resource);
+    if !is_allowed && context.denials.fetch_add(1, Ordering::Relaxed) < LOGGED_DENIALS_MAX {
+        context.connection.log_denial(operation, resource);
+    }
+    is_allowed
+}
+
+/// Like [`authorize`], without a log line: for filtering lists, and where another permission may suffice.
+pub(crate) fn is_allowed(context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
+    context.connection.is_allowed(&context.access, operation, resource)
+}
+
+/// Returns whether the client may create a topic, and logs a denial.
+pub(crate) fn authorize_creation(context: &RequestContext, topic: &str) -> bool {
+    is_allowed(context, Operation::Create, Resource::Cluster)
+        || authorize(context, Operation::Create, Resource::Topic(topic))
+}
+
+/// Returns whether there is a topic name, existing or not, to which the client may write.
+pub(crate) fn may_write_any_topic(context: &RequestContext) -> bool {
+    let RequestContext { connection, access, .. } = context;
+    connection.identity.get().is_some_and(|identity| {
+        let requester = identity.requester(connection.peer.ip());
+        requester
+            .is_none_or(|requester| access.acls.allows_any(requester, Operation::Write, ResourceKind::Topic))
+    })
+}
+
+/// Returns the operations that the client may perform on `resource`, as a bit field of their codes (KIP-430). It is
+/// empty if the client may not describe the resource.
 pub(crate) fn authorized_operations(context: &RequestContext, resource: Resource<'_>) -> i32 {
-    const TOPIC: &[Operation] = &[
-        Operation::Read,
-        Operation::Write,
-        Operation::Create,
-        Operation::Delete,
-        Operation::Alter,
-        Operation::Describe,
-        Operation::DescribeConfigs,
-        Operation::AlterConfigs,
-    ];
-    const GROUP: &[Operation] = &[
-        Operation::Read,
-        Operation::Delete,
-        Operation::Describe,
-        Operation::DescribeConfigs,
-        Operation::AlterConfigs,
-    ];
-    const TRANSACTIONAL_ID: &[Operation] = &[Operation::Write, Operation::Describe];
-    const CLUSTER: &[Operation] = &[
-        Operation::Create,
-        Operation::Alter,
-        Operation::Describe,
-        Operation::DescribeConfigs,
-        Operation::AlterConfigs,
-    ];
-    // ClusterAction (9) and IdempotentWrite (12) apply to the cluster only. No handler checks them, but clients
-    // that print the list expect them.
-    const CLUSTER_ONLY: i32 = 1 << 9 | 1 << 12;
-    let (operations, extra) = match resource {
-        Resource::Topic(_) => (TOPIC, 0),
-        Resource::Group(_) => (GROUP, 0),
-        Resource::TransactionalId(_) => (TRANSACTIONAL_ID, 0),
-        Resource::Cluster => (CLUSTER, CLUSTER_ONLY),
+    use Operation::*;
+    let operations: &[Operation] = match resource {
+        _ if !is_allowed(context, Describe, resource) => &[],
+        Resource::Topic(_) => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+        Resource::Group(_) => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
+        Resource::TransactionalId(_) => &[Write, Describe],
+        Resource::Cluster => {
+            &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
+        }
     };
-    operations
-        .iter()
-        .filter(|operation| authorize(context, **operation, resource))
-        .fold(extra, |bits, operation| bits | 1 << *operation as u8)
+    let allowed = operations.iter().filter(|operation| is_allowed(context, **operation, resource));
+    allowed.fold(0, |bits, operation| bits | 1 << *operation as u8)
 }

@@ -2,6 +2,9 @@
 //!
 //! Deliberately absent: the parts of the broker. Each handler names those that it uses in its signature.
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use headwater_controller::BrokerImage;
 use headwater_env::Env;
 use headwater_protocol::Message;
@@ -18,12 +21,14 @@ pub(crate) struct Call {
     pub(crate) order: Order,
     /// The memory that is reserved for the request.
     pub(crate) memory: Option<Reservation>,
+    /// How long the client must wait, because it has exceeded a quota.
+    throttle: Duration,
 }
 
 impl Call {
     /// Creates the state of one request.
     pub(crate) fn new(context: RequestContext, order: Order, memory: Reservation) -> Self {
-        Call { context, order, memory: Some(memory) }
+        Call { context, order, memory: Some(memory), throttle: Duration::ZERO }
     }
 
     /// Returns the API version of the request.
@@ -36,9 +41,17 @@ impl Call {
         self.memory = None;
     }
 
-    /// Returns the throttle time for responses, in milliseconds. Always zero, because there are no quotas.
+    /// Raises the throttle time to at least `time`.
+    pub(crate) fn throttle(&mut self, time: Duration) {
+        if !time.is_zero() {
+            self.throttle = self.throttle.max(time);
+            self.order.is_throttled.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the throttle time for responses, in milliseconds, rounded up.
     pub(crate) fn throttle_ms(&self) -> i32 {
-        0
+        i32::try_from(self.throttle.as_micros().div_ceil(1000)).unwrap_or(i32::MAX)
     }
 
     /// Encodes `response` in the version of the request.

@@ -6,31 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use headwater_access::{Access, Operation, Quota, QuotaKind, ResourceKind};
 use headwater_env::sync::Mutex;
 use headwater_protocol::{ApiKey, Str};
 use headwater_record::Uuid;
 
-/// The Kafka principal of a client. Listeners do not authenticate, so it is always `User:ANONYMOUS`.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Principal {
-    /// The type, `User` for all clients.
-    pub(crate) kind: Arc<str>,
-    /// The user name.
-    pub(crate) name: Arc<str>,
-}
-
-impl Principal {
-    /// Returns the principal of an unauthenticated client.
-    pub(crate) fn anonymous() -> Principal {
-        Principal { kind: "User".into(), name: "ANONYMOUS".into() }
-    }
-}
-
-impl fmt::Display for Principal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.kind, self.name)
-    }
-}
+use crate::security::identity::Identity;
+use crate::security::session::Session;
 
 /// The origin of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -41,6 +23,16 @@ pub(crate) enum PeerAddress {
     Local,
     /// A client in the same process.
     Memory,
+}
+
+impl PeerAddress {
+    /// Returns the IP address of a TCP peer.
+    pub(crate) fn ip(self) -> Option<IpAddr> {
+        match self {
+            PeerAddress::Tcp(address) => Some(address.ip()),
+            PeerAddress::Local | PeerAddress::Memory => None,
+        }
+    }
 }
 
 impl fmt::Display for PeerAddress {
@@ -55,12 +47,15 @@ impl fmt::Display for PeerAddress {
 }
 
 /// The properties of a connection, shared by all its requests.
-#[derive(Debug)]
 pub(crate) struct ConnectionContext {
-    /// The principal of the client.
-    pub(crate) principal: Principal,
+    /// Who the client is, once it has authenticated.
+    pub(crate) identity: OnceLock<Identity>,
+    /// `None` if the listener has no SASL.
+    pub(crate) session: Option<Session>,
     /// The name of the listener that accepted the connection, `PLAINTEXT` by default.
     pub(crate) listener: Arc<str>,
+    /// Whether the listener serves the requests of other nodes.
+    pub(crate) is_between_nodes: bool,
     /// The address of the client.
     pub(crate) peer: PeerAddress,
     /// The local address that the client connected to; `None` for local sockets and memory.
@@ -73,9 +68,40 @@ pub(crate) struct ConnectionContext {
     pub(crate) is_monitor: AtomicBool,
     /// Replaces `connections.max.idle.ms` while it is set.
     pub(crate) idle_max: Mutex<Option<Duration>>,
+    /// Whether the last response to a fetch had a throttle time.
+    pub(crate) was_fetch_throttled: AtomicBool,
 }
 
 impl ConnectionContext {
+    /// Returns the context of a new connection that needs no login and does not come from a node.
+    pub(crate) fn new(listener: Arc<str>, peer: PeerAddress) -> Self {
+        ConnectionContext {
+            identity: OnceLock::new(),
+            session: None,
+            listener,
+            is_between_nodes: false,
+            peer,
+            local: None,
+            peer_node: OnceLock::new(),
+            is_librdkafka: OnceLock::new(),
+            is_monitor: AtomicBool::new(false),
+            idle_max: Mutex::default(),
+            was_fetch_throttled: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns the principal of the client; empty before it has authenticated.
+    pub(crate) fn principal(&self) -> &str {
+        self.identity.get().map_or("", |identity| &identity.principal)
+    }
+
+    /// Makes the connection close as soon as its responses are sent, if a login has failed.
+    pub(crate) fn close_if_login_failed(&self) {
+        if self.session.as_ref().is_some_and(Session::has_failed) {
+            *self.idle_max.lock() = Some(Duration::ZERO);
+        }
+    }
+
     /// Records that the client is a node of the cluster.
     pub(crate) fn set_peer_node(&self, node_id: i32, incarnation: Uuid) {
         self.peer_node.get_or_init(|| (node_id, incarnation));
@@ -116,7 +142,6 @@ impl ConnectionContext {
 }
 
 /// The header of a request and the connection that it arrived on.
-#[derive(Debug, Clone)]
 pub(crate) struct RequestContext {
     /// The connection.
     pub(crate) connection: Arc<ConnectionContext>,
@@ -128,12 +153,23 @@ pub(crate) struct RequestContext {
     pub(crate) correlation_id: i32,
     /// The client's name for itself. Neither unique nor trustworthy.
     pub(crate) client_id: Option<Str>,
+    /// The users, ACLs and quotas when the request arrived.
+    pub(crate) access: Arc<Access>,
+    /// The operations that the API checks, according to the table of APIs.
+    pub(crate) needs: &'static [(Operation, ResourceKind)],
+    /// How many operations of the request were denied.
+    pub(crate) denials: AtomicUsize,
 }
 
 impl RequestContext {
     /// Returns the client id, or an empty string if the client sent none.
     pub(crate) fn client_id(&self) -> &str {
         self.client_id.as_deref().unwrap_or("")
+    }
+
+    /// Returns the quota of this kind for the client, if it has one.
+    pub(crate) fn quota(&self, kind: QuotaKind) -> Option<Quota<'_>> {
+        self.access.quotas.of_client(kind, self.connection.identity.get()?.user(), self.client_id())
     }
 }
 
@@ -148,6 +184,8 @@ pub(crate) struct Order {
     all: Arc<AtomicUsize>,
     /// The number of holds on all requests except Produce.
     readers: Arc<AtomicUsize>,
+    /// Whether a request has exceeded a quota. No other starts until all replies are ready, which mutes the connection.
+    pub(crate) is_throttled: Arc<AtomicBool>,
 }
 
 /// Prevents requests of the connection from starting until it is dropped. It must be dropped on the connection's task,

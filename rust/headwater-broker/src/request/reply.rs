@@ -1,15 +1,15 @@
 //! A reply: the response header and body as a list of chunks, each either bytes or a range of a segment file.
 //!
 //! Each kind of connection sends them its own way. TCP uses vectored writes for bytes and `sendfile` for file ranges,
-//! local connections pass a file descriptor for large ranges, and memory connections read the ranges into `Bytes`.
-//! The connection also adds the length prefix.
+//! local connections pass a file descriptor for large ranges, and TLS and memory connections read the ranges. The
+//! connection also adds the length prefix.
 
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use headwater_env::{Disk, DiskFile, Env};
-use headwater_protocol::{EncodeError, Message, ResponseHeader, Writer, frame};
+use headwater_protocol::{EncodeError, Message, RequestHeader, ResponseHeader, Writer, frame};
 
 use crate::request::context::RequestContext;
 
@@ -102,8 +102,15 @@ pub(crate) type HandlerResult<E> = Result<Reply<E>, HandlerError>;
 
 impl<E: Env> Reply<E> {
     /// Returns the reply to a request that expects no response.
-    pub(crate) fn none() -> Reply<E> {
-        Reply { chunks: None, throttle_ms: 0 }
+    pub(crate) fn none(throttle_ms: i32) -> Reply<E> {
+        Reply { chunks: None, throttle_ms }
+    }
+
+    /// Encodes the response to a request that has reached no handler.
+    pub(crate) fn to<M: Message>(request: &RequestHeader, response: &M) -> HandlerResult<E> {
+        let writer =
+            frame::encode_response(response, request.api_key, request.api_version, request.correlation_id)?;
+        Ok(Reply::from_writer(writer, 0))
     }
 
     /// Encodes `response` in the version of the request.

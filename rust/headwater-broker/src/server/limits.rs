@@ -6,6 +6,9 @@ use std::time::Duration;
 use crate::config::BrokerConfig;
 use crate::request::memory::RequestMemory;
 
+/// The memory for the requests of all connections that have not logged in yet, in bytes.
+const LOGIN_MEMORY_BYTES: usize = 16 << 20;
+
 /// The network limits from the broker's configuration.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
@@ -40,6 +43,12 @@ impl Limits {
             connections_max: config.count("max.connections"),
             memory: RequestMemory::new(memory_bytes),
         }
+    }
+
+    /// Returns the limits before the login.
+    pub(crate) fn for_logins(config: &BrokerConfig) -> Limits {
+        let request_bytes_max = config.count("sasl.server.max.receive.size");
+        Limits { request_bytes_max, memory: RequestMemory::new(LOGIN_MEMORY_BYTES), ..Limits::new(config) }
     }
 
     /// Waits for one write to a client. Fails if the client has read nothing for `connections.max.idle.ms`: it may be

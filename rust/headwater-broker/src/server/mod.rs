@@ -1,8 +1,8 @@
 //! The state that all connections share. Handlers do not see it: `handlers/table.rs` passes them single parts.
 
-pub(crate) mod address_counts;
 pub(crate) mod compute_pool;
 pub(crate) mod limits;
+pub(crate) mod quotas;
 pub(crate) mod tcp_clients;
 
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use crate::fetch_sessions::FetchSessions;
 use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::replication::Throttle;
-use crate::server::address_counts::AddressCounts;
 use crate::server::compute_pool::ComputePool;
 use crate::server::limits::Limits;
+use crate::server::quotas::QuotaUsage;
 use crate::server::tcp_clients::TcpClients;
 use crate::startup::Startup;
 use crate::tasks::Tasks;
@@ -51,7 +51,7 @@ pub(crate) struct Server<E: Env> {
     /// The fetch sessions of all connections.
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) limits: Limits,
-    pub(crate) connections_per_address: Arc<AddressCounts>,
+    pub(crate) quotas: Arc<QuotaUsage<E>>,
     pub(crate) compute_pool: ComputePool<E>,
     /// The name of the socket for clients on the same machine, if there is one.
     pub(crate) local_name: Option<Arc<str>>,

@@ -162,6 +162,7 @@ impl Clients {
             plan,
             workloads: workloads.clone(),
             bootstrap: Bootstrap::parse(&nodes.addresses).unwrap(),
+            login: nodes.login,
             nodes: nodes.all.iter().map(|node| (node.id, node.env.ip())).collect(),
             events: sender,
             acknowledged: Arc::default(),
@@ -199,6 +200,7 @@ struct Client {
     plan: Plan,
     workloads: Vec<Workload>,
     bootstrap: Bootstrap,
+    login: &'static [(&'static str, &'static str)],
     /// The id and the address of each node.
     nodes: Vec<(i32, IpAddr)>,
     events: mpsc::UnboundedSender<Event>,
@@ -324,7 +326,8 @@ impl Client {
         let patient = [("delivery.timeout.ms", "900000"), ("max.block.ms", "900000")];
         let has_id = settings.iter().any(|(name, _)| *name == "client.id");
         let id = (!has_id).then(|| self.client_id());
-        let config = ProducerConfig::from_pairs([&patient, settings, id.as_slice()].concat()).unwrap();
+        let config =
+            ProducerConfig::from_pairs([&patient, self.login, settings, id.as_slice()].concat()).unwrap();
         Producer::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), config).unwrap()
     }
 
@@ -337,11 +340,12 @@ impl Client {
             ("client.rack", self.rack()),
             self.client_id(),
         ];
-        let config = ConsumerConfig::from_pairs([&usual, settings].concat()).unwrap();
+        let config = ConsumerConfig::from_pairs([&usual, self.login, settings].concat()).unwrap();
         Consumer::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), config).unwrap()
     }
 
     fn admin(&self) -> Admin {
-        Admin::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), AdminConfig::default()).unwrap()
+        let config = AdminConfig::from_pairs(self.login.iter().copied()).unwrap();
+        Admin::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), config).unwrap()
     }
 }

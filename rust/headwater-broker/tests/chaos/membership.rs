@@ -59,8 +59,8 @@ impl Membership {
     pub(super) fn start(env: &SimEnv, nodes: &Nodes) -> Membership {
         let env = env.new_machine();
         let bootstrap = Bootstrap::parse(&nodes.addresses).unwrap();
-        let config =
-            AdminConfig::from_pairs([("default.api.timeout.ms", "5000"), ("request.timeout.ms", "5000")]);
+        let timeouts = [("default.api.timeout.ms", "5000"), ("request.timeout.ms", "5000")];
+        let config = AdminConfig::from_pairs([&timeouts, nodes.login].concat());
         let admin = Admin::new(Runtime::new(env.clone()), bootstrap, config.unwrap()).unwrap();
         let (sender, orders) = mpsc::unbounded_channel();
         let (step, waits_for) = watch::channel(String::new());

@@ -46,8 +46,26 @@ const SETTINGS: &[(&str, &[&str])] = &[
     ("transactional.id.expiration.ms", &["10000", "604800000"]),
 ];
 
+/// The settings of a run in which nodes and clients log in, and do so again every few seconds.
+const SECURED: &[(&str, &str)] = &[
+    ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+    ("connections.max.reauth.ms", "7000"),
+    ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"),
+    ("sasl.enabled.mechanisms", "PLAIN"),
+    ("sasl.jaas.config", "PlainLoginModule required username=node password=a user_node=a user_client=b;"),
+    ("super.users", "User:node;User:client"),
+];
+const LOGIN: &[(&str, &str)] = &[
+    ("security.protocol", "SASL_PLAINTEXT"),
+    ("sasl.mechanism", "PLAIN"),
+    ("sasl.username", "client"),
+    ("sasl.password", "b"),
+];
+
 pub(super) struct Nodes {
     pub(super) all: Vec<Node>,
+    /// The security settings of clients.
+    pub(super) login: &'static [(&'static str, &'static str)],
     pub(super) addresses: String,
 }
 
@@ -94,6 +112,9 @@ impl Nodes {
             tracing::info!(name, value, "setting");
             config.set(name, value).unwrap();
         }
+        let (security, login) = if one_in(env, 3) { (SECURED, LOGIN) } else { (&[][..], &[][..]) };
+        tracing::info!(is_secured = !login.is_empty());
+        security.iter().for_each(|(name, value)| config.set(name, value).unwrap());
         let mut all: Vec<Node> =
             (1..).zip(machines).map(|(id, machine)| Node::new(machine, id, config.clone())).collect();
         if one_in(env, 2) {
@@ -101,7 +122,7 @@ impl Nodes {
                 node.config.set("broker.rack", rack).unwrap();
             }
         }
-        let mut nodes = Nodes { all, addresses };
+        let mut nodes = Nodes { all, login, addresses };
         while nodes.observe().count() < count {
             assert!(env.elapsed() < RECOVERY_MAX, "the nodes do not form a cluster");
             nodes.supervise().await;

@@ -14,6 +14,7 @@ mod outdated_leaders;
 mod recovery;
 mod replaced_disks;
 mod restored_backups;
+mod security;
 mod settings;
 mod silent_brokers;
 mod starting;

@@ -244,7 +244,7 @@ async fn settings_without_effect_are_accepted_at_run_time_as_at_start() {
     for (key, setting, words) in [
         ("log.cleaner.threads", "many", "a whole number"),
         ("queued.max.requests", "7", "only read when the broker starts"),
-        ("ssl.keystore.location", "/k", "does not support TLS"),
+        ("ssl.keystore.location", "/k", "replace their files"),
     ] {
         let (code, message) = alter(&mut client, BROKER, "1", &[(key, SET, Some(setting))]).await;
         assert_eq!(code, ErrorCode::InvalidRequest, "{key}");

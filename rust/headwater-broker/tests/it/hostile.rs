@@ -68,6 +68,14 @@ async fn unknown_apis_and_versions_close_the_connection_except_for_api_versions(
 }
 
 #[tokio::test]
+async fn a_request_with_too_many_elements_closes_the_connection() {
+    let server = Server::start().await;
+    let request =
+        FindCoordinatorRequest { coordinator_keys: vec!["key".into(); 300_000], ..Default::default() };
+    assert!(server.memory().await.try_call(&request, 4).await.is_none());
+}
+
+#[tokio::test]
 async fn truncated_requests_close_the_connection() {
     let server = Server::start().await;
     let whole = {

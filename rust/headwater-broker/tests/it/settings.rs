@@ -34,7 +34,6 @@ fn only_values_that_describe_the_broker_are_accepted_at_the_start() {
         ("offsets.topic.compression.codec", "0", "4"),
         ("process.roles", "controller,broker", "controller"),
         ("remote.log.storage.system.enable", "false", "true"),
-        ("security.inter.broker.protocol", "PLAINTEXT", "SSL"),
         ("transaction.partition.verification.enable", "TRUE", "false"),
     ] {
         let mut config = BrokerConfig::new("/data");

@@ -166,10 +166,10 @@ async fn features_are_only_advertised_to_clients_that_understand_them() {
         client_software_version: "3.7.0".into(),
         is_monitor: false,
     };
-    for (version, expected) in [(3, 0), (4, 1)] {
+    for (version, expected) in [(3, 1), (4, 2)] {
         let response = client.call(&request, version).await;
         assert_eq!((response.error_code, response.supported_features.len()), (0, expected), "{version}");
-        assert_eq!(response.finalized_features.len(), 1);
+        assert_eq!(response.finalized_features.len(), 2);
     }
 }
 

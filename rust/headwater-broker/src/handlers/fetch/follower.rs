@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use headwater_env::Env;
 use headwater_log::Progress;
-use headwater_protocol::messages::fetch::{FetchRequest, ReplicaState};
+use headwater_protocol::ErrorCode;
+use headwater_protocol::messages::fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchableTopicResponse, PartitionData, ReplicaState,
+};
 use tokio::time::Instant;
 
 use super::{FetchParams, PartitionRead, Parts, is_enough, read_all};
@@ -29,6 +32,22 @@ pub(super) fn follower_report(request: &FetchRequest, now: Instant) -> Option<Fo
     let ReplicaState { replica_id, replica_epoch } = request.replica_state;
     let node_id = if replica_id >= 0 { replica_id } else { request.replica_id };
     (node_id >= 0).then_some(FollowerReport { node_id, broker_epoch: replica_epoch, at: now })
+}
+
+/// Returns the response for a client that poses as a follower. Kafka uses this error too.
+pub(super) fn denial(request: &FetchRequest) -> FetchResponse {
+    let denied = |requested: &FetchPartition| PartitionData {
+        partition_index: requested.partition,
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        high_watermark: -1,
+        ..PartitionData::default()
+    };
+    let responses = request.topics.iter().map(|topic| FetchableTopicResponse {
+        topic: topic.topic.clone(),
+        topic_id: topic.topic_id,
+        partitions: topic.partitions.iter().map(denied).collect(),
+    });
+    FetchResponse { responses: responses.collect(), ..FetchResponse::default() }
 }
 
 /// Returns what a request says about the follower's log.

@@ -10,6 +10,7 @@
 
 mod follower;
 mod nearby;
+mod quota;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +42,9 @@ use crate::partition::{LocalPartitions, Partition, PartitionTable, Unavailable, 
 use crate::replication::Throttle;
 use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
-use crate::request::context::RequestContext;
+use crate::request::context::{Order, RequestContext};
 use crate::request::reply::{Chunk, FileRange, HandlerError, Reply};
+use crate::server::quotas::QuotaUsage;
 
 /// From this version on topics are given by id.
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -102,6 +104,8 @@ struct FetchParams {
     isolation: Isolation,
     bytes_max: u64,
     bytes_min: u64,
+    /// Whether the consumer gets no records, because its quota is exceeded.
+    is_withheld: bool,
     /// The follower that sent the request; `None` for consumers.
     follower: Option<Follower>,
     /// Where the consumer is.
@@ -117,6 +121,7 @@ pub(crate) struct Parts<'a, E: Env> {
     pub(super) session_expiry: &'a SessionExpiry<E>,
     pub(super) fetch_sessions: &'a FetchSessions,
     pub(super) throttle: &'a Throttle<E>,
+    pub(super) quotas: &'a QuotaUsage<E>,
     pub(super) metrics: &'a Metrics,
     pub(super) stop: &'a CancellationToken,
 }
@@ -130,8 +135,11 @@ pub(crate) async fn handle<E: Env>(
     let uses_ids = call.version() >= TOPIC_IDS_SINCE;
     let report = follower::follower_report(&request, parts.env.now());
     let follower_id = report.map(|report| report.node_id);
-    let now_ms = parts.env.wall_ms();
-    let (kind, requested) = match parts.fetch_sessions.begin(&request, uses_ids, follower_id, now_ms) {
+    if report.is_some() && call.context.connection.authorize_node(&call.context.access).is_err() {
+        return call.reply(&follower::denial(&request));
+    }
+    let (client, now_ms) = ((call.context.connection.principal(), follower_id), parts.env.wall_ms());
+    let (kind, requested) = match parts.fetch_sessions.begin(&request, uses_ids, client, now_ms) {
         Ok(begun) => begun,
         Err(code) => {
             let response = FetchResponse {
@@ -144,7 +152,13 @@ pub(crate) async fn handle<E: Env>(
     };
     let follower = report.map(|report| Follower { report, changed: kind.changed() });
     let bytes_max = u64::try_from(request.max_bytes.min(parts.config.int("fetch.max.bytes"))).unwrap_or(0);
+    let allowance = if follower.is_some() { u64::MAX } else { quota::allowance(&call, parts.quotas) };
+    let bytes_max = bytes_max.min(allowance);
+    // Otherwise each of many waiting requests would get the whole allowance.
+    let order = (allowance < u64::MAX).then(|| call.order.clone());
+    let _hold = order.as_ref().map(Order::hold);
     let params = FetchParams {
+        is_withheld: allowance == 0,
         isolation: match request.isolation_level {
             _ if follower.is_some() => Isolation::LogEnd,
             READ_COMMITTED => Isolation::LastStable,
@@ -167,6 +181,11 @@ pub(crate) async fn handle<E: Env>(
             let found = read_or_wait(&call, parts, requested, &params, wait).await;
             let is_confirmed = !found.iter().any(|found| needs_confirmation(parts, found))
                 || parts.session_expiry.confirm_metadata().await;
+            quota::charge(
+                &mut call,
+                parts.quotas,
+                found.iter().flat_map(|found| &found.outcome).map(|slice| slice.length).sum(),
+            );
             found.into_iter().map(|found| withhold_if_outdated(parts, found, is_confirmed)).collect()
         }
     };
@@ -286,10 +305,22 @@ fn read_all<E: Env>(
     let table = parts.partitions.table();
     let mut left = params.bytes_max;
     let mut left_if_throttled = None;
-    let mut is_first = true;
+    let mut is_first = !params.is_withheld;
     let mut scarce_files = 0;
     let mut found = Vec::with_capacity(requested.len());
+    let mut last_topic = None;
     for requested in requested {
+        if params.follower.is_none() && !may_read(context, &table, &requested.topic, &mut last_topic) {
+            let outcome = Err(ErrorCode::TopicAuthorizationFailed.into());
+            found.push(PartitionRead {
+                requested,
+                partition: None,
+                outcome,
+                copied: None,
+                is_throttled: false,
+            });
+            continue;
+        }
         let partition = find(parts, &table, &requested, &params.location);
         let is_throttled = (partition.as_ref().ok().zip(params.follower.as_ref()))
             .is_some_and(|(partition, follower)| partition.is_throttled_for(follower.report.node_id));
@@ -299,7 +330,7 @@ fn read_all<E: Env>(
         };
         let limit = (left.min(allowance), is_first && allowance > 0);
         let mut outcome = match &partition {
-            Ok(partition) => read(context, parts, partition, &requested, params, limit),
+            Ok(partition) => read(parts, partition, &requested, params, limit),
             Err(error) => Err(error_codes::unavailable(*error).into()),
         };
         if let Err(Rejection::Error(code)) = &mut outcome {
@@ -323,6 +354,25 @@ fn read_all<E: Env>(
         found.push(PartitionRead { requested, partition: partition.ok(), outcome, copied, is_throttled });
     }
     found
+}
+
+/// Returns whether a consumer may read a topic. An unknown id is reported as such. `last` holds the previous decision,
+/// because the partitions of a topic usually follow each other.
+fn may_read<E: Env>(
+    context: &RequestContext,
+    table: &PartitionTable<E>,
+    topic: &TopicKey,
+    last: &mut Option<(TopicKey, bool)>,
+) -> bool {
+    if let Some((_, is_allowed)) = last.as_ref().filter(|(known, _)| known == topic) {
+        return *is_allowed;
+    }
+    let name = match topic {
+        TopicKey::Name(name) => Some(name.as_str()),
+        TopicKey::Id(id) => table.topic_by_id(*id).map(|topic| &*topic.name),
+    };
+    let is_allowed = name.is_none_or(|name| authorize(context, Operation::Read, Resource::Topic(name)));
+    last.insert((topic.clone(), is_allowed)).1
 }
 
 /// Returns the replica to read, if this broker leads the partition or may serve the consumer as a follower.
@@ -357,16 +407,12 @@ fn copy_if_scarce<E: Env>(slice: &mut Slice<E>) -> Option<Bytes> {
 }
 
 fn read<E: Env>(
-    context: &RequestContext,
     parts: &Parts<'_, E>,
     partition: &Partition<E>,
     requested: &PartitionFetch,
     params: &FetchParams,
     (left, is_first): (u64, bool),
 ) -> Result<Slice<E>, Rejection> {
-    if !authorize(context, Operation::Read, Resource::Topic(&partition.id().topic)) {
-        return Err(ErrorCode::TopicAuthorizationFailed.into());
-    }
     let epoch = partition.leader_epoch();
     check_leader_epoch(requested.leader_epoch, epoch)?;
     if let Some(follower) = &params.follower {

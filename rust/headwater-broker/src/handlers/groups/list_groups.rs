@@ -10,10 +10,10 @@ use headwater_env::Env;
 use headwater_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use headwater_protocol::{ErrorCode, Str};
 
-use super::{failure, is_authorized, name, text};
+use super::{failure, name, text};
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
 
 /// Handles a ListGroups request.
@@ -36,12 +36,13 @@ pub(crate) async fn handle<E: Env>(
         let to_coordinator = GroupRequest::List(Arc::clone(&to_coordinator));
         groups.request_partition(partition, to_coordinator, &call.order)
     });
-    let sees_all = authorize(&call.context, Operation::Describe, Resource::Cluster);
+    let sees_all = is_allowed(&call.context, Operation::Describe, Resource::Cluster);
     for outcome in futures_util::future::join_all(replies).await {
         match outcome {
             Ok(GroupReply::List(groups)) => {
                 let visible = groups.iter().filter(|group| {
-                    sees_all || is_authorized(&call.context, Operation::Describe, &group.group_id)
+                    sees_all
+                        || is_allowed(&call.context, Operation::Describe, Resource::Group(&group.group_id))
                 });
                 response.groups.extend(visible.map(to_wire));
             }

@@ -20,10 +20,12 @@ use super::{code, failure, is_authorized, name, text};
 use crate::coordinator::GroupCoordinator;
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, authorize, is_allowed};
 use crate::request::call::Call;
 use crate::request::context::RequestContext;
 
+/// From this version on the response has an error for the whole group.
+const GROUP_ERROR_FROM: i16 = 2;
 /// From this version on a request can contain several groups.
 const BATCHED_FROM: i16 = 8;
 /// From this version on topics are given by id.
@@ -61,7 +63,7 @@ pub(crate) async fn handle<E: Env>(
         return call.reply(&response);
     }
     let group = fetch_group(&call, controller, groups, &only_group(&request), require_stable).await;
-    call.reply(&OffsetFetchResponse { throttle_time_ms, ..as_single(&request, group) })
+    call.reply(&OffsetFetchResponse { throttle_time_ms, ..as_single(&request, group, call.version()) })
 }
 
 /// Converts a request of an older version, which has a single group.
@@ -82,10 +84,16 @@ fn only_group(request: &OffsetFetchRequest) -> OffsetFetchRequestGroup {
 }
 
 /// Converts the response to an older version, which has a single group.
-fn as_single(request: &OffsetFetchRequest, group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
+fn as_single(
+    request: &OffsetFetchRequest,
+    group: OffsetFetchResponseGroup,
+    version: i16,
+) -> OffsetFetchResponse {
     let mut response = OffsetFetchResponse { error_code: group.error_code, ..OffsetFetchResponse::default() };
     // Some clients ignore the error of the whole group, and would take an empty response for "no committed offsets".
-    if group.error_code != ErrorCode::None.code() {
+    // A denial has already stopped them at FindCoordinator.
+    let is_denied = group.error_code == ErrorCode::GroupAuthorizationFailed.code();
+    if group.error_code != ErrorCode::None.code() && !(is_denied && version >= GROUP_ERROR_FROM) {
         let topics = request.topics.iter().flatten().map(|topic| OffsetFetchResponseTopic {
             name: topic.name.clone(),
             partitions: topic
@@ -209,7 +217,7 @@ fn topic_to_wire(
 ) -> Option<OffsetFetchResponseTopics> {
     let topic_id = image.topics.by_name(&fetched.topic).map_or(Uuid::ZERO, |topic| topic.id);
     let is_visible =
-        group.topics.is_some() || authorize(context, Operation::Describe, Resource::Topic(&fetched.topic));
+        group.topics.is_some() || is_allowed(context, Operation::Describe, Resource::Topic(&fetched.topic));
     if !is_visible || (context.api_version >= TOPIC_IDS_FROM && topic_id.is_zero()) {
         return None;
     }

@@ -22,10 +22,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_access::QuotaKind;
 use headwater_env::Env;
 use headwater_log::{AppendError, Appended, Confirmation, Origin};
 use headwater_protocol::messages::produce::{ProduceRequest, TopicProduceData};
 use headwater_protocol::{ErrorCode, Str};
+use headwater_record::Uuid;
 pub(crate) use legacy::reject;
 use response::{Rejection, Target};
 use tokio::time::Instant;
@@ -42,6 +44,7 @@ use crate::request::call::Call;
 use crate::request::context::{Order, RequestContext};
 use crate::request::reply::{HandlerError, Reply};
 use crate::server::compute_pool::ComputePool;
+use crate::server::quotas::QuotaUsage;
 
 /// Wait for all in-sync replicas.
 const ACKS_ALL: i16 = -1;
@@ -85,6 +88,7 @@ pub(crate) struct Parts<'a, E: Env> {
     pub(super) partitions: &'a LocalPartitions<E>,
     pub(super) transactions: &'a TransactionCoordinator<E>,
     pub(super) compute_pool: &'a ComputePool<E>,
+    pub(super) quotas: &'a QuotaUsage<E>,
     pub(super) metrics: &'a Metrics,
 }
 
@@ -100,6 +104,8 @@ pub(crate) async fn handle<E: Env>(
         _ => (Acks::Leader, LEADER_WAIT_MAX),
     };
     let deadline = parts.env.now() + timeout;
+    let bytes: usize = batches(&request).map(Bytes::len).sum();
+    call.throttle(parts.quotas.charge(call.context.quota(QuotaKind::Produce), bytes as f64));
     let valid = check_request(&call.context, &request);
     // Names are copied out of the request's buffer, so that its records can be modified in place.
     let transactional_id = request.transactional_id.map(|id| id.detach());
@@ -141,7 +147,7 @@ pub(crate) async fn handle<E: Env>(
     // Closing the connection is the only way to report an error to a producer that expects no response.
     match outcomes.iter().any(|(_, outcome)| outcome.is_err()) {
         true => Err(HandlerError::Disconnect("produce request with acks=0 failed")),
-        false => Ok(Reply::none()),
+        false => Ok(Reply::none(call.throttle_ms())),
     }
 }
 
@@ -152,8 +158,16 @@ fn check_request(context: &RequestContext, request: &ProduceRequest) -> Result<(
     }
     match &request.transactional_id {
         Some(id) if !may_write(context, id) => Err(ErrorCode::TransactionalIdAuthorizationFailed.into()),
+        None if batches(request).any(|batch| transaction::producer_of(batch).is_some()) => {
+            let message = "transactional batch in a request without a transactional id";
+            Err(Rejection::new(ErrorCode::TransactionalIdAuthorizationFailed, message))
+        }
         _ => Ok(()),
     }
+}
+
+fn batches(request: &ProduceRequest) -> impl Iterator<Item = &Bytes> {
+    request.topic_data.iter().flat_map(|topic| &topic.partition_data).flat_map(|data| &data.records)
 }
 
 /// Finds the partition of each batch, if the request is `valid`.
@@ -167,9 +181,11 @@ fn find_partitions<E: Env>(
     let mut writes = Vec::new();
     for topic in topics {
         let name = topic.name.detach();
+        let allowed = valid.clone().and_then(|()| allowed_topic(context, &table, &name, topic.topic_id));
         for data in topic.partition_data {
             let target = Target { topic: name.clone(), topic_id: topic.topic_id, index: data.index };
-            let found = valid.clone().and_then(|()| find_partition(context, partitions, &table, &target));
+            let find = |name| partitions.led_in(&table, name, data.index).map_err(error_codes::unavailable);
+            let found = allowed.clone().and_then(|name| Ok(find(name)?));
             let records = data.records.unwrap_or_default();
             writes.push((target, found.map(|partition| Write { partition, records, confirmed: None })));
         }
@@ -177,24 +193,17 @@ fn find_partitions<E: Env>(
     writes
 }
 
-fn find_partition<E: Env>(
+/// Returns the name of a topic, if the client may write to it.
+fn allowed_topic<'a, E: Env>(
     context: &RequestContext,
-    partitions: &LocalPartitions<E>,
-    table: &PartitionTable<E>,
-    target: &Target,
-) -> Result<Arc<Partition<E>>, Rejection> {
-    let found = if context.api_version >= TOPIC_IDS_SINCE {
-        let topic = table.find_id(target.topic_id).map_err(error_codes::unavailable)?;
-        check_topic(context, &topic.name)?;
-        topic.partition(target.index).cloned()
-    } else {
-        check_topic(context, &target.topic)?;
-        partitions.led_in(table, &target.topic, target.index)
+    table: &'a PartitionTable<E>,
+    name: &'a str,
+    id: Uuid,
+) -> Result<&'a str, Rejection> {
+    let topic = match context.api_version {
+        TOPIC_IDS_SINCE.. => &table.find_id(id).map_err(error_codes::unavailable)?.name,
+        _ => name,
     };
-    found.map_err(|error| error_codes::unavailable(error).into())
-}
-
-fn check_topic(context: &RequestContext, topic: &str) -> Result<(), Rejection> {
     if !authorize(context, Operation::Write, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed.into());
     }
@@ -204,7 +213,7 @@ fn check_topic(context: &RequestContext, topic: &str) -> Result<(), Rejection> {
         let message = "clients cannot write to internal topics";
         return Err(Rejection::new(ErrorCode::InvalidTopicException, message));
     }
-    Ok(())
+    Ok(topic)
 }
 
 /// Adds the partitions of a request to its transaction in one call, because each call costs a record in the
@@ -253,7 +262,7 @@ async fn append<E: Env>(
             (Err(WriteError::Append(AppendError::UnconfirmedTransaction { .. })), Some(producer)) => {
                 // Hold back the connection's next request: it must not overtake this batch.
                 let _hold = call.order.hold();
-                let id = params.transactional_id.as_deref();
+                let id = params.transactional_id.as_deref().unwrap_or_default();
                 let confirmation = transaction::confirm(call, parts, id, producer, partition.id()).await?;
                 origin = Origin::ClientInTransaction(Some(confirmation));
             }

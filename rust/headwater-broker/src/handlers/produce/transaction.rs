@@ -57,14 +57,10 @@ pub(super) async fn join<E: Env>(
 pub(super) async fn confirm<E: Env>(
     call: &Call,
     parts: &Parts<'_, E>,
-    transactional_id: Option<&str>,
+    transactional_id: &str,
     producer: Producer,
     partition: &TopicPartition,
 ) -> Result<Confirmation, Rejection> {
-    let Some(transactional_id) = transactional_id else {
-        let message = "transactional batch in a request without a transactional id";
-        return Err(Rejection::new(ErrorCode::TransactionalIdAuthorizationFailed, message));
-    };
     let to_confirm = ConfirmRequest {
         transactional_id,
         producer,

@@ -8,7 +8,7 @@ use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::confirm::offsets_partition;
-use super::{change, code};
+use super::{change, code, may_write};
 use crate::cluster::departures::Departures;
 use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::handlers::HandlerResult;
@@ -41,6 +41,9 @@ async fn add<E: Env>(
     transactions: &TransactionCoordinator<E>,
     request: &AddOffsetsToTxnRequest,
 ) -> Result<Producer, ErrorCode> {
+    if !may_write(&call.context, &request.transactional_id) {
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
     if !authorize(&call.context, Operation::Read, Resource::Group(&request.group_id)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }

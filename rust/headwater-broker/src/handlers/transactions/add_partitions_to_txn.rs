@@ -16,7 +16,7 @@ use headwater_protocol::messages::add_partitions_to_txn::{
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::TopicPartition;
 
-use super::{change, name};
+use super::{change, may_write, name};
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::HandlerResult;
 use crate::request::authorize::{Operation, Resource, authorize};
@@ -33,7 +33,11 @@ pub(crate) async fn handle<E: Env>(
     transactions: &TransactionCoordinator<E>,
 ) -> HandlerResult<E> {
     let topics = request.v3_and_below_topics;
-    let rejected = |topic: &str, index: i32| rejection(&call.context, controller, topic, index);
+    let has_id = may_write(&call.context, &request.v3_and_below_transactional_id);
+    let rejected = |topic: &str, index: i32| match has_id {
+        true => rejection(&call.context, controller, topic, index),
+        false => Some(ErrorCode::TransactionalIdAuthorizationFailed),
+    };
     let is_rejected =
         |topic: &str, indexes: &[i32]| indexes.iter().any(|index| rejected(topic, *index).is_some());
     let outcome = if topics.iter().any(|topic| is_rejected(&topic.name, &topic.partitions)) {

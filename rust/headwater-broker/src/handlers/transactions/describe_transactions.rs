@@ -11,7 +11,7 @@ use super::{name, text};
 use crate::coordinator::{TransactionCoordinator, transaction_failure};
 use crate::handlers::HandlerResult;
 use crate::handlers::duplicates::{Occurrence, Occurrences};
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, authorize, is_allowed};
 use crate::request::call::Call;
 
 /// Handles a DescribeTransactions request.
@@ -27,7 +27,7 @@ pub(crate) async fn handle<E: Env>(
             continue;
         }
         transaction_states.push(match describe(&call, transactions, transactional_id).await {
-            Ok(described) => to_wire(transactional_id, &described),
+            Ok(described) => to_wire(&call, transactional_id, &described),
             Err(code) => TransactionState {
                 error_code: code.code(),
                 transactional_id: transactional_id.clone(),
@@ -53,7 +53,7 @@ async fn describe<E: Env>(
     }
 }
 
-fn to_wire(transactional_id: &Str, described: &DescribedTransaction) -> TransactionState {
+fn to_wire(call: &Call, transactional_id: &Str, described: &DescribedTransaction) -> TransactionState {
     let mut topics: Vec<TopicData> = Vec::new();
     for partition in &described.partitions {
         match topics.last_mut() {
@@ -62,6 +62,7 @@ fn to_wire(transactional_id: &Str, described: &DescribedTransaction) -> Transact
                 .push(TopicData { topic: text(&partition.topic), partitions: vec![partition.partition] }),
         }
     }
+    topics.retain(|topic| is_allowed(&call.context, Operation::Describe, Resource::Topic(&topic.topic)));
     TransactionState {
         error_code: ErrorCode::None.code(),
         transactional_id: transactional_id.clone(),

@@ -13,6 +13,7 @@ use super::{change, code};
 use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinator::TransactionCoordinator;
 use crate::handlers::HandlerResult;
+use crate::request::authorize::{Operation, Resource, authorize, may_write_any_topic};
 use crate::request::call::Call;
 
 const FENCED_FROM: i16 = 4;
@@ -25,6 +26,7 @@ pub(crate) async fn handle<E: Env>(
     transactions: &TransactionCoordinator<E>,
 ) -> HandlerResult<E> {
     let outcome = match &request.transactional_id {
+        None if !may_write_idempotently(&call) => Err(ErrorCode::ClusterAuthorizationFailed),
         // Idempotent producers always get a new id, even if the request contains one.
         None => producer_ids.next().await.map(|id| Producer { id, epoch: 0 }),
         Some(transactional_id) => match known(&request) {
@@ -43,6 +45,12 @@ pub(crate) async fn handle<E: Env>(
         producer_epoch: producer.epoch,
         ..InitProducerIdResponse::default()
     })
+}
+
+/// Any client that may write to a topic may do so idempotently (KIP-679).
+fn may_write_idempotently(call: &Call) -> bool {
+    may_write_any_topic(&call.context)
+        || authorize(&call.context, Operation::IdempotentWrite, Resource::Cluster)
 }
 
 /// Returns the producer's current id and epoch, if the request contains them.

@@ -17,7 +17,7 @@ use regex::Regex;
 use super::text;
 use crate::coordinator::{TransactionCoordinator, transaction_failure};
 use crate::handlers::HandlerResult;
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
 
 /// Handles a ListTransactions request.
@@ -76,7 +76,7 @@ async fn list<E: Env>(
     });
     let is_visible = |listed: &ListedTransaction| {
         pattern.as_ref().is_none_or(|pattern| pattern.is_match(&listed.id))
-            && authorize(&call.context, Operation::Describe, Resource::TransactionalId(&listed.id))
+            && is_allowed(&call.context, Operation::Describe, Resource::TransactionalId(&listed.id))
     };
     let mut states = Vec::new();
     for outcome in futures_util::future::join_all(replies).await {

@@ -19,6 +19,7 @@ use crate::coordinator::{GroupCoordinator, TransactionCoordinator};
 use crate::handlers::HandlerResult;
 use crate::handlers::groups::offset_commit::commit_in;
 use crate::partition::LocalPartitions;
+use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
 /// From this version on the offsets partition joins the transaction with the first commit (KIP-890).
@@ -50,6 +51,9 @@ async fn commit<E: Env>(
 ) -> Result<Vec<OffsetCommitResponseTopic>, ErrorCode> {
     if !may_write(&call.context, &request.transactional_id) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
+    if !authorize(&call.context, Operation::Read, Resource::Group(&request.group_id)) {
+        return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let partition = offsets_partition(controller, groups, &request.group_id).await?;
     let to_confirm = ConfirmRequest {

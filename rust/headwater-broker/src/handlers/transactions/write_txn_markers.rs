@@ -1,5 +1,5 @@
 //! WriteTxnMarkers: ends a transaction in some partitions, without asking its coordinator. Used between brokers, and
-//! by administrators to abort a hanging transaction (KIP-664).
+//! by administrators to abort a hanging transaction (KIP-664). Only the listener between nodes serves it.
 
 use std::sync::Arc;
 
@@ -18,8 +18,9 @@ use super::name;
 use crate::coordinator::{GroupCoordinator, Marker, MarkerError, PendingMarkers};
 use crate::handlers::HandlerResult;
 use crate::handlers::error_codes;
-use crate::request::authorize::{Operation, Resource, authorize};
+use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
+use crate::request::context::RequestContext;
 
 /// Markers of a topic that are written at the same time. A request can contain millions of partitions.
 const AT_ONCE: usize = 128;
@@ -33,7 +34,10 @@ pub(crate) async fn handle<E: Env>(
 ) -> HandlerResult<E> {
     // Only the coordinators of other brokers repeat a request after a timeout.
     let pending = call.context.connection.is_from_node().then_some(pending_markers);
-    let is_allowed = authorize(&call.context, Operation::Alter, Resource::Cluster);
+    let RequestContext { connection, access, .. } = &call.context;
+    let is_administrator =
+        connection.is_between_nodes && is_allowed(&call.context, Operation::Alter, Resource::Cluster);
+    let is_allowed = is_administrator || connection.authorize_node(access).is_ok();
     let mut markers = Vec::with_capacity(request.markers.len());
     for marker in &request.markers {
         markers.push(write(groups, pending, marker, is_allowed).await);

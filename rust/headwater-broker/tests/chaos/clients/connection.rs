@@ -16,6 +16,7 @@ use headwater_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use headwater_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use headwater_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use headwater_protocol::{Request, Str, frame};
 use headwater_record::TopicPartition;
 
@@ -54,10 +55,16 @@ impl Client {
     }
 
     async fn open(&self, host: &str) -> Option<Connection> {
-        match self.env.connect(host, PORT).await.ok()? {
-            net::Connection::Memory(frames) => Some(Connection { frames, correlation_id: 0 }),
+        let mut connection = match self.env.connect(host, PORT).await.ok()? {
+            net::Connection::Memory(frames) => Connection { frames, correlation_id: 0 },
             net::Connection::Tcp(_) => unreachable!("the network is simulated"),
+        };
+        if let [.., (_, user), (_, password)] = self.login {
+            connection.call(&SaslHandshakeRequest { mechanism: "PLAIN".into() }, 1).await?;
+            let login = SaslAuthenticateRequest { auth_bytes: format!("\0{user}\0{password}").into() };
+            assert_eq!(connection.call(&login, 2).await?.error_code, 0);
         }
+        Some(connection)
     }
 }
 

@@ -30,7 +30,7 @@ async fn cut_power_of(cluster: &mut Cluster, indexes: &[usize]) {
 
 async fn recover(cluster: &Cluster, index: usize) -> Result<(), RecoveryError> {
     let env = cluster.machines[index].env.clone();
-    let recovery = async move { Recovery::open(env, Path::new("/data")).await?.run().await };
+    let recovery = async move { Recovery::open(env, &BrokerConfig::new("/data")).await?.run().await };
     cluster.machines[index].env.spawn("recovers", recovery).await.unwrap()
 }
 
@@ -219,7 +219,8 @@ fn the_power_can_fail_at_any_step_of_a_recovery_and_of_joining_it() {
             let machine = cluster.machines[2].env.clone();
             machine.disk().crash_at_op(operation);
             let owned = machine.clone();
-            let recovery = async move { Recovery::open(owned, Path::new("/data")).await?.run().await };
+            let recovery =
+                async move { Recovery::open(owned, &BrokerConfig::new("/data")).await?.run().await };
             drop(timeout(CHANGE_MAX, machine.spawn("recovers", recovery)).await);
             cluster.cut_power(2).await;
             cluster.machines[2].env.disk().crash_at_op(0);

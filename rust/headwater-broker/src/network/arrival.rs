@@ -1,0 +1,164 @@
+//! The way of a connection from its accept to its first request.
+//!
+//! ```text
+//!   room for a client? ─► TLS ─► login ─► wait for the start ─► first request ─┬► a node: its own memory, no limits
+//!         │ no            └─ limited in number, bytes and time ─┘              └► a client, if there is room
+//!         └► closed, except on the listener between nodes
+//! ```
+//!
+//! Nodes can share a listener and an address with clients, and only the first request shows what a connection is. So
+//! on that listener, a connection for which there is no room may still authenticate and send one request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headwater_env::Env;
+use headwater_env::time::sleep_until_some;
+use headwater_protocol::ApiKey;
+use tokio_util::sync::CancellationToken;
+
+use super::counts::{Client, Newcomer, Newcomers};
+use super::entrance::{Admission, Entrance};
+use super::{ConnectionError, Transport, connection, dispatch, login};
+use crate::request::context::{ConnectionContext, PeerAddress};
+use crate::server::Server;
+
+/// How long a connection for which there is no room may take to send its first request.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a connection waits for the `connection_creation_rate` of its address, as in Kafka. After that it is closed.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// A connection that has just been accepted.
+pub(super) struct Arrival<E: Env> {
+    entrance: Arc<Entrance<E>>,
+    context: Arc<ConnectionContext>,
+    /// Whether the connection uses one of the last file descriptors, which are kept for nodes.
+    has_last_descriptor: bool,
+    /// `None` if there is no room for a client, and for a node.
+    client: Option<Client>,
+    delay: Duration,
+    newcomers: Option<Arc<Newcomers>>,
+    /// `None` once the connection has shown that it may stay.
+    newcomer: Option<Newcomer>,
+}
+
+impl<E: Env> Arrival<E> {
+    /// Counts a new connection. `newcomers` is `None` for connections that have no listener.
+    ///
+    /// # Errors
+    /// If it must be closed at once.
+    pub(super) fn new(
+        entrance: &Arc<Entrance<E>>,
+        context: ConnectionContext,
+        newcomers: Option<&Arc<Newcomers>>,
+        has_last_descriptor: bool,
+    ) -> Result<Self, ConnectionError> {
+        let mut arrival = Arrival {
+            entrance: entrance.clone(),
+            context: Arc::new(context),
+            has_last_descriptor,
+            client: None,
+            delay: Duration::ZERO,
+            newcomers: newcomers.cloned(),
+            newcomer: None,
+        };
+        if arrival.context.is_between_nodes && newcomers.is_some() {
+            // A node must not be delayed. A client gets its second chance after its first request.
+            drop(arrival.count_as_client(Duration::ZERO));
+        } else {
+            arrival.count_as_client(DELAY_MAX)?;
+        }
+        Ok(arrival)
+    }
+
+    fn count_as_client(&mut self, delay_max: Duration) -> Result<(), ConnectionError> {
+        let (entrance, address) = (&*self.entrance, self.context.peer.ip());
+        if self.has_last_descriptor {
+            return Err(ConnectionError::NoRoom("the process has too many open files; raise `ulimit -n`"));
+        }
+        let of_address_max = address.map_or(usize::MAX, |address| entrance.connections_max_from(address));
+        let client = entrance.clients.add(address, (entrance.limits.connections_max, of_address_max));
+        let client = client.map_err(ConnectionError::NoRoom)?;
+        let quota = address.and_then(|address| entrance.access().quotas.of_address(address));
+        let delay = entrance.quotas.charge(quota, 1.0);
+        if delay > delay_max {
+            entrance.quotas.charge(quota, -1.0);
+            return Err(ConnectionError::NoRoom("its address exceeds its `connection_creation_rate`"));
+        }
+        (self.client, self.delay) = (Some(client), delay);
+        Ok(())
+    }
+
+    /// Serves the connection until it ends. `open` returns its transport, and the user of the client's certificate.
+    pub(super) async fn serve<T: Transport<E>>(
+        mut self,
+        open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
+    ) -> Result<(), ConnectionError> {
+        let (stop, evicted) = (self.entrance.tasks.stop.clone(), CancellationToken::new());
+        // Not at the accept: in a burst, connections that need no login would evict each other before they have run.
+        self.newcomer = self.newcomers.as_ref().map(|all| all.add(self.context.peer.ip(), evicted.clone()));
+        let admitted = tokio::select! { biased;
+            () = stop.cancelled() => None,
+            () = evicted.cancelled() => return Err(ConnectionError::NoRoom("the listener has reached `headwater.login.connections.max`")),
+            admitted = Box::pin(self.admit(open)) => admitted?,
+        };
+        let Some((Admission { server, first }, transport, stop)) = admitted else { return Ok(()) };
+        self.newcomer = None;
+        let outcome = connection::run(&server, &self.context, transport, first, stop).await;
+        if let Some((node_id, incarnation)) = self.context.peer_node.get() {
+            // The other node may be down: let the controller check.
+            server.cluster.controller.connection_lost(*node_id, *incarnation);
+            server.failed_brokers.connection_lost(*node_id);
+        }
+        outcome
+    }
+
+    /// Returns `None` if the connection ends before its first request.
+    async fn admit<T: Transport<E>>(
+        &mut self,
+        open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
+    ) -> Result<Option<(Admission<E>, T, CancellationToken)>, ConnectionError> {
+        self.wait_for_rate().await;
+        let (entrance, context) = (self.entrance.clone(), self.context.clone());
+        let Some(mut transport) = login::authenticate(&entrance, &context, open).await? else {
+            return Ok(None);
+        };
+        self.newcomer.take_if(|_| self.client.is_some());
+        let Some(Admission { server, mut first }) = entrance.admit(&context, &mut transport).await? else {
+            return Ok(None);
+        };
+        let stop = stop_token(&server, context.peer);
+        if first.is_none() {
+            let timeout =
+                if self.client.is_some() { entrance.limits.idle_max } else { Some(FIRST_REQUEST_TIMEOUT) };
+            first = tokio::select! { biased;
+                () = stop.cancelled() => None,
+                received = transport.receive() => received?,
+                () = sleep_until_some(timeout.and_then(|timeout| server.env.now().checked_add(timeout))) => None,
+            };
+        }
+        let is_peer = first.as_ref().is_some_and(|first| dispatch::has_key(&first.bytes, ApiKey::Peer));
+        if is_peer && context.may_act_as_node(&entrance.access()) {
+            self.client = None;
+            transport.set_limits(&entrance.node_limits);
+        } else if self.client.is_none() {
+            self.count_as_client(DELAY_MAX)?;
+            self.wait_for_rate().await;
+        }
+        Ok(first.is_some().then_some((Admission { server, first }, transport, stop)))
+    }
+
+    async fn wait_for_rate(&mut self) {
+        if !self.delay.is_zero() {
+            tokio::time::sleep(std::mem::take(&mut self.delay)).await;
+        }
+    }
+}
+
+/// Returns the token that ends the connection of a client.
+fn stop_token<E: Env>(server: &Server<E>, peer: PeerAddress) -> CancellationToken {
+    match peer {
+        PeerAddress::Tcp(_) => server.tcp_clients.stop_token(),
+        PeerAddress::Local | PeerAddress::Memory => server.tasks.stop.clone(),
+    }
+}

@@ -1,0 +1,122 @@
+//! Authenticates a new connection: the TLS handshake, then the SASL login.
+//!
+//! Until then, the connection can send only a few small requests, one at a time, and reaches no handler.
+
+use bytes::Bytes;
+use headwater_env::Env;
+use headwater_protocol::frame::decode_request;
+use headwater_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use headwater_protocol::{ApiKey, DecodeError, Message, Reader, RequestHeader};
+
+use super::entrance::Entrance;
+use super::{ConnectionError, Transport};
+use crate::handlers;
+use crate::request::context::{ConnectionContext, PeerAddress};
+use crate::request::reply::{Chunk, HandlerError, HandlerResult, Reply};
+use crate::security::session::Session;
+
+/// A login takes up to five requests: ApiVersions twice, SaslHandshake, and two for the mechanism.
+const REQUESTS_MAX: usize = 8;
+
+/// Opens the transport and determines the identity of the client. Returns `None` if the client has disconnected or has
+/// received an error.
+pub(super) async fn authenticate<E: Env, T: Transport<E>>(
+    entrance: &Entrance<E>,
+    context: &ConnectionContext,
+    open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
+) -> Result<Option<T>, ConnectionError> {
+    let authenticating = async {
+        let (mut transport, mut user) = open.await?;
+        if let Some(session) = &context.session {
+            transport.set_limits(&entrance.login_limits);
+            user = log_in(entrance, context, session, &mut transport).await?;
+            if user.is_none() {
+                return Ok(None);
+            }
+            transport.set_limits(&entrance.limits);
+        }
+        let authorizer = &entrance.security.authorizer;
+        context.identity.get_or_init(|| match context.peer {
+            PeerAddress::Memory => authorizer.owner(),
+            PeerAddress::Tcp(_) | PeerAddress::Local => authorizer.identify(user.as_deref()),
+        });
+        Ok(Some(transport))
+    };
+    let outcome = tokio::time::timeout(entrance.login_timeout, authenticating).await;
+    outcome.unwrap_or_else(|_| {
+        Err(HandlerError::Disconnect("no login within `headwater.login.timeout.ms`").into())
+    })
+}
+
+/// Returns the user, or `None` if the client has disconnected or has received an error.
+async fn log_in<E: Env>(
+    entrance: &Entrance<E>,
+    context: &ConnectionContext,
+    session: &Session,
+    transport: &mut impl Transport<E>,
+) -> Result<Option<String>, ConnectionError> {
+    // After version 0 of SaslHandshake, the messages of the mechanism have no header.
+    let mut is_bare = false;
+    for _ in 0..REQUESTS_MAX {
+        let Some(frame) = transport.receive().await? else { return Ok(None) };
+        let reply = answer(entrance, context, session, frame.bytes, &mut is_bare).await?;
+        transport.send(reply.chunks.into_iter().collect()).await?;
+        if session.has_failed() || session.user().is_some() {
+            return Ok(session.user());
+        }
+    }
+    Err(HandlerError::Disconnect("too many requests before the login").into())
+}
+
+async fn answer<E: Env>(
+    entrance: &Entrance<E>,
+    context: &ConnectionContext,
+    session: &Session,
+    frame: Bytes,
+    is_bare: &mut bool,
+) -> HandlerResult<E> {
+    let (env, users) = (entrance.tasks.env(), |user| entrance.credentials(context, user));
+    if *is_bare {
+        let response =
+            session.authenticate(env, context.peer, &frame, users).await.map_err(HandlerError::Disconnect)?;
+        // There is no way to send an error.
+        let chunks = (!session.has_failed()).then(|| vec![Chunk::Bytes(response.auth_bytes)]);
+        return Ok(Reply { chunks, ..Reply::none(0) });
+    }
+    let header = RequestHeader::decode(&mut Reader::new(frame.clone()))?;
+    match header.api_key {
+        ApiKey::ApiVersions if !(0..=ApiVersionsRequest::MAX_VERSION).contains(&header.api_version) => {
+            handlers::unsupported_version(header.api_key, &frame)
+        }
+        ApiKey::ApiVersions => {
+            let request: ApiVersionsRequest = body(frame)?;
+            if request.is_monitor {
+                context.set_monitor();
+            }
+            let image = entrance.image();
+            Reply::to(
+                &header,
+                &handlers::versions_response::<E>(context, &request, header.api_version, image.as_deref()),
+            )
+        }
+        ApiKey::SaslHandshake => {
+            *is_bare = header.api_version == 0;
+            Reply::to(&header, &session.handshake(&body::<SaslHandshakeRequest>(frame)?.mechanism))
+        }
+        ApiKey::SaslAuthenticate => {
+            let message = body::<SaslAuthenticateRequest>(frame)?.auth_bytes;
+            Reply::to(
+                &header,
+                &session
+                    .authenticate(env, context.peer, &message, users)
+                    .await
+                    .map_err(HandlerError::Disconnect)?,
+            )
+        }
+        _ => Err(HandlerError::Disconnect("the client has not logged in, but this listener requires SASL")),
+    }
+}
+
+fn body<R: headwater_protocol::Request>(frame: Bytes) -> Result<R, DecodeError> {
+    decode_request(frame).map(|(_, request)| request)
+}

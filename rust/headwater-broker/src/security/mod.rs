@@ -1,0 +1,140 @@
+//! The security of a node, as its settings define it: TLS and SASL of each listener, its own login at other nodes, and
+//! the super users. Users, ACLs and quotas are in the metadata.
+
+pub(crate) mod certificates;
+pub(crate) mod identity;
+pub(crate) mod session;
+pub(crate) mod users;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use headwater_access::Access;
+use headwater_env::Env;
+use headwater_env::sync::Mutex;
+use headwater_security::{
+    ClientSecurity, ListenerSettings, ScramCredential, ServerSasl, ServerTls, SettingsError,
+};
+use identity::Authorizer;
+use session::Session;
+
+use crate::config::{BrokerConfig, ConfigError};
+
+/// The security of one node.
+pub(crate) struct Security {
+    /// In the order of the setting `listeners`.
+    pub(crate) listeners: Vec<Arc<SecuredListener>>,
+    pub(crate) between_nodes: Arc<BetweenNodes>,
+    pub(crate) authorizer: Authorizer,
+    /// `headwater.initial.users`.
+    pub(crate) initial_users: Vec<(String, ScramCredential)>,
+}
+
+/// What a listener requires of its connections.
+pub(crate) struct SecuredListener {
+    pub(crate) name: Arc<str>,
+    /// Whether other nodes connect here.
+    pub(crate) is_between_nodes: bool,
+    /// Replaced when its files change.
+    pub(crate) tls: ArcSwapOption<ServerTls>,
+    sasl: Option<ServerSasl>,
+    failure_delay: Duration,
+    settings: ListenerSettings,
+    /// Identifies the content of the files from which `tls` was read.
+    fingerprint: Mutex<Vec<u8>>,
+}
+
+/// How this node connects to others.
+pub(crate) struct BetweenNodes {
+    /// The name of their listener.
+    pub(crate) listener: String,
+    /// A node that is alone needs no credentials, so an error only matters when it connects.
+    credentials: ArcSwap<Result<ClientSecurity, SettingsError>>,
+}
+
+impl Security {
+    /// Checks the settings, and reads the files that they name.
+    pub(crate) async fn load<E: Env>(env: &E, config: &BrokerConfig) -> Result<Self, ConfigError> {
+        if !config.has_secured_listener() {
+            // Does not wait for the blocking pool, which a disk that hangs may occupy.
+            return Self::read(env, config);
+        }
+        let (own_env, config) = (env.clone(), config.clone());
+        env.blocking(move || Self::read(&own_env, &config)).await
+    }
+
+    /// Logs a warning if the settings do not fit the users and ACLs of the cluster.
+    pub(crate) fn warn_of_mismatch(&self, config: &BrokerConfig, access: &Access) {
+        let needs_users =
+            |listener: &&Arc<SecuredListener>| listener.sasl.as_ref().is_some_and(ServerSasl::needs_users);
+        if access.users.is_empty() {
+            for listener in self.listeners.iter().filter(needs_users) {
+                tracing::warn!(
+                    listener = &*listener.name,
+                    "no client can log in, because the cluster has no users; set `headwater.initial.users`, or the \
+                     listener's `sasl.jaas.config` in place of a JAAS file"
+                );
+            }
+        } else if !config.has_secured_listener() {
+            tracing::warn!("the cluster has users, but this node requires no login; is `--config` missing?");
+        }
+        if access.acls.iter().next().is_some() && !config.has_authorizer() {
+            tracing::warn!(
+                "the cluster has ACLs, but this node ignores them, because `authorizer.class.name` is not set"
+            );
+        }
+    }
+
+    fn read<E: Env>(env: &E, config: &BrokerConfig) -> Result<Self, ConfigError> {
+        config.check_listener_names()?;
+        let between_nodes = config.listener_between_nodes();
+        let mut credentials = Ok(ClientSecurity::default());
+        let mut listeners = Vec::new();
+        for name in config.listeners().iter().map(|listener| listener.name.as_str()) {
+            let failed = |error| ConfigError::Listener { name: name.to_owned(), error };
+            let (settings, is_between_nodes) = (config.listener_settings(name)?, name == between_nodes);
+            // First, so that a change while the files are read is noticed later.
+            let fingerprint = Mutex::new(settings.fingerprint(env));
+            if is_between_nodes {
+                credentials = settings.load_client(env);
+            }
+            listeners.push(Arc::new(SecuredListener {
+                name: name.into(),
+                is_between_nodes,
+                tls: ArcSwapOption::from_pointee(settings.load_tls(env).map_err(failed)?),
+                sasl: settings.load_sasl(env, is_between_nodes).map_err(failed)?,
+                failure_delay: config.duration("connection.failed.authentication.delay.ms"),
+                settings,
+                fingerprint,
+            }));
+        }
+        Ok(Security {
+            listeners,
+            between_nodes: Arc::new(BetweenNodes {
+                listener: between_nodes,
+                credentials: ArcSwap::from_pointee(credentials),
+            }),
+            authorizer: Authorizer::new(config)?,
+            initial_users: users::initial(env, config)?,
+        })
+    }
+}
+
+impl SecuredListener {
+    /// Returns the SASL session of a new connection, if the listener requires a login.
+    pub(crate) fn session(&self) -> Option<Session> {
+        Some(Session::new(self.sasl.clone()?, self.failure_delay))
+    }
+}
+
+impl BetweenNodes {
+    /// Returns the current credentials of this node.
+    pub(crate) fn credentials(&self) -> io::Result<ClientSecurity> {
+        let Self { listener, credentials } = self;
+        let unusable =
+            |error| format!("this node cannot use the listener `{listener}` of other nodes: {error}");
+        Result::clone(&credentials.load()).map_err(|error| io::Error::other(unusable(error)))
+    }
+}

@@ -1,0 +1,241 @@
+//! Clusters with logins, ACLs and quotas. The simulated network has no TLS.
+
+use bytes::Bytes;
+use headwater_protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequest, EntityData, OpData, RequestEntryData,
+};
+use headwater_protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, ScramCredentialDeletion,
+};
+use headwater_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
+use headwater_protocol::messages::peer::PeerRequest;
+use headwater_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+
+use super::*;
+
+/// Nodes use SCRAM with the user in their settings, and the tests use PLAIN with the users of the cluster.
+const SECURED: &[(&str, &str)] = &[
+    ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"),
+    ("sasl.enabled.mechanisms", "SCRAM-SHA-256,PLAIN"),
+    (
+        "listener.name.plaintext.scram-sha-256.sasl.jaas.config",
+        "ScramLoginModule required username=node password=x;",
+    ),
+    ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+    ("super.users", "User:admin;User:node"),
+    ("headwater.initial.users", "admin:admin-secret,alice:alice-secret"),
+    ("headwater.login.connections.max", "8"),
+    ("max.connections", "12"),
+    ("metadata.log.max.record.bytes.between.snapshots", "4096"),
+];
+const SHORT_BURST: &[(&str, &str)] = &[("quota.window.num", "2")];
+const WRITE: i8 = 4;
+
+/// Logs in on an open connection. Returns the error code, or `None` if the broker closes the connection.
+async fn try_login(client: &mut Client, user: &str) -> Option<ErrorCode> {
+    client.try_call(&SaslHandshakeRequest { mechanism: "PLAIN".into() }, 1).await?;
+    let request = SaslAuthenticateRequest { auth_bytes: format!("\0{user}\0{user}-secret").into() };
+    Some(ErrorCode::from_wire(client.try_call(&request, 2).await?.error_code))
+}
+
+async fn connect(from: &SimEnv, machine: &Machine) -> Client {
+    Client::simulated(from, (machine.env.ip(), PORT).into()).await
+}
+
+async fn login(from: &SimEnv, machine: &Machine, user: &str) -> Client {
+    let mut client = connect(from, machine).await;
+    assert_eq!(try_login(&mut client, user).await, Some(ErrorCode::None));
+    client
+}
+
+async fn allow_alice(admin: &mut Client, operation: i8, topics: impl Iterator<Item = String>) {
+    let creation = |topic: String| AclCreation {
+        resource_type: 2,
+        resource_name: topic.into(),
+        principal: "User:alice".into(),
+        host: "*".into(),
+        operation,
+        permission_type: 3,
+        ..AclCreation::default()
+    };
+    let response = admin.call(&CreateAclsRequest { creations: topics.map(creation).collect() }, 3).await;
+    assert!(response.results.iter().all(|result| result.error_code == 0), "{response:?}");
+}
+
+async fn set_default_quota(cluster: &Cluster, entity_type: &str, key: &str, value: f64) {
+    let entity = vec![EntityData { entity_type: entity_type.into(), entity_name: None }];
+    let entries =
+        vec![RequestEntryData { entity, ops: vec![OpData { key: key.into(), value, remove: false }] }];
+    let request = AlterClientQuotasRequest { entries, validate_only: false };
+    assert_eq!(Client::memory(cluster.broker(0)).await.call(&request, 1).await.entries[0].error_code, 0);
+}
+
+#[test]
+fn users_and_acls_reach_every_node_and_survive_a_power_cut() {
+    sim::run(1, |env| async move {
+        let (mut cluster, outside) = (Cluster::with(&env, 3, SECURED).await, env.new_machine());
+        cluster.create_topic().await;
+        let write = async |cluster: &Cluster| {
+            let leader = &cluster.machines[cluster.wait_for_leader(0).await];
+            let response =
+                produce(&mut login(&outside, leader, "alice").await, TOPIC, 0, batch(&["v"])).await;
+            ErrorCode::from_wire(response.error_code)
+        };
+        assert_eq!(write(&cluster).await, ErrorCode::TopicAuthorizationFailed);
+        cluster.kill(2).await;
+        // Enough for a snapshot, which the stopped node receives later.
+        let topics = (0..200).map(|number| format!("other-{number}")).chain([TOPIC.to_owned()]);
+        allow_alice(&mut login(&outside, &cluster.machines[1], "admin").await, WRITE, topics).await;
+        cluster.start(&[2]).await;
+        cluster.cut_all_power().await;
+        wait_for_full_isrs(&cluster).await;
+        assert_eq!(write(&cluster).await, ErrorCode::None);
+        assert!((0..3).all(|index| cluster.broker(index).metadata().access.acls.iter().count() == 201));
+    });
+}
+
+#[test]
+fn a_user_cannot_act_as_a_node_or_take_its_connections() {
+    sim::run(1, |env| async move {
+        let mut cluster = Cluster::with(&env, 3, SECURED).await;
+        cluster.create_topic().await;
+        cluster.kill(2).await;
+        // From the address of the stopped node.
+        let (attacker, mut open) = (cluster.machines[2].env.clone(), Vec::new());
+        let hello = PeerRequest { cluster_id: cluster.broker(0).cluster_id(), ..PeerRequest::default() };
+        for machine in cluster.machines[..2].iter().cycle().take(40) {
+            let mut client = login(&attacker, machine, "alice").await;
+            if let Some(response) = client.try_call(&hello, 0).await {
+                assert_eq!(ErrorCode::from_wire(response.error_code), ErrorCode::ClusterAuthorizationFailed);
+                open.push(client);
+            }
+        }
+        assert_eq!(open.len(), 2 * 12, "`max.connections` of both nodes");
+        for machine in cluster.machines[..2].iter().cycle().take(40) {
+            open.push(connect(&attacker, machine).await);
+        }
+        cluster.start(&[2]).await;
+        open.clear();
+        sleep(Duration::from_secs(1)).await;
+        wait_for_full_isrs(&cluster).await;
+    });
+}
+
+#[test]
+fn silent_connections_are_closed_and_lock_out_no_one() {
+    sim::run(1, |env| async move {
+        let (cluster, outside) = (Cluster::with(&env, 1, SECURED).await, env.new_machine());
+        let mut silent = Vec::new();
+        for _ in 0..30 {
+            silent.push(connect(&outside, &cluster.machines[0]).await);
+        }
+        assert!(timeout(Duration::from_secs(1), silent[0].is_closed()).await.expect("it makes room"));
+        login(&outside, &cluster.machines[0], "alice").await.call(&all_topics(), 12).await;
+        assert!(timeout(Duration::from_secs(11), silent[29].is_closed()).await.expect("its time is over"));
+    });
+}
+
+#[test]
+fn a_deleted_user_gains_nothing_at_a_node_that_has_missed_the_deletion() {
+    sim::run(1, |env| async move {
+        let (mut cluster, outside) = (Cluster::with(&env, 3, SECURED).await, env.new_machine());
+        sleep(Duration::from_secs(5)).await;
+        cluster.kill(2).await;
+        let mut admin = Client::memory(cluster.broker(0)).await;
+        for mechanism in [1, 2] {
+            let deletions = vec![ScramCredentialDeletion { name: "alice".into(), mechanism }];
+            let request = AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() };
+            assert_eq!(admin.call(&request, 0).await.results[0].error_code, 0);
+        }
+
+        cluster.isolate(&env, 2);
+        let machine = cluster.machines[2].env.clone();
+        let starting =
+            machine.spawn("starts a broker", Broker::start(machine.clone(), cluster.config(2), None));
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(
+            try_login(&mut connect(&outside, &cluster.machines[2]).await, "alice").await,
+            None,
+            "it is held"
+        );
+        let mut monitor = connect(&outside, &cluster.machines[2]).await;
+        let (client_software_name, client_software_version) = ("a".into(), "1".into());
+        monitor
+            .call(&ApiVersionsRequest { client_software_name, client_software_version, is_monitor: true }, 4)
+            .await;
+        assert_eq!(try_login(&mut monitor, "alice").await, Some(ErrorCode::None));
+
+        env.network().heal_all();
+        let _broker = starting.await.unwrap().unwrap();
+        assert!(monitor.try_call(&init_producer(), 4).await.is_none(), "the session was provisional");
+        let mut client = connect(&outside, &cluster.machines[2]).await;
+        assert_eq!(try_login(&mut client, "alice").await, Some(ErrorCode::SaslAuthenticationFailed));
+    });
+}
+
+#[test]
+fn clients_that_ignore_throttle_times_still_get_only_their_quotas() {
+    sim::run(1, |env| async move {
+        let (cluster, outside) = (Cluster::with(&env, 3, SHORT_BURST).await, env.new_machine());
+        cluster.create_topic().await;
+        set_default_quota(&cluster, "user", "producer_byte_rate", 10_000.0).await;
+        set_default_quota(&cluster, "user", "consumer_byte_rate", 20_000.0).await;
+        sleep(Duration::from_secs(1)).await;
+        let (leader, records) =
+            (&cluster.machines[cluster.wait_for_leader(0).await], batch(&[&"v".repeat(5000)]));
+
+        let (mut client, began) = (connect(&outside, leader).await, env.now());
+        for _ in 0..60 {
+            produce_ok(&mut client, TOPIC, 0, records.clone()).await;
+        }
+        assert!((28..31).contains(&(env.now() - began).as_secs()), "followers are not throttled");
+
+        // A new connection for each request does not help.
+        let (mut offset, began) = (0, env.now());
+        while offset < 60 {
+            let response =
+                connect(&outside, leader).await.call(&fetch_request(TOPIC, 0, offset), FETCH).await;
+            let records: Bytes = response.responses[0].partitions[0].records.clone().unwrap_or_default();
+            offset += batches(&records).flatten().count() as i64;
+            sleep(Duration::from_millis(50)).await;
+        }
+        assert!((12..21).contains(&(env.now() - began).as_secs()), "{:?}", env.now() - began);
+    });
+}
+
+#[test]
+fn pipelined_requests_do_not_escape_a_quota() {
+    sim::run(1, |env| async move {
+        let (cluster, outside) = (Cluster::with(&env, 3, SHORT_BURST).await, env.new_machine());
+        cluster.create_topic().await;
+        set_default_quota(&cluster, "user", "producer_byte_rate", 1000.0).await;
+        sleep(Duration::from_secs(1)).await;
+        let leader = &cluster.machines[cluster.wait_for_leader(0).await];
+        let (mut client, request) =
+            (connect(&outside, leader).await, produce_request(TOPIC, 0, batch(&[&"v".repeat(10_000)]), -1));
+        for _ in 0..4 {
+            client.send(&request, PRODUCE).await;
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(read_all(&mut connect(&outside, leader).await, TOPIC, 0).await.len(), 1);
+    });
+}
+
+#[test]
+fn the_connection_rate_of_an_address_is_limited_but_not_that_of_nodes() {
+    sim::run(1, |env| async move {
+        let (mut cluster, outside) = (Cluster::with(&env, 3, SHORT_BURST).await, env.new_machine());
+        cluster.create_topic().await;
+        set_default_quota(&cluster, "ip", "connection_creation_rate", 2.0).await;
+        let attempt =
+            async |_| connect(&outside, &cluster.machines[0]).await.try_call(&all_topics(), 12).await;
+        assert_eq!(
+            join_all((0..20).map(attempt)).await.iter().flatten().count(),
+            4,
+            "the burst, and one more second"
+        );
+        cluster.kill(2).await;
+        cluster.start(&[2]).await;
+        wait_for_full_isrs(&cluster).await;
+    });
+}
