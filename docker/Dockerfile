@@ -11,7 +11,7 @@ FROM python:3.14-slim
 RUN --mount=type=bind,source=dist,target=/dist \
     pip install --no-cache-dir --no-index --only-binary :all: --find-links /dist headwater
 
-RUN useradd --uid 1000 headwater && install --directory --owner headwater /data
+RUN useradd --uid 1000 headwater && install --directory --owner headwater --mode 700 /data /security
 USER 1000
 VOLUME /data
 

@@ -3,7 +3,8 @@
 #   docker compose --file docker/compose.yaml up --build --wait
 #   headwater cluster status --bootstrap localhost:19092,localhost:29092,localhost:39092
 #
-# There is no authentication, so the ports are only published on the loopback interface.
+# There is no authentication, so the ports are only published on the loopback interface. compose.secured.yaml has
+# TLS, passwords and ACLs.
 name: headwater
 
 # Clients get the address of the listener that they connected to: containers the name of the node, and programs on the

@@ -18,6 +18,8 @@ use crate::session::Session;
 
 /// How long to wait for the first response. Long enough for a server that is just starting.
 const ANSWER_WAIT: Duration = Duration::from_secs(4);
+/// How long `cluster status` can still wait after its own check.
+const LOGIN_WAIT: Duration = Duration::from_millis(800);
 /// Timeout of a whole operation, retries included. Kafka's default of one minute is too long at a terminal.
 const OPERATION_TIMEOUT: [(&str, &str); 1] = [("default.api.timeout.ms", "15000")];
 const PRODUCE_TIMEOUTS: [(&str, &str); 2] =
@@ -66,7 +68,7 @@ fn read_file(path: &str) -> Result<Arc<ConfigFile>, headwater_client::ConfigErro
 }
 
 impl Connect {
-    fn bootstrap(&self) -> &str {
+    pub(crate) fn bootstrap(&self) -> &str {
         let of_file = self.client_config_file.as_ref().and_then(|file| file.bootstrap_servers.as_deref());
         self.bootstrap.as_deref().or(of_file).unwrap_or(DEFAULT_BOOTSTRAP)
     }
@@ -120,8 +122,12 @@ impl Connect {
 
     /// Returns an admin client that has not connected yet.
     pub(crate) fn unchecked_admin(&self, session: &Session) -> Result<Admin, Failure> {
-        let config = AdminConfig::from_pairs(self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), &[]))?;
+        let config = AdminConfig::from_pairs(self.admin_settings())?;
         Ok(Admin::new(session.runtime(), self.servers()?, config)?)
+    }
+
+    pub(crate) fn admin_settings(&self) -> Vec<(String, String)> {
+        self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), &[])
     }
 
     pub(crate) fn producer_config(&self, options: &[(&str, &str)]) -> Result<ProducerConfig, Failure> {
@@ -143,10 +149,25 @@ impl Connect {
         }
     }
 
+    /// Fails if the servers reject the handshake or the login. That says nothing about their health.
+    pub(crate) async fn check_login(&self, client: &Client) -> Result<(), Failure> {
+        match client.refresh_metadata(&[], LOGIN_WAIT).await {
+            Err(error @ ClientError::Authentication { .. }) => Err(self.unreachable(&error)),
+            _ => Ok(()),
+        }
+    }
+
     fn unreachable(&self, error: &ClientError) -> Failure {
         let why = match error {
             ClientError::Unreachable { reason, .. } => reason.clone(),
             ClientError::TimedOut { .. } => format!("no response within {} s", ANSWER_WAIT.as_secs()),
+            ClientError::Authentication { .. } if self.client_config_file.is_none() => {
+                let hint = format!(
+                    "`-F client.properties` or the variable {} names a file with the settings",
+                    ConfigFile::VARIABLE
+                );
+                return Failure::new(error).hint(hint);
+            }
             other => return other.clone().into(),
         };
         Failure::new(format!("no server answers at `{}`: {why}", self.bootstrap()))

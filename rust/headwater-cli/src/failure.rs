@@ -132,6 +132,9 @@ pub(crate) fn larger_record(setting: &str) -> String {
 
 fn hint(error: &ClientError) -> Option<&'static str> {
     Some(match error {
+        _ if error.is_authorization() => {
+            "an administrator can allow this with `headwater acl allow`; the broker's log names the missing permission"
+        }
         ClientError::CorruptBatch { .. } | ClientError::Rejected { code: ErrorCode::CorruptMessage, .. } => {
             "`headwater cluster status` shows the damage; if there is no intact copy, `headwater repair` skips it"
         }
@@ -147,6 +150,8 @@ fn hint(error: &ClientError) -> Option<&'static str> {
                 "the replication factor must not exceed the number of brokers"
             }
             ErrorCode::NonEmptyGroup => "stop its members first; `headwater group describe` shows them",
+            ErrorCode::SecurityDisabled => "ACLs need the setting `authorizer.class.name` on every broker",
+            ErrorCode::ThrottlingQuotaExceeded => "try again later; `headwater quota list` shows the quotas",
             ErrorCode::GroupIdNotFound => "`headwater group list` shows the groups",
             ErrorCode::MessageTooLarge => {
                 "`headwater topic alter TOPIC -c max.message.bytes=BYTES` allows more"

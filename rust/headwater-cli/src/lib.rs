@@ -22,6 +22,7 @@ mod input;
 mod logging;
 mod output;
 mod record_text;
+mod secrets;
 mod session;
 mod table;
 mod timestamp;
@@ -31,6 +32,7 @@ use std::ffi::OsString;
 
 use clap::{CommandFactory, Parser};
 pub use logging::log_to_stderr;
+pub use secrets::Secrets;
 
 /// Runs the command with `arguments` (without the program's name) and returns its exit code: 0 success, 1 failure,
 /// 2 invalid usage, 130 interrupted by Ctrl-C or SIGTERM. `start` returns 0 after a signal and a clean shutdown, and

@@ -1,14 +1,18 @@
 //! One file per command, with its arguments and its `run` function.
 
+pub(crate) mod acl;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod consume;
 pub(crate) mod export;
 pub(crate) mod group;
 pub(crate) mod produce;
+pub(crate) mod quota;
 pub(crate) mod repair;
+pub(crate) mod secure;
 pub(crate) mod start;
 pub(crate) mod topic;
+pub(crate) mod user;
 pub(crate) mod verify;
 
 use std::time::Duration;
@@ -73,6 +77,10 @@ async fn run_tool(command: ToolCommand, session: &Session) -> Result<(), Failure
         ToolCommand::Group(group) => session.unless_interrupted(group.run(session)).await,
         ToolCommand::Cluster(cluster) => session.unless_interrupted(cluster.run(session)).await,
         ToolCommand::Config(config) => session.unless_interrupted(config.run(session)).await,
+        ToolCommand::Secure(secure) => secure.run(session).await,
+        ToolCommand::User(user) => session.unless_interrupted(user.run(session)).await,
+        ToolCommand::Acl(acl) => session.unless_interrupted(acl.run(session)).await,
+        ToolCommand::Quota(quota) => session.unless_interrupted(quota.run(session)).await,
         ToolCommand::Produce(produce) => produce.run(session).await,
         ToolCommand::Consume(consume) => consume.run(session).await,
         ToolCommand::Export(export) => export.run(session).await,

@@ -7,11 +7,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use headwater_broker::config::{is_loopback, settings_without_file};
-use headwater_broker::{Broker, BrokerConfig, ConfigError, Listener, StartError};
+use headwater_broker::config::{PLAINTEXT, settings_without_file};
+use headwater_broker::{Broker, BrokerConfig, Listener, StartError};
 use headwater_client::config::properties;
-use headwater_env::real::RealDisk;
-use headwater_env::{Disk, DiskFile, OpenMode};
+use headwater_env::real::{RealDisk, private};
+use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -30,9 +30,9 @@ const CONFIG_BYTES_MAX: u64 = 1 << 20;
 /// crash the next start recovers all acknowledged records. When the server is ready, it prints one line to stdout that
 /// ends with its address; logs go to stderr.
 ///
-/// Settings use the names of Kafka's server.properties. Security settings that are not supported yet (`ssl.*`,
-/// `sasl.*`, `authorizer.*` and others) are rejected; unknown settings are ignored with a warning. There is no
-/// authentication: any client that can reach the port has full access.
+/// Settings use the names of Kafka's server.properties. Unknown settings are ignored with a warning, unless they concern
+/// security. By default, any client that can reach the port has full access; `headwater secure init` creates the
+/// settings for TLS, passwords and ACLs.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater start --data ./data",
@@ -59,7 +59,8 @@ pub(crate) struct Start {
     /// Id of this node in its cluster [default: assigned when it joins]
     #[arg(long, value_name = "N")]
     node_id: Option<i32>,
-    /// Settings file, in the syntax of Kafka's server.properties
+    /// Settings file, in the syntax of Kafka's server.properties. Relative paths of key and trust stores can also be
+    /// relative to this file
     #[arg(long = "config", value_name = "FILE")]
     file: Option<PathBuf>,
     /// Setting by its Kafka name; may be repeated, overrides the file
@@ -82,6 +83,18 @@ impl Start {
         };
         pairs.extend(self.config.iter().cloned());
         let is_set = |pairs: &[(String, String)], name: &str| pairs.iter().any(|(key, _)| key == name);
+        if self.listen.is_some() || self.advertise.is_some() {
+            let (given, _) =
+                BrokerConfig::from_properties(Some(PathBuf::new()), pairs.clone()).map_err(Failure::usage)?;
+            if given.listeners().iter().any(|listener| listener.name != PLAINTEXT)
+                && given.has_secured_listener()
+            {
+                return Err(Failure::usage(
+                    "`--listen` and `--advertise` would replace the secured listeners",
+                )
+                .hint("change the settings `listeners` and `advertised.listeners` instead"));
+            }
+        }
         let listen = match &self.listen {
             None if is_set(&pairs, "listeners") => None,
             None => Some(plaintext("--listen", DEFAULT_LISTEN)?),
@@ -100,15 +113,12 @@ impl Start {
             None => Some(PathBuf::from(DEFAULT_DATA)),
             Some(data) => Some(data.clone()),
         };
-        let (config, unknown) = BrokerConfig::from_properties(data, pairs).map_err(config_failure)?;
+        let (config, unknown) = BrokerConfig::from_properties(data, pairs).map_err(Failure::usage)?;
         for key in unknown {
             print_to_stderr(&format!("warning: ignoring unknown setting `{key}`"));
         }
-        for listener in config.listeners().iter().filter(|listener| !is_loopback(&listener.host)) {
-            print_to_stderr(&format!(
-                "warning: listening on `{}`, reachable from other machines, without authentication or encryption",
-                listener.bind_address()
-            ));
+        for warning in config.security_warnings() {
+            print_to_stderr(&format!("warning: {warning}"));
         }
         Ok(Server { config })
     }
@@ -122,10 +132,21 @@ fn plaintext(option: &str, address: &str) -> Result<String, Failure> {
     }
 }
 
-fn read_properties(path: &Path) -> Result<Vec<(String, String)>, Failure> {
+/// Reads a settings file. A store that exists next to it takes precedence over one in the working directory.
+pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>, Failure> {
     let text = read_text(path)
         .map_err(|error| Failure::usage(format!("cannot read `{}`: {error}", path.display())))?;
-    properties::parse(&text).map_err(|why| Failure::usage(format!("`{}`: {why}", path.display())))
+    let mut pairs =
+        properties::parse(&text).map_err(|why| Failure::usage(format!("`{}`: {why}", path.display())))?;
+    for (_, value) in
+        pairs.iter_mut().filter(|(key, value)| key.ends_with("store.location") && !value.is_empty())
+    {
+        let beside = crashsafe::parent(path).join(&value);
+        if RealDisk.exists(&beside).unwrap_or(false) {
+            *value = beside.to_string_lossy().into_owned();
+        }
+    }
+    Ok(pairs)
 }
 
 fn read_text(path: &Path) -> io::Result<String> {
@@ -139,16 +160,6 @@ fn read_text(path: &Path) -> io::Result<String> {
     String::from_utf8(bytes).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "not UTF-8"))
 }
 
-fn config_failure(error: ConfigError) -> Failure {
-    let is_security = matches!(error, ConfigError::Unsupported { reason, .. } if reason.contains("TLS"));
-    let failure = Failure::usage(error);
-    if is_security {
-        failure.hint("remove it, and make sure that only trusted clients can reach the server")
-    } else {
-        failure
-    }
-}
-
 impl Server {
     /// Returns the number of runtime threads, if it is configured.
     pub(crate) fn worker_threads(&self) -> Option<usize> {
@@ -160,6 +171,10 @@ impl Server {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Failure> {
         prepare_process();
         let data = self.config.data_dir().to_owned();
+        if self.config.has_secured_listener() {
+            // Other users of the machine must not read records without a login. The start explains a failure.
+            drop(private::create_directory(&data));
+        }
         let started = Broker::start_real(session.env.clone(), self.config, None);
         let broker = session
             .unless_interrupted(async { started.await.map_err(|error| start_failure(&error, &data)) })
@@ -199,6 +214,7 @@ fn prepare_process() {
 
 fn start_failure(error: &StartError, data: &Path) -> Failure {
     let failure = match error {
+        StartError::Config(_) => Failure::usage(error),
         // These concern the whole node, and name no file.
         StartError::Join(_) | StartError::Register(_) => Failure::new(format!("{}: {error}", data.display())),
         _ => Failure::new(error),
@@ -260,13 +276,11 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_security_settings_are_rejected() {
-        for setting in
-            ["ssl.keystore.location=/k", "sasl.enabled.mechanisms=PLAIN", "authorizer.class.name=x"]
-        {
-            let key = setting.split('=').next().unwrap();
-            assert!(reason(&["-c", setting]).starts_with(&format!("`{key}` is not supported")), "{setting}");
-        }
+    fn security_settings_are_never_ignored() {
+        assert!(reason(&["-c", "ssl.keystore.path=/k"]).starts_with("`ssl.keystore.path` is not supported"));
+        assert!(
+            reason(&["-c", "listeners=SSL://:1", "--listen", ":2"]).contains("would replace the secured")
+        );
         assert!(prepare(&["-c", "not.a.known.key=1"]).is_ok());
     }
 

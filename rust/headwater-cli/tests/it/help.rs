@@ -12,7 +12,7 @@ fn help(command: &[&str]) -> String {
 
 #[test]
 fn help_texts() {
-    let commands: [&[&str]; 26] = [
+    let commands: [&[&str]; 46] = [
         &[],
         &["start"],
         &["topic"],
@@ -31,9 +31,29 @@ fn help_texts() {
         &["cluster", "recover"],
         &["cluster", "rebalance"],
         &["cluster", "unregister"],
+        &["cluster", "features"],
+        &["cluster", "upgrade"],
         &["config"],
         &["config", "describe"],
         &["config", "alter"],
+        &["secure"],
+        &["secure", "init"],
+        &["secure", "add"],
+        &["secure", "renew"],
+        &["user"],
+        &["user", "create"],
+        &["user", "list"],
+        &["user", "password"],
+        &["user", "delete"],
+        &["acl"],
+        &["acl", "allow"],
+        &["acl", "deny"],
+        &["acl", "list"],
+        &["acl", "remove"],
+        &["quota"],
+        &["quota", "set"],
+        &["quota", "list"],
+        &["quota", "remove"],
         &["produce"],
         &["consume"],
         &["export"],
@@ -51,7 +71,7 @@ fn every_command_has_a_snapshot() {
     fn count(command: &clap::Command) -> usize {
         1 + command.get_subcommands().map(count).sum::<usize>()
     }
-    assert_eq!(count(&headwater_cli::command()), 26, "add the new command to the snapshots");
+    assert_eq!(count(&headwater_cli::command()), 46, "add the new command to the snapshots");
 }
 
 #[test]

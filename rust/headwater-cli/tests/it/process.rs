@@ -65,7 +65,7 @@ fn a_port_in_use_is_explained() {
     let done = run(&["start", "--listen", &server.bootstrap, "--data", other.to_str().unwrap()]);
     assert_eq!(done.code, Some(1));
     assert!(done.stderr.contains(&format!("error: cannot listen on {}", server.bootstrap)), "{done:?}");
-    assert!(done.stderr.contains("hint: `--listen HOST:0` picks a free port"), "{done:?}");
+    assert!(done.stderr.contains("`--listen HOST:0` picks a free port"), "{done:?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `headwater cluster …`
 
+mod features;
 pub(crate) mod layout;
 mod progress;
 mod rebalance;
@@ -19,7 +20,7 @@ use crate::arguments::examples;
 use crate::failure::Failure;
 use crate::session::Session;
 
-/// Show the state of a cluster, balance it, remove nodes, and recover its quorum
+/// Show the state of a cluster, balance and upgrade it, remove nodes, and recover its quorum
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true, after_help = examples!("headwater cluster status"))]
 pub(crate) struct Cluster {
@@ -33,6 +34,8 @@ enum Action {
     Rebalance(rebalance::Rebalance),
     Unregister(unregister::Unregister),
     Recover(recover::Recover),
+    Features(features::Features),
+    Upgrade(features::Upgrade),
 }
 
 impl Cluster {
@@ -42,6 +45,8 @@ impl Cluster {
             Action::Rebalance(rebalance) => rebalance.run(session).await,
             Action::Unregister(unregister) => unregister.run(session).await,
             Action::Recover(recover) => recover.run(session).await,
+            Action::Features(features) => features.run(session).await,
+            Action::Upgrade(upgrade) => upgrade.run(session).await,
         }
     }
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::layout::Layout;
 use super::settings::{self, NodeSettings};
 use super::{all_topics, progress, without_removed};
-use crate::arguments::examples;
+use crate::arguments::{examples, parse_rate};
 use crate::commands::all_or_failure;
 use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
@@ -40,7 +40,7 @@ pub(crate) struct Rebalance {
     #[arg(long, value_name = "NODE")]
     undrain: Vec<i32>,
     /// Limit the bytes per second that each node sends and receives for the moves, for example `50MB`
-    #[arg(long, value_name = "RATE", value_parser = settings::parse_rate)]
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
     throttle: Option<u64>,
     /// Cancel all moves in progress; these partitions keep their old replicas
     #[arg(long, conflicts_with_all = ["drain", "undrain", "throttle", "dry_run", "json"])]

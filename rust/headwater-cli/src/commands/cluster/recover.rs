@@ -4,11 +4,12 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::Args;
-use headwater_broker::{Recovery, RecoveryError};
+use headwater_broker::{BrokerConfig, Recovery, RecoveryError};
 use headwater_env::real::RealEnv;
 use headwater_env::{Env, LockError};
 
 use crate::arguments::examples;
+use crate::commands::start::read_properties;
 use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 use crate::table::{Table, comma_separated, counted, or_dash};
@@ -36,6 +37,9 @@ pub(crate) struct Recover {
     /// Data directory of the stopped node
     #[arg(short, long, value_name = "DIR")]
     data: PathBuf,
+    /// Settings file of the node; needed if it has other listeners than PLAINTEXT, to ask the other nodes
+    #[arg(long = "config", value_name = "FILE")]
+    file: Option<PathBuf>,
     /// Only show how new the metadata is, and whether a recovery is possible
     #[arg(long)]
     dry_run: bool,
@@ -46,8 +50,11 @@ pub(crate) struct Recover {
 
 impl Recover {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let recovery = Recovery::open(session.env.clone(), &self.data).await.map_err(failure)?;
-        let (own, others) = (recovery.standing(), recovery.ask_others().await);
+        let settings = self.file.as_deref().map(read_properties).transpose()?.unwrap_or_default();
+        let (config, _) =
+            BrokerConfig::from_properties(Some(self.data.clone()), settings).map_err(Failure::usage)?;
+        let recovery = Recovery::open(session.env.clone(), &config).await.map_err(failure)?;
+        let (own, others) = (recovery.standing(), recovery.ask_others().await.map_err(failure)?);
         let (node_id, voters) = (own.node_id, own.voters());
         let mut table = Table::new(&["NODE", "STATE", "VOTER", "TERM", "INDEX"]);
         for id in recovery.metadata().brokers.iter().map(|broker| broker.node_id) {
@@ -119,6 +126,9 @@ fn failure(error: RecoveryError) -> Failure {
         RecoveryError::Lock(LockError::Held { .. }) => "stop the node first",
         RecoveryError::Lock(_) | RecoveryError::NoMember(_) | RecoveryError::Metadata(_) => {
             "use the data directory of a node that has survived"
+        }
+        RecoveryError::Config(_) | RecoveryError::Rejected { .. } => {
+            "pass the settings file of this node with `--config`, or stop the other node"
         }
         RecoveryError::NotLost(_) => "start this node as usual; `headwater cluster status` shows the voters",
         RecoveryError::AlreadyRecovered(_) => "start this node as usual: it joins the new quorum",

@@ -149,24 +149,3 @@ async fn change_nodes(
     }
     Ok(())
 }
-
-/// Parses bytes per second, such as `50000`, `50MB` or `1.5GiB/s`.
-pub(super) fn parse_rate(text: &str) -> Result<u64, String> {
-    let lower = text.trim().to_ascii_lowercase();
-    let lower = lower.trim_end_matches("/s").trim_end_matches('b');
-    let (number, unit) = lower.split_at(lower.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(lower.len()));
-    let units = [
-        ("", 1e0),
-        ("k", 1e3),
-        ("m", 1e6),
-        ("g", 1e9),
-        ("ki", 1024.0),
-        ("mi", 1_048_576.0),
-        ("gi", 1_073_741_824.0),
-    ];
-    let factor = units.iter().find(|(name, _)| *name == unit).map(|(_, factor)| factor);
-    let rate = number.trim().parse::<f64>().ok().zip(factor).map(|(number, factor)| number * factor);
-    let rate = rate.filter(|rate| (1.0..1e18).contains(rate));
-    rate.map(|rate| rate as u64)
-        .ok_or_else(|| "expected bytes per second, such as `50MB` or `1GiB`".to_owned())
-}

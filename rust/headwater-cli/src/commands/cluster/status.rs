@@ -26,7 +26,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 /// has failed, but clients can use every partition. Unavailable: no node serves, the metadata quorum has no leader, or
 /// a partition cannot be read or written.
 ///
-/// Exit codes: 0 healthy, 3 degraded, 4 unavailable.
+/// Exit codes: 0 healthy, 3 degraded, 4 unavailable, 1 if the servers reject the login.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater cluster status",
@@ -58,6 +58,9 @@ impl Status {
             return self.watch(session, &admin, Duration::from_secs(seconds.into())).await;
         }
         let health = admin.cluster_health().await;
+        if health.nodes.is_empty() {
+            self.connect.check_login(admin.client()).await?;
+        }
         let printed = session.print(if self.json { table::json(&health) } else { show(&health) }).await;
         // The verdict also decides the exit code if `head -1` has closed the pipe.
         match health.verdict {

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::arguments::examples;
 use crate::commands::all_or_failure;
 use crate::connect::Connect;
-use crate::failure::Failure;
+use crate::failure::{Failure, print_to_stderr};
 use crate::session::Session;
 use crate::table::{self, Table, comma_separated, or_dash};
 
@@ -104,7 +104,15 @@ async fn offsets(
 
 async fn changed_configs(admin: &Admin, topic: &str) -> Result<BTreeMap<String, Option<String>>, Failure> {
     let mut answers = admin.describe_configs(&[ConfigResource::Topic(topic.to_owned())]).await?;
-    let entries = answers.pop_first().map(|(_, outcome)| outcome).transpose()?.unwrap_or_default();
+    let entries = match answers.pop_first().map(|(_, outcome)| outcome).transpose() {
+        Err(error) if error.is_authorization() => {
+            print_to_stderr(&format!(
+                "warning: the settings of `{topic}` are missing; they need the permission `describe-configs`"
+            ));
+            Vec::new()
+        }
+        outcome => outcome?.unwrap_or_default(),
+    };
     let own = entries.into_iter().filter(|entry| entry.source == super::super::config::SOURCE_TOPIC);
     Ok(own.map(|entry| (entry.name, entry.value)).collect())
 }

@@ -1,0 +1,272 @@
+//! `headwater acl …`
+
+mod sentence;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use clap::{Args, Subcommand};
+use headwater_client::Admin;
+use headwater_client::admin::{Acl, AclFilter, Permission};
+use serde::Serialize;
+
+use self::sentence::Sentence;
+use crate::arguments::examples;
+use crate::commands::all_or_failure;
+use crate::connect::Connect;
+use crate::escape::printable;
+use crate::failure::{Failure, print_to_stderr};
+use crate::session::Session;
+use crate::table::{self, Table};
+
+/// Allow and deny operations, and list and remove these rules (ACLs)
+///
+/// A producer needs `write` on its topics, and on its transactional id if it has one. A consumer needs `read` on its
+/// topics and on its group. `deny` wins over `allow`. Allowing `read`, `write`, `delete` or `alter` includes `describe`.
+///
+/// Operations on a `topic`: read, write, create, delete, alter, describe, describe-configs, alter-configs.
+///
+/// On a `group`: read, delete, describe, describe-configs, alter-configs.
+///
+/// On a `transactional-id`: write, describe.
+///
+/// On the `cluster`: create (any topic), alter (users, ACLs, replicas), describe, describe-configs, alter-configs (also
+/// quotas), cluster-action (for brokers). `all` is every operation.
+#[derive(Debug, Args)]
+#[command(
+    arg_required_else_help = true,
+    after_help = examples!(
+        "headwater acl allow alice write topic flights",
+        "headwater acl allow bob read topic flights group dashboard",
+        "headwater acl list alice",
+        "headwater acl remove alice write topic flights",
+    )
+)]
+pub(crate) struct Acls {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Allow a user operations on topics, groups or the cluster
+    ///
+    /// `headwater acl --help` lists the operations.
+    #[command(after_help = examples!(
+        "headwater acl allow alice read topic flights",
+        "headwater acl allow alice read write topic flights --host 10.0.0.7",
+        "headwater acl allow etl all topic etl- group etl- transactional-id etl- --prefix",
+        "headwater acl allow '*' describe topic '*'",
+        "headwater acl allow operator describe alter cluster",
+    ))]
+    Allow(Add),
+    /// Deny a user operations, even if another ACL allows them
+    ///
+    /// `headwater acl --help` lists the operations.
+    #[command(after_help = examples!(
+        "headwater acl deny bob read topic salaries",
+        "headwater acl deny '*' all topic '*' --host 10.0.0.66",
+    ))]
+    Deny(Add),
+    List(List),
+    Remove(Remove),
+}
+
+impl Acls {
+    pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        match &self.action {
+            Action::Allow(add) => add.run(session, Permission::Allow).await,
+            Action::Deny(add) => add.run(session, Permission::Deny).await,
+            Action::List(list) => list.run(session).await,
+            Action::Remove(remove) => remove.run(session).await,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+struct Add {
+    /// A user name, `*` for all users, or a principal such as `User:CN=alice`
+    user: String,
+    /// Operations, then resources: `topic NAME`, `group NAME`, `transactional-id NAME` or `cluster`; the name `*` means
+    /// all
+    #[arg(required = true, value_name = "WORD")]
+    words: Vec<String>,
+    /// Apply to all resources whose names start with NAME
+    #[arg(long)]
+    prefix: bool,
+    /// Apply only to clients with this IP address; may be repeated
+    #[arg(long, value_name = "IP", value_parser = host, default_value = "*", hide_default_value = true)]
+    host: Vec<String>,
+    /// Print the added ACLs as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+/// Rejects host names, which brokers would store but never match.
+fn host(text: &str) -> Result<String, &'static str> {
+    let is_valid = text == "*" || text.parse::<IpAddr>().is_ok();
+    is_valid.then(|| text.to_owned()).ok_or("expected one IP address; ACLs cannot name hosts or networks")
+}
+
+impl Add {
+    async fn run(&self, session: &Session, permission: Permission) -> Result<(), Failure> {
+        let acls = sentence::acls(permission, &self.user, &self.words, self.prefix, &self.host)?;
+        let outcomes = self.connect.admin(session).await?.create_acls(&acls).await?;
+        let outcomes = outcomes
+            .into_iter()
+            .map(|(acl, outcome)| outcome.map(|()| report("added", &acl)).map_err(Failure::from));
+        all_or_failure(outcomes.collect())?;
+        if self.user.contains(':') && !self.user.starts_with("User:") {
+            let user = &self.user;
+            print_to_stderr(&format!(
+                "warning: Headwater only has principals of the type `User`; for a user with this name, write `User:{user}`"
+            ));
+        }
+        if self.json { session.print(json(&acls)).await } else { Ok(()) }
+    }
+}
+
+/// Prints one line about an ACL to stderr.
+pub(crate) fn report(event: &str, acl: &Acl) {
+    print_to_stderr(&printable(&format!("{event}: {acl}"), &[]));
+}
+
+/// List ACLs
+///
+/// Takes the words of `headwater acl allow`, each of which is optional. With the name of a resource, lists all ACLs
+/// that apply to it, including those for a prefix or for `*`.
+#[derive(Debug, Args)]
+#[command(after_help = examples!(
+    "headwater acl list",
+    "headwater acl list alice",
+    "headwater acl list write topic flights",
+    "headwater acl list deny --json",
+))]
+struct List {
+    /// `allow` or `deny`, a user, operations, resources; write `User:topic` for a user whose name is one of these words
+    #[arg(value_name = "WORD")]
+    words: Vec<String>,
+    /// List only ACLs for a prefix
+    #[arg(long)]
+    prefix: bool,
+    /// List only ACLs for this IP address
+    #[arg(long, value_name = "IP")]
+    host: Option<String>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl List {
+    async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let filters = Sentence::parse(&self.words)?.filters_to_list(self.prefix, self.host.as_deref());
+        let admin = self.connect.reading_admin(session).await?;
+        let acls = matching(&admin, &filters).await?;
+        session.print(if self.json { json(&acls) } else { show(&acls) }).await
+    }
+}
+
+async fn matching(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, Failure> {
+    let mut acls = BTreeSet::new();
+    for filter in filters {
+        acls.extend(admin.describe_acls(filter).await?);
+    }
+    Ok(acls.into_iter().collect())
+}
+
+/// Remove ACLs
+///
+/// Takes the words of `headwater acl allow`, and removes every ACL that has all of them. A user or a resource is
+/// required. Without `allow` or `deny`, removes both kinds.
+#[derive(Debug, Args)]
+#[command(after_help = examples!(
+    "headwater acl remove alice read topic flights",
+    "headwater acl remove deny bob read topic salaries",
+    "headwater acl remove topic etl- --prefix",
+    "headwater acl remove alice --dry-run",
+))]
+struct Remove {
+    /// `allow` or `deny`, a user, operations, resources; write `User:topic` for a user whose name is one of these words
+    #[arg(required = true, value_name = "WORD")]
+    words: Vec<String>,
+    /// Remove the ACLs for the prefix NAME instead of those for the name
+    #[arg(long)]
+    prefix: bool,
+    /// Remove only ACLs for this IP address
+    #[arg(long, value_name = "IP")]
+    host: Option<String>,
+    /// Do not fail if no ACL matches
+    #[arg(long)]
+    if_exists: bool,
+    /// Only show what would be removed
+    #[arg(long)]
+    dry_run: bool,
+    /// Print the removed ACLs as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl Remove {
+    async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let filters = Sentence::parse(&self.words)?.filters_to_remove(self.prefix, self.host.as_deref())?;
+        let admin = self.connect.admin(session).await?;
+        let (event, outcomes) = match self.dry_run {
+            true => ("would remove", vec![Ok(matching(&admin, &filters).await?)]),
+            false => ("removed", admin.delete_acls(&filters).await?),
+        };
+        outcomes.iter().flatten().flatten().for_each(|acl| report(event, acl));
+        let outcomes = outcomes.into_iter().map(|outcome| outcome.map_err(Failure::from));
+        let acls = all_or_failure(outcomes.collect())?.concat();
+        if acls.is_empty() && !self.if_exists {
+            let hint = "`headwater acl list` shows the ACLs; those for a prefix need `--prefix`";
+            return Err(Failure::new(format!("no ACL matches `{}`", self.words.join(" "))).hint(hint));
+        }
+        if self.json { session.print(json(&acls)).await } else { Ok(()) }
+    }
+}
+
+fn show(acls: &[Acl]) -> String {
+    let mut table =
+        Table::new(&["PERMISSION", "PRINCIPAL", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST"]);
+    for acl in acls {
+        table.row([
+            acl.permission.to_string(),
+            acl.principal.clone(),
+            acl.operation.to_string(),
+            acl.resource_type.to_string(),
+            acl.resource_name.clone(),
+            acl.pattern_type.to_string(),
+            acl.host.clone(),
+        ]);
+    }
+    table.render()
+}
+
+fn json(acls: &[Acl]) -> String {
+    #[derive(Serialize)]
+    struct Row<'a> {
+        principal: &'a str,
+        operation: &'a str,
+        resource_type: &'a str,
+        resource_name: &'a str,
+        pattern_type: &'a str,
+        host: &'a str,
+        permission: &'a str,
+    }
+    let rows = acls.iter().map(|acl| Row {
+        principal: &acl.principal,
+        operation: acl.operation.name(),
+        resource_type: acl.resource_type.name(),
+        resource_name: &acl.resource_name,
+        pattern_type: acl.pattern_type.name(),
+        host: &acl.host,
+        permission: acl.permission.name(),
+    });
+    table::json(&rows.collect::<Vec<_>>())
+}

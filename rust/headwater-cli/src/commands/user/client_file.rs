@@ -1,0 +1,198 @@
+//! Writes the `client.properties` file of a user, in the format of the Java client.
+//!
+//! It has the caller's servers and the settings with which the caller checks them, but nothing that proves who the
+//! caller is. These settings are on a list, so a new one is left out by default.
+
+use std::fmt::Write as _;
+use std::io;
+use std::path::Path;
+
+use headwater_client::admin::ScramMechanism;
+use headwater_env::Disk;
+use headwater_env::real::{RealDisk, private};
+
+use crate::connect::Connect;
+use crate::failure::{Failure, print_to_stderr};
+
+/// Prefixes of the settings that are copied.
+const COPIED: [&str; 10] = [
+    "ssl.truststore.",
+    "ssl.ca.",
+    "ssl.cafile",
+    "ssl.crl",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.check.hostname",
+    "enable.ssl.certificate.verification",
+    "ssl.protocol",
+    "ssl.enabled.protocols",
+    "ssl.cipher.suites",
+];
+/// Prefixes of the settings with the caller's key or password.
+const PRIVATE: [&str; 4] = ["ssl.key", "ssl.password", "sasl.password", "sasl.plain.password"];
+
+/// How the user logs in.
+pub(super) struct Login<'a> {
+    pub(super) user: &'a str,
+    pub(super) password: &'a str,
+    /// Sorted, and not empty.
+    pub(super) mechanisms: &'a [ScramMechanism],
+}
+
+/// A new file that only its owner can read. It is removed again unless it is kept.
+pub(super) struct ClientFile<'a> {
+    path: &'a Path,
+    warnings: Vec<String>,
+    is_kept: bool,
+}
+
+impl<'a> ClientFile<'a> {
+    pub(super) fn create(path: &'a Path, connect: &Connect, login: &Login) -> Result<Self, Failure> {
+        let failed = |error: io::Error| Failure::io(format!("cannot create `{}`", path.display()), &error);
+        let (text, warnings) = render(connect.bootstrap(), &connect.admin_settings(), login);
+        private::create_file(path, text.as_bytes()).map_err(failed)?;
+        Ok(Self { path, warnings, is_kept: false })
+    }
+
+    pub(super) fn keep(mut self) {
+        self.is_kept = true;
+        print_to_stderr(&format!("wrote `{}`", self.path.display()));
+        self.warnings.iter().for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
+    }
+}
+
+impl Drop for ClientFile<'_> {
+    fn drop(&mut self) {
+        if !self.is_kept {
+            drop(RealDisk.remove_file(self.path));
+        }
+    }
+}
+
+/// Returns the content of the file, and warnings about it. Later `settings` override earlier ones.
+fn render(servers: &str, settings: &[(String, String)], login: &Login) -> (String, Vec<String>) {
+    let settings: Vec<(String, &str)> = settings
+        .iter()
+        .map(|(key, value)| (key.trim().to_lowercase().replace('_', "."), value.as_str()))
+        .collect();
+    let own = |name: &str| {
+        let last = settings.iter().rfind(|(key, _)| key.starts_with(name));
+        last.map(|(_, value)| value.trim().to_uppercase()).unwrap_or_default()
+    };
+    let mut warnings = Vec::new();
+    let protocol = own("security.protocol");
+    if !protocol.starts_with("SASL") {
+        warnings.push(
+            "you connect without SASL, so `bootstrap.servers` in the file may need another port".into(),
+        );
+    }
+    // The servers offer the caller's mechanism, but perhaps no other.
+    let mut names = login.mechanisms.iter().map(|mechanism| mechanism.name());
+    let mechanism = names.clone().find(|name| *name == own("sasl.mechanism")).or(names.next_back());
+    let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
+    let jaas = format!(
+        "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{}\" password=\"{}\";",
+        quoted(login.user),
+        quoted(login.password)
+    );
+    let mut text = String::new();
+    push(&mut text, "bootstrap.servers", servers);
+    push(
+        &mut text,
+        "security.protocol",
+        if protocol.ends_with("SSL") { "SASL_SSL" } else { "SASL_PLAINTEXT" },
+    );
+    push(&mut text, "sasl.mechanism", mechanism.unwrap_or_default());
+    push(&mut text, "sasl.jaas.config", &jaas);
+    let is_private = |value: &str| {
+        settings.iter().any(|(key, own)| match key.as_str() {
+            "sasl.jaas.config" => own.contains(&format!("\"{}\"", quoted(value))),
+            _ => starts_with_any(key, &PRIVATE) && *own == value,
+        })
+    };
+    for (key, value) in settings.iter().filter(|(key, _)| starts_with_any(key, &COPIED)) {
+        let is_path = (key.ends_with("location") || key.ends_with("file")) && *value != "probe";
+        if (is_path || key.ends_with("password")) && is_private(value) {
+            warnings
+                .push(format!("the file lacks `{key}`, because your own credentials have the same value"));
+        } else if is_path && let Ok(path) = std::path::absolute(value) {
+            push(&mut text, key, &path.to_string_lossy());
+        } else {
+            push(&mut text, key, value);
+        }
+    }
+    // Java does not detect the type of a store.
+    if own("ssl.truststore.location").ends_with(".PEM") && own("ssl.truststore.type").is_empty() {
+        push(&mut text, "ssl.truststore.type", "PEM");
+    }
+    (text, warnings)
+}
+
+fn starts_with_any(key: &str, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// Appends a line. Java reads the file as ISO 8859-1, so other characters than ASCII are escaped.
+fn push(text: &mut String, key: &str, value: &str) {
+    let _ = write!(text, "{key}=");
+    for character in value.chars() {
+        let _ = match character {
+            '\\' => write!(text, "\\\\"),
+            '\n' => write!(text, "\\n"),
+            ' '..='~' | '\u{10000}'.. => write!(text, "{character}"),
+            _ => write!(text, "\\u{:04x}", u32::from(character)),
+        };
+    }
+    text.push('\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(settings: &[(&str, &str)], password: &str) -> (String, Vec<String>) {
+        let settings: Vec<_> = settings.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
+        render("a:1", &settings, &Login { user: "alice", password, mechanisms: &ScramMechanism::ALL })
+    }
+
+    #[test]
+    fn the_file_has_the_trust_but_not_the_identity_of_the_caller() {
+        let settings = [
+            ("security.protocol", "sasl_ssl"),
+            ("sasl.mechanism", "SCRAM-SHA-256"),
+            ("sasl.jaas.config", "ScramLoginModule required username=\"admin\" password=\"secret\";"),
+            ("client.id", "admin"),
+            ("ssl.keystore.location", "/admin.pem"),
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.certificate.pem", "mine"),
+            ("ssl_truststore_type", "PEM"),
+            ("ssl.truststore.certificates", "one\ntwo"),
+        ];
+        let expected = r#"bootstrap.servers=a:1
+security.protocol=SASL_SSL
+sasl.mechanism=SCRAM-SHA-256
+sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="alice" password="\u00e4\\"\\\\";
+ssl.truststore.type=PEM
+ssl.truststore.certificates=one\ntwo
+"#;
+        assert_eq!(file(&settings, "ä\"\\"), (expected.to_owned(), Vec::new()));
+    }
+
+    #[test]
+    fn a_store_or_password_that_is_also_private_is_left_out() {
+        let settings = [
+            ("security.protocol", "SSL"),
+            ("ssl.keystore.location", "/both.p12"),
+            ("ssl.keystore.password", "secret"),
+            ("ssl.truststore.location", "/both.p12"),
+            ("ssl.truststore.password", "secret"),
+            ("ssl.crlfile", "revoked.crl"),
+        ];
+        let (text, warnings) = file(&settings, "x");
+        assert!(!text.contains("secret") && !text.contains("both.p12"), "{text}");
+        assert!(
+            text.contains("=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n") && text.contains("ssl.crlfile=/"),
+            "{text}"
+        );
+        assert_eq!(warnings.len(), 3);
+    }
+}
