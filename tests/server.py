@@ -66,11 +66,18 @@ class Server:
     """A `headwater start` process with its own data directory. `run_with` is a command that starts it, like `nice`."""
 
     def __init__(
-        self, data: Path, *config: str, listen: str = "", join: str = "", run_with: Sequence[str] = ()
+        self,
+        data: Path,
+        *config: str,
+        listen: str = "",
+        join: str = "",
+        run_with: Sequence[str] = (),
+        config_file: Path | None = None,
     ) -> None:
         self.run_with = run_with
         self.data = data
         self.config = config
+        self.config_file = config_file
         # Not port 0: another process could get that port during a restart.
         self.listen = listen or f"127.0.0.1:{free_port()}"
         self.join = join
@@ -80,7 +87,11 @@ class Server:
         self.log: deque[str] = deque(maxlen=400)
 
     def start(self) -> Server:
-        command = [*self.run_with, *HEADWATER, "start", "--data", str(self.data), "--listen", self.listen]
+        command = [*self.run_with, *HEADWATER, "start", "--data", str(self.data)]
+        if self.config_file:
+            command += ["--config", str(self.config_file)]
+        elif not any(entry.startswith("listeners=") for entry in self.config):
+            command += ["--listen", self.listen]
         if self.join:
             command += ["--join", self.join]
         for entry in self.config:

@@ -30,10 +30,14 @@ from headwater._headwater import (
 )
 from headwater._topic import Topic, Topics
 from headwater._types import (
+    Acl,
+    AclFilter,
+    ClientQuotas,
     ClusterDescription,
     ConfigSynonym,
     ConfigValue,
     ExportReport,
+    Feature,
     GroupDescription,
     GroupLag,
     GroupListing,
@@ -54,6 +58,7 @@ from headwater._types import (
 )
 from headwater.errors import (
     AuthenticationError,
+    AuthorizationError,
     BrokerError,
     ClosedError,
     ConfigError,
@@ -69,11 +74,15 @@ from headwater.errors import (
 )
 
 __all__ = [
+    "Acl",
+    "AclFilter",
     "Admin",
     "ArrowBatch",
     "AuthenticationError",
+    "AuthorizationError",
     "Broker",
     "BrokerError",
+    "ClientQuotas",
     "ClosedError",
     "Cluster",
     "ClusterDescription",
@@ -85,6 +94,7 @@ __all__ = [
     "CorruptRecordError",
     "Delivery",
     "ExportReport",
+    "Feature",
     "GroupDescription",
     "GroupLag",
     "GroupListing",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import socket
+import tempfile
 from collections.abc import Mapping
 from contextlib import ExitStack
 from os import PathLike
@@ -12,7 +13,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from headwater._headwater import Broker, start_brokers, stop_brokers
-from headwater.errors import ClosedError, ConnectionFailedError, MisuseError, StorageError
+from headwater._secure import Secrets, client_settings
+from headwater.errors import ClosedError, ConfigError, ConnectionFailedError, MisuseError, StorageError
 
 if TYPE_CHECKING:
     # In the standard library from Python 3.11 on; the wheel does not depend on the package.
@@ -34,6 +36,7 @@ class Cluster:
         data: directory for the brokers' data directories; None creates temporary ones that are removed when the cluster
             stops.
         config: settings of every broker by their Kafka names, such as `{"num.partitions": 3}`.
+        secure: require TLS and a password, also between the brokers, and enforce ACLs, as for `Broker`.
 
     Raises:
         StorageError: a directory cannot be used, or another process uses it (the message names the process).
@@ -50,7 +53,10 @@ class Cluster:
         data: str | PathLike[str] | None = None,
         *,
         config: Mapping[str, Any] | None = None,
+        secure: bool = False,
     ) -> None:
+        if "listeners" in (config or {}):
+            raise ConfigError("a Cluster chooses its listeners; pass secure=True for TLS and SASL")
         if nodes < 1:
             raise MisuseError(f"nodes expects a number ≥ 1, got {nodes}")
         directory = None if data is None else Path(data)
@@ -58,6 +64,13 @@ class Cluster:
         ports = list(known)
         if len(ports) > nodes:
             raise MisuseError(f"{directory} holds a cluster of {len(ports)} nodes, which cannot shrink to {nodes}")
+        self._temporary = ExitStack()
+        self._secrets = None
+        if secure:
+            parent = directory or Path(
+                self._temporary.enter_context(tempfile.TemporaryDirectory(prefix="headwater-ca-"))
+            )
+            self._secrets = Secrets(parent / ".security", _HOST)
         with ExitStack() as reserved:
             # Held until the brokers listen, so that no other program can take the ports.
             ports += [reserved.enter_context(_free_port(ports)).getsockname()[1] for _ in range(nodes - len(ports))]
@@ -65,17 +78,20 @@ class Cluster:
             addresses = [f"{_HOST}:{port}" for port in ports]
             settings = {**(config or {}), "controller.quorum.bootstrap.servers": ",".join(addresses)}
             brokers = [
-                (directory and directory / f"node-{node}", address, {**settings, "node.id": node})
+                (directory and directory / f"node-{node}", {**self._listener(address), **settings, "node.id": node})
                 for node, address in enumerate(addresses)
             ]
             try:
-                self._brokers = start_brokers(brokers)
+                self._brokers = start_brokers(brokers, self._secrets)
             except StorageError as error:
                 # The directory is in use or full, so the cluster has not grown.
                 if known and error.retriable:
                     _store_ports(directory, known)
                 raise
         self._stopped = False
+
+    def _listener(self, address: str) -> dict[str, str]:
+        return self._secrets.broker_settings(address) if self._secrets else {"listeners": f"PLAINTEXT://{address}"}
 
     @property
     def brokers(self) -> list[Broker]:
@@ -89,10 +105,20 @@ class Cluster:
             raise ClosedError("the cluster is stopped; create a new Cluster on the same directory")
         return ",".join(broker.bootstrap_servers or "" for broker in self._brokers)
 
+    def client_settings(self, user: str | None = None, password: str | None = None) -> dict[str, Any]:
+        """Returns the keyword arguments with which a client logs in; see `Broker.client_settings`."""
+        return client_settings(self._secrets, user, password)
+
+    @property
+    def client_config_file(self) -> str | None:
+        """The path of the administrator's `client.properties`, for the command line and Java; None without `secure`."""
+        return self._secrets.client_config_file(self.bootstrap_servers) if self._secrets else None
+
     def stop(self) -> None:
         """Stops all brokers, flushes their data and unlocks the directories. Further calls do nothing."""
         self._stopped = True
         stop_brokers(self._brokers, shared=True)
+        self._temporary.close()
 
     def __enter__(self) -> Self:
         return self
@@ -103,6 +129,7 @@ class Cluster:
         try:
             self._stopped = True
             stop_brokers(self._brokers, shared=False)
+            self._temporary.close()
         except Exception:
             # An error during the stop must not hide the original exception.
             if kind is None:

@@ -9,9 +9,13 @@ from typing_extensions import Self
 
 from headwater._topic import Topics
 from headwater._types import (
+    Acl,
+    AclFilter,
+    ClientQuotas,
     ClusterDescription,
     ConfigValue,
     ExportReport,
+    Feature,
     GroupDescription,
     GroupLag,
     GroupMembership,
@@ -44,11 +48,13 @@ __all__ = [
     "infer_schema",
     "murmur2",
     "partition_bounds",
+    "prepare_secrets",
     "read_records",
     "run_cli",
     "scan",
     "start_brokers",
     "stop_brokers",
+    "write_client_file",
 ]
 
 __version__: str
@@ -90,7 +96,10 @@ class Broker:
             to a `Broker`.
         listen: address for other processes (port 0 picks a free port); None opens no port, so only clients in this
             process can connect.
-        config: settings by their Kafka names, such as `{"num.partitions": 3}`.
+        config: settings by their Kafka names, such as `{"num.partitions": 3}`. `listeners` replaces `listen`.
+        secure: require TLS and a password at the address, and enforce ACLs. A certificate authority and the
+            administrator `admin` are created in the folder `.security` of the data directory; see `client_settings`.
+            Clients that get this object instead of the address may still do everything.
 
     Raises:
         StorageError: the directory cannot be used, another process uses it (the message names the process), or a broker
@@ -112,10 +121,22 @@ class Broker:
         *,
         listen: str | None = "127.0.0.1:0",
         config: Mapping[str, Any] | None = None,
+        secure: bool = False,
     ) -> Self: ...
     @property
     def bootstrap_servers(self) -> str | None:
         """The address for other processes; None if no port is open."""
+    def client_settings(self, user: str | None = None, password: str | None = None) -> dict[str, Any]:
+        """Returns the keyword arguments with which a client logs in at `bootstrap_servers`, by default as `admin`.
+
+        They also work with kafka-python. Without `secure=True` there are none.
+
+        Raises:
+            MisuseError: only one of the arguments is given, or the broker has no users.
+        """
+    @property
+    def client_config_file(self) -> str | None:
+        """The path of the administrator's `client.properties`, for the command line and Java; None without `secure`."""
     @property
     def data(self) -> str:
         """The data directory."""
@@ -135,8 +156,16 @@ class Broker:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None: ...
 
-def start_brokers(brokers: Sequence[tuple[str | PathLike[str] | None, str, dict[str, Any]]]) -> list[Broker]:
-    """Starts the brokers of a cluster together, each from a data directory, address and settings. See `Cluster`."""
+def start_brokers(
+    brokers: Sequence[tuple[str | PathLike[str] | None, dict[str, Any]]], secrets: object
+) -> list[Broker]:
+    """Starts the brokers of a cluster together, each from a data directory and settings. See `Cluster`."""
+
+def prepare_secrets(directory: str | PathLike[str], hosts: Sequence[str]) -> tuple[str, str]:
+    """Issues a certificate, and returns the passwords of the administrator and the nodes. See `headwater._secure`."""
+
+def write_client_file(directory: str | PathLike[str], servers: str) -> PathLike[str]:
+    """Writes the administrator's `client.properties`, and returns its path. See `headwater._secure`."""
 
 def stop_brokers(brokers: Sequence[Broker], *, shared: bool) -> None:
     """Stops brokers together; those that other `Broker` objects share only if `shared` is set. See `Cluster`."""
@@ -616,7 +645,7 @@ class Consumer:
 
 @final
 class Admin:
-    """Manages topics, settings, groups and offsets of a cluster.
+    """Manages topics, settings, groups, offsets, users, ACLs and quotas of a cluster.
 
     Args:
         target: a `Broker`, or the address of any Kafka-compatible cluster.
@@ -762,6 +791,68 @@ class Admin:
         timeout: float | None = None,
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
         """Like `list_offsets`, with a separate `at` per partition; also returns timestamps and leader epochs."""
+    def create_acls(self, acls: Acl | Iterable[Acl]) -> None:
+        """Creates ACLs, such as `Acl("alice", "read", "topic", "flights")`. One that exists is not an error.
+
+        Brokers apply changes of ACLs, users and quotas a moment after the call has returned.
+        """
+    def describe_acls(self, matching: AclFilter | Acl | None = None) -> list[Acl]:
+        """The ACLs that match a filter, sorted; by default all."""
+    def delete_acls(self, matching: AclFilter | Acl | Iterable[AclFilter | Acl]) -> list[Acl]:
+        """Deletes the ACLs that match any of the filters, and returns them. `AclFilter()` matches all."""
+    def describe_scram_credentials(self, users: str | Sequence[str] | None = None) -> dict[str, dict[str, int]]:
+        """The SCRAM mechanisms of users, each with its iteration count; by default of all users.
+
+        Raises:
+            BrokerError: a user does not exist (`RESOURCE_NOT_FOUND`).
+        """
+    def set_scram_credentials(
+        self,
+        user: str,
+        password: str | bytes,
+        *,
+        mechanisms: str | Sequence[str] | None = None,
+        iterations: int = 4096,
+        salt: bytes | None = None,
+    ) -> None:
+        """Creates a user or changes the password. Only a salted hash is sent to the cluster.
+
+        Args:
+            mechanisms: "SCRAM-SHA-256", "SCRAM-SHA-512", or by default both. Other mechanisms keep their password.
+            iterations: 4096 to 16384. More make it slower to guess the password, and to log in.
+            salt: random by default.
+        """
+    def delete_scram_credentials(self, user: str, *, mechanisms: str | Sequence[str] | None = None) -> None:
+        """Deletes a user, or only the credentials for some mechanisms. The user's ACLs and quotas remain."""
+    def describe_client_quotas(self, entity: Mapping[str, str | None] | None = None) -> list[ClientQuotas]:
+        """The quotas of the entities that include `entity`, such as `{"user": "alice"}`; by default all."""
+    def alter_client_quotas(
+        self, entity: Mapping[str, str | None], changes: Mapping[str, float | None], *, validate_only: bool = False
+    ) -> None:
+        """Changes the given quotas of an entity and keeps the others. Each broker applies them separately.
+
+        Args:
+            entity: a dict with "user", "client-id", both, or "ip". The name None is the default, which applies to
+                each name without such a quota.
+            changes: limits for "producer_byte_rate", "consumer_byte_rate", "controller_mutation_rate" and
+                "request_percentage", or for the "connection_creation_rate" of an IP address; None removes one.
+            validate_only: only check whether the changes are valid.
+        """
+    def describe_features(self, node: int | None = None) -> dict[str, Feature]:
+        """The features of the cluster, as one node reports them; by default any."""
+    def update_features(
+        self,
+        levels: Mapping[str, int],
+        *,
+        downgrade: Literal["safe", "unsafe"] | None = None,
+        validate_only: bool = False,
+    ) -> None:
+        """Sets the levels of features, which every node must support.
+
+        Args:
+            downgrade: "safe" allows lower levels if no metadata is lost, "unsafe" in any case.
+            validate_only: only check whether the levels could be set.
+        """
     def export(
         self,
         topic: str,

@@ -9,10 +9,14 @@ if TYPE_CHECKING:
     from headwater._headwater import Record
 
 __all__ = [
+    "Acl",
+    "AclFilter",
+    "ClientQuotas",
     "ClusterDescription",
     "ConfigSynonym",
     "ConfigValue",
     "ExportReport",
+    "Feature",
     "GroupDescription",
     "GroupLag",
     "GroupListing",
@@ -270,6 +274,65 @@ class GroupLag(list[PartitionLag]):
         from headwater import _html
 
         return _html.lag(self)
+
+
+class Acl(NamedTuple):
+    """A rule that allows or denies one operation, such as `Acl("alice", "read", "topic", "flights")`.
+
+    Attributes:
+        principal: such as "User:alice"; a name without a colon is a user, and "*" is everyone.
+        operation: "read", "write", "create", "delete", "alter", "describe", "describe_configs", "alter_configs",
+            "cluster_action", "idempotent_write" or "all".
+        resource_type: "topic", "group", "transactional_id" or "cluster".
+        resource_name: the name, or "*" for all; the cluster has the name "kafka-cluster".
+        pattern_type: "literal", or "prefixed" for all names that start with `resource_name`.
+        host: the IP address of the client, or "*" for all.
+        permission: "allow", or "deny", which wins if both apply.
+    """
+
+    principal: str
+    operation: str
+    resource_type: str
+    resource_name: str
+    pattern_type: str = "literal"
+    host: str = "*"
+    permission: str = "allow"
+
+
+class AclFilter(NamedTuple):
+    """Selects the ACLs that have all the given values; see `Acl`.
+
+    With `pattern_type="match"`, it selects those that apply to `resource_name`, also by a prefix or "*".
+    """
+
+    principal: str | None = None
+    operation: str | None = None
+    resource_type: str | None = None
+    resource_name: str | None = None
+    pattern_type: str | None = None
+    host: str | None = None
+    permission: str | None = None
+
+
+class ClientQuotas(NamedTuple):
+    """The quotas of one entity; see `Admin.alter_client_quotas`."""
+
+    entity: dict[str, str | None]
+    quotas: dict[str, float]
+
+
+class Feature(NamedTuple):
+    """A feature that all nodes must agree on.
+
+    Attributes:
+        level: the level that the cluster uses; 0 if the feature is off.
+        supported: the lowest and the highest level that the node supports.
+        epoch: grows when the levels of the cluster change.
+    """
+
+    level: int
+    supported: tuple[int, int] | None
+    epoch: int | None
 
 
 class ExportReport(NamedTuple):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 __all__ = [
     "AuthenticationError",
+    "AuthorizationError",
     "BrokerError",
     "ClosedError",
     "ConfigError",
@@ -47,6 +48,13 @@ class HeadwaterError(Exception):
 
 class BrokerError(HeadwaterError):
     """The broker rejected a request; `code` is the reason."""
+
+
+class AuthorizationError(BrokerError):
+    """The ACLs do not allow the call; the message names the topic, group or transactional id.
+
+    The call is not retried. Unless the error is `fatal`, the client works again shortly after an ACL allows it.
+    """
 
 
 class TimedOutError(HeadwaterError, TimeoutError):

@@ -12,49 +12,30 @@ OWN = {"client_id", "default_offset_commit_callback", "kafka_client", "partition
 CLIENTS = ("KafkaProducer", "KafkaConsumer", "KafkaAdminClient")
 # Types that only calls missing in headwater.kafka use.
 ABSENT = {
-    "ACL",
-    "ACLFilter",
-    "ACLOperation",
-    "ACLPermissionType",
-    "ACLResourcePatternType",
     "AbortTransactionSpec",
     "PartitionProducerState",
     "ProducerState",
-    "ResourcePattern",
-    "ResourcePatternFilter",
-    "ResourceType",
-    "ScramMechanism",
     "TransactionDescription",
     "TransactionListing",
     "TransactionState",
-    "UpdateFeatureType",
-    "UserScramCredentialDeletion",
-    "UserScramCredentialUpsertion",
 }
 # Methods of the admin client that raise an error in headwater.kafka.
 UNAVAILABLE = {
     "abort_transaction",
     "alter_partition_reassignments",
     "alter_replica_log_dirs",
-    "alter_user_scram_credentials",
     "api_versions",
-    "create_acls",
-    "delete_acls",
-    "describe_acls",
-    "describe_features",
     "describe_log_dirs",
     "describe_metadata_quorum",
     "describe_producers",
     "describe_topic_partitions",
     "describe_transactions",
-    "describe_user_scram_credentials",
     "elect_leaders",
     "find_hanging_transactions",
     "get_broker_version_data",
     "list_config_resources",
     "list_partition_reassignments",
     "list_transactions",
-    "update_features",
 }
 # Names of kafka-python 2 that headwater.kafka also has.
 OLDER = {
@@ -185,3 +166,27 @@ def enum_values(kafka: Any, at: Any) -> Any:
     ]
     timestamp = kafka.admin.OffsetTimestamp(5)
     return {kind.__name__: {one.name: one.value for one in kind} for kind in kinds}, timestamp + 1, repr(timestamp)
+
+
+@example
+def types_of_access_control(kafka: Any, at: Any) -> Any:
+    admin = kafka.admin
+    kinds = "ResourceType ACLOperation ACLPermissionType ACLResourcePatternType ScramMechanism UpdateFeatureType"
+    values = {kind: {one.name: one.value for one in getattr(admin, kind)} for kind in kinds.split()}
+    topic = admin.ResourcePattern(admin.ResourceType.TOPIC, "t")
+    fields = "User:a", "*", admin.ACLOperation.READ, admin.ACLPermissionType.ALLOW, topic
+    acl, same = admin.ACL(*fields), admin.ACLFilter(*fields)
+    rejected = []
+    for kind, arguments in [
+        (admin.ACL, (*fields[:2], admin.ACLOperation.ANY, *fields[3:])),
+        (admin.ACLFilter, (*fields[:4], "t")),
+        (admin.ResourcePattern, (admin.ResourceType.TOPIC, "t", admin.ACLResourcePatternType.MATCH)),
+        (admin.UserScramCredentialUpsertion, ("a", 0, "secret")),
+    ]:
+        try:
+            kind(*arguments)
+        except kafka.errors.IllegalArgumentError:
+            rejected.append(kind.__name__)
+    upsertion = admin.UserScramCredentialUpsertion("a", "scram-sha-256", "secret", salt=b"salt")
+    shown = [repr(one) for one in (acl, upsertion, admin.UserScramCredentialDeletion("a", 2))]
+    return values, shown, len({acl, same}), rejected, upsertion.salted_password

@@ -1,12 +1,12 @@
-//! `Admin`: topics, settings, groups and offsets.
+//! `Admin`: topics, settings, groups, offsets, users, ACLs, quotas and features.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use headwater_arrow::ExportOptions;
 use headwater_client::admin::{
-    ConfigChange, ConfigResource, GroupDescription, ItemResults, MemberName, NewPartitions, NewTopic,
-    OffsetSpec, TopicDescription,
+    AclFilter, ConfigChange, ConfigResource, GroupDescription, ItemResults, MemberName, NewPartitions,
+    NewTopic, OffsetSpec, QuotaChanges, QuotaEntity, ScramMechanism, ScramPassword, TopicDescription,
 };
 use headwater_client::{
     AdminConfig, ClientError, IsolationLevel, Node, OffsetAndMetadata, PartitionMetadata, Runtime,
@@ -28,7 +28,7 @@ use crate::target;
 use crate::tuples::{self, by_partition, make, read_partition, read_partitions};
 use crate::values::table_options;
 use crate::wait::{seconds, wait};
-use crate::{export, selection};
+use crate::{access, export, selection};
 
 /// Administers a cluster; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]
@@ -44,9 +44,7 @@ impl Admin {
     #[pyo3(signature = (target, **config))]
     fn new(target: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyDict>>) -> PyResult<Self> {
         let py = target.py();
-        let given = ClientSettings::read(target, config, &AdminConfig::keys())?;
-        let mut settings = AdminConfig::from_pairs(given.pairs()).map_err(|error| error.into_py_err(py))?;
-        given.complete(&mut settings.client);
+        let settings = ClientSettings::read(target, config, &AdminConfig::keys())?.parse(py, &[])?;
         let inner = headwater_client::Admin::new(Runtime::new(env()?), target::bootstrap(target)?, settings)
             .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
@@ -343,6 +341,131 @@ impl Admin {
         })
     }
 
+    fn create_acls(&self, py: Python<'_>, acls: &Bound<'_, PyAny>) -> PyResult<()> {
+        self.owner.check("Admin")?;
+        let acls = access::read_each(acls, access::read_acl)?;
+        all_or_error(py, wait(py, self.inner.create_acls(&acls))?).map(|_| ())
+    }
+
+    #[pyo3(signature = (matching=None))]
+    fn describe_acls<'py>(
+        &self,
+        py: Python<'py>,
+        matching: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Vec<Bound<'py, PyAny>>> {
+        self.owner.check("Admin")?;
+        let filter = matching.map_or_else(|| Ok(AclFilter::default()), access::read_acl_filter)?;
+        access::acls(py, wait(py, self.inner.describe_acls(&filter))?)
+    }
+
+    fn delete_acls<'py>(
+        &self,
+        py: Python<'py>,
+        matching: &Bound<'_, PyAny>,
+    ) -> PyResult<Vec<Bound<'py, PyAny>>> {
+        self.owner.check("Admin")?;
+        let filters = access::read_each(matching, access::read_acl_filter)?;
+        let outcomes = wait(py, self.inner.delete_acls(&filters))?.into_iter().enumerate().collect();
+        access::acls(py, all_or_error(py, outcomes)?.into_values().flatten().collect())
+    }
+
+    #[pyo3(signature = (users=None))]
+    fn describe_scram_credentials(
+        &self,
+        py: Python<'_>,
+        users: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<BTreeMap<String, BTreeMap<&'static str, i32>>> {
+        self.owner.check("Admin")?;
+        let users = users.map(one_or_many).transpose()?;
+        let users: Option<Vec<&str>> = users.as_ref().map(|users| users.iter().map(String::as_str).collect());
+        let found = all_or_error(py, wait(py, self.inner.describe_scram_credentials(users.as_deref()))?)?;
+        let named = |(mechanism, iterations): (ScramMechanism, i32)| (mechanism.name(), iterations);
+        Ok(found.into_iter().map(|(user, found)| (user, found.into_iter().map(named).collect())).collect())
+    }
+
+    #[pyo3(signature = (user, password, *, mechanisms=None, iterations=4096, salt=None))]
+    fn set_scram_credentials(
+        &self,
+        py: Python<'_>,
+        user: &str,
+        password: &Bound<'_, PyAny>,
+        mechanisms: Option<&Bound<'_, PyAny>>,
+        iterations: u32,
+        salt: Option<Vec<u8>>,
+    ) -> PyResult<()> {
+        self.owner.check("Admin")?;
+        let password = ScramPassword { password: access::read_password(password)?, iterations, salt };
+        let mechanisms =
+            mechanisms.map_or_else(|| Ok(ScramMechanism::ALL.into()), access::read_mechanisms)?;
+        let changes = mechanisms.into_iter().map(|mechanism| (mechanism, Some(password.clone()))).collect();
+        wait(py, self.inner.alter_scram_credentials(user, &changes))
+    }
+
+    #[pyo3(signature = (user, *, mechanisms=None))]
+    fn delete_scram_credentials(
+        &self,
+        py: Python<'_>,
+        user: &str,
+        mechanisms: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<()> {
+        self.owner.check("Admin")?;
+        let mechanisms = match mechanisms {
+            Some(names) => access::read_mechanisms(names)?,
+            None => {
+                let found =
+                    all_or_error(py, wait(py, self.inner.describe_scram_credentials(Some(&[user])))?)?;
+                only(py, found)?.into_keys().collect()
+            }
+        };
+        let changes = mechanisms.into_iter().map(|mechanism| (mechanism, None)).collect();
+        wait(py, self.inner.alter_scram_credentials(user, &changes))
+    }
+
+    #[pyo3(signature = (entity=None))]
+    fn describe_client_quotas<'py>(
+        &self,
+        py: Python<'py>,
+        entity: Option<&Bound<'_, PyAny>>,
+    ) -> PyResult<Vec<Bound<'py, PyAny>>> {
+        self.owner.check("Admin")?;
+        let filter = entity.map_or_else(|| Ok(QuotaEntity::default()), access::read_entity)?;
+        let found = wait(py, self.inner.describe_client_quotas(&filter))?;
+        found.into_iter().map(|(entity, quotas)| make(py, "ClientQuotas", (entity.0, quotas))).collect()
+    }
+
+    #[pyo3(signature = (entity, changes, *, validate_only=false))]
+    fn alter_client_quotas(
+        &self,
+        py: Python<'_>,
+        entity: &Bound<'_, PyAny>,
+        changes: QuotaChanges,
+        validate_only: bool,
+    ) -> PyResult<()> {
+        self.owner.check("Admin")?;
+        let changes = BTreeMap::from([(access::read_entity(entity)?, changes)]);
+        all_or_error(py, wait(py, self.inner.alter_client_quotas(&changes, validate_only))?).map(|_| ())
+    }
+
+    #[pyo3(signature = (node=None))]
+    fn describe_features<'py>(&self, py: Python<'py>, node: Option<i32>) -> PyResult<Bound<'py, PyDict>> {
+        self.owner.check("Admin")?;
+        access::features(py, wait(py, self.inner.describe_features(node))?)
+    }
+
+    #[pyo3(signature = (levels, *, downgrade=None, validate_only=false))]
+    fn update_features(
+        &self,
+        py: Python<'_>,
+        levels: BTreeMap<String, i16>,
+        downgrade: Option<&str>,
+        validate_only: bool,
+    ) -> PyResult<()> {
+        self.owner.check("Admin")?;
+        let kind = access::read_upgrade_type(py, downgrade)?;
+        let levels = levels.into_iter().map(|(name, level)| (name, (level, kind))).collect();
+        all_or_error(py, wait(py, self.inner.update_features(&levels, validate_only))?).map(|_| ())
+    }
+
     #[pyo3(
         signature = (
             topic, to, *, overwrite=false, widen_earlier=false, partitions=None, start=None, end=None,
@@ -456,7 +579,13 @@ fn all_or_error<K: Ord, T>(py: Python<'_>, outcomes: ItemResults<K, T>) -> PyRes
             let message = format!("{errors} of {count} failed; the first error: {first}");
             let message = hints::with_hint(&message, hints::of_client(first).as_deref());
             let code = first.code().map(|code| code.name());
-            Err(ExceptionClass::Broker.error(py, &message, code, first.retriable(), first.fatal()))
+            Err(ExceptionClass::of_rejection(first).error(
+                py,
+                &message,
+                code,
+                first.retriable(),
+                first.fatal(),
+            ))
         }
     }
 }
@@ -494,7 +623,7 @@ fn group_description(py: Python<'_>, group: GroupDescription) -> PyResult<Bound<
     make(py, "GroupDescription", (group.group_id, group.state, group.protocol_type, group.protocol, members))
 }
 
-fn one_or_many(names: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
+pub(crate) fn one_or_many(names: &Bound<'_, PyAny>) -> PyResult<Vec<String>> {
     if let Ok(one) = names.cast::<PyString>() {
         return Ok(vec![one.to_str()?.to_owned()]);
     }

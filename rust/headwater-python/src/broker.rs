@@ -30,6 +30,9 @@ use crate::wait::{wait, without_gil};
 const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 /// How long dropping a running broker waits for it to stop.
 const DROP_SECONDS: u64 = 10;
+const DEFAULT_LISTEN: &str = "127.0.0.1:0";
+/// The folder in the data directory with the certificates and passwords of `secure=True`.
+const SECRETS_FOLDER: &str = ".security";
 
 /// The partitions of a topic and their logs.
 type LocalLogs = Vec<(i32, Log<RealEnv>)>;
@@ -42,6 +45,8 @@ pub(crate) struct Broker {
     data: PathBuf,
     /// Whether this object no longer keeps the broker running.
     is_released: AtomicBool,
+    /// A `headwater._secure.Secrets`, with `secure=True`.
+    secrets: Option<Py<PyAny>>,
 }
 
 /// A broker that is configured but not started yet, unless this process already runs it.
@@ -52,6 +57,7 @@ struct Prepared {
     temporary: Option<Temporary>,
     arguments: Arguments,
     running: Option<Broker>,
+    secrets: Option<Py<PyAny>>,
 }
 
 impl Prepared {
@@ -60,13 +66,15 @@ impl Prepared {
         data: Option<PathBuf>,
         listen: Option<&str>,
         config: Option<&Bound<'_, PyDict>>,
+        secure: bool,
     ) -> PyResult<Self> {
         descriptors::raise_limit();
-        let listeners = listen.map(|listen| listener(py, listen)).transpose()?;
-        let config = pairs(config)?;
-        let arguments =
-            Arguments { listen: listen.map(str::to_owned), config: config.iter().cloned().collect() };
-        let settings = settings_without_file().into_iter().chain(config);
+        let listener = listen.map(|listen| listener(py, listen)).transpose()?;
+        let mut config = pairs(config)?;
+        let has_listeners = |config: &[(String, String)]| config.iter().any(|(key, _)| key == "listeners");
+        if has_listeners(&config) && (secure || listen != Some(DEFAULT_LISTEN)) {
+            return Err(misuse(py, "the setting listeners cannot be combined with listen or secure"));
+        }
         let (data, temporary) = match data {
             Some(data) => (data, None),
             None => {
@@ -76,6 +84,20 @@ impl Prepared {
             }
         };
         let directory = std::path::absolute(&data).unwrap_or_else(|_| data.clone());
+        let secrets = match &listener {
+            _ if !secure => None,
+            None => return Err(misuse(py, "secure=True needs an address in listen")),
+            Some(Listener { host, .. }) => {
+                let secrets = py
+                    .import("headwater._secure")?
+                    .call_method1("Secrets", (directory.join(SECRETS_FOLDER), host))?;
+                config.splice(..0, pairs(Some(secrets.call_method1("broker_settings", (listen,))?.cast()?))?);
+                Some(secrets.unbind())
+            }
+        };
+        let arguments =
+            Arguments { listen: listen.map(str::to_owned), config: config.iter().cloned().collect() };
+        let settings = settings_without_file().into_iter().chain(config.iter().cloned());
         let (mut settings, unknown) = BrokerConfig::from_properties(Some(directory.clone()), settings)
             .map_err(|error| error.into_py_err(py))?;
         if let Some(key) = unknown.first() {
@@ -86,18 +108,22 @@ impl Prepared {
             let message = format!("unknown setting {key}; {suggestion}");
             return Err(ExceptionClass::Config.error(py, &message, None, false, false));
         }
-        settings.listen(listeners.into_iter().collect());
+        if !has_listeners(&config) {
+            settings.listen(listener.into_iter().collect());
+        }
         let running =
             embedded::find(py, &directory, &arguments)?.map(|inner| Broker::using(inner, data.clone()));
-        Ok(Self { settings, data, directory, temporary, arguments, running })
+        Ok(Self { settings, data, directory, temporary, arguments, running, secrets })
     }
 
     fn started(mut self, py: Python<'_>, handle: Handle, memory: MemoryNetwork) -> Broker {
         self.temporary.iter_mut().for_each(Temporary::mark);
-        let listen = self.arguments.listen.as_deref().and_then(|listen| listen.rsplit_once(':'));
-        let address = listen.zip(handle.local_address());
+        let address = self.settings.listeners().first().zip(handle.local_address());
         let broker = Embedded {
-            bootstrap_servers: address.map(|((host, _), address)| format!("{host}:{}", address.port())),
+            bootstrap_servers: address.map(|(listener, address)| match listener.host.as_str() {
+                "" => format!("localhost:{}", address.port()),
+                _ => Listener { port: address.port(), ..listener.clone() }.bind_address(),
+            }),
             handle: Mutex::new(Some(handle)),
             memory,
             lock_file: embedded::lock_file(&self.directory),
@@ -112,9 +138,9 @@ impl Prepared {
 }
 
 /// Logs what `HEADWATER_LOG` selects. By default, a program only gets what would otherwise leave its user guessing:
-/// what a slow start waits for, and the lasting problems of a broker.
+/// what a slow start waits for, the lasting problems of a broker, and warnings about its security settings.
 fn start_log() {
-    const DEFAULT: &str = "off,headwater_broker::startup=info,headwater_broker::cluster::problems=error";
+    const DEFAULT: &str = "off,headwater_broker::startup=info,headwater_broker::cluster::problems=error,headwater_python::broker=warn";
     static STARTED: std::sync::Once = std::sync::Once::new();
     STARTED.call_once(|| {
         headwater_cli::log_to_stderr(std::env::var("HEADWATER_LOG").as_deref().unwrap_or(DEFAULT))
@@ -129,6 +155,9 @@ fn start(py: Python<'_>, prepared: Vec<Prepared>) -> PyResult<Vec<Broker>> {
     let memory = running.map_or_else(MemoryNetwork::new, |broker| broker.inner.memory.clone());
     let env = env()?;
     start_log();
+    for warning in prepared.iter().flat_map(|broker| broker.settings.security_warnings()) {
+        tracing::warn!(target: "headwater_python::broker", "{warning}");
+    }
     let started = Mutex::new(Vec::new());
     let starting = prepared.iter().filter(|broker| broker.running.is_none()).map(|broker| {
         let start =
@@ -143,7 +172,13 @@ fn start(py: Python<'_>, prepared: Vec<Prepared>) -> PyResult<Vec<Broker>> {
         Ok(handles) => {
             let mut handles = handles.into_iter();
             let object = |mut broker: Prepared| {
-                broker.running.take().or_else(|| Some(broker.started(py, handles.next()?, memory.clone())))
+                let secrets = broker.secrets.take();
+                let mut object = broker
+                    .running
+                    .take()
+                    .or_else(|| Some(broker.started(py, handles.next()?, memory.clone())))?;
+                object.secrets = secrets;
+                Some(object)
             };
             Ok(prepared.into_iter().filter_map(object).collect())
         }
@@ -157,15 +192,17 @@ fn start(py: Python<'_>, prepared: Vec<Prepared>) -> PyResult<Vec<Broker>> {
     }
 }
 
-/// Starts the brokers of one cluster, each from a data directory, address and settings.
+/// Starts the brokers of one cluster, each from a data directory and settings with `listeners`.
 #[pyfunction]
 pub(crate) fn start_brokers(
     py: Python<'_>,
-    brokers: Vec<(Option<PathBuf>, String, Bound<'_, PyDict>)>,
+    brokers: Vec<(Option<PathBuf>, Bound<'_, PyDict>)>,
+    secrets: Option<Bound<'_, PyAny>>,
 ) -> PyResult<Vec<Broker>> {
-    let prepared = brokers
-        .into_iter()
-        .map(|(data, listen, config)| Prepared::new(py, data, Some(&listen), Some(&config)));
+    let prepared = brokers.into_iter().map(|(data, config)| {
+        let prepared = Prepared::new(py, data, Some(DEFAULT_LISTEN), Some(&config), false)?;
+        Ok(Prepared { secrets: secrets.clone().map(Bound::unbind), ..prepared })
+    });
     start(py, prepared.collect::<PyResult<_>>()?)
 }
 
@@ -182,21 +219,39 @@ pub(crate) fn stop_brokers(py: Python<'_>, brokers: Vec<Bound<'_, Broker>>, shar
 impl Broker {
     #[new]
     #[pyo3(
-        signature = (data=None, *, listen=Some("127.0.0.1:0"), config=None),
-        text_signature = "(data=None, *, listen='127.0.0.1:0', config=None)"
+        signature = (data=None, *, listen=Some(DEFAULT_LISTEN), config=None, secure=false),
+        text_signature = "(data=None, *, listen='127.0.0.1:0', config=None, secure=False)"
     )]
     fn new(
         py: Python<'_>,
         data: Option<PathBuf>,
         listen: Option<&str>,
         config: Option<&Bound<'_, PyDict>>,
+        secure: bool,
     ) -> PyResult<Self> {
-        Ok(start(py, vec![Prepared::new(py, data, listen, config)?])?.remove(0))
+        Ok(start(py, vec![Prepared::new(py, data, listen, config, secure)?])?.remove(0))
     }
 
     #[getter]
     fn bootstrap_servers(&self) -> Option<&str> {
         self.inner.bootstrap_servers.as_deref()
+    }
+
+    #[pyo3(signature = (user=None, password=None))]
+    fn client_settings<'py>(
+        &self,
+        py: Python<'py>,
+        user: Option<&str>,
+        password: Option<&str>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        py.import("headwater._secure")?.call_method1("client_settings", (&self.secrets, user, password))
+    }
+
+    #[getter]
+    fn client_config_file(&self, py: Python<'_>) -> PyResult<Option<Py<PyAny>>> {
+        let write =
+            |secrets: &Py<PyAny>| secrets.call_method1(py, "client_config_file", (self.bootstrap_servers(),));
+        self.secrets.as_ref().map(write).transpose()
     }
 
     #[getter]
@@ -259,7 +314,7 @@ impl Broker {
 impl Broker {
     fn using(inner: Arc<Embedded>, data: PathBuf) -> Self {
         inner.users.fetch_add(1, Ordering::SeqCst);
-        Self { inner, data, is_released: AtomicBool::new(false) }
+        Self { inner, data, is_released: AtomicBool::new(false), secrets: None }
     }
 
     /// Ends this object's use of the broker. Returns whether it was the last user.

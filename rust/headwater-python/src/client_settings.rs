@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::path::PathBuf;
 
-use headwater_client::{ClientConfig, ConfigFile, ConfigKey, Token, TokenCallback};
+use headwater_client::{
+    AdminConfig, ConfigError, ConfigFile, ConfigKey, ConsumerConfig, ProducerConfig, Token, TokenCallback,
+};
 use headwater_env::real::RealDisk;
 use pyo3::exceptions::{PyTypeError, PyUserWarning};
 use pyo3::prelude::*;
@@ -15,6 +17,7 @@ use crate::config::{pairs, take, take_callable};
 use crate::errors::{IntoPyErr, misuse};
 
 /// The settings of one client, before they are parsed.
+#[derive(Default)]
 pub(crate) struct ClientSettings {
     pub(crate) of_file: Vec<(String, String)>,
     given: Vec<(String, String)>,
@@ -49,11 +52,30 @@ impl ClientSettings {
         self.of_file.iter().chain(&self.given).map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Adds the token callback to the parsed settings.
-    pub(crate) fn complete(self, config: &mut ClientConfig) {
-        config.security.token_callback = self.token_callback;
+    /// Returns the settings of a client; those that were given override `defaults`.
+    pub(crate) fn parse<C: Config>(self, py: Python<'_>, defaults: &[(&str, &str)]) -> PyResult<C> {
+        let pairs = defaults.iter().copied().chain(self.pairs()).collect();
+        C::parse(pairs, self.token_callback.clone()).map_err(|error| error.into_py_err(py))
     }
 }
+
+/// The settings of a producer, a consumer or an admin client.
+pub(crate) trait Config: Sized {
+    fn parse(pairs: Vec<(&str, &str)>, token_callback: Option<TokenCallback>) -> Result<Self, ConfigError>;
+}
+
+macro_rules! configs {
+    ($($config:ty),*) => {$(
+        impl Config for $config {
+            fn parse(pairs: Vec<(&str, &str)>, token_callback: Option<TokenCallback>) -> Result<Self, ConfigError> {
+                let mut config = Self::from_pairs(pairs)?;
+                config.client.security.token_callback = token_callback;
+                Ok(config)
+            }
+        }
+    )*};
+}
+configs!(AdminConfig, ConsumerConfig, ProducerConfig);
 
 /// Raises a `UserWarning` for each sentence.
 pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {

@@ -86,10 +86,7 @@ impl Consumer {
         if !given.pairs().any(|(name, _)| matches!(name, "group.id" | "group_id")) {
             defaults.extend([("auto.offset.reset", "earliest"), ("enable.auto.commit", "false")]);
         }
-        // Later pairs override earlier ones, so the caller's settings replace these defaults.
-        let settings = ConsumerConfig::from_pairs(defaults.into_iter().chain(given.pairs()));
-        let mut settings = settings.map_err(|error| error.into_py_err(py))?;
-        given.complete(&mut settings.client);
+        let settings = given.parse(py, &defaults)?;
         let inner =
             headwater_client::Consumer::new(Runtime::new(env()?), target::bootstrap(target)?, settings)
                 .map_err(|error| error.into_py_err(py))?;

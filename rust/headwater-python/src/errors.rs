@@ -10,6 +10,7 @@ use crate::hints;
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ExceptionClass {
     Authentication,
+    Authorization,
     Broker,
     Closed,
     Config,
@@ -26,6 +27,7 @@ impl ExceptionClass {
     const fn name(self) -> &'static str {
         match self {
             Self::Authentication => "AuthenticationError",
+            Self::Authorization => "AuthorizationError",
             Self::Broker => "BrokerError",
             Self::Closed => "ClosedError",
             Self::Config => "ConfigError",
@@ -37,6 +39,11 @@ impl ExceptionClass {
             Self::TimedOut => "TimedOutError",
             Self::Transaction => "TransactionError",
         }
+    }
+
+    /// Returns `BrokerError`, or its subclass for a missing permission.
+    pub(crate) fn of_rejection(error: &ClientError) -> Self {
+        if error.is_authorization() { Self::Authorization } else { Self::Broker }
     }
 
     /// Creates an exception of this class.
@@ -115,7 +122,7 @@ impl IntoPyErr for ClientError {
             Self::Misuse(_) => ExceptionClass::Misuse,
             Self::Closed => ExceptionClass::Closed,
             Self::TransactionFailed(_) | Self::TransactionAborted => ExceptionClass::Transaction,
-            _ => ExceptionClass::Broker,
+            _ => ExceptionClass::of_rejection(&self),
         };
         let code = self.code().map(|code| code.name());
         let message = hints::with_hint(&self.to_string(), hints::of_client(&self).as_deref());

@@ -51,6 +51,9 @@ pub(crate) fn local_cause(error: &ClientError) -> Option<String> {
 
 fn general(error: &ClientError) -> Option<&'static str> {
     match error {
+        _ if error.is_authorization() => {
+            Some("an administrator can allow this with Admin.create_acls() or `headwater acl allow`")
+        }
         ClientError::Unreachable { .. } => {
             Some("is a broker running there? `headwater start` or headwater.Broker(listen=…) starts one")
         }
@@ -95,6 +98,10 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::LeaderNotAvailable | ErrorCode::NotLeaderOrFollower => "try again in a moment",
         ErrorCode::ProducerFenced => {
             "create a new Producer to take over the transactional_id, and use a different one in each process"
+        }
+        ErrorCode::SecurityDisabled => "ACLs need the setting authorizer.class.name on every broker",
+        ErrorCode::ThrottlingQuotaExceeded => {
+            "try again later, or raise default_api_timeout_ms to wait longer"
         }
         ErrorCode::UnsupportedVersion => "this feature needs a newer broker",
         _ => return None,

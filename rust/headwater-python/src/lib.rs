@@ -10,6 +10,7 @@
 //! blocking work. The classes are documented in the stub `python/headwater/_headwater.pyi`. Deliberately absent:
 //! logic that a Rust caller could use too.
 
+mod access;
 mod admin;
 mod broker;
 mod bytes_like;
@@ -35,6 +36,7 @@ mod progress;
 mod record;
 mod runtime;
 mod scan;
+mod secure;
 mod selection;
 mod send_arrow;
 mod settings;
@@ -75,6 +77,8 @@ mod _headwater {
     use super::record::Record;
     #[pymodule_export]
     use super::scan::{Scan, infer_schema, scan};
+    #[pymodule_export]
+    use super::secure::{prepare_secrets, write_client_file};
     #[pymodule_export]
     use super::values::InferredSchema;
     use super::*;

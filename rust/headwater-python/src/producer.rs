@@ -67,10 +67,7 @@ impl Producer {
         let py = target.py();
         let key_serializer = take_callable(config, "key_serializer")?;
         let value_serializer = take_callable(config, "value_serializer")?;
-        let given = ClientSettings::read(target, config, &ProducerConfig::keys())?;
-        let mut settings =
-            ProducerConfig::from_pairs(given.pairs()).map_err(|error| error.into_py_err(py))?;
-        given.complete(&mut settings.client);
+        let settings = ClientSettings::read(target, config, &ProducerConfig::keys())?.parse(py, &[])?;
         let reports = Arc::new(Reports::default());
         let bootstrap = target::bootstrap(target)?;
         let runtime = Runtime::new(env()?);
@@ -455,7 +452,13 @@ impl Producer {
                 let code = error.code().map(|code| code.name());
                 let message = format!("{count} records were not delivered; the first error: {error}");
                 let message = hints::with_hint(&message, hints::of_client(&error).as_deref());
-                Err(ExceptionClass::Broker.error(py, &message, code, error.retriable(), error.fatal()))
+                Err(ExceptionClass::of_rejection(&error).error(
+                    py,
+                    &message,
+                    code,
+                    error.retriable(),
+                    error.fatal(),
+                ))
             }
         }
     }

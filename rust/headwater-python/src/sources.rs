@@ -50,9 +50,7 @@ impl ReadConfig {
         if given.pairs().any(|(key, _)| matches!(key, "group.id" | "group_id")) {
             return Err(misuse(py, "config has group.id, but a scan does not use a group; remove it"));
         }
-        let mut config = Self::parse(py, given.pairs(), isolation_level)?;
-        given.complete(&mut config.0.client);
-        Ok(config)
+        Self::parse(py, given, isolation_level)
     }
 
     /// Connects in the same way as `client`.
@@ -61,18 +59,13 @@ impl ReadConfig {
         client: &Client,
         isolation_level: Option<&str>,
     ) -> PyResult<ReadConfig> {
-        let mut config = Self::parse(py, std::iter::empty(), isolation_level)?;
+        let mut config = Self::parse(py, ClientSettings::default(), isolation_level)?;
         config.0.client = client.config().clone();
         Ok(config)
     }
 
-    fn parse<'a>(
-        py: Python<'_>,
-        given: impl Iterator<Item = (&'a str, &'a str)>,
-        isolation_level: Option<&str>,
-    ) -> PyResult<ReadConfig> {
-        let settings = ConsumerConfig::from_pairs(SCAN_SETTINGS.into_iter().chain(given));
-        let mut settings = settings.map_err(|error| error.into_py_err(py))?;
+    fn parse(py: Python<'_>, given: ClientSettings, isolation_level: Option<&str>) -> PyResult<ReadConfig> {
+        let mut settings: ConsumerConfig = given.parse(py, &SCAN_SETTINGS)?;
         if let Some(level) = isolation_level {
             settings.isolation_level = read_isolation(py, level)?;
         }

@@ -7,7 +7,7 @@ client, and returns kafka-python's form of the result. Its row in the table make
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NoReturn
 
-from headwater.kafka.admin import configs, groups, topics
+from headwater.kafka.admin import acls, configs, features, groups, topics, users
 from headwater.kafka.client import COMMON, Client, Ignored, not_in_headwater
 
 _INSTEAD = {"describe_topic_partitions": "use describe_topics", "list_config_resources": "use list_topics"}
@@ -52,6 +52,14 @@ class KafkaAdminClient(Client):
     reset_group_offsets = groups.reset_group_offsets
     delete_group_offsets = groups.delete_group_offsets
 
+    describe_acls = acls.describe_acls
+    create_acls = acls.create_acls
+    delete_acls = acls.delete_acls
+    describe_user_scram_credentials = users.describe_user_scram_credentials
+    alter_user_scram_credentials = users.alter_user_scram_credentials
+    describe_features = features.describe_features
+    update_features = features.update_features
+
     # The names of kafka-python 2.
     list_consumer_group_offsets = groups.list_consumer_group_offsets
 
@@ -84,10 +92,9 @@ def _unavailable(name: str) -> Callable[..., NoReturn]:
 
 # These calls raise `NotInHeadwaterError`. They are added at run time, so that type checkers reject them.
 for _name in (
-    "describe_acls", "create_acls", "delete_acls", "describe_user_scram_credentials", "alter_user_scram_credentials",
     "list_transactions", "describe_transactions", "abort_transaction", "find_hanging_transactions",
     "describe_producers", "elect_leaders", "alter_partition_reassignments", "list_partition_reassignments",
-    "alter_replica_log_dirs", "describe_log_dirs", "describe_metadata_quorum", "describe_features", "update_features",
+    "alter_replica_log_dirs", "describe_log_dirs", "describe_metadata_quorum",
     "get_broker_version_data", "api_versions", "describe_topic_partitions", "list_config_resources",
 ):  # fmt: skip
     setattr(KafkaAdminClient, _name, _unavailable(_name))
