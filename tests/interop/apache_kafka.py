@@ -1,12 +1,15 @@
-"""Runs a cluster of Apache Kafka."""
+"""Runs Apache Kafka: a cluster with default settings, or one node with given settings."""
 
 from __future__ import annotations
 
 import os
 import signal
 import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
+from java import java, java_process
 from server import free_port
 
 KAFKA_SH = Path(__file__).parents[1] / "kafka" / "kafka.sh"
@@ -32,3 +35,18 @@ class Kafka:
 
     def kill(self, node_id: int) -> None:
         os.kill(int((self.data / f"node{node_id}" / "pid").read_text()), signal.SIGKILL)
+
+
+@contextmanager
+def single_node(
+    data: Path, settings: Mapping[str, object], *, format_options: Sequence[str] = (), java_options: Sequence[str] = ()
+) -> Iterator[None]:
+    """Runs node 1 as broker and controller. `settings` must define the listener `CONTROLLER` and the voters."""
+    roles = {"process.roles": "broker,controller", "node.id": 1, "controller.listener.names": "CONTROLLER"}
+    settings = {**roles, "log.dirs": data / "logs", "num.network.threads": 1, **settings}
+    config = data / "server.properties"
+    config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    java("kafka.tools.StorageTool", "format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", str(config), *format_options)
+    with java_process(data / "log", "-Dlog4j2.level=INFO", *java_options, "kafka.Kafka", str(config)) as kafka:
+        kafka.until(lambda: "Kafka Server started" in kafka.log.read_text())
+        yield

@@ -1,4 +1,4 @@
-"""One node of Apache Kafka with every kind of secured listener, its keys, and an OAuth token endpoint."""
+"""One node of Apache Kafka with every kind of secured listener or with ACLs, its keys, and an OAuth token endpoint."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from java import java, java_process
+from apache_kafka import single_node
 from server import free_port
 
 PASSWORD = "hunter2-x"
@@ -29,6 +29,12 @@ LISTENERS = {
     "sasl": "SASL_PLAINTEXT",
     "sasltls": "SASL_SSL",
     "controller": "PLAINTEXT",
+}
+_ONE_NODE = {
+    "inter.broker.listener.name": "PLAIN",
+    "group.initial.rebalance.delay.ms": 0,
+    "offsets.topic.num.partitions": 1,
+    "offsets.topic.replication.factor": 1,
 }
 
 
@@ -94,18 +100,10 @@ def secured_kafka(data: Path, keys: Path) -> Iterator[dict[str, str]]:
     addresses = {name: f"127.0.0.1:{first_port + index}" for index, name in enumerate(LISTENERS)}
     listeners = [f"{name.upper()}://{address}" for name, address in addresses.items()]
     settings: dict[str, object] = {
-        "process.roles": "broker,controller",
-        "node.id": 1,
+        **_ONE_NODE,
         "controller.quorum.voters": f"1@{addresses['controller']}",
-        "controller.listener.names": "CONTROLLER",
-        "inter.broker.listener.name": "PLAIN",
         "listeners": ",".join(listeners),
         "listener.security.protocol.map": ",".join(f"{name.upper()}:{kind}" for name, kind in LISTENERS.items()),
-        "log.dirs": data / "logs",
-        "num.network.threads": 1,
-        "group.initial.rebalance.delay.ms": 0,
-        "offsets.topic.num.partitions": 1,
-        "offsets.topic.replication.factor": 1,
         "connections.max.reauth.ms": SESSION_SECONDS * 1000,
         "ssl.keystore.type": "PEM",
         "ssl.keystore.location": keys / "server.pem",
@@ -125,13 +123,37 @@ def secured_kafka(data: Path, keys: Path) -> Iterator[dict[str, str]]:
     for listener in ("sasl", "sasltls"):
         for mechanism, login in logins.items():
             settings[f"listener.name.{listener}.{mechanism}.sasl.jaas.config"] = f"{MODULES}.{login};"
-    config = data / "server.properties"
-    config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-    users = [f"--add-scram=SCRAM-SHA-{bits}=[name=alice,password={PASSWORD}]" for bits in (256, 512)]
-    java("kafka.tools.StorageTool", "format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", str(config), *users)
-    with java_process(data / "log", "-Dlog4j2.level=INFO", "kafka.Kafka", str(config)) as kafka:
-        kafka.until(lambda: "Kafka Server started" in kafka.log.read_text())
+    with _running(data, settings, "alice"):
         yield addresses
+
+
+@contextmanager
+def kafka_with_acls(data: Path) -> Iterator[str]:
+    """Yields the address of a SASL_PLAINTEXT listener with SCRAM. The super user `admin` has `PASSWORD`."""
+    first_port = free_port(3)
+    address, internal, controller = (f"127.0.0.1:{first_port + index}" for index in range(3))
+    settings: dict[str, object] = {
+        **_ONE_NODE,
+        "controller.quorum.voters": f"1@{controller}",
+        "listeners": f"SASL://{address},PLAIN://{internal},CONTROLLER://{controller}",
+        "listener.security.protocol.map": "SASL:SASL_PLAINTEXT,PLAIN:PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:admin;User:ANONYMOUS",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512",
+    }
+    for bits in (256, 512):
+        settings[f"listener.name.sasl.scram-sha-{bits}.sasl.jaas.config"] = (
+            f"{MODULES}.scram.ScramLoginModule required;"
+        )
+    with _running(data, settings, "admin"):
+        yield address
+
+
+@contextmanager
+def _running(data: Path, settings: dict[str, object], user: str) -> Iterator[None]:
+    users = [f"--add-scram=SCRAM-SHA-{bits}=[name={user},password={PASSWORD}]" for bits in (256, 512)]
+    with single_node(data, settings, format_options=users):
+        yield
 
 
 def unsigned_token(lifetime_seconds: float = 600) -> str:

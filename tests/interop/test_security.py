@@ -189,7 +189,15 @@ def test_fails_at_once(kafka: dict[str, str], listener: str, settings: Settings,
         ({**SASL, "sasl_jaas_config": f"{OAUTH_MODULE};"}, "does not fit `sasl.mechanism=PLAIN`"),
         (OAUTH, "OAUTHBEARER needs tokens"),
         ({**OAUTH, "sasl_login_callback_handler_class": "a.B"}, "Java class `a.B`"),
-        ({**OAUTH, "sasl_oauthbearer_token_endpoint_url": "https://a:hunter2@b/"}, "expects https://"),
+        (
+            {
+                **OAUTH,
+                "sasl_oauthbearer_token_endpoint_url": "https://a:hunter2@b/",
+                "sasl_oauthbearer_client_id": "id",
+                "sasl_oauthbearer_client_secret": "secret",
+            },
+            "expects https://",
+        ),
     ],
 )
 @pytest.mark.usefixtures("kafka")  # By the time it runs, `expired.pem` has expired.

@@ -10,6 +10,7 @@
 #
 # KAFKA_HOME (default .cache/apache-kafka), KAFKA_DATA (default: in the temporary directory), KAFKA_PORT (default 19092;
 # node N has port KAFKA_PORT+10*(N-1))
+# KAFKA_SETTINGS: more lines for the server.properties of each node
 # KAFKA_QUICK=1: nodes and tools start faster and run slower. Otherwise nodes have the JVM options of Kafka's start script.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -65,6 +66,7 @@ transaction.state.log.replication.factor=$replicas
 transaction.state.log.min.isr=$((replicas > 1 ? 2 : 1))
 share.coordinator.state.topic.replication.factor=$replicas
 share.coordinator.state.topic.min.isr=$((replicas > 1 ? 2 : 1))
+${KAFKA_SETTINGS:-}
 P
 }
 

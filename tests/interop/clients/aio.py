@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from event import Event
@@ -13,16 +14,17 @@ CAN_PRODUCE_BINARY = True
 CAN_PRODUCE_NULL_HEADERS = True
 
 
-def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str) -> None:
+def produce(bootstrap: str, topic: str, events: Iterable[Event], codec: str, **settings: Any) -> None:
     async def run() -> None:
         producer = AIOKafkaProducer(
             bootstrap_servers=bootstrap,
             compression_type=None if codec == "none" else codec,
             enable_idempotence=True,
             linger_ms=20,
+            **settings,
         )
-        await producer.start()
         try:
+            await producer.start()
             waits = [
                 await producer.send(
                     topic, key=e.key, value=e.value, headers=list(e.headers), timestamp_ms=e.timestamp_ms
@@ -37,7 +39,7 @@ def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str) -> 
 
 
 def consume(
-    bootstrap: str, topics: Sequence[str], group: str, count: int, *, members: int = 2
+    bootstrap: str, topics: Sequence[str], group: str, count: int, *, members: int = 2, **settings: Any
 ) -> list[tuple[int, Event]]:
     seen: list[tuple[int, Event]] = []
     deadline = time.monotonic() + 60
@@ -49,6 +51,7 @@ def consume(
             group_id=group,
             auto_offset_reset="earliest",
             client_id=f"member-{index}",
+            **settings,
         )
         await consumer.start()
         try:

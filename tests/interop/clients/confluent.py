@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer
 from event import Event
@@ -13,8 +14,10 @@ CAN_PRODUCE_BINARY = True
 CAN_PRODUCE_NULL_HEADERS = True
 
 
-def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str) -> None:
-    producer = Producer({"bootstrap.servers": bootstrap, "compression.codec": codec, "enable.idempotence": True})
+def produce(bootstrap: str, topic: str, events: Iterable[Event], codec: str, **settings: Any) -> None:
+    producer = Producer(
+        {"bootstrap.servers": bootstrap, "compression.codec": codec, "enable.idempotence": True, **settings}
+    )
     failures: list[KafkaError] = []
 
     def delivered(error: KafkaError | None, _: Message) -> None:
@@ -29,14 +32,16 @@ def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str) -> 
 
 
 def consume(
-    bootstrap: str, topics: Sequence[str], group: str, count: int, *, members: int = 2
+    bootstrap: str, topics: Sequence[str], group: str, count: int, *, members: int = 2, **settings: Any
 ) -> list[tuple[int, Event]]:
     seen: list[tuple[int, Event]] = []
     lock = threading.Lock()
     deadline = time.monotonic() + 60
 
     def member(index: int) -> None:
-        consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest"})
+        consumer = Consumer(
+            {"bootstrap.servers": bootstrap, "group.id": group, "auto.offset.reset": "earliest", **settings}
+        )
         consumer.subscribe(list(topics))
         while len(seen) < count and time.monotonic() < deadline:
             for m in consumer.consume(500, timeout=0.2):

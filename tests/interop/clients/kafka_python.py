@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import Any
 
 from event import Event
 from kafka import KafkaConsumer, KafkaProducer
@@ -13,9 +14,9 @@ CAN_PRODUCE_BINARY = True
 CAN_PRODUCE_NULL_HEADERS = False
 
 
-def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str) -> None:
+def produce(bootstrap: str, topic: str, events: Iterable[Event], codec: str, **settings: Any) -> None:
     producer = KafkaProducer(
-        bootstrap_servers=bootstrap, compression_type=None if codec == "none" else codec, linger_ms=20
+        bootstrap_servers=bootstrap, compression_type=None if codec == "none" else codec, linger_ms=20, **settings
     )
     futures = [
         producer.send(topic, key=e.key, value=e.value, headers=list(e.headers), timestamp_ms=e.timestamp_ms)
@@ -28,7 +29,7 @@ def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str) -> 
 
 
 def consume(
-    bootstrap: str, topics: Sequence[str], group: str, count: int, *, members: int = 2
+    bootstrap: str, topics: Sequence[str], group: str, count: int, *, members: int = 2, **settings: Any
 ) -> list[tuple[int, Event]]:
     """Returns (member, event) pairs. The members read until they have `count` events in total."""
     seen: list[tuple[int, Event]] = []
@@ -42,6 +43,7 @@ def consume(
             group_id=group,
             auto_offset_reset="earliest",
             client_id=f"member-{index}",
+            **settings,
         )
         # Loads the metadata. A member that joins without it can get stuck, see docs/guides/kafka-python.md.
         consumer.topics()

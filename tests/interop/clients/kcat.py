@@ -14,7 +14,7 @@ from event import Event
 CAN_PRODUCE_BINARY = False
 
 
-def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str) -> None:
+def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str, **settings: str) -> None:
     headers = events[0].headers
     assert all(e.headers == headers for e in events), "kcat sends the same headers with all records of a run"
     command = [
@@ -30,6 +30,7 @@ def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str) -> 
         codec,
         "-X",
         "queue.buffering.max.ms=20",
+        *_options(settings),
     ]
     for name, value in headers:
         command += ["-H", f"{name}={(value or b'').decode()}"]
@@ -39,9 +40,21 @@ def produce(bootstrap: str, topic: str, events: Sequence[Event], codec: str) -> 
 
 
 def consume(
-    bootstrap: str, topics: Sequence[str], group: str, count: int, *, members: int = 2
+    bootstrap: str, topics: Sequence[str], group: str, count: int, *, members: int = 2, **settings: str
 ) -> list[tuple[int, Event]]:
-    command = ["kcat", "-b", bootstrap, "-u", "-J", "-X", "auto.offset.reset=earliest", "-G", group, *topics]
+    command = [
+        "kcat",
+        "-b",
+        bootstrap,
+        "-u",
+        "-J",
+        "-X",
+        "auto.offset.reset=earliest",
+        *_options(settings),
+        "-G",
+        group,
+        *topics,
+    ]
     started = [subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) for _ in range(members)]
     seen: list[tuple[int, Event]] = []
     selector = selectors.DefaultSelector()
@@ -62,6 +75,10 @@ def consume(
         for process in started:
             process.wait(20)
     return seen
+
+
+def _options(settings: dict[str, str]) -> list[str]:
+    return [f"-X{name}={value}" for name, value in settings.items()]
 
 
 def _event(line: bytes) -> Event:

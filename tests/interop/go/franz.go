@@ -8,7 +8,7 @@ import (
 )
 
 func franzProduce(brokers []string, topic string) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	client, err := newFranzClient(kgo.SeedBrokers(brokers...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	exitOn(err)
 	delivered := func(record *kgo.Record, err error) {
 		exitOn(err)
@@ -21,7 +21,7 @@ func franzProduce(brokers []string, topic string) {
 }
 
 func franzConsume(brokers []string, topic, group string) {
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group))
+	client, err := newFranzClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group))
 	exitOn(err)
 	for {
 		fetches := client.PollFetches(context.Background())

@@ -10,7 +10,7 @@ import (
 )
 
 func saramaProduce(brokers []string, topic string) {
-	config := sarama.NewConfig()
+	config := newSaramaConfig()
 	config.Producer.Partitioner = sarama.NewManualPartitioner
 	config.Producer.Return.Successes = true
 	producer, err := sarama.NewAsyncProducer(brokers, config)
@@ -36,7 +36,7 @@ func saramaProduce(brokers []string, topic string) {
 }
 
 func saramaConsume(brokers []string, topic, group string) {
-	config := sarama.NewConfig()
+	config := newSaramaConfig()
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	member, err := sarama.NewConsumerGroup(brokers, group, config)
 	exitOn(err)
