@@ -159,7 +159,15 @@ bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, a
 bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with Apache Kafka, using Kafka's tools, for docs/performance.md
 	@$(STEP) "headwater (release)" cargo build --release --locked -p headwater-cli
 	@$(PY) benches/compare_apache_kafka.py $(BENCH_ARGS)
+ifeq ($(findstring --tls,$(BENCH_ARGS)),)
+	@$(PY) benches/compare_apache_kafka.py --tls $(BENCH_ARGS)
 	@$(PY) benches/compare_apache_kafka.py --nodes 3 $(BENCH_ARGS)
+endif
+
+.PHONY: bench-acls
+bench-acls: .venv/dev.stamp ## measure what 10,000 ACLs add to a produce request
+	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
+	@$(PY) benches/acls.py $(BENCH_ARGS)
 
 .PHONY: bench-load
 bench-load: .venv/tools.stamp kafka-jars ## compare one server with Apache Kafka and the disk, using a load generator, for docs/performance.md

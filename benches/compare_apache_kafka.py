@@ -3,6 +3,7 @@
     make bench-kafka                                  everything; updates its section of docs/performance.md
     make bench-kafka BENCH_ARGS="--quick"             shorter, noisier, writes no file
     make bench-kafka BENCH_ARGS="--only produce"      one part, writes no file
+    make bench-kafka BENCH_ARGS="--tls"               produce and consume over TLS
 
 Apache Kafka first runs each workload until its rate has stopped rising (see warm_up.py). If the time of
 `--warm-up-seconds` runs out first, the report has no figures for Kafka and no ratios for this workload, and says so.
@@ -31,7 +32,7 @@ import tempfile
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -116,11 +117,12 @@ class Kafka(Server):
     #: The time that all warm-ups so far have taken.
     warm_up_seconds = 0.0
 
-    def __init__(self, data: Path, nodes: int) -> None:
+    def __init__(self, data: Path, nodes: int, settings: Sequence[str] = ()) -> None:
         self.data = data
         self.nodes = nodes
         # `KAFKA_QUICK` would turn off the optimising compiler.
         self.env = {**os.environ, "KAFKA_DATA": str(data), "KAFKA_PORT": str(free_port()), "KAFKA_QUICK": ""}
+        self.env["KAFKA_SETTINGS"] = "\n".join(settings)
         self.start()
 
     def run(self, *arguments: str) -> str:
@@ -168,8 +170,9 @@ class Headwater(Server):
 
     name = "Headwater"
 
-    def __init__(self, binary: Path, data: Path, nodes: int) -> None:
+    def __init__(self, binary: Path, data: Path, nodes: int, settings: Sequence[str] = ()) -> None:
         self.binary = binary
+        self.settings = settings
         self.data = data
         self.processes: list[subprocess.Popen[str] | None] = [None] * nodes
         self.addresses = [f"127.0.0.1:{free_port()}" for _ in range(nodes)]
@@ -185,6 +188,7 @@ class Headwater(Server):
             data = self.data / f"node{node + 1}"
             data.mkdir(parents=True, exist_ok=True)
             command = [self.binary, "start", "--data", data, "--listen", address]
+            command += [f"-c{setting}" for setting in self.settings]
             command += ["--join", self.bootstrap] if len(self.addresses) > 1 else []
             with (data.parent / f"node{node + 1}.log").open("a") as log:
                 process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True)
@@ -228,13 +232,29 @@ def data_folder() -> Iterator[Path]:
         yield Path(name)
 
 
+def set_up_tls(binary: Path, folder: Path) -> tuple[list[str], Path]:
+    """Returns the settings that turn the usual listener of both servers into one with TLS, and the file for clients."""
+    subprocess.run([binary, "secure", "init", "--dir", folder], check=True, capture_output=True)
+    trust = ["ssl.truststore.type=PEM", f"ssl.truststore.location={folder}/ca.pem"]
+    client_file = folder / "tls.properties"
+    client_file.write_text("\n".join(["security.protocol=SSL", *trust]))
+    key = ["ssl.keystore.type=PEM", f"ssl.keystore.location={folder}/node-1/node.pem"]
+    listener = [
+        "listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT",
+        "inter.broker.listener.name=PLAINTEXT",
+    ]
+    return [*listener, *key, *trust], client_file
+
+
 @contextmanager
-def running(binary: Path, folder: Path, nodes: int) -> Iterator[tuple[Kafka, list[Contestant]]]:
+def running(
+    binary: Path, folder: Path, nodes: int, settings: Sequence[str] = ()
+) -> Iterator[tuple[Kafka, list[Contestant]]]:
     """Starts both servers. The contestants are Kafka, Headwater, and Headwater without fsync."""
     with ExitStack() as stack:
-        kafka = Kafka(folder / "kafka", nodes)
+        kafka = Kafka(folder / "kafka", nodes, settings)
         stack.callback(kafka.stop)
-        headwater = Headwater(binary, folder / "headwater", nodes)
+        headwater = Headwater(binary, folder / "headwater", nodes, settings)
         stack.callback(headwater.stop)
         no_fsync = Contestant("Headwater, no fsync", headwater, ("headwater.flush=none",))
         yield kafka, [Contestant(kafka.name, kafka), Contestant(headwater.name, headwater), no_fsync]
@@ -254,8 +274,9 @@ class Sample(NamedTuple):
 class Bench:
     """Runs Kafka's tools. All servers use the same tools, and topics are created by the same program."""
 
-    def __init__(self, binary: Path, tools: Kafka) -> None:
+    def __init__(self, binary: Path, tools: Kafka, client_file: Path | None = None) -> None:
         self.binary = binary
+        self.client_file = client_file
         self.tools = tools
         self.topics = 0
 
@@ -265,12 +286,21 @@ class Bench:
         settings = [part for entry in contestant.topic_config for part in ("-c", entry)]
         replicas = min(len(contestant.server.pids), 3)
         command = [self.binary, "topic", "create", name, "-b", contestant.server.bootstrap, *settings]
-        command += ["-p", str(PARTITIONS), "-r", str(replicas)]
+        command += ["-p", str(PARTITIONS), "-r", str(replicas), "-F", self.client_file or ""]
         subprocess.run(command, check=True, stderr=subprocess.DEVNULL)
         return name
 
     def delete_topic(self, contestant: Contestant, topic: str) -> None:
-        command = [self.binary, "topic", "delete", topic, "-b", contestant.server.bootstrap]
+        command = [
+            self.binary,
+            "topic",
+            "delete",
+            topic,
+            "-b",
+            contestant.server.bootstrap,
+            "-F",
+            self.client_file or "",
+        ]
         subprocess.run(command, check=True, stderr=subprocess.DEVNULL)
 
     def produce(self, contestant: Contestant, topic: str, record_bytes: int, records: int) -> dict[str, float]:
@@ -312,7 +342,8 @@ class Bench:
     def run(self, tool: str, arguments: list[object]) -> str:
         # Otherwise the kernel writes the records of an earlier run during this one, and fsyncs wait for seconds.
         os.sync()
-        return self.tools.run("run", TOOLS + tool, *map(str, arguments))
+        config = ["--command-config", self.client_file] if self.client_file else []
+        return self.tools.run("run", TOOLS + tool, *map(str, [*arguments, *config]))
 
 
 def numbers(text: str, *patterns: str) -> list[float]:
@@ -366,7 +397,7 @@ def measure(bench: Bench, contestants: list[Contestant], arguments: argparse.Nam
     if arguments.only in (None, "produce", "consume"):
         run = partial(throughput, bench, consumes=arguments.only != "produce")
         workloads += [partial(run, record_bytes=size, records=int(n * arguments.size)) for size, n in RECORDS.items()]
-    if arguments.only in (None, "latency"):
+    if arguments.only in (None, "latency") and not arguments.tls:
         workloads.append(partial(latency, bench, trips=max(int(ROUND_TRIPS * arguments.size), 100)))
     return [sample for workload in workloads for sample in compare(bench.tools, contestants, workload, arguments)]
 
@@ -514,6 +545,7 @@ def main() -> None:
         default=WARM_UP_SECONDS_MAX,
         help="time limit for all warm-ups of Kafka together (default %(default)s)",
     )
+    parser.add_argument("--tls", action="store_true", help="encrypt all connections; only produce and consume")
     parser.add_argument("--quick", action="store_true", help="2 rounds with a fifth of the records")
     parser.add_argument("--only", choices=["produce", "consume", "latency", "failures"], help="one part")
     parser.add_argument("--binary", type=Path, default=REPOSITORY / "target/release/headwater", help="the server")
@@ -524,16 +556,17 @@ def main() -> None:
         arguments.rounds, arguments.size = 2, 0.2
     with data_folder() as folder:
         samples = start_times(folder, arguments)
-        with running(arguments.binary, folder, arguments.nodes) as (kafka, contestants):
-            bench = Bench(arguments.binary, kafka)
+        settings, client_file = set_up_tls(arguments.binary, folder / "tls") if arguments.tls else ([], None)
+        with running(arguments.binary, folder, arguments.nodes, settings) as (kafka, contestants):
+            bench = Bench(arguments.binary, kafka, client_file)
             samples += measure(bench, contestants, arguments)
             samples += [measure_idle(contestant.server) for contestant in contestants[:2]]
-            if arguments.nodes > 1 and arguments.only in (None, "failures"):
+            if arguments.nodes > 1 and arguments.only in (None, "failures") and not arguments.tls:
                 samples += measure_failures(bench, contestants[:2], arguments.rounds)
     text = report(samples, arguments)
     print(f"\n{text}")
     if is_full_run if arguments.write is None else arguments.write:
-        write_section(text, f"bench-kafka, {arguments.nodes}")
+        write_section(text, f"bench-kafka, {arguments.nodes}{', TLS' if arguments.tls else ''}")
 
 
 if __name__ == "__main__":
