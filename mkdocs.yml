@@ -132,6 +132,7 @@ nav:
       - Move from kafka-python: guides/kafka-python.md
       - Repair damaged data: guides/repair.md
       - Run a three-node cluster: guides/cluster.md
+      - Secure a cluster: guides/security.md
       - Run a cluster across three sites: guides/sites.md
       - Copy topics from and to Apache Kafka: guides/mirror-maker.md
       - Back up and restore: guides/backup.md
@@ -151,6 +152,7 @@ nav:
       - Command line: reference/cli.md
       - Configuration: configuration.md
       - Security settings: reference/security.md
+      - Authorization: reference/authorization.md
       - Spark options: spark-options.md
       - Protocol versions: reference/protocol.md
       - Metrics: reference/metrics.md
@@ -158,6 +160,7 @@ nav:
       - explanations/index.md
       - Durability: explanations/durability.md
       - Clusters: cluster.md
+      - Threat model: threat-model.md
       - Simulation: simulation.md
       - Compared with Kafka and Redpanda: explanations/comparison.md
       - What does not work yet: explanations/limits.md

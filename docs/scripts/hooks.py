@@ -27,6 +27,7 @@ PAGES = {
     "ARCHITECTURE.md": "architecture.md",
     "CONTRIBUTING.md": "contributing.md",
     "CHANGELOG.md": "changelog.md",
+    "SECURITY.md": "threat-model.md",
     "notebooks/README.md": "course.md",
     "examples/README.md": "guides/examples.md",
 }
@@ -116,7 +117,7 @@ def protocol_versions() -> str:
     table = (ROOT / "rust/headwater-broker/src/handlers/table.rs").read_text()
     schemas = (ROOT / "rust/headwater-protocol/schema/messages").glob("*.schema")
     numbers = dict(found for schema in schemas for found in re.findall(r"^api (\w+) key (\d+)", schema.read_text()))
-    rows = re.findall(r"^ +(\w+) +(\d+)\.\.=(\d+) +=> ", table, re.MULTILINE)
+    rows = re.findall(r"^ +(\w+) +(\d+)\.\.=(\d+) +\[", table, re.MULTILINE)
     if not rows:
         log.warning("no APIs found; did the format of the broker's API table change?")
     lines = [f"| {name} | {numbers.get(name, '')} | {first} | {last} |" for name, first, last in rows if name != "Peer"]

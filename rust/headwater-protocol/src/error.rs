@@ -19,8 +19,8 @@ pub enum DecodeError {
         /// Remaining bytes.
         remaining: usize,
     },
-    /// The lists would need more memory than allowed for a frame of this size.
-    #[error("the lists of the message need more memory than allowed for a frame of this size")]
+    /// The lists would need more memory than the reader allows.
+    #[error("the lists of the message have too many elements")]
     Memory,
     /// A length that is out of range.
     #[error("invalid length {0}")]
