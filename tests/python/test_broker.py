@@ -249,7 +249,7 @@ def test_waiting_releases_the_gil(broker: headwater.Broker, topic: str) -> None:
         (lambda b: headwater.Admin(b).create_topic("never-made", config={"retention.ms": "long"}), "retention.ms"),
         (lambda b: headwater.Admin(b).create_topic("never-made", config={"no.such.key": "1"}), "no.such.key"),
         (lambda b: headwater.Admin(b).create_topic("never-made", config={"segment.bytes": 1000}), "segment.bytes"),
-        (lambda b: headwater.Broker(config={"ssl.keystore.location": "x"}), "ssl.keystore.location"),
+        (lambda b: headwater.Broker(config={"ssl.keystore.locaton": "x"}), "ssl.keystore.locaton"),
         (lambda b: headwater.Broker(listen="nonsense"), "nonsense"),
     ],
 )

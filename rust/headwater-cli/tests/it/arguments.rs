@@ -28,7 +28,7 @@ fn invalid_arguments_are_explained() {
         (&["export", "t", "--to", "d", "--zstd-level", "99"], "99 is not in 1..=22"),
         (&["verify"], "<DIR>"),
         (&["start", "--listen", "here"], "`--listen` expects HOST:PORT, got `here`"),
-        (&["start", "-c", "ssl.keystore.location=/k"], "`ssl.keystore.location` is not supported"),
+        (&["start", "-c", "ssl.keystore.locaton=/k"], "`ssl.keystore.locaton` is not supported"),
         (&["start", "-c", "log.segment.bytes=10"], "invalid value `10` for `log.segment.bytes`"),
     ] {
         let done = run(arguments);
