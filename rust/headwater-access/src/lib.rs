@@ -13,12 +13,14 @@
 mod acl;
 mod acls;
 mod buckets;
+mod grants;
 mod quotas;
 mod users;
 
 pub use acl::{Acl, AclFilter, CLUSTER_NAME, Operation, PatternKind, Permission, ResourceKind};
 pub use acls::{Acls, Requester};
 pub use buckets::{Account, Buckets};
+pub use grants::Grants;
 pub use quotas::{Entity, EntityFilter, EntityKind, Name, Quota, QuotaKind, Quotas, Rate};
 use serde::{Deserialize, Serialize};
 pub use users::{Users, Verifier};

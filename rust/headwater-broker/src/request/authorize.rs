@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 
 pub(crate) use headwater_access::Operation;
-use headwater_access::{Access, CLUSTER_NAME, ResourceKind};
+use headwater_access::{Access, CLUSTER_NAME, Requester, ResourceKind};
 
 use crate::request::context::{ConnectionContext, RequestContext};
 
@@ -47,14 +47,15 @@ impl fmt::Display for Resource<'_> {
 }
 
 impl ConnectionContext {
-    /// Returns whether the client may perform an operation. Before its authentication, it may do nothing.
+    /// Returns whether the client may perform an operation.
     pub(crate) fn is_allowed(&self, access: &Access, operation: Operation, resource: Resource<'_>) -> bool {
         let (kind, name) = resource.parts();
-        self.identity.get().is_some_and(|identity| {
-            identity
-                .requester(self.peer.ip())
-                .is_none_or(|requester| access.acls.allows(requester, operation, kind, name))
-        })
+        self.decide(|requester| access.acls.allows(requester, operation, kind, name))
+    }
+
+    /// Asks `acls` if they apply to the client. Before its authentication, it may do nothing.
+    fn decide(&self, acls: impl FnOnce(Requester<'_>) -> bool) -> bool {
+        self.identity.get().is_some_and(|identity| identity.requester(self.peer.ip()).is_none_or(acls))
     }
 
     /// Returns whether the client may send the requests of nodes.
@@ -91,9 +92,15 @@ pub(crate) fn authorize(context: &RequestContext, operation: Operation, resource
         context.needs.contains(&(operation, resource.parts().0)),
         "{operation:?} is not in the table of APIs"
     );
-    let is_allowed = is_allowed(context, operation, resource);
+    let RequestContext { connection, access, .. } = context;
+    let is_allowed = match resource {
+        Resource::Topic(name) => {
+            connection.decide(|requester| connection.grants.lock().allows(access, requester, operation, name))
+        }
+        _ => connection.is_allowed(access, operation, resource),
+    };
     if !is_allowed && context.denials.fetch_add(1, Ordering::Relaxed) < LOGGED_DENIALS_MAX {
-        context.connection.log_denial(operation, resource);
+        connection.log_denial(operation, resource);
     }
     is_allowed
 }
@@ -112,11 +119,7 @@ pub(crate) fn authorize_creation(context: &RequestContext, topic: &str) -> bool 
 /// Returns whether there is a topic name, existing or not, to which the client may write.
 pub(crate) fn may_write_any_topic(context: &RequestContext) -> bool {
     let RequestContext { connection, access, .. } = context;
-    connection.identity.get().is_some_and(|identity| {
-        let requester = identity.requester(connection.peer.ip());
-        requester
-            .is_none_or(|requester| access.acls.allows_any(requester, Operation::Write, ResourceKind::Topic))
-    })
+    connection.decide(|requester| access.acls.allows_any(requester, Operation::Write, ResourceKind::Topic))
 }
 
 /// Returns the operations that the client may perform on `resource`, as a bit field of their codes (KIP-430). It is

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use headwater_access::{Access, Operation, Quota, QuotaKind, ResourceKind};
+use headwater_access::{Access, Grants, Operation, Quota, QuotaKind, ResourceKind};
 use headwater_env::sync::Mutex;
 use headwater_protocol::{ApiKey, Str};
 use headwater_record::Uuid;
@@ -50,6 +50,8 @@ impl fmt::Display for PeerAddress {
 pub(crate) struct ConnectionContext {
     /// Who the client is, once it has authenticated.
     pub(crate) identity: OnceLock<Identity>,
+    /// The operations on topics that the client has requested and that were allowed.
+    pub(crate) grants: Mutex<Grants>,
     /// `None` if the listener has no SASL.
     pub(crate) session: Option<Session>,
     /// The name of the listener that accepted the connection, `PLAINTEXT` by default.
@@ -77,6 +79,7 @@ impl ConnectionContext {
     pub(crate) fn new(listener: Arc<str>, peer: PeerAddress) -> Self {
         ConnectionContext {
             identity: OnceLock::new(),
+            grants: Mutex::default(),
             session: None,
             listener,
             is_between_nodes: false,
