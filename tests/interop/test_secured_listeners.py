@@ -31,6 +31,7 @@ from secured_server import (
     scram_credential,
     secured_server,
 )
+from server import Server, free_port
 from wire import Connection, Message, batch, errors, values
 
 LISTENERS = {
@@ -525,3 +526,27 @@ def test_a_mutation_quota_rejects_new_clients_and_delays_old_ones(
         assert (errors(response), response["throttle_time_ms"] > 0) == (["THROTTLING_QUOTA_EXCEEDED"], True)
     delayed = create(5)
     assert (errors(delayed), delayed["throttle_time_ms"] > 0) == ([], True)
+
+
+def test_silent_connections_cannot_use_up_the_descriptors(tmp_path: Path) -> None:
+    """The limit of descriptors is below the default of `headwater.login.connections.max`."""
+    address = f"127.0.0.1:{free_port()}"
+    config = [f"listeners=SASL_PLAINTEXT://{address}", "sasl.enabled.mechanisms=PLAIN"]
+    config.append(f"listener.name.sasl_plaintext.plain.sasl.jaas.config={plain_jaas_config(['alice'])}")
+    with Server(tmp_path, *config, run_with=["prlimit", "--nofile=256"]), ExitStack() as stack:
+        for _ in range(300):
+            stack.enter_context(Connection(address)).call("ApiVersions", 0)
+        assert errors(stack.enter_context(Connection(address)).authenticate("PLAIN", plain())) == []
+
+
+def test_a_node_warns_if_its_settings_ignore_users_or_acls(tmp_path: Path) -> None:
+    authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    listener = f"listeners=SASL_PLAINTEXT://127.0.0.1:{free_port()}"
+    with Server(tmp_path, listener, "sasl.enabled.mechanisms=SCRAM-SHA-256") as node:
+        until(lambda: "no client can log in, because the cluster has no users" in node.log_text(), "no warning")
+    with Server(tmp_path, authorizer, "super.users=User:ANONYMOUS") as node, Connection(node.bootstrap) as admin:
+        admin.call_until_ok("CreateAcls", 3, creations=[Acl("User:alice", "Read", "Topic", "t").binding()])
+        admin.call_until_ok("AlterUserScramCredentials", 0, upsertions=[scram_credential("alice")])
+    with Server(tmp_path) as node:
+        for warning in ["has users, but this node requires no login", "has ACLs, but this node ignores them"]:
+            until(lambda warning=warning: warning in node.log_text(), warning)
