@@ -137,6 +137,7 @@ nav:
       - Copy topics from and to Apache Kafka: guides/mirror-maker.md
       - Back up and restore: guides/backup.md
       - Check the health of a cluster: guides/health.md
+      - Find the cause of a problem: guides/doctor.md
       - Monitor a server: guides/monitoring.md
       - Example programs: guides/examples.md
   - Reference:

@@ -1,10 +1,11 @@
-"""A cluster of three nodes keeps accepting records while the disk of one node is full.
+"""A cluster of three nodes keeps accepting records while the disk of one node is full, and `doctor` reports it.
 
 This test is here because it mounts a file system, which needs the namespaces of `scripts/network-tests`.
 """
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from cluster import Cluster, until
 from confluent_kafka.admin import NewTopic
 from load import PARTITIONS, under_load
 from machines import run
+from server import Server, headwater
 
 DISK_BYTES = 64 << 20
 
@@ -44,3 +46,20 @@ def test_the_disk_of_one_node_is_full(tmp_path: Path) -> None:
             cluster.until_in_sync()
             loads.until_progress()
         cluster.stop_and_compare()
+
+
+def test_doctor_reports_a_disk_that_fills_up(tmp_path: Path) -> None:
+    def doctor() -> tuple[int, str]:
+        done = headwater("doctor", "--bootstrap", server.bootstrap, check=False)
+        return done.returncode, done.stdout.decode()
+
+    run("ip link set lo up")
+    run(f"mount -t tmpfs -o size={DISK_BYTES} tmpfs {tmp_path}")
+    with Server(tmp_path / "data") as server:
+        assert doctor()[0] == 0
+        filler = tmp_path / "filler"
+        for left, code, state in [(2 << 20, 3, "is almost full: 2 of 67 MB are free"), (1 << 19, 4, "is full")]:
+            filler.unlink(missing_ok=True)
+            filler.write_bytes(bytes(shutil.disk_usage(tmp_path).free - left))
+            found = doctor()
+            assert (found[0], state in found[1]) == (code, True), found

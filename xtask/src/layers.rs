@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 13] = [
+const LAYERS: [(&str, u8); 14] = [
     ("headwater-env", 0),
     ("headwater-record", 0),
     ("headwater-access", 0),
@@ -23,6 +23,7 @@ const LAYERS: [(&str, u8); 13] = [
     ("headwater-coordinator", 2),
     ("headwater-broker", 3),
     ("headwater-arrow", 3),
+    ("headwater-doctor", 3),
     ("headwater-cli", 4),
     ("headwater-python", 5),
 ];

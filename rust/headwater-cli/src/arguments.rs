@@ -22,7 +22,7 @@ pub(crate) use examples;
         including Apache Kafka; `verify`, `repair` and `export --data` use the data directory of a stopped \
         server.\n\n\
         Data goes to stdout, everything else to stderr. Exit codes: 0 success, 1 failure, 2 invalid usage, \
-        130 interrupted; `cluster status` has two more.",
+        130 interrupted; `cluster status` and `doctor` have two more.",
     after_help = examples!(
         "headwater start --data ./data",
         "headwater topic create flights --partitions 6",
@@ -65,6 +65,7 @@ pub(crate) enum ToolCommand {
     Topic(commands::topic::Topic),
     Group(commands::group::Group),
     Cluster(commands::cluster::Cluster),
+    Doctor(commands::doctor::Doctor),
     Config(commands::config::Config),
     Secure(commands::secure::Secure),
     User(commands::user::User),

@@ -11,9 +11,9 @@ pub(crate) const EXIT_SUCCESS: i32 = 0;
 pub(crate) const FAILED: i32 = 1;
 /// Exit code for invalid arguments.
 pub(crate) const USAGE: i32 = 2;
-/// Exit code of `cluster status` for a degraded cluster.
+/// Exit code of `cluster status` for a degraded cluster, and of `doctor` for warnings.
 pub(crate) const DEGRADED: i32 = 3;
-/// Exit code of `cluster status` for an unavailable cluster.
+/// Exit code of `cluster status` for an unavailable cluster, and of `doctor` for errors.
 pub(crate) const UNAVAILABLE: i32 = 4;
 /// Exit code after Ctrl-C or SIGTERM.
 pub(crate) const INTERRUPTED: i32 = 130;

@@ -4,6 +4,7 @@ pub(crate) mod acl;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod consume;
+pub(crate) mod doctor;
 pub(crate) mod export;
 pub(crate) mod group;
 pub(crate) mod produce;
@@ -76,6 +77,7 @@ async fn run_tool(command: ToolCommand, session: &Session) -> Result<(), Failure
         ToolCommand::Topic(topic) => session.unless_interrupted(topic.run(session)).await,
         ToolCommand::Group(group) => session.unless_interrupted(group.run(session)).await,
         ToolCommand::Cluster(cluster) => session.unless_interrupted(cluster.run(session)).await,
+        ToolCommand::Doctor(doctor) => session.unless_interrupted(doctor.run(session)).await,
         ToolCommand::Config(config) => session.unless_interrupted(config.run(session)).await,
         ToolCommand::Secure(secure) => secure.run(session).await,
         ToolCommand::User(user) => session.unless_interrupted(user.run(session)).await,

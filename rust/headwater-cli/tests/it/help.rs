@@ -12,7 +12,7 @@ fn help(command: &[&str]) -> String {
 
 #[test]
 fn help_texts() {
-    let commands: [&[&str]; 46] = [
+    let commands: [&[&str]; 47] = [
         &[],
         &["start"],
         &["topic"],
@@ -33,6 +33,7 @@ fn help_texts() {
         &["cluster", "unregister"],
         &["cluster", "features"],
         &["cluster", "upgrade"],
+        &["doctor"],
         &["config"],
         &["config", "describe"],
         &["config", "alter"],
@@ -71,7 +72,7 @@ fn every_command_has_a_snapshot() {
     fn count(command: &clap::Command) -> usize {
         1 + command.get_subcommands().map(count).sum::<usize>()
     }
-    assert_eq!(count(&headwater_cli::command()), 46, "add the new command to the snapshots");
+    assert_eq!(count(&headwater_cli::command()), 47, "add the new command to the snapshots");
 }
 
 #[test]

@@ -1,0 +1,89 @@
+//! `headwater doctor`: prints what [`examine`] has found.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::Args;
+use headwater_doctor::{Options, Report, Severity, examine};
+use headwater_env::Env;
+
+use crate::arguments::examples;
+use crate::connect::Connect;
+use crate::escape::printable;
+use crate::failure::{DEGRADED, Failure, UNAVAILABLE, print_to_stderr};
+use crate::session::Session;
+use crate::table::{self, counted};
+
+/// The number of findings in the text. JSON has all of them.
+const FINDINGS_MAX: usize = 30;
+
+/// Find out what is wrong with a cluster, and what to do about it
+///
+/// Checks a Headwater or Apache Kafka cluster as a client on this machine sees it: the login, advertised addresses, the
+/// metadata quorum, nodes, partitions, disks, groups that keep rebalancing or fall behind retention, and transactions
+/// that block consumers. Run it where the failing client runs, with the same settings. It changes nothing.
+///
+/// Exit codes: 0 no problems, 3 only warnings, 4 errors.
+#[derive(Debug, Args)]
+#[command(after_help = examples!(
+    "headwater doctor",
+    "headwater doctor --bootstrap kafka.example:9093 -F client.properties",
+    "headwater doctor --observe 600",
+    "headwater doctor --json | jq '.findings[].kind'",
+))]
+pub(crate) struct Doctor {
+    /// How long to observe groups with members for rebalances; 0 skips this check
+    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
+    observe: u32,
+    /// Report transactions that have been open for this long
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    transaction_age: u32,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl Doctor {
+    pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        let admin = self.connect.unchecked_admin(session)?;
+        if std::io::stderr().is_terminal() {
+            let (servers, seconds) = (self.connect.bootstrap(), self.observe);
+            print_to_stderr(&format!("checking {servers}; groups with members are observed for {seconds} s"));
+        }
+        let options = Options {
+            observe: Duration::from_secs(self.observe.into()),
+            transaction_age: Duration::from_secs(self.transaction_age.into()),
+            now_ms: session.env.wall_ms(),
+        };
+        let report = examine(&admin, &options).await;
+        let printed = session.print(if self.json { table::json(&report) } else { show(&report) }).await;
+        match report.severity() {
+            None => printed,
+            Some(Severity::Warning) => Err(Failure::Exit(DEGRADED)),
+            Some(Severity::Error) => Err(Failure::Exit(UNAVAILABLE)),
+        }
+    }
+}
+
+fn show(report: &Report) -> String {
+    let mut lines = Vec::new();
+    for finding in report.findings.iter().take(FINDINGS_MAX) {
+        let severity = if finding.severity == Severity::Error { "error" } else { "warning" };
+        lines.extend([
+            format!("{severity}: {}", finding.problem),
+            format!("hint: {}", finding.remedy),
+            String::new(),
+        ]);
+    }
+    lines.push(match report.findings.len() {
+        0 => "no problems found".to_owned(),
+        count @ ..=FINDINGS_MAX => format!("{} found", counted(count, "problem")),
+        count => format!("{count} problems found; `--json` lists all"),
+    });
+    for (label, checks) in [("passed", &report.passed), ("skipped", &report.skipped)] {
+        lines.extend((!checks.is_empty()).then(|| format!("{label}: {}", checks.join(", "))));
+    }
+    lines.iter().map(|line| printable(line, &[]) + "\n").collect()
+}

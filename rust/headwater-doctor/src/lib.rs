@@ -1,0 +1,220 @@
+//! Finds what is wrong with a cluster, from where a client stands, and says what to do.
+//!
+//! ```text
+//!   Admin::cluster_health ─► connection, nodes, partitions ─┬► disks
+//!                                                           └► rebalances, retention, transactions
+//! ```
+//!
+//! A check only runs if those before it have left its result meaningful, so a cause is not buried under its effects.
+//! A check that fails or does not run is never reported as passed.
+//!
+//! Deliberately absent: repairs, and private access to Headwater's brokers. Every request only reads.
+
+mod disks;
+mod nodes;
+mod rebalances;
+mod retention;
+mod transactions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::time::Duration;
+
+use headwater_client::admin::{ClusterHealth, NodeState, OffsetSpec};
+use headwater_client::{Admin, ClientError, Destination, IsolationLevel};
+use headwater_protocol::{ErrorCode, Request};
+use headwater_record::TopicPartition;
+use serde::Serialize;
+
+/// The names of the checks, in the order of their findings.
+const CHECKS: [&str; 7] =
+    ["connection", "nodes", "partitions", "disks", "rebalances", "retention", "transactions"];
+/// How long one call to the cluster may take, including retries.
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// How many requests one check sends at a time. The queue of a connection is limited.
+const CALLS_MAX: usize = 32;
+/// How many items a sentence names.
+const NAMED_MAX: usize = 3;
+
+/// How an examination runs.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// How long groups with members are observed for rebalances; zero skips this check.
+    pub observe: Duration,
+    /// From which age an open transaction is reported.
+    pub transaction_age: Duration,
+    /// The current time, in milliseconds since the Unix epoch.
+    pub now_ms: i64,
+}
+
+/// The result of [`examine`].
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Report {
+    /// What is wrong, causes before their effects.
+    pub findings: Vec<Finding>,
+    /// The checks that have found nothing.
+    pub passed: Vec<&'static str>,
+    /// The checks that did not run.
+    pub skipped: Vec<&'static str>,
+}
+
+/// One problem.
+#[derive(Debug, Clone, Serialize)]
+pub struct Finding {
+    /// How serious it is.
+    pub severity: Severity,
+    /// A stable name for programs, such as `no_quorum`.
+    pub kind: &'static str,
+    /// What is wrong.
+    pub problem: String,
+    /// What to do.
+    pub remedy: String,
+}
+
+/// How serious a problem is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Clients work, but may soon fail; or a check is incomplete.
+    Warning,
+    /// Clients fail, wait, or have missed records.
+    Error,
+}
+
+impl Severity {
+    fn finding(self, kind: &'static str, problem: impl Into<String>, remedy: impl Into<String>) -> Finding {
+        Finding { severity: self, kind, problem: problem.into(), remedy: remedy.into() }
+    }
+}
+
+/// The findings of one check. It adds to them, so they remain if it fails halfway.
+type Findings = Vec<Finding>;
+
+impl Report {
+    /// Returns the severity of the worst finding.
+    pub fn severity(&self) -> Option<Severity> {
+        self.findings.iter().map(|finding| finding.severity).max()
+    }
+
+    fn add(&mut self, check: &'static str, findings: Findings) {
+        self.skipped.retain(|other| *other != check);
+        if findings.is_empty() {
+            self.passed.push(check);
+        }
+        self.findings.extend(findings);
+    }
+
+    fn add_outcome(&mut self, check: &'static str, mut findings: Findings, outcome: Result<(), ClientError>) {
+        findings.extend(outcome.err().map(|error| {
+            let remedy = match error.is_authorization() {
+                true => "log in as a user who may `describe` the cluster, groups and transactional ids, and `read` and \
+                         `describe-configs` topics",
+                false => "solve the other problems, and check again",
+            };
+            Severity::Warning.finding("incomplete", format!("the check of {check} is incomplete: {error}"), remedy)
+        }));
+        self.add(check, findings);
+    }
+}
+
+/// Checks the cluster of `admin`. Takes a few seconds if nodes do not answer, plus [`Options::observe`] if a group has
+/// members.
+pub async fn examine(admin: &Admin, options: &Options) -> Report {
+    let admin = &admin.within(CALL_TIMEOUT);
+    let mut report = Report { skipped: CHECKS.into(), ..Report::default() };
+    let health = admin.cluster_health().await;
+    report.add("connection", nodes::connection(admin, &health).await);
+    if !report.findings.is_empty() {
+        return report;
+    }
+    report.add("nodes", nodes::states(&health));
+    let mut partitions = nodes::partitions(&health);
+    if report.findings.is_empty() && partitions.is_empty() {
+        partitions.extend(nodes::other_reasons(&health));
+    }
+    // With failed nodes, no topics can also mean that no node has listed them.
+    if report.findings.is_empty() || !health.topics.is_empty() {
+        report.add("partitions", partitions);
+    }
+    let mut of_disks = Findings::new();
+    let disks = disks::check(admin, &health, &mut of_disks).await;
+    report.add_outcome("disks", of_disks, disks);
+    if health.controller.is_none() {
+        return report;
+    }
+    let (mut of_rebalances, mut of_retention, mut of_transactions) = Default::default();
+    let (rebalances, retention, transactions) = tokio::join!(
+        rebalances::check(admin, options.observe, &mut of_rebalances),
+        retention::check(admin, &health, options.now_ms, &mut of_retention),
+        transactions::check(admin, &health, options, &mut of_transactions),
+    );
+    if !options.observe.is_zero() {
+        report.add_outcome("rebalances", of_rebalances, rebalances);
+    }
+    report.add_outcome("retention", of_retention, retention);
+    report.add_outcome("transactions", of_transactions, transactions);
+    report
+}
+
+/// Returns the ids of the nodes that serve clients.
+fn serving(health: &ClusterHealth) -> impl Iterator<Item = i32> {
+    let serves = |state| matches!(state, NodeState::Active | NodeState::Isolated);
+    health.nodes.iter().filter(move |node| serves(node.state)).filter_map(|node| node.id)
+}
+
+/// Returns the partitions that have a leader.
+fn led_partitions(health: &ClusterHealth) -> BTreeSet<TopicPartition> {
+    let mut partitions = BTreeSet::new();
+    for topic in &health.topics {
+        partitions.extend((0..).take(topic.partitions).map(|index| TopicPartition::new(&*topic.name, index)));
+    }
+    for leaderless in &health.leaderless {
+        partitions.remove(&TopicPartition::new(&*leaderless.topic, leaderless.partition));
+    }
+    partitions
+}
+
+/// Looks up offsets. The result lacks the partitions without such a record.
+async fn offsets(
+    admin: &Admin,
+    specs: impl Iterator<Item = (TopicPartition, OffsetSpec)>,
+    isolation: IsolationLevel,
+) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+    let mut offsets = BTreeMap::new();
+    for (partition, outcome) in admin.list_offsets(&specs.collect(), isolation).await? {
+        offsets.extend(outcome?.map(|found| (partition, found.offset)));
+    }
+    Ok(offsets)
+}
+
+/// Sends a request for which `Admin` has no call.
+async fn ask<R: Request + Send>(admin: &Admin, node: i32, request: R) -> Result<R::Response, ClientError> {
+    let timed_out =
+        |_| ClientError::TimedOut { operation: format!("asking node {node}"), after: CALL_TIMEOUT };
+    let destination = Destination::Node(node);
+    tokio::time::timeout(CALL_TIMEOUT, admin.client().send(&destination, request)).await.map_err(timed_out)?
+}
+
+/// Converts the error code of a response.
+fn accepted(code: i16, subject: impl Display) -> Result<(), ClientError> {
+    match ErrorCode::from_wire(code) {
+        ErrorCode::None => Ok(()),
+        code => Err(ClientError::Rejected { code, subject: subject.to_string(), message: None }),
+    }
+}
+
+/// Formats a list: `a, b, c and 4 more`.
+fn named(items: impl IntoIterator<Item = impl Display>) -> String {
+    let mut items = items.into_iter();
+    let first: Vec<String> = items.by_ref().take(NAMED_MAX).map(|item| item.to_string()).collect();
+    match items.count() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
+
+/// Formats a count with its noun.
+fn counted(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}

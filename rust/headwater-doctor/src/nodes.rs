@@ -1,0 +1,187 @@
+//! Explains the health of a cluster: whether this client reaches it, its nodes, and its partitions.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use headwater_client::admin::{ClusterHealth, NodeHealth, NodeState, PartitionHealth};
+use headwater_client::{Admin, ClientError};
+
+use crate::Severity::{Error, Warning};
+use crate::{Finding, Findings, counted, named};
+
+/// How long to wait for a server that the check of the health has not reached.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Checks that this client can log in, and reaches the nodes that the cluster considers active.
+pub(crate) async fn connection(admin: &Admin, health: &ClusterHealth) -> Findings {
+    if health.nodes.is_empty() {
+        return vec![match admin.client().refresh_metadata(&[], LOGIN_TIMEOUT).await {
+            Err(error @ ClientError::Authentication { .. }) => Error.finding(
+                "login",
+                error.to_string(),
+                "use the `client.properties` of this cluster, and the port of the listener that it is meant for",
+            ),
+            _ => Error.finding(
+                "no_server",
+                health.reasons.join("; "),
+                "check the address, and that a server runs there. A server that listens on 127.0.0.1 is not reachable \
+                 from other machines or containers, and a container must publish its port",
+            ),
+        }];
+    }
+    let mut unreachable: Vec<_> =
+        health.nodes.iter().filter(|node| node.state == NodeState::Unreachable).collect();
+    // Without a quorum, failed nodes remain active in the metadata.
+    if unreachable.is_empty() || health.controller.is_none() {
+        return Vec::new();
+    }
+    let Ok(cluster) = admin.describe_cluster_with_fenced().await else { return Vec::new() };
+    let is_active = |id| cluster.nodes.iter().any(|node| node.id == id) && !cluster.fenced.contains(&id);
+    unreachable.retain(|node| node.id.is_some_and(is_active));
+    unreachable.into_iter().map(advertised_address).collect()
+}
+
+fn advertised_address(node: &NodeHealth) -> Finding {
+    let NodeHealth { address, detail, .. } = node;
+    let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+    let cause = match host.parse::<IpAddr>() {
+        Ok(ip) if !ip.is_loopback() => {
+            "it may be private to the network of the cluster, or behind a firewall"
+        }
+        Err(_) if host != "localhost" => {
+            "the name may only be known inside the network of the cluster, as in Docker"
+        }
+        _ => "it only works on the node's own machine, and with the port that a container publishes",
+    };
+    Error.finding(
+        "advertised_address",
+        format!(
+            "the cluster reports {} as active at {address}, but this client cannot connect there: {}",
+            node.name(),
+            detail.as_deref().unwrap_or("no answer")
+        ),
+        format!(
+            "clients use the bootstrap address only to learn this one, and {cause}. Set `advertised.listeners` of the \
+             node to an address that clients can reach. If the node has only just failed, check again in 15 seconds"
+        ),
+    )
+}
+
+/// Checks the metadata quorum and each node.
+pub(crate) fn states(health: &ClusterHealth) -> Findings {
+    let mut findings = Findings::from_iter(health.controller.is_none().then(|| no_quorum(health)));
+    for node in &health.nodes {
+        let (name, address) = (node.name(), &node.address);
+        let detail = node.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
+        let explained = match node.state {
+            NodeState::Active => None,
+            NodeState::Isolated if health.controller.is_none() => None,
+            NodeState::Unreachable => Some((
+                "node_down",
+                format!("does not answer at {address}"),
+                "start it; its log says why it has stopped. If it is gone for good, move its replicas to other nodes \
+                 and unregister it",
+            )),
+            NodeState::Starting => {
+                Some(("node_starting", "is starting".into(), "wait, or provide what it is waiting for"))
+            }
+            NodeState::Fenced => Some((
+                "node_fenced",
+                "runs, but the cluster lets it lead no partitions".into(),
+                "after a pause, it returns by itself; otherwise read its log",
+            )),
+            NodeState::Isolated => Some((
+                "node_isolated",
+                "runs, but is cut off from the metadata quorum".into(),
+                "repair the network between the nodes, and check the addresses that they advertise to each other",
+            )),
+            NodeState::Foreign => Some((
+                "other_cluster",
+                "is not part of this cluster".into(),
+                "remove it from the bootstrap servers, or clients will use either cluster at random",
+            )),
+        };
+        findings.extend(
+            explained.map(|(kind, state, remedy)| {
+                Warning.finding(kind, format!("{name} {state}{detail}"), remedy)
+            }),
+        );
+        findings.extend(node.problems.iter().map(|problem| {
+            Warning.finding(
+                "node_problem",
+                format!("{name}: {problem}"),
+                "the log of the node has the details",
+            )
+        }));
+    }
+    findings
+}
+
+fn no_quorum(health: &ClusterHealth) -> Finding {
+    let needs = match health.voters.len() {
+        0 => String::new(),
+        count => format!("; it needs {} of its {}", count / 2 + 1, counted(count, "voter")),
+    };
+    Error.finding(
+        "no_quorum",
+        format!("the metadata quorum has no leader, so no topic can change and no partition can fail over{needs}"),
+        "start the missing voters, or reconnect them. If most voters of a Headwater cluster are lost for good, see \
+         `headwater cluster recover`",
+    )
+}
+
+/// Checks that every partition has a leader, and that its replicas are in sync.
+pub(crate) fn partitions(health: &ClusterHealth) -> Findings {
+    let active =
+        health.nodes.iter().filter(|node| node.state == NodeState::Active).filter_map(|node| node.id);
+    let active: BTreeSet<i32> = active.collect();
+    let explain = |partitions: Vec<&PartitionHealth>| {
+        let names = named(partitions.iter().map(|one| format!("{}-{}", one.topic, one.partition)));
+        let missing = partitions.iter().flat_map(|one| {
+            one.replicas
+                .iter()
+                .filter(|id| !one.isr.contains(id) || !active.contains(id) || one.leader.is_none())
+        });
+        let nodes = named(missing.collect::<BTreeSet<_>>().iter().map(|id| format!("node {id}")));
+        let nodes = if nodes.is_empty() { "the nodes that report problems".to_owned() } else { nodes };
+        (!partitions.is_empty())
+            .then(|| (format!("{} ({names})", counted(partitions.len(), "partition")), nodes))
+    };
+    let mut findings = Findings::new();
+    if let Some((partitions, nodes)) = explain(health.leaderless.iter().collect()) {
+        findings.push(Error.finding(
+            "offline_partitions",
+            format!("clients cannot read or write {partitions}, for lack of a leader"),
+            format!("bring back {nodes}. An unclean election also gives a partition a leader, but can lose records"),
+        ));
+    }
+    if let Some((partitions, nodes)) = explain(health.below_min_isr.iter().collect()) {
+        findings.push(Error.finding(
+            "below_min_isr",
+            format!("writes with `acks=all` fail in {partitions}, for lack of in-sync replicas"),
+            format!(
+                "bring back {nodes}. A lower `min.insync.replicas` also allows writes, but with fewer copies"
+            ),
+        ));
+    }
+    let rejecting: BTreeSet<_> = health.below_min_isr.iter().map(|one| (&one.topic, one.partition)).collect();
+    let others =
+        health.under_replicated.iter().filter(|one| !rejecting.contains(&(&one.topic, one.partition)));
+    if let Some((partitions, nodes)) = explain(others.collect()) {
+        findings.push(Warning.finding(
+            "under_replicated",
+            format!("a replica is out of sync in {partitions}"),
+            format!(
+                "check {nodes}. A node catches up after its start, unless its disk or network is too slow"
+            ),
+        ));
+    }
+    findings
+}
+
+/// Passes on the reasons of a verdict that no other finding explains.
+pub(crate) fn other_reasons(health: &ClusterHealth) -> Option<Finding> {
+    let remedy = "`headwater cluster status` shows each node and topic";
+    (!health.reasons.is_empty()).then(|| Warning.finding("degraded", health.reasons.join("; "), remedy))
+}

@@ -1,0 +1,110 @@
+//! Finds groups whose unread records are deleted, or soon will be.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use headwater_client::IsolationLevel::ReadUncommitted;
+use headwater_client::admin::{ClusterHealth, ConfigResource, OffsetSpec};
+use headwater_client::{Admin, ClientError};
+use headwater_record::TopicPartition;
+
+use crate::Severity::{Error, Warning};
+use crate::{CALLS_MAX, Findings, counted, led_partitions, named, offsets};
+
+/// A record is about to be deleted after this share of `retention.ms`.
+const OLD_PERCENT: i64 = 80;
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+pub(crate) async fn check(
+    admin: &Admin,
+    health: &ClusterHealth,
+    now_ms: i64,
+    findings: &mut Findings,
+) -> Result<(), ClientError> {
+    let (groups, led) = (admin.list_groups().await?, led_partitions(health));
+    let mut partitions = BTreeSet::new();
+    for offsets in committed(admin, groups.iter().map(|group| &*group.group_id), &led).await? {
+        partitions.extend(offsets.into_keys());
+    }
+    let each = |spec| partitions.iter().map(move |partition| (partition.clone(), spec));
+    let starts = offsets(admin, each(OffsetSpec::Earliest), ReadUncommitted).await?;
+    let ends = offsets(admin, each(OffsetSpec::Latest), ReadUncommitted).await?;
+    let young = first_young_offsets(admin, &ends, now_ms).await;
+    // Read again, because a group that keeps up may have passed these offsets meanwhile.
+    let positions = committed(admin, groups.iter().map(|group| &*group.group_id), &led).await?;
+    for (group, positions) in groups.iter().zip(positions) {
+        let id = &group.group_id;
+        if let Some(records) = unread_before(&positions, &starts) {
+            let severity = if group.state == "Empty" { Warning } else { Error };
+            findings.push(severity.finding(
+                "records_missed",
+                format!("group {id} has missed {records}, deleted before it read them"),
+                "its consumers continue according to `auto.offset.reset`. Add consumers or raise the retention of the \
+                 topic. If the group is no longer used, delete it",
+            ));
+        } else if let Some(records) = young.as_ref().ok().and_then(|young| unread_before(&positions, young)) {
+            findings.push(Warning.finding(
+                "behind_retention",
+                format!("group {id} has not read {records}, past {OLD_PERCENT} % of their `retention.ms`"),
+                "raise `retention.ms` of the topic before they are deleted, then start or add consumers",
+            ));
+        }
+    }
+    young.map(drop)
+}
+
+/// Returns the offsets that each group has committed in `partitions`.
+async fn committed<'a>(
+    admin: &Admin,
+    groups: impl Iterator<Item = &'a str>,
+    partitions: &BTreeSet<TopicPartition>,
+) -> Result<Vec<Offsets>, ClientError> {
+    let mut all = Vec::new();
+    for some in groups.collect::<Vec<_>>().chunks(CALLS_MAX) {
+        for outcome in join_all(some.iter().map(|group| admin.list_group_offsets(group, None))).await {
+            let known = outcome?.into_iter().filter(|(partition, _)| partitions.contains(partition));
+            all.push(
+                known.filter_map(|(partition, committed)| Some((partition, committed?.offset))).collect(),
+            );
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the offset after the records that are about to be deleted, for the partitions with retention by time.
+async fn first_young_offsets(admin: &Admin, ends: &Offsets, now_ms: i64) -> Result<Offsets, ClientError> {
+    let topics: BTreeSet<_> =
+        ends.keys().map(|partition| ConfigResource::Topic(partition.topic.to_string())).collect();
+    let mut young_since = BTreeMap::new();
+    for (resource, entries) in admin.describe_configs(&Vec::from_iter(topics)).await? {
+        let entries = entries?;
+        let value = |name| entries.iter().find(|entry| entry.name == name)?.value.as_deref();
+        let deletes = value("cleanup.policy").is_some_and(|policy| policy.contains("delete"));
+        let retention_ms = value("retention.ms").and_then(|text| text.parse::<i64>().ok());
+        if let (ConfigResource::Topic(topic), true, Some(retention_ms @ 0..)) =
+            (resource, deletes, retention_ms)
+        {
+            young_since.insert(topic, now_ms.saturating_sub(retention_ms / 100 * OLD_PERCENT));
+        }
+    }
+    let mut young = ends.clone();
+    young.retain(|partition, _| young_since.contains_key(&*partition.topic));
+    let specs =
+        young.keys().map(|partition| (partition.clone(), OffsetSpec::AtTime(young_since[&*partition.topic])));
+    let found = offsets(admin, specs, ReadUncommitted).await?;
+    young.extend(found);
+    Ok(young)
+}
+
+/// Describes the records between the positions of a group and `limits`, if there are any. Offsets can have gaps, so
+/// their number is an upper bound.
+fn unread_before(positions: &Offsets, limits: &Offsets) -> Option<String> {
+    let unread = |(partition, position): (&TopicPartition, &i64)| {
+        Some((partition.to_string(), limits.get(partition)?.saturating_sub(*position)))
+            .filter(|(_, count)| *count > 0)
+    };
+    let (partitions, counts): (Vec<_>, Vec<_>) = positions.iter().filter_map(unread).unzip();
+    let count = counts.into_iter().reduce(i64::saturating_add)?;
+    Some(format!("up to {} of {}", counted(count, "record"), named(partitions)))
+}
