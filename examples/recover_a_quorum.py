@@ -22,7 +22,7 @@ with tempfile.TemporaryDirectory() as folder:
         with headwater.Producer(cluster.bootstrap_servers) as producer:
             producer.produce_many("payments", (str(number) for number in range(100)))
         for node in (0, 1):
-            cluster.brokers[node].stop()
+            cluster.kill(node)
             shutil.rmtree(data / f"node-{node}")
 
     # The survivor has stopped, too. Make it the only voter of a new quorum.

@@ -9,8 +9,6 @@ Prints:
     100 of 100 records are intact
 """
 
-from pathlib import Path
-
 import headwater
 
 with headwater.Cluster(nodes=3) as cluster:
@@ -21,7 +19,7 @@ with headwater.Cluster(nodes=3) as cluster:
         producer.produce_many("payments", sent)
 
     [partition] = admin.describe_topic("payments").partitions
-    [segment] = Path(cluster.brokers[partition.leader].data).glob("payments-0/*.log")
+    [segment] = cluster.nodes[partition.leader].data.glob("payments-0/*.log")
     content = segment.read_bytes()
     with segment.open("r+b") as file:
         file.seek(100)

@@ -1,12 +1,12 @@
 """Run a three-node cluster that survives the failure of a node.
 
-All nodes run in this process, which is useful for tests. On several machines,
-each node is a server: see docs/guides/cluster.md.
+All nodes run on this machine, which is useful for tests. For several machines,
+see docs/guides/cluster.md.
 
 Prints:
 
     replicas of each partition: 3
-    stopped node ...
+    killed node ...
     200 of 200 records are readable
 """
 
@@ -22,9 +22,9 @@ with headwater.Cluster(nodes=3) as cluster:
         producer.produce_many("payments", (str(number) for number in range(100)))
         producer.flush()
 
-        # Stop the node that the producer writes to. Another one takes over.
-        cluster.brokers[partition.leader].stop()
-        print("stopped node", partition.leader)
+        # Kill the node that the producer writes to. Another one takes over.
+        cluster.kill(partition.leader)
+        print("killed node", partition.leader)
         producer.produce_many("payments", (str(number) for number in range(100, 200)))
 
     with headwater.Consumer(cluster.bootstrap_servers, "payments") as consumer:

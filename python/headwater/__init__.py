@@ -13,6 +13,7 @@ Every `target` argument accepts a `Broker` or the address of any Kafka-compatibl
 
 from headwater import _exit as _exit
 from headwater._cluster import Cluster
+from headwater._cluster_status import ClusterStatus, NodeStatus, PartitionStatus
 from headwater._headwater import (
     Admin,
     ArrowBatch,
@@ -86,6 +87,7 @@ __all__ = [
     "ClosedError",
     "Cluster",
     "ClusterDescription",
+    "ClusterStatus",
     "ConfigError",
     "ConfigSynonym",
     "ConfigValue",
@@ -107,12 +109,14 @@ __all__ = [
     "MissingLibraryError",
     "MisuseError",
     "Node",
+    "NodeStatus",
     "OffsetAndMetadata",
     "OffsetAndTimestamp",
     "OffsetError",
     "PartitionDescription",
     "PartitionLag",
     "PartitionOffsets",
+    "PartitionStatus",
     "Producer",
     "Record",
     "RecordMetadata",

@@ -159,7 +159,7 @@ class Broker:
 def start_brokers(
     brokers: Sequence[tuple[str | PathLike[str] | None, dict[str, Any]]], secrets: object
 ) -> list[Broker]:
-    """Starts the brokers of a cluster together, each from a data directory and settings. See `Cluster`."""
+    """Starts the brokers of a cluster together, each from a data directory and settings."""
 
 def prepare_secrets(directory: str | PathLike[str], hosts: Sequence[str]) -> tuple[str, str]:
     """Issues a certificate, and returns the passwords of the administrator and the nodes. See `headwater._secure`."""
@@ -168,7 +168,7 @@ def write_client_file(directory: str | PathLike[str], servers: str) -> PathLike[
     """Writes the administrator's `client.properties`, and returns its path. See `headwater._secure`."""
 
 def stop_brokers(brokers: Sequence[Broker], *, shared: bool) -> None:
-    """Stops brokers together; those that other `Broker` objects share only if `shared` is set. See `Cluster`."""
+    """Stops brokers together; those that other `Broker` objects share only if `shared` is set."""
 
 def deliver_at_exit() -> None:
     """Waits up to 5 s for the records of open producers, and warns of lost ones. See `headwater._exit`."""

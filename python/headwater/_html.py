@@ -15,6 +15,7 @@ from headwater.errors import HeadwaterError
 
 if TYPE_CHECKING:
     from headwater import _types
+    from headwater._cluster_status import ClusterStatus, NodeStatus, PartitionStatus
     from headwater._headwater import Broker, Record, RecordMetadata
     from headwater._topic import Topic, Topics
 
@@ -274,6 +275,78 @@ def size(count: int) -> str:
             return f"{amount:,.0f} {unit}" if unit == "bytes" else f"{amount:,.1f} {unit}"
         amount /= 1000
     return f"{amount:,.1f} TB"
+
+
+# The picture of a `Cluster`
+
+# Translucent or of medium brightness, for light and dark pages. Words repeat what the colors say.
+_GREEN, _BLUE, _AMBER, _RED, _GRAY = "46,160,67", "56,139,253", "219,143,0", "229,72,77", "128,128,128"
+_STATES = {
+    "running": ("●", _GREEN),
+    "starting": ("◌", _GRAY),
+    "paused": ("‖", _AMBER),
+    "isolated": ("⊘", _AMBER),
+    "down": ("✕", _RED),
+}
+_BAR_EM = 9
+
+
+def cluster_status(status: ClusterStatus) -> str:
+    """Draws a column per node and a row per partition, with the log of each replica as a bar."""
+    rows = [
+        (
+            _Markup(f"<b>{_escape(p.topic)}-{p.partition}</b>" + ("<br>no leader" if p.leader is None else "")),
+            _Markup(f"ISR {_list(p.isr) or 'empty'}<br>high watermark {_offset(p.high_watermark)}"),
+            *(_replica(p, node) for node in status.nodes),
+        )
+        for p in status.partitions
+    ]
+    legend = (
+        f"{_bar(1, _BLUE)} committed &nbsp; {_bar(1, _AMBER)} not committed &nbsp; {_bar(1, _GRAY)} unknown "
+        "&nbsp; end: the offset after the last record on the disk of that node"
+    )
+    nodes = [_node(node) for node in status.nodes]
+    title = _title("Cluster of", _counted(len(nodes), "node"), status.warning or ("" if rows else "no topics yet"))
+    if not rows:
+        return f'<div style="color:inherit"><div>{title}</div>{" ".join(nodes)}</div>'
+    return table(title, ["partition", "", *nodes], rows) + f'<div style="font-size:80%;opacity:.8">{legend}</div>'
+
+
+def _node(node: NodeStatus) -> str:
+    symbol, color = _STATES[node.state]
+    style = f"border:2px solid rgb({color});background:rgba({color},.15);border-radius:.5em;padding:.3em .7em"
+    return _Markup(
+        f'<div style="display:inline-block;{style}" title="log: {_escape(node.log_file)}">'
+        f"node {node.id} {symbol} {node.state}<br>{_dim(node.address)}</div>"
+    )
+
+
+def _replica(partition: PartitionStatus, node: NodeStatus) -> str:
+    role = partition.role(node.id)
+    if role is None:
+        return _dim("no replica")
+    end = partition.end_offsets[node.id] or 0
+    em_per_record = _BAR_EM / max(1, *(other or 0 for other in partition.end_offsets.values()))
+    # A replica that is out of sync can have other records than the leader at the same offsets.
+    if partition.high_watermark is None or role == "out of sync":
+        bars = _bar(end * em_per_record, _GRAY)
+    else:
+        committed = min(end, partition.high_watermark)
+        bars = _bar(committed * em_per_record, _BLUE) + _bar((end - committed) * em_per_record, _AMBER)
+    label = "<b>★ leader</b>" if role == "leader" else role
+    return _Markup(
+        f'<div style="white-space:nowrap;opacity:{1 if node.state == "running" else 0.65}">'
+        f"{label}, end {_offset(partition.end_offsets[node.id])}"
+        f'<div style="width:{_BAR_EM}em;line-height:0;height:.8em;background:rgba({_GRAY},.15)">{bars}</div></div>'
+    )
+
+
+def _bar(em: float, color: str) -> str:
+    return f'<span style="display:inline-block;width:{em:.2f}em;height:.8em;background:rgb({color})"></span>'
+
+
+def _offset(offset: int | None) -> str:
+    return "?" if offset is None else f"{offset:,}"
 
 
 # Groups

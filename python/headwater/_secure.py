@@ -21,15 +21,15 @@ class Secrets:
         hosts = [name for name in (host.strip("[]"), socket.gethostname()) if name and name.isascii()]
         self._admin_password, self._node_password = prepare_secrets(self._directory, hosts)
 
-    def broker_settings(self, address: str) -> dict[str, str]:
-        """Returns the settings of a broker. Clients and other nodes share its listener."""
+    def broker_settings(self, address: str, node_listener: str = "SASL_SSL") -> dict[str, str]:
+        """Returns the settings of a broker, which logs in at the listener `node_listener` of other nodes."""
         login = f'ScramLoginModule required username="{_NODE}" password="{self._node_password}";'
         return {
             "listeners": f"SASL_SSL://{address}",
             "ssl.keystore.location": str(self._directory / "node" / "node.pem"),
             "ssl.truststore.location": str(self._directory / "ca.pem"),
             "sasl.enabled.mechanisms": f"{_MECHANISM},SCRAM-SHA-256,PLAIN",
-            f"listener.name.sasl_ssl.{_MECHANISM.lower()}.sasl.jaas.config": login,
+            f"listener.name.{node_listener.lower()}.{_MECHANISM.lower()}.sasl.jaas.config": login,
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": f"User:{_ADMIN};User:{_NODE}",
             "headwater.initial.users": f"{_ADMIN}:{self._admin_password}",

@@ -43,7 +43,7 @@ def test_a_secured_cluster_replicates() -> None:
         with headwater.Producer(address, **login) as producer:
             producer.produce("t", "before")
             producer.flush()
-            cluster.brokers[0].stop()
+            cluster.kill(cluster.leader("t"))
             producer.produce("t", "after")
         assert [record.value for record in headwater.Topic("t", address, config=login).head(2)] == [b"before", b"after"]
 

@@ -78,10 +78,22 @@ def test_a_cluster(tmp_path: Path) -> None:
         headwater.Admin(first.bootstrap_servers).create_topic("t", replication_factor=3)
         with pytest.raises(headwater.StorageError, match=r"call stop\(\)"):
             headwater.Cluster(4, tmp_path)
-        first.brokers[2].stop()
+        untouched = first.nodes[0].pid
+        first.isolate(0)
+        first.pause(1)
+        first.kill(2)
         with headwater.Cluster(3, tmp_path) as second:
             assert second.bootstrap_servers == first.bootstrap_servers
-            assert all(map(is_running, second.brokers))
-            assert headwater.Producer(second.brokers[2]).send("t", b"v").result(60).offset == 0
-        assert [is_running(broker) for broker in first.brokers] == [True, True, False]
-    assert not any(map(is_running, first.brokers))
+            assert headwater.Producer(second.nodes[2].address).send("t", b"v").result(60).offset == 0
+        assert [node.state for node in first.nodes] == ["running"] * 3
+        assert first.nodes[0].pid == untouched
+    assert repr(first) == repr(second) == "Cluster(3 nodes, stopped)"
+
+
+def test_a_cluster_whose_directory_was_deleted(tmp_path: Path) -> None:
+    first = headwater.Cluster(1, tmp_path / "data")
+    headwater.Admin(first.bootstrap_servers).create_topic("t")
+    shutil.rmtree(tmp_path / "data")
+    with headwater.Cluster(1, tmp_path / "data") as second:
+        assert second.status().partitions == []
+        assert "stopped" in repr(first)

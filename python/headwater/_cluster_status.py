@@ -1,0 +1,218 @@
+"""The state of a `Cluster` as plain data, and how it is read while nodes are down."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import struct
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Literal, NamedTuple
+
+from headwater import _html
+from headwater._headwater import Admin
+from headwater._types import TopicDescription, TopicPartition
+from headwater.errors import ConnectionFailedError, HeadwaterError, MisuseError, TimedOutError
+
+POLL_SECONDS = 0.02
+# After a crash, a node holds back its metadata until there are new leaders, for up to 5 seconds.
+_METADATA_MS_MAX = 6_500
+_WATERMARK_SECONDS_MAX = 1
+_NEW_TOPIC_SECONDS_MAX = 2
+# After this time, no further node is asked the same question.
+_ROUND_SECONDS_MAX = 2
+# The start of a record batch: its base offset, the length of what follows, and the last offset minus the base offset.
+_BATCH = struct.Struct(">qi11xi")
+_BATCH_PREFIX_BYTES = 12
+_INDEX_ENTRY = struct.Struct(">II")
+
+
+class NodeStatus(NamedTuple):
+    """A node of a `Cluster`.
+
+    Attributes:
+        id: the number that `Cluster.kill` and the other failures take.
+        state: "running", "starting", "paused", "isolated" or "down". A node that is paused and isolated is "paused".
+        address: `host:port`, for clients.
+        pid: the id of its process; None while it is down.
+        data: its data directory.
+        log_file: the file with its log messages, of all its starts.
+    """
+
+    id: int
+    state: Literal["running", "starting", "paused", "isolated", "down"]
+    address: str
+    pid: int | None
+    data: Path
+    log_file: Path
+
+
+class PartitionStatus(NamedTuple):
+    """A partition of a `Cluster`.
+
+    Attributes:
+        topic: the name of its topic.
+        partition: its number.
+        leader: the id of its leader, or None. A failed node stays the leader until the others have noticed.
+        replicas: the ids of the nodes that store it.
+        isr: the ids of the in-sync replicas.
+        high_watermark: the offset up to which consumers can read; None if the leader does not answer.
+        end_offsets: by node id, the offset after the last record in that node's files, even if the node is down; None
+            if it has no files.
+    """
+
+    topic: str
+    partition: int
+    leader: int | None
+    replicas: list[int]
+    isr: list[int]
+    high_watermark: int | None
+    end_offsets: dict[int, int | None]
+
+    def role(self, node: int) -> str | None:
+        """Returns "leader", "in sync" or "out of sync"; None if the node has no replica."""
+        if node not in self.replicas:
+            return None
+        return "leader" if node == self.leader else "in sync" if node in self.isr else "out of sync"
+
+
+class ClusterStatus(NamedTuple):
+    """The result of `Cluster.status`. It prints as a table, and a notebook displays it as a picture.
+
+    Attributes:
+        nodes: ordered by id.
+        partitions: ordered by topic and number; empty if no node answers.
+        warning: why `partitions` is empty or may be outdated; otherwise None.
+    """
+
+    nodes: list[NodeStatus]
+    partitions: list[PartitionStatus]
+    warning: str | None
+
+    def partition(self, topic: str, partition: int = 0) -> PartitionStatus:
+        """Returns one of `partitions`.
+
+        Raises:
+            MisuseError: there is no such partition.
+            ConnectionFailedError: no node has answered.
+        """
+        for found in self.partitions:
+            if (found.topic, found.partition) == (topic, partition):
+                return found
+        if self.warning and not self.partitions:
+            raise ConnectionFailedError(self.warning, retriable=True)
+        raise MisuseError(f"the cluster has no partition {partition!r} of topic {topic!r}")
+
+    def __repr__(self) -> str:
+        rows = [["partition", "high watermark", *(f"node {node.id} ({node.state})" for node in self.nodes)]]
+        for found in self.partitions:
+            replicas = {node: f"{found.role(node)}, end {_known(end)}" for node, end in found.end_offsets.items()}
+            cells = [replicas.get(node.id, "-") for node in self.nodes]
+            rows.append([f"{found.topic}-{found.partition}", _known(found.high_watermark), *cells])
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
+        return "\n".join([*lines, self.warning] if self.warning else lines)
+
+    def _repr_html_(self) -> str:
+        return _html.cluster_status(self)
+
+
+def _known(offset: int | None) -> str:
+    return "?" if offset is None else str(offset)
+
+
+def read_status(
+    nodes: list[NodeStatus], order: list[int], topics: Sequence[str], login: Mapping[str, Any], *, with_offsets: bool
+) -> ClusterStatus:
+    """Reads the metadata from the first node in `order` that answers, and then the offsets from leaders and files."""
+    deadline = time.monotonic() + _ROUND_SECONDS_MAX
+    running = [nodes[node] for node in order if nodes[node].state == "running"]
+    # The metadata of an isolated node is outdated, so it is the last resort.
+    reachable = running + [node for node in nodes if node.state == "isolated"]
+    for source in reachable:
+        if time.monotonic() > deadline:
+            break
+        with Admin(source.address, default_api_timeout_ms=_METADATA_MS_MAX, **login) as admin:
+            try:
+                described = _describe(admin, topics)
+            except (ConnectionFailedError, TimedOutError):
+                continue
+            watermarks = _high_watermarks(admin, described, reachable) if with_offsets else {}
+        partitions = [
+            PartitionStatus(
+                topic.name,
+                number,
+                leader,
+                replicas,
+                sorted(isr),
+                watermarks.get(TopicPartition(topic.name, number)),
+                {node: _end_offset(nodes[node].data / f"{topic.name}-{number}") for node in replicas if with_offsets},
+            )
+            for topic in described
+            for number, leader, _, replicas, isr in topic.partitions
+        ]
+        warning = None
+        if 2 * len(running) <= len(nodes):
+            warning = "half of the nodes or more have failed: without a metadata quorum, leaders and ISR cannot change"
+        return ClusterStatus(nodes, partitions, warning)
+    return ClusterStatus(nodes, [], "no node answers, so the partitions are unknown")
+
+
+def _describe(admin: Admin, topics: Sequence[str]) -> list[TopicDescription]:
+    deadline = time.monotonic() + _NEW_TOPIC_SECONDS_MAX
+    while True:
+        try:
+            return [admin.describe_topic(name) for name in sorted(topics) or admin.list_topics()]
+        except HeadwaterError as error:
+            # This node may not know a new topic yet, or a topic was deleted after it was listed.
+            if error.code != "UNKNOWN_TOPIC_OR_PARTITION" or time.monotonic() > deadline:
+                raise
+        time.sleep(POLL_SECONDS)
+
+
+def _high_watermarks(
+    admin: Admin, topics: list[TopicDescription], leaders: list[NodeStatus]
+) -> dict[TopicPartition, int]:
+    watermarks: dict[TopicPartition, int] = {}
+    deadline = time.monotonic() + _ROUND_SECONDS_MAX
+    # One call per leader, so that a leader that does not answer cannot hide the others.
+    for leader in leaders:
+        led = [(topic.name, p.partition) for topic in topics for p in topic.partitions if p.leader == leader.id]
+        if led and time.monotonic() < deadline:
+            with contextlib.suppress(HeadwaterError):
+                found = admin.find_offsets(dict.fromkeys(led, "latest"), timeout=_WATERMARK_SECONDS_MAX)
+                watermarks |= {partition: end.offset for partition, end in found.items() if end}
+    return watermarks
+
+
+def _end_offset(folder: Path) -> int | None:
+    """Returns the end of a replica's log. No request could ask a node that is paused or down."""
+    try:
+        segment = max(folder.glob("*.log"))
+        with segment.open("rb") as file:
+            size = os.fstat(file.fileno()).st_size
+            # The last entries of the index can point beyond the batches, after a crash or during a truncation.
+            for start in [*reversed(_indexed_positions(segment)), 0]:
+                position, end = start, None
+                while len(header := os.pread(file.fileno(), _BATCH.size, position)) == _BATCH.size:
+                    base_offset, length, last_delta = _BATCH.unpack(header)
+                    position += _BATCH_PREFIX_BYTES + length
+                    # The segment can end with zeros, or with a part of a batch.
+                    if length <= 0 or position > size:
+                        break
+                    end = int(base_offset + last_delta + 1)
+                if end is not None:
+                    return end
+        return int(segment.stem)
+    except (OSError, ValueError):
+        return None
+
+
+def _indexed_positions(segment: Path) -> list[int]:
+    try:
+        index = segment.with_suffix(".index").read_bytes()
+    except FileNotFoundError:
+        return []
+    whole = index[: len(index) - len(index) % _INDEX_ENTRY.size]
+    return [position for _, position in _INDEX_ENTRY.iter_unpack(whole) if position]

@@ -1,0 +1,250 @@
+"""The process that runs the nodes of a `Cluster`, and the network between them.
+
+    Python ──(JSON lines)──▶ supervisor ──(signals)──▶ nodes ◀── clients
+                                 │
+                    node ──▶ relay of another node ──▶ that node's listener for nodes
+
+It is a separate process, so that replication continues while Python holds the GIL or waits in a debugger, and so that
+something is left to clean up after `kill -9`. It runs as a script, has one thread, and uses only the standard library.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+HOST = "127.0.0.1"
+_PR_SET_PDEATHSIG = 1
+_CHUNK_BYTES = 1 << 18
+_PARENT_CHECK_SECONDS = 0.1
+
+
+@dataclass(eq=False)
+class Node:
+    """A node. Other nodes connect to `relay_port`, which leads to `listener_port`."""
+
+    command: list[str]
+    log_file: str
+    relay_port: int
+    listener_port: int
+    process: subprocess.Popen[bytes] | None = None
+    relay: asyncio.Server | None = None
+    exit_code: int | None = None
+    is_serving: bool = False
+    is_paused: bool = False
+    is_isolated: bool = False
+
+    def report(self) -> dict[str, Any]:
+        if self.process is None:
+            return {"state": "down", "pid": None, "exit_code": self.exit_code}
+        state = "running" if self.is_serving else "starting"
+        state = "paused" if self.is_paused else "isolated" if self.is_isolated else state
+        return {"state": state, "pid": self.process.pid, "exit_code": None}
+
+
+@dataclass(eq=False)
+class Link:
+    """A connection through the relay of `target`. A link that is cut loses all data, and does not pass on its end."""
+
+    target: Node
+    source_port: int
+    ends: list[asyncio.StreamWriter] = field(default_factory=list)
+    is_cut: bool = False
+
+    async def forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(OSError):
+            while data := await reader.read(_CHUNK_BYTES):
+                if not self.is_cut:
+                    writer.write(data)
+                    await writer.drain()
+        if not self.is_cut:
+            writer.close()
+
+    def reset(self) -> None:
+        for end in self.ends:
+            end.transport.abort()
+
+
+class Supervisor:
+    """Carries out the commands of a `Cluster`. Each of them may be repeated."""
+
+    def __init__(self, nodes: list[Node]) -> None:
+        self.nodes = nodes
+        self.links: set[Link] = set()
+
+    async def start(self, node: Node) -> None:
+        if node.process is not None:
+            return
+        node.relay = await asyncio.start_server(lambda *ends: self._relay(node, *ends), HOST, node.relay_port)
+        with Path(node.log_file).open("ab") as log:
+            node.process = subprocess.Popen(
+                node.command,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                preexec_fn=_die_with_parent,  # noqa: PLW1509 (this process has one thread)
+            )
+        assert node.process.stdout is not None
+        asyncio.get_running_loop().add_reader(node.process.stdout, self._read_output, node)
+
+    async def kill(self, node: Node) -> None:
+        self._reap(node)
+
+    async def terminate(self, node: Node) -> None:
+        await self.heal(node)
+        await self.resume(node)
+        if node.process is not None:
+            node.process.terminate()
+
+    async def pause(self, node: Node) -> None:
+        if node.process is not None:
+            os.kill(node.process.pid, signal.SIGSTOP)
+            # The signal is asynchronous: the node could still answer a request.
+            os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+            node.is_paused = True
+
+    async def resume(self, node: Node) -> None:
+        if node.process is not None:
+            node.process.send_signal(signal.SIGCONT)
+            node.is_paused = False
+
+    async def isolate(self, node: Node) -> None:
+        self._cut(list(self.links), [node])
+        node.is_isolated = True
+
+    async def heal(self, node: Node) -> None:
+        if node.is_isolated:
+            self._reconnect(node)
+
+    def _reconnect(self, node: Node) -> None:
+        node.is_isolated = False
+        # These links have lost data. If another node is still isolated, its next connections are cut again.
+        for link in self.links:
+            if link.is_cut:
+                link.reset()
+
+    def _read_output(self, node: Node) -> None:
+        """A node prints one line when it serves, and its output ends when it exits."""
+        assert node.process is not None
+        assert node.process.stdout is not None
+        if os.read(node.process.stdout.fileno(), _CHUNK_BYTES):
+            node.is_serving = True
+        else:
+            self._reap(node)
+
+    def _reap(self, node: Node) -> None:
+        if node.process is None:
+            return
+        assert node.relay is not None
+        assert node.process.stdout is not None
+        # The others fence a node at once if its address refuses connections.
+        node.relay.close()
+        node.process.kill()
+        node.exit_code = node.process.wait()
+        asyncio.get_running_loop().remove_reader(node.process.stdout)
+        node.process.stdout.close()
+        node.process, node.is_serving, node.is_paused = None, False, False
+        if node.is_isolated:
+            self._reconnect(node)
+
+    async def _relay(self, target: Node, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        link = Link(target, writer.get_extra_info("peername", (HOST, 0))[1], [writer])
+        self.links.add(link)
+        try:
+            self._cut([link], [node for node in self.nodes if node.is_isolated])
+            if link.is_cut:
+                await link.forward(reader, writer)
+            else:
+                target_reader, target_writer = await asyncio.open_connection(HOST, target.listener_port)
+                link.ends.append(target_writer)
+                await asyncio.gather(link.forward(reader, target_writer), link.forward(target_reader, writer))
+        except OSError:
+            # The target does not listen yet, or has just died. The source tries again.
+            pass
+        finally:
+            self.links.remove(link)
+            for end in link.ends:
+                end.close()
+
+    def _cut(self, links: list[Link], isolated: list[Node]) -> None:
+        """Cuts the links to and from the isolated nodes."""
+        if not isolated:
+            return
+        # All nodes have the same IP address, and TLS hides what they say. But the kernel knows who owns a socket.
+        sockets = _sockets_by_ports()
+        owners = {name: node for node in self.nodes if node.process for name in _open_files(node.process.pid)}
+        for link in links:
+            source = owners.get(sockets.get((link.source_port, link.target.relay_port), ""))
+            if link.target in isolated or source in isolated:
+                link.is_cut = True
+            elif source is None:
+                # The kernel's list is no snapshot and can miss a socket, which might be that of an isolated node.
+                link.is_cut = True
+                link.reset()
+
+    async def serve(self) -> None:
+        """Answers each command with the state of all nodes, until the input ends or says `exit`."""
+        commands = asyncio.StreamReader()
+        await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(commands), sys.stdin)
+        while line := await commands.readline():
+            number, command, node_ids = json.loads(line)
+            if command == "exit":
+                return
+            error = None
+            try:
+                for node_id in node_ids:
+                    await getattr(self, command)(self.nodes[node_id])
+            except OSError as failure:
+                error = [failure.errno, str(failure)]
+            print(json.dumps([number, error, [node.report() for node in self.nodes]]), flush=True)
+
+
+def _sockets_by_ports() -> dict[tuple[int, int], str]:
+    """Returns the names of this machine's TCP sockets by their local and remote port."""
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    # Closed connections stay in the list for a while, with the inode 0.
+    return {(int(row[1][-4:], 16), int(row[2][-4:], 16)): f"socket:[{row[9]}]" for row in rows if row[9] != "0"}
+
+
+def _open_files(pid: int) -> list[str]:
+    names = []
+    # The process can close a file, or exit, at any time.
+    with contextlib.suppress(OSError):
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(OSError):
+                names.append(str(descriptor.readlink()))
+    return names
+
+
+def _die_with_parent() -> None:
+    """Makes the kernel kill a node, even a paused one, if the supervisor itself is killed."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+async def _main(plan: dict[str, Any]) -> None:
+    supervisor = Supervisor([Node(**node) for node in plan["nodes"]])
+    serving = asyncio.create_task(supervisor.serve())
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, serving.cancel)
+    # The end of the input is not enough: a forked child of Python keeps the pipe open.
+    while not serving.done() and os.getppid() == plan["parent"]:
+        await asyncio.wait([serving], timeout=_PARENT_CHECK_SECONDS)
+    serving.cancel()
+    for node in supervisor.nodes:
+        await supervisor.kill(node)
+    if plan["temporary"]:
+        shutil.rmtree(plan["temporary"], ignore_errors=True)
+
+
+if __name__ == "__main__":
+    asyncio.run(_main(json.loads(sys.argv[1])))
