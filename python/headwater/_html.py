@@ -342,6 +342,8 @@ def _replica(partition: PartitionStatus, node: NodeStatus) -> str:
 
 
 def _bar(em: float, color: str) -> str:
+    if not em:
+        return ""
     return f'<span style="display:inline-block;width:{em:.2f}em;height:.8em;background:rgb({color})"></span>'
 
 
