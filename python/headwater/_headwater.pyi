@@ -52,8 +52,6 @@ __all__ = [
     "read_records",
     "run_cli",
     "scan",
-    "start_brokers",
-    "stop_brokers",
     "write_client_file",
 ]
 
@@ -156,19 +154,11 @@ class Broker:
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None: ...
 
-def start_brokers(
-    brokers: Sequence[tuple[str | PathLike[str] | None, dict[str, Any]]], secrets: object
-) -> list[Broker]:
-    """Starts the brokers of a cluster together, each from a data directory and settings."""
-
 def prepare_secrets(directory: str | PathLike[str], hosts: Sequence[str]) -> tuple[str, str]:
     """Issues a certificate, and returns the passwords of the administrator and the nodes. See `headwater._secure`."""
 
 def write_client_file(directory: str | PathLike[str], servers: str) -> PathLike[str]:
     """Writes the administrator's `client.properties`, and returns its path. See `headwater._secure`."""
-
-def stop_brokers(brokers: Sequence[Broker], *, shared: bool) -> None:
-    """Stops brokers together; those that other `Broker` objects share only if `shared` is set."""
 
 def deliver_at_exit() -> None:
     """Waits up to 5 s for the records of open producers, and warns of lost ones. See `headwater._exit`."""

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
 use headwater_broker::config::{broker_keys, nearest_key, settings_without_file};
 use headwater_broker::{BrokerConfig, ConfigError, Listener, StartError};
 use headwater_client::Bootstrap;
@@ -147,72 +146,24 @@ fn start_log() {
     });
 }
 
-/// Starts the brokers that do not run yet. No broker of a cluster is ready before a majority has started, so they start
-/// together. If one fails, the others are stopped.
-fn start(py: Python<'_>, prepared: Vec<Prepared>) -> PyResult<Vec<Broker>> {
-    // Shared, so that clients in this process can connect to all brokers through any of them.
-    let running = prepared.iter().find_map(|broker| broker.running.as_ref());
-    let memory = running.map_or_else(MemoryNetwork::new, |broker| broker.inner.memory.clone());
-    let env = env()?;
+/// Starts a broker, unless this process already runs it.
+fn start(py: Python<'_>, mut prepared: Prepared) -> PyResult<Broker> {
     start_log();
-    for warning in prepared.iter().flat_map(|broker| broker.settings.security_warnings()) {
+    for warning in prepared.settings.security_warnings() {
         tracing::warn!(target: "headwater_python::broker", "{warning}");
     }
-    let started = Mutex::new(Vec::new());
-    let starting = prepared.iter().filter(|broker| broker.running.is_none()).map(|broker| {
-        let start =
-            headwater_broker::Broker::start_real(env.clone(), broker.settings.clone(), Some(memory.clone()));
-        async {
-            let handle = start.await?;
-            started.lock().push(handle.clone());
-            Ok::<_, StartError>(handle)
+    let secrets = prepared.secrets.take();
+    let mut broker = match prepared.running.take() {
+        Some(running) => running,
+        None => {
+            let (settings, memory) = (prepared.settings.clone(), MemoryNetwork::new());
+            let handle =
+                wait(py, headwater_broker::Broker::start_real(env()?, settings, Some(memory.clone())))?;
+            prepared.started(py, handle, memory)
         }
-    });
-    match wait(py, try_join_all(starting)) {
-        Ok(handles) => {
-            let mut handles = handles.into_iter();
-            let object = |mut broker: Prepared| {
-                let secrets = broker.secrets.take();
-                let mut object = broker
-                    .running
-                    .take()
-                    .or_else(|| Some(broker.started(py, handles.next()?, memory.clone())))?;
-                object.secrets = secrets;
-                Some(object)
-            };
-            Ok(prepared.into_iter().filter_map(object).collect())
-        }
-        Err(error) => {
-            let stopped = wait(py, try_join_all(started.into_inner().into_iter().map(Handle::stop_real)));
-            if let Err(error) = stopped {
-                tracing::warn!(%error, "could not stop broker cleanly");
-            }
-            Err(error)
-        }
-    }
-}
-
-/// Starts the brokers of one cluster, each from a data directory and settings with `listeners`.
-#[pyfunction]
-pub(crate) fn start_brokers(
-    py: Python<'_>,
-    brokers: Vec<(Option<PathBuf>, Bound<'_, PyDict>)>,
-    secrets: Option<Bound<'_, PyAny>>,
-) -> PyResult<Vec<Broker>> {
-    let prepared = brokers.into_iter().map(|(data, config)| {
-        let prepared = Prepared::new(py, data, Some(DEFAULT_LISTEN), Some(&config), false)?;
-        Ok(Prepared { secrets: secrets.clone().map(Bound::unbind), ..prepared })
-    });
-    start(py, prepared.collect::<PyResult<_>>()?)
-}
-
-/// Stops the brokers of one cluster; those that other objects share only if `shared` is set.
-#[pyfunction]
-#[pyo3(signature = (brokers, *, shared))]
-pub(crate) fn stop_brokers(py: Python<'_>, brokers: Vec<Bound<'_, Broker>>, shared: bool) -> PyResult<()> {
-    brokers.iter().try_for_each(|broker| broker.get().inner.owner.check("Broker"))?;
-    let stopping = brokers.iter().map(Bound::get).filter(|broker| broker.release() || shared);
-    embedded::stop(py, &stopping.map(|broker| &*broker.inner).collect::<Vec<_>>())
+    };
+    broker.secrets = secrets;
+    Ok(broker)
 }
 
 #[pymethods]
@@ -229,7 +180,7 @@ impl Broker {
         config: Option<&Bound<'_, PyDict>>,
         secure: bool,
     ) -> PyResult<Self> {
-        Ok(start(py, vec![Prepared::new(py, data, listen, config, secure)?])?.remove(0))
+        start(py, Prepared::new(py, data, listen, config, secure)?)
     }
 
     #[getter]
@@ -266,8 +217,10 @@ impl Broker {
         py.import("headwater._topic")?.getattr("Topics")?.call1((slf, names))
     }
 
-    fn stop(slf: Bound<'_, Self>) -> PyResult<()> {
-        stop_brokers(slf.py(), vec![slf], true)
+    fn stop(&self, py: Python<'_>) -> PyResult<()> {
+        self.inner.owner.check("Broker")?;
+        self.release();
+        embedded::stop(py, &self.inner)
     }
 
     /// Returns the object itself, so that settings and topics that refer to a broker can be copied.
@@ -285,13 +238,15 @@ impl Broker {
 
     #[pyo3(signature = (kind, error, traceback))]
     fn __exit__(
-        slf: Bound<'_, Self>,
+        &self,
+        py: Python<'_>,
         kind: Option<Py<PyAny>>,
         error: Option<Py<PyAny>>,
         traceback: Option<Py<PyAny>>,
     ) -> PyResult<()> {
         let _ = (error, traceback);
-        let stopped = stop_brokers(slf.py(), vec![slf], false);
+        let stop_if_last = |()| if self.release() { embedded::stop(py, &self.inner) } else { Ok(()) };
+        let stopped = self.inner.owner.check("Broker").and_then(stop_if_last);
         // An error during the stop must not hide the original exception.
         if kind.is_some() { Ok(()) } else { stopped }
     }

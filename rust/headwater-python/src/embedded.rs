@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
-use futures_util::future::join_all;
 use headwater_broker::BrokerHandle;
 use headwater_env::net::MemoryNetwork;
 use headwater_env::real::RealEnv;
@@ -112,16 +111,13 @@ pub(crate) fn find(
     Ok(Some(broker))
 }
 
-/// Stops brokers at the same time. One after another, the last would wait for others to take over its partitions.
-pub(crate) fn stop(py: Python<'_>, brokers: &[&Embedded]) -> PyResult<()> {
-    let handles: Vec<Handle> = brokers.iter().filter_map(|broker| broker.take()).collect();
-    let Some(first) = handles.first() else { return Ok(()) };
-    let producers = open_producers::pending(py, &first.cluster_id().to_string());
+/// Delivers the records of open producers, and stops a broker.
+pub(crate) fn stop(py: Python<'_>, broker: &Embedded) -> PyResult<()> {
+    let Some(handle) = broker.take() else { return Ok(()) };
+    let producers = open_producers::pending(py, &handle.cluster_id().to_string());
     let delivered = wait(py, open_producers::deliver(producers));
-    let stopped = wait(py, async {
-        join_all(handles.into_iter().map(Handle::stop_real)).await.into_iter().collect::<Result<(), _>>()
-    });
-    brokers.iter().for_each(|broker| drop(broker.temporary.lock().take()));
+    let stopped = wait(py, handle.stop_real());
+    drop(broker.temporary.lock().take());
     delivered.and(stopped)
 }
 

@@ -56,7 +56,7 @@ mod _headwater {
     #[pymodule_export]
     use super::admin::Admin;
     #[pymodule_export]
-    use super::broker::{Broker, start_brokers, stop_brokers};
+    use super::broker::Broker;
     #[pymodule_export]
     use super::cli::run_cli;
     #[pymodule_export]
