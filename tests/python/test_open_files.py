@@ -15,7 +15,9 @@ def run(code: str, soft: int, hard: int, *arguments: object) -> str:
     script = f"{limited}import os, sys, headwater\n{textwrap.dedent(code)}"
     command = [sys.executable, "-W", "ignore:this is a debug build", "-c", script, *map(str, arguments)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    # On a busy machine, a broker with many partitions reports the progress of its start.
+    messages = [line for line in done.stderr.splitlines() if "startup: waiting for the logs" not in line]
+    assert (done.returncode, messages) == (0, [])
     return done.stdout
 
 
