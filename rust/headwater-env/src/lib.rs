@@ -26,6 +26,7 @@ pub mod crashsafe;
 pub mod descriptors;
 mod disk;
 mod env;
+mod latencies;
 pub mod net;
 pub mod real;
 #[cfg(feature = "sim")]
@@ -39,4 +40,5 @@ pub use disk::{
     OpenMode, is_full, is_out_of_descriptors,
 };
 pub use env::Env;
+pub use latencies::Latencies;
 pub use task::{TaskError, TaskHandle, panic_message};

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use headwater_env::sync::Mutex;
-use headwater_env::{Disk, Env, OpenMode, is_full, is_out_of_descriptors};
+use headwater_env::{Disk, Env, Latencies, OpenMode, is_full, is_out_of_descriptors};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -190,6 +190,7 @@ pub(crate) struct Counters {
     pub(crate) fsyncs: AtomicU64,
     pub(crate) rounds: AtomicU64,
     pub(crate) batches: AtomicU64,
+    pub(crate) latencies: Latencies,
 }
 
 impl Counters {

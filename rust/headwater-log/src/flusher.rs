@@ -173,8 +173,8 @@ impl<E: Env> Flusher<E> {
             }
             let next_scheduled = self.mark_scheduled(&env);
             for job in self.take_jobs(JOBS_MAX - running.len()) {
-                let this = Arc::clone(&self);
-                running.push(env.blocking(move || this.work(job)));
+                let (this, own_env) = (Arc::clone(&self), env.clone());
+                running.push(env.blocking(move || this.work(&own_env, job)));
             }
             tokio::select! {
                 biased;
@@ -218,12 +218,14 @@ impl<E: Env> Flusher<E> {
         jobs
     }
 
-    fn work(&self, job: Job<E>) -> Ended<E> {
+    fn work(&self, env: &E, job: Job<E>) -> Ended<E> {
         match job {
-            Job::Rounds => self.write_rounds(),
+            Job::Rounds => self.write_rounds(env),
             Job::SyncOne(log) => {
                 log.0.flush_state.flush_started();
+                let started = env.now();
                 let outcome = log.flush_as_configured();
+                self.counters.latencies.record(env.now() - started);
                 return Some((log, outcome));
             }
             Job::SyncJournaled(logs) => {
@@ -246,7 +248,7 @@ impl<E: Env> Flusher<E> {
     }
 
     /// Flushes dirty logs until there are none.
-    fn write_rounds(&self) {
+    fn write_rounds(&self, env: &E) {
         loop {
             let logs = {
                 let mut queue = self.queue();
@@ -258,12 +260,12 @@ impl<E: Env> Flusher<E> {
             };
             Counters::add(&self.counters.rounds, 1);
             logs.iter().for_each(|log| log.0.flush_state.flush_started());
-            self.write_round(logs);
+            self.write_round(env, logs);
         }
     }
 
     /// Writes the new bytes of these logs to the journal. Logs that need more than that are queued to sync their files.
-    fn write_round(&self, logs: Vec<Log<E>>) {
+    fn write_round(&self, env: &E, logs: Vec<Log<E>>) {
         let (mut tails, mut files, mut ended) = (Vec::new(), Vec::new(), Vec::new());
         let mut guards = Vec::with_capacity(logs.len());
         let mut bytes = 0;
@@ -286,10 +288,11 @@ impl<E: Env> Flusher<E> {
                 Ok(FlushPlan::Nothing) | Err(_) => ended.push(log.clone()),
             }
         }
-        let mut to_sync = Vec::new();
+        let (mut to_sync, started) = (Vec::new(), env.now());
         let is_durable = tails.is_empty()
             || match self.journal.write(&tails) {
                 Ok(JournalWrite::Durable { to_sync: full }) => {
+                    self.counters.latencies.record(env.now() - started);
                     to_sync = full;
                     true
                 }

@@ -4,6 +4,7 @@ mod disk;
 mod liveness_mark;
 mod lock;
 pub mod private;
+mod usage;
 
 use std::io;
 use std::panic;
@@ -15,6 +16,7 @@ pub use liveness_mark::LivenessMark;
 use rand::TryRngCore;
 use rand::rngs::OsRng;
 use tokio::runtime::Handle;
+pub use usage::ProcessUsage;
 
 use crate::env::Env;
 use crate::net;

@@ -426,6 +426,12 @@ impl<E: Env> Log<E> {
         self.0.state().producers.views().collect()
     }
 
+    /// Returns when the oldest open transaction arrived, or when the log was opened or truncated if that is later. The
+    /// timestamps of its records are not used, because producers choose them.
+    pub fn transaction_open_since_ms(&self) -> Option<i64> {
+        self.0.state().producers.open_since_ms()
+    }
+
     /// Advances the high watermark, clamped to the bounds of the log, and returns the new value.
     ///
     /// Lower values are ignored; only truncation lowers the high watermark.

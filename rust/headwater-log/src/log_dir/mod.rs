@@ -29,7 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headwater_env::sync::{Mutex, MutexGuard};
-use headwater_env::{DirLock, Disk, Env, LockError, TaskHandle, crashsafe};
+use headwater_env::{DirLock, Disk, Env, Latencies, LockError, TaskHandle, crashsafe};
 use headwater_record::{TopicPartition, Uuid};
 pub use load::{FoundLog, LoadFailure, LoadedLogs, Placement};
 pub(crate) use metadata::Metadata;
@@ -307,6 +307,11 @@ impl<E: Env> LogDir<E> {
             rounds: counters.rounds.load(Ordering::Relaxed),
             batches: counters.batches.load(Ordering::Relaxed),
         }
+    }
+
+    /// Returns how long flushes of new records took: writes to the journal, and syncs of the files of one log.
+    pub fn flush_latencies(&self) -> &Latencies {
+        &self.0.counters.latencies
     }
 
     /// Returns the open log of a partition.

@@ -49,7 +49,7 @@ pub(crate) enum Checked {
 pub(crate) struct Producers {
     // Ordered, so that equal states produce identical snapshots.
     entries: BTreeMap<i64, ProducerEntry>,
-    /// Open transactions by first offset.
+    /// Open transactions: first offset to the time when this process added or loaded it, in ms.
     ongoing: BTreeMap<i64, i64>,
     /// Ended transactions whose marker is not below the high watermark yet: first offset to marker offset.
     unreplicated: BTreeMap<i64, i64>,
@@ -171,7 +171,7 @@ impl Producers {
         for entry in draft.entries.drain(..) {
             self.awaited.remove(&entry.producer_id);
             if let Some(first_offset) = entry.transaction_start {
-                self.ongoing.insert(first_offset, entry.producer_id);
+                self.ongoing.entry(first_offset).or_insert(self.now_ms);
             }
             self.entries.insert(entry.producer_id, entry);
         }
@@ -204,7 +204,7 @@ impl Producers {
             None => {
                 entry.add_batch(header, header.base_offset);
                 if let Some(first_offset) = entry.transaction_start {
-                    self.ongoing.insert(first_offset, producer_id);
+                    self.ongoing.entry(first_offset).or_insert(self.now_ms);
                 }
             }
         }
@@ -230,6 +230,11 @@ impl Producers {
         let open = self.ongoing.keys().next();
         let ended = self.unreplicated.keys().next();
         open.into_iter().chain(ended).min().copied()
+    }
+
+    /// Returns since when the oldest open transaction is known.
+    pub(crate) fn open_since_ms(&self) -> Option<i64> {
+        self.ongoing.values().next().copied()
     }
 
     /// Completes the transactions whose marker is below the high watermark.
@@ -274,6 +279,7 @@ impl Producers {
     /// Like `remove_expired`, for producers from a snapshot, whose arrival times are unknown. Producers with batches
     /// in the active segment are kept.
     pub(crate) fn remove_expired_in_snapshot(&mut self, now_ms: i64, expiration_ms: i64, active_base: i64) {
+        self.ongoing.values_mut().for_each(|since_ms| *since_ms = now_ms);
         self.entries.retain(|_, entry| {
             entry.seen_ms = now_ms;
             let recent = entry.traces().last().is_some_and(|trace| trace.last_offset >= active_base);
@@ -287,7 +293,7 @@ impl Producers {
         let mut producers = Producers::default();
         for entry in entries {
             if let Some(first_offset) = entry.transaction_start {
-                producers.ongoing.insert(first_offset, entry.producer_id);
+                producers.ongoing.insert(first_offset, producers.now_ms);
             }
             producers.entries.insert(entry.producer_id, entry);
         }
