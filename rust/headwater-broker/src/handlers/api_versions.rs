@@ -14,6 +14,7 @@ use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Str};
 
 use super::{HandlerResult, advertised, node_status};
 use crate::cluster::Cluster;
+use crate::metrics::Metrics;
 use crate::partition::LocalPartitions;
 use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
@@ -39,6 +40,7 @@ pub(crate) struct Parts<'a, E: Env> {
     pub(super) cluster: &'a Cluster<E>,
     pub(super) partitions: &'a LocalPartitions<E>,
     pub(super) startup: &'a Startup,
+    pub(super) metrics: &'a Metrics,
     pub(super) local_name: Option<&'a str>,
 }
 
@@ -48,13 +50,13 @@ pub(crate) async fn handle<E: Env>(
     request: ApiVersionsRequest,
     parts: &Parts<'_, E>,
 ) -> HandlerResult<E> {
-    let Parts { env, cluster, partitions, startup, local_name } = *parts;
+    let Parts { env, cluster, partitions, startup, metrics, local_name } = *parts;
     let (image, connection) = (cluster.controller.image(), &call.context.connection);
     let mut response = response::<E>(connection, &request, call.version(), Some(&image));
     let is_ours = response.error_code == 0 && &*request.client_software_name == OWN_SOFTWARE_NAME;
     response.local_name = local_name.filter(|_| is_ours && connection.is_from_this_machine()).map(Str::from);
     if request.is_monitor && is_allowed(&call.context, Operation::Describe, Resource::Cluster) {
-        response.node_status = Some(node_status::describe(env, cluster, partitions, startup).await);
+        response.node_status = Some(node_status::describe(env, cluster, partitions, startup, metrics).await);
     }
     call.reply(&response)
 }

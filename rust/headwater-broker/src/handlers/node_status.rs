@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use headwater_env::{Disk, Env};
 use headwater_log::LogDir;
-use headwater_protocol::Str;
-use headwater_protocol::messages::api_versions::NodeStatus;
+use headwater_protocol::messages::api_versions::{NodeStatus, NodeTraffic};
+use headwater_protocol::{ApiKey, Str};
 
 use crate::cluster::Cluster;
+use crate::metrics::Metrics;
 use crate::partition::{LocalPartitions, Slot};
 use crate::startup::Startup;
 
@@ -25,6 +26,7 @@ pub(super) async fn describe<E: Env>(
     cluster: &Cluster<E>,
     partitions: &LocalPartitions<E>,
     startup: &Startup,
+    metrics: &Metrics,
 ) -> NodeStatus {
     let (leader, disk) = tokio::join!(cluster.confirmed_leader(), disk_problem(env, &partitions.log_dir));
     let rejects_writes = disk.is_some();
@@ -49,6 +51,20 @@ pub(super) async fn describe<E: Env>(
             .filter(|id| image.is_drained(*id))
             .collect(),
         offline: offline.into_iter().map(Str::from).collect(),
+        traffic: Some(traffic(metrics, &partitions.log_dir)),
+    }
+}
+
+fn traffic<E: Env>(metrics: &Metrics, log_dir: &LogDir<E>) -> NodeTraffic {
+    let (produces, flushes) = (metrics.request_latencies(ApiKey::Produce), log_dir.flush_latencies());
+    NodeTraffic {
+        records_in: metrics.produced_records.get().cast_signed(),
+        bytes_in: metrics.produced_bytes.get().cast_signed(),
+        bytes_out: metrics.consumed_bytes.get().cast_signed(),
+        produce_requests: produces.count().cast_signed(),
+        produce_micros: produces.sum_micros().cast_signed(),
+        flushes: flushes.count().cast_signed(),
+        flush_micros: flushes.sum_micros().cast_signed(),
     }
 }
 

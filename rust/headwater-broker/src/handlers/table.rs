@@ -119,7 +119,7 @@ impl<E: Env> Table<E> {
         SaslHandshake 0..=1 []
             => sasl_handshake();
         ApiVersions 0..=4 [Describe Cluster]
-            => api_versions { env, cluster, partitions, startup, local_name };
+            => api_versions { env, cluster, partitions, startup, metrics, local_name };
         CreateTopics 2..=7 [Create Topic, Create Cluster, DescribeConfigs Topic]
             => create_topics(config, controller, partitions, quotas);
         DeleteTopics 1..=6 [Delete Topic, Delete Cluster]

@@ -31,6 +31,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headwater_controller::{
@@ -211,6 +212,7 @@ async fn start_in<E: Env>(
         node: node.clone(),
         memory: memory.clone(),
         addresses,
+        is_stopping: AtomicBool::new(false),
         stopped: tokio::sync::Mutex::new(false),
     };
     let handle = BrokerHandle { inner: Arc::new(inner) };
@@ -445,6 +447,7 @@ struct Inner<E: Env> {
     node: Arc<Node<E>>,
     memory: Option<MemoryNetwork>,
     addresses: Vec<(Listener, SocketAddr)>,
+    is_stopping: AtomicBool,
     stopped: tokio::sync::Mutex<bool>,
 }
 
@@ -461,6 +464,15 @@ impl<E: Env> Drop for Inner<E> {
 }
 
 impl<E: Env> BrokerHandle<E> {
+    pub(super) fn node(&self) -> &Node<E> {
+        &self.inner.node
+    }
+
+    /// Returns whether the broker has begun to stop.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.inner.is_stopping.load(Ordering::Relaxed) || self.inner.node.tasks.stop.is_cancelled()
+    }
+
     /// Returns the address of the first TCP listener, with the actual port; `None` without listeners.
     pub fn local_address(&self) -> Option<SocketAddr> {
         self.inner.addresses.first().map(|(_, address)| *address)
@@ -551,6 +563,7 @@ impl<E: Env> BrokerHandle<E> {
     /// # Errors
     /// Returns a [`StorageError`] if the data directory cannot be closed cleanly. The next start then recovers.
     pub async fn stop(&self) -> Result<(), StorageError> {
+        self.inner.is_stopping.store(true, Ordering::Relaxed);
         let mut stopped = self.inner.stopped.lock().await;
         if *stopped {
             return Ok(());

@@ -10,6 +10,7 @@ mod membership;
 mod node;
 mod real;
 mod recovery;
+mod scrape;
 mod slow_start;
 
 pub use broker::{Broker, BrokerHandle};

@@ -1,6 +1,6 @@
 //! Creates the parts of a broker, and gives each task the parts that it uses.
 //!
-//! Only [`broker`](crate::lifecycle::broker) imports this file: no part, task or handler knows the whole node.
+//! Only [`lifecycle`](crate::lifecycle) imports this file: no part, task or handler knows the whole node.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -26,6 +26,7 @@ use crate::partition::LocalPartitions;
 use crate::peers::{Peers, Sender};
 use crate::reconcile::{ReconcileContext, RoleChanges};
 use crate::replication::{Replication, ReplicationContext, Throttle};
+use crate::security::SecuredListener;
 use crate::server::Server;
 use crate::server::compute_pool::ComputePool;
 use crate::server::limits::Limits;
@@ -44,9 +45,10 @@ pub(crate) struct Node<E: Env> {
     pub(crate) replication: Arc<Replication<E>>,
     pub(crate) roles: Arc<RoleChanges<E>>,
     pub(crate) metrics: Metrics,
+    pub(crate) listeners: Vec<Arc<SecuredListener>>,
+    pub(crate) session_expiry: Arc<SessionExpiry<E>>,
     limits: Limits,
     quotas: Arc<QuotaUsage<E>>,
-    session_expiry: Arc<SessionExpiry<E>>,
     failed_brokers: Arc<FailedBrokers<E>>,
     /// Dropped last, because it holds the lock of the data directory.
     pub(crate) partitions: Arc<LocalPartitions<E>>,
@@ -88,6 +90,7 @@ impl<E: Env> Node<E> {
             tasks: tasks.clone(),
             partitions: partitions.clone(),
             replication: replication.clone(),
+            metrics: entrance.metrics.clone(),
             controller,
         });
         Ok(Node {
@@ -95,6 +98,7 @@ impl<E: Env> Node<E> {
             failed_brokers: Arc::new(FailedBrokers::new(env.clone(), tasks.clone(), cluster.clone())),
             config: Arc::new(config),
             metrics: entrance.metrics.clone(),
+            listeners: entrance.security.listeners.clone(),
             limits: entrance.limits.clone(),
             quotas: entrance.quotas.clone(),
             startup: entrance.startup.clone(),

@@ -1,10 +1,16 @@
 //! The broker's metrics. Each broker has its own registry, because one process can run several.
+//!
+//! This module holds what is counted as it happens. `lifecycle/scrape.rs` adds what can be read from the current state.
 
 mod coordinator;
+mod exposition;
 
 use std::sync::Arc;
 
 pub(crate) use coordinator::{CoordinatorMetrics, GaugeShare};
+pub(crate) use exposition::{Exposition, label};
+use headwater_env::Latencies;
+use headwater_protocol::ApiKey;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -19,11 +25,25 @@ struct RequestLabels {
     version: i32,
 }
 
+/// What clients have done with one topic on this broker. Requests count once for each partition.
+#[derive(Default)]
+pub(crate) struct TopicMetrics {
+    pub(crate) records_in: Counter,
+    pub(crate) bytes_in: Counter,
+    pub(crate) bytes_out: Counter,
+    pub(crate) produces: Counter,
+    pub(crate) produces_failed: Counter,
+    pub(crate) fetches: Counter,
+    pub(crate) fetches_failed: Counter,
+}
+
 /// The metrics of one broker. Clones share the same values.
 #[derive(Clone)]
 pub struct Metrics {
     registry: Arc<Registry>,
     requests: Family<RequestLabels, Counter>,
+    /// In the order of [`ApiKey::ALL`].
+    request_latencies: Arc<[Latencies]>,
     pub(crate) connections: Gauge,
     pub(crate) connections_rejected: Counter,
     pub(crate) connections_failed: Counter,
@@ -34,7 +54,11 @@ pub struct Metrics {
     pub(crate) request_memory_waits: Counter,
     pub(crate) connection_limit_waits: Counter,
     pub(crate) produced_bytes: Counter,
+    pub(crate) produced_records: Counter,
     pub(crate) fetched_bytes: Counter,
+    pub(crate) consumed_bytes: Counter,
+    pub(crate) isr_shrinks: Counter,
+    pub(crate) isr_expands: Counter,
     pub(crate) fetch_sessions: Gauge,
     pub(crate) fetch_sessions_rejected: Counter,
     pub(crate) group_coordinator: CoordinatorMetrics,
@@ -52,10 +76,10 @@ impl Default for Metrics {
 impl Metrics {
     /// Creates metrics that are all zero.
     pub fn new() -> Metrics {
-        let mut registry = Registry::with_prefix("headwater");
         let mut metrics = Metrics {
             registry: Arc::default(),
             requests: Family::default(),
+            request_latencies: ApiKey::ALL.iter().map(|_| Latencies::default()).collect(),
             connections: Gauge::default(),
             connections_rejected: Counter::default(),
             connections_failed: Counter::default(),
@@ -66,7 +90,11 @@ impl Metrics {
             request_memory_waits: Counter::default(),
             connection_limit_waits: Counter::default(),
             produced_bytes: Counter::default(),
+            produced_records: Counter::default(),
             fetched_bytes: Counter::default(),
+            consumed_bytes: Counter::default(),
+            isr_shrinks: Counter::default(),
+            isr_expands: Counter::default(),
             fetch_sessions: Gauge::default(),
             fetch_sessions_rejected: Counter::default(),
             group_coordinator: CoordinatorMetrics::default(),
@@ -74,13 +102,19 @@ impl Metrics {
             fsyncs: Counter::default(),
             flush_rounds: Counter::default(),
         };
+        metrics.registry = Arc::new(Metrics::register(&metrics));
+        metrics
+    }
+
+    fn register(metrics: &Metrics) -> Registry {
+        let mut registry = Registry::with_prefix("headwater");
         registry.register("requests", "Requests by API and version", metrics.requests.clone());
         registry.register("connections", "Open connections", metrics.connections.clone());
         registry.register("fetch_sessions", "Open fetch sessions", metrics.fetch_sessions.clone());
         metrics.group_coordinator.register(&mut registry, "group_coordinator", "groups");
         let transactions = &metrics.transaction_coordinator;
         transactions.register(&mut registry, "transaction_coordinator", "transactional ids");
-        let counters: [(&str, &str, &Counter); 13] = [
+        let counters = [
             (
                 "connections_rejected",
                 "Connections closed because of max.connections or max.connections.per.ip",
@@ -110,6 +144,8 @@ impl Metrics {
                 &metrics.connection_limit_waits,
             ),
             ("produced_bytes", "Bytes of record batches appended by producers", &metrics.produced_bytes),
+            ("produced_records", "Records appended by producers", &metrics.produced_records),
+            ("consumed_bytes", "Bytes of record batches returned to consumers", &metrics.consumed_bytes),
             ("fetched_bytes", "Bytes of record batches returned by fetches", &metrics.fetched_bytes),
             (
                 "fetch_sessions_rejected",
@@ -122,13 +158,17 @@ impl Metrics {
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
-        metrics.registry = Arc::new(registry);
-        metrics
+        registry
     }
 
     /// Counts a request.
     pub(crate) fn count_request(&self, api: &'static str, version: i16) {
         self.requests.get_or_create(&RequestLabels { api, version: version.into() }).inc();
+    }
+
+    /// Returns how long the requests of an API took, from the start of the handler until the response was ready.
+    pub(crate) fn request_latencies(&self, api: ApiKey) -> &Latencies {
+        &self.request_latencies[ApiKey::ALL.partition_point(|other| *other < api)]
     }
 
     /// Raises the fsync counters to the totals of the data directory.
@@ -137,7 +177,7 @@ impl Metrics {
         self.flush_rounds.inc_by(rounds.saturating_sub(self.flush_rounds.get()));
     }
 
-    /// Returns all metrics in the OpenMetrics text format.
+    /// Returns the counters of the whole broker in the OpenMetrics text format. `BrokerHandle::scrape` has all metrics.
     pub fn encode(&self) -> String {
         let mut text = String::new();
         // Writing to a String cannot fail.

@@ -77,11 +77,14 @@ async fn handle<E: Env>(
         return handlers::unsupported_version(api_key, &frame.bytes);
     }
     let (call, reader) = open(&server, connection, row.needs, frame, order)?;
-    if call.context.quota(QuotaKind::Requests).is_none() || is_exempt(&call.context) {
-        return (row.handle)(server, call, reader).await;
-    }
-    let quotas = server.quotas.clone();
-    quotas.time(call, |call| (row.handle)(server, call, reader)).await
+    let started = server.env.now();
+    let run = |call| (row.handle)(server.clone(), call, reader);
+    let outcome = match call.context.quota(QuotaKind::Requests).is_none() || is_exempt(&call.context) {
+        true => run(call).await,
+        false => server.quotas.time(call, run).await,
+    };
+    server.metrics.request_latencies(api_key).record(server.env.now() - started);
+    outcome
 }
 
 /// Returns whether a request does not count against `request_percentage`: it is part of a login, or comes from a node.

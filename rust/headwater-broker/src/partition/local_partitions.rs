@@ -1,7 +1,7 @@
 //! The partitions of this broker, and how far they reflect the metadata. Only [`reconcile`](crate::reconcile) changes
 //! them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
@@ -9,11 +9,12 @@ use headwater_controller::Controller;
 use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_log::LogDir;
-use headwater_record::TopicPartition;
+use headwater_record::{TopicPartition, Uuid};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Partition, PartitionTable, Unavailable};
+use crate::metrics::TopicMetrics;
 
 /// The data directory and the current table of its partitions.
 pub(crate) struct LocalPartitions<E: Env> {
@@ -23,6 +24,8 @@ pub(crate) struct LocalPartitions<E: Env> {
     applied: watch::Sender<u64>,
     /// The damaged replicas of which no intact copy was found.
     beyond_repair: Mutex<BTreeSet<TopicPartition>>,
+    /// By topic id. They outlast single replicas, so that they do not decrease when one moves away.
+    topic_metrics: Mutex<BTreeMap<Uuid, Arc<TopicMetrics>>>,
     stop: CancellationToken,
 }
 
@@ -34,6 +37,7 @@ impl<E: Env> LocalPartitions<E> {
             table: ArcSwap::default(),
             applied: watch::Sender::new(0),
             beyond_repair: Mutex::default(),
+            topic_metrics: Mutex::default(),
             controller,
             stop,
         }
@@ -52,6 +56,12 @@ impl<E: Env> LocalPartitions<E> {
     /// Makes `table` the current one.
     pub(crate) fn replace_table(&self, table: Arc<PartitionTable<E>>) {
         self.table.store(table);
+        self.topic_metrics.lock().retain(|_, metrics| Arc::strong_count(metrics) > 1);
+    }
+
+    /// Returns the counters for a new replica of a topic.
+    pub(crate) fn topic_metrics(&self, topic_id: Uuid) -> Arc<TopicMetrics> {
+        self.topic_metrics.lock().entry(topic_id).or_default().clone()
     }
 
     /// Returns a partition that this broker leads.

@@ -49,12 +49,15 @@ use waiters::Waiters;
 pub(crate) use waiters::Waiting;
 
 use crate::config::TopicSettings;
+use crate::metrics::TopicMetrics;
 
 /// A replica of a partition.
 pub(crate) struct Partition<E: Env> {
     env: E,
     id: TopicPartition,
     topic_id: Uuid,
+    /// Shared by the replicas of the topic on this broker.
+    topic_metrics: Arc<TopicMetrics>,
     node_id: i32,
     log: Log<E>,
     settings: ArcSwap<TopicSettings>,
@@ -123,7 +126,7 @@ impl<E: Env> Partition<E> {
     pub(crate) fn new(
         env: E,
         node_id: i32,
-        topic_id: Uuid,
+        (topic_id, topic_metrics): (Uuid, Arc<TopicMetrics>),
         log: Log<E>,
         settings: Arc<TopicSettings>,
         caught_up: Arc<PendingPartitions>,
@@ -133,6 +136,7 @@ impl<E: Env> Partition<E> {
             env,
             id: log.identity().topic_partition(),
             topic_id,
+            topic_metrics,
             node_id,
             settings: ArcSwap::new(settings),
             role: ArcSwap::from_pointee(Role::idle()),
@@ -161,6 +165,11 @@ impl<E: Env> Partition<E> {
     /// Returns the topic id.
     pub(crate) fn topic_id(&self) -> Uuid {
         self.topic_id
+    }
+
+    /// Returns the counters of the topic.
+    pub(crate) fn topic_metrics(&self) -> &Arc<TopicMetrics> {
+        &self.topic_metrics
     }
 
     /// Returns the log.

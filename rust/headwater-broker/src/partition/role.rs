@@ -377,7 +377,15 @@ mod tests {
         let (log, _) =
             Log::open(env.clone(), Path::new("/data/t-0"), identity, settings.log.clone(), hints).unwrap();
         let settings = Arc::new(settings);
-        Partition::new(env, NODE, Uuid::ZERO, log, settings, Arc::default(), Duration::from_secs(30))
+        Partition::new(
+            env,
+            NODE,
+            (Uuid::ZERO, Arc::default()),
+            log,
+            settings,
+            Arc::default(),
+            Duration::from_secs(30),
+        )
     }
 
     fn assignment(leader: i32, leader_epoch: i32) -> Assignment {

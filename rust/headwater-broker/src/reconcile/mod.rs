@@ -418,7 +418,7 @@ impl<E: Env> Reconciler<E> {
         let partition = Partition::new(
             context.env.clone(),
             context.cluster.node_id,
-            topic.id,
+            (topic.id, context.partitions.topic_metrics(topic.id)),
             log,
             settings.clone(),
             context.replication.caught_up(),

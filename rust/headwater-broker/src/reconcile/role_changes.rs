@@ -6,6 +6,7 @@ use std::sync::Arc;
 use headwater_controller::{Controller, MetadataImage, TopicImage, TopicsImage};
 use headwater_env::Env;
 
+use crate::metrics::Metrics;
 use crate::partition::{Assignment, LocalPartitions, Partition};
 use crate::replication::Replication;
 use crate::tasks::Tasks;
@@ -17,6 +18,7 @@ pub(crate) struct RoleChanges<E: Env> {
     pub(crate) controller: Controller<E>,
     pub(crate) partitions: Arc<LocalPartitions<E>>,
     pub(crate) replication: Arc<Replication<E>>,
+    pub(crate) metrics: Metrics,
 }
 
 impl<E: Env> RoleChanges<E> {
@@ -27,10 +29,28 @@ impl<E: Env> RoleChanges<E> {
         loop {
             let image = images.borrow_and_update().clone();
             self.apply(before.as_deref(), &image);
+            if let Some(before) = &before {
+                self.count_isr_changes(before, &image);
+            }
             before = Some(image);
             tokio::select! { biased;
                 () = self.tasks.stop.cancelled() => return,
                 changed = images.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Counts the ISR changes of the partitions that this broker leads afterwards, so that only one broker counts each.
+    fn count_isr_changes(&self, before: &MetadataImage, image: &MetadataImage) {
+        let node_id = self.partitions.log_dir.node_id();
+        let has_other = |isr: &[i32], other: &[i32]| u64::from(isr.iter().any(|id| !other.contains(id)));
+        let topics = image.topics.changed_since(&before.topics).filter_map(|(old, new)| old.zip(new));
+        for (old, new) in topics.filter(|(old, new)| old.id == new.id) {
+            for (old, new) in old.partitions.iter().zip(&new.partitions) {
+                if new.leader == node_id && !Arc::ptr_eq(old, new) {
+                    self.metrics.isr_shrinks.inc_by(has_other(&old.isr, &new.isr));
+                    self.metrics.isr_expands.inc_by(has_other(&new.isr, &old.isr));
+                }
             }
         }
     }

@@ -322,6 +322,10 @@ pub struct NodeStatus {
     pub drained: Vec<i32>,
     /// The partitions, as `topic-0`, whose replica on this node has no usable log.
     pub offline: Vec<Str>,
+    /// Totals since the node has started; null from older nodes.
+    ///
+    /// Default null.
+    pub traffic: Option<NodeTraffic>,
 }
 
 impl Default for NodeStatus {
@@ -336,6 +340,7 @@ impl Default for NodeStatus {
             voters: Vec::new(),
             drained: Vec::new(),
             offline: Vec::new(),
+            traffic: None,
         }
     }
 }
@@ -343,8 +348,8 @@ impl Default for NodeStatus {
 impl Part for NodeStatus {
     const MIN_SIZE: usize = 23;
 
-    fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
-        let value = Self {
+    fn decode(reader: &mut Reader, version: i16) -> Result<Self, DecodeError> {
+        let mut value = Self {
             node_id: reader.int32()?,
             waiting_for: reader.nullable_string(true)?,
             problems: reader.strings(true)?,
@@ -354,12 +359,20 @@ impl Part for NodeStatus {
             voters: reader.int32s(true)?,
             drained: reader.int32s(true)?,
             offline: reader.strings(true)?,
+            traffic: None,
         };
-        reader.skip_tags()?;
+        for _ in 0..reader.tags()? {
+            let tag = reader.begin_tag()?;
+            match tag.number {
+                0 => value.traffic = reader.tagged_nullable_struct(version)?,
+                _ => reader.skip_tag(),
+            }
+            reader.end_tag(&tag)?;
+        }
         Ok(value)
     }
 
-    fn encode(&self, writer: &mut Writer, _version: i16) -> Result<(), EncodeError> {
+    fn encode(&self, writer: &mut Writer, version: i16) -> Result<(), EncodeError> {
         writer.put_int32(self.node_id);
         writer.put_nullable_string(true, self.waiting_for.as_deref())?;
         writer.put_strings(true, &self.problems)?;
@@ -369,6 +382,53 @@ impl Part for NodeStatus {
         writer.put_int32s(true, &self.voters)?;
         writer.put_int32s(true, &self.drained)?;
         writer.put_strings(true, &self.offline)?;
+        writer.put_unsigned_varint(u32::from(self.traffic.is_some()));
+        if self.traffic.is_some() {
+            let mut content = Writer::new();
+            content.put_tagged_nullable_struct(version, self.traffic.as_ref())?;
+            writer.put_tag(0, content)?;
+        }
+        Ok(())
+    }
+}
+
+/// Part of `ApiVersionsResponse`, versions 3-4.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NodeTraffic {
+    pub records_in: i64,
+    pub bytes_in: i64,
+    pub bytes_out: i64,
+    pub produce_requests: i64,
+    pub produce_micros: i64,
+    pub flushes: i64,
+    pub flush_micros: i64,
+}
+
+impl Part for NodeTraffic {
+    const MIN_SIZE: usize = 57;
+
+    fn decode(reader: &mut Reader, _version: i16) -> Result<Self, DecodeError> {
+        let value = Self {
+            records_in: reader.int64()?,
+            bytes_in: reader.int64()?,
+            bytes_out: reader.int64()?,
+            produce_requests: reader.int64()?,
+            produce_micros: reader.int64()?,
+            flushes: reader.int64()?,
+            flush_micros: reader.int64()?,
+        };
+        reader.skip_tags()?;
+        Ok(value)
+    }
+
+    fn encode(&self, writer: &mut Writer, _version: i16) -> Result<(), EncodeError> {
+        writer.put_int64(self.records_in);
+        writer.put_int64(self.bytes_in);
+        writer.put_int64(self.bytes_out);
+        writer.put_int64(self.produce_requests);
+        writer.put_int64(self.produce_micros);
+        writer.put_int64(self.flushes);
+        writer.put_int64(self.flush_micros);
         writer.put_unsigned_varint(0);
         Ok(())
     }

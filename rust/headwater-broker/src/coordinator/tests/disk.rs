@@ -36,7 +36,8 @@ async fn partition(env: &SimEnv) -> (LogDir<SimEnv>, LedLog<SimEnv>) {
         None => log_dir.create_log(identity(), settings.log.clone()).expect("a log"),
     };
     let (topic_id, lag_max) = (Uuid::from_bytes([3; 16]), Duration::from_secs(30));
-    let partition = Partition::new(env.clone(), 1, topic_id, log, settings, Arc::default(), lag_max);
+    let partition =
+        Partition::new(env.clone(), 1, (topic_id, Arc::default()), log, settings, Arc::default(), lag_max);
     let (replicas, isr, active) = (vec![1], vec![1], vec![1]);
     let members = Members { replicas, isr, active, needed: 1, partition_epoch: 0, image_index: 0 };
     partition.take_role(&Assignment { leader: 1, leader_epoch: 0, members }, |_| Arc::default());

@@ -186,7 +186,8 @@ pub(crate) async fn handle<E: Env>(
                 parts.quotas,
                 found.iter().flat_map(|found| &found.outcome).map(|slice| slice.length).sum(),
             );
-            found.into_iter().map(|found| withhold_if_outdated(parts, found, is_confirmed)).collect()
+            let found = found.into_iter().map(|found| withhold_if_outdated(parts, found, is_confirmed));
+            found.inspect(|found| count_for_consumer(parts.metrics, found)).collect()
         }
     };
     let answers: Vec<(PartitionFetch, Answer)> =
@@ -201,6 +202,19 @@ pub(crate) async fn handle<E: Env>(
     parts.metrics.fetch_sessions.set(i64::try_from(sessions.count()).unwrap_or(i64::MAX));
     let found = found.into_iter().zip(sent).filter_map(|(found, sent)| sent.then_some(found)).collect();
     respond(&call, parts, session_id, found, &params)
+}
+
+fn count_for_consumer<E: Env>(metrics: &Metrics, found: &PartitionRead<E>) {
+    let Some(topic) = found.partition.as_deref().map(Partition::topic_metrics) else { return };
+    topic.fetches.inc();
+    match &found.outcome {
+        Ok(slice) if !slice.is_empty() => {
+            topic.bytes_out.inc_by(slice.length);
+            metrics.consumed_bytes.inc_by(slice.length);
+        }
+        Err(Rejection::Error(_)) => _ = topic.fetches_failed.inc(),
+        _ => {}
+    }
 }
 
 /// Reads the partitions of a consumer's request. If that finds too little data, waits for more until `wait` has

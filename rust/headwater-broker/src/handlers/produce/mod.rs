@@ -124,7 +124,11 @@ pub(crate) async fn handle<E: Env>(
             tokio::task::yield_now().await;
         }
         let outcome = match write {
-            Ok(write) => append(&call, parts, &params, write).await,
+            Ok(write) => {
+                let metrics = write.partition.topic_metrics().clone();
+                metrics.produces.inc();
+                append(&call, parts, &params, write).await.inspect_err(|_| _ = metrics.produces_failed.inc())
+            }
             Err(rejection) => Err(rejection),
         };
         written.push((target, outcome));
@@ -269,7 +273,13 @@ async fn append<E: Env>(
             (outcome, _) => break outcome?,
         }
     };
-    parts.metrics.produced_bytes.inc_by(batch.len() as u64);
+    if !appended.duplicate {
+        let (records, bytes) = (appended.last_offset.abs_diff(appended.first_offset) + 1, batch.len() as u64);
+        parts.metrics.produced_records.inc_by(records);
+        parts.metrics.produced_bytes.inc_by(bytes);
+        partition.topic_metrics().records_in.inc_by(records);
+        partition.topic_metrics().bytes_in.inc_by(bytes);
+    }
     Ok(AppendedBatch { partition, epoch, appended })
 }
 
@@ -282,10 +292,12 @@ async fn acknowledged<E: Env>(
 ) -> Result<Appended, Rejection> {
     let AppendedBatch { partition, epoch, appended } = written;
     let acknowledged = partition.acknowledged(epoch, appended.last_offset + 1, acks);
-    match tokio::time::timeout_at(deadline, acknowledged).await {
-        Ok(Ok(())) => Ok(appended),
-        Ok(Err(_)) if partitions.log_dir.failure().is_some() => Err(ErrorCode::KafkaStorageError.into()),
-        Ok(Err(_)) => Err(ErrorCode::NotLeaderOrFollower.into()),
-        Err(_) => Err(ErrorCode::RequestTimedOut.into()),
-    }
+    let code = match tokio::time::timeout_at(deadline, acknowledged).await {
+        Ok(Ok(())) => return Ok(appended),
+        Ok(Err(_)) if partitions.log_dir.failure().is_some() => ErrorCode::KafkaStorageError,
+        Ok(Err(_)) => ErrorCode::NotLeaderOrFollower,
+        Err(_) => ErrorCode::RequestTimedOut,
+    };
+    partition.topic_metrics().produces_failed.inc();
+    Err(code.into())
 }

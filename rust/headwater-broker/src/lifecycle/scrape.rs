@@ -1,0 +1,205 @@
+//! What a node tells monitors: its metrics, and whether it is ready. `docs/reference/metrics.md` lists the metrics.
+//!
+//! Gauges are computed from the current state, so they cost nothing between scrapes, and deleted topics leave no series.
+//! Only the leader reports the state of a partition, and only the leader of the metadata quorum that of the cluster, so
+//! sums over all nodes count everything once. Names that start with `kafka_` are those of Kafka's JMX metrics.
+
+use std::pin::Pin;
+
+use headwater_controller::{NO_LEADER, PartitionImage};
+use headwater_env::real::{ProcessUsage, RealEnv};
+use headwater_env::{Disk, Env, descriptors};
+use headwater_protocol::ApiKey;
+
+use super::broker::BrokerHandle;
+use super::node::Node;
+use crate::metrics::{Exposition, TopicMetrics, label};
+use crate::partition::{Partition, Slot};
+
+impl BrokerHandle<RealEnv> {
+    /// Returns the metrics of this node in the text format of Prometheus, ending in `# EOF`. Blocking, but asks no
+    /// other node.
+    pub fn scrape(&self) -> String {
+        let mut out = Exposition::default();
+        for add in [topics, led_partitions, replicas, transactions, quorum, latencies, resources] {
+            add(self.node(), &mut out);
+        }
+        out.finish(&self.metrics().encode())
+    }
+
+    /// Returns why clients should not be sent to this node, or `None` if it is ready. Takes at most half a second.
+    pub fn not_ready_reason(&self) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> {
+        let broker = self.clone();
+        Box::pin(async move {
+            let Node { cluster, partitions, session_expiry, .. } = broker.node();
+            let reason = if broker.is_stopping() {
+                "the node is stopping"
+            } else if partitions.log_dir.failure().is_some() {
+                "the data directory is offline"
+            } else if session_expiry.is_isolated() || cluster.confirmed_leader().await.is_none() {
+                "the node cannot reach a majority of the metadata quorum"
+            } else if !cluster.controller.image().brokers.is_active(cluster.node_id) {
+                "the node is fenced"
+            } else {
+                return None;
+            };
+            Some(reason.to_owned())
+        })
+    }
+}
+
+/// Topic names contain no characters that need escaping.
+fn partition_labels(topic: &str, index: i32) -> String {
+    format!("topic=\"{topic}\",partition=\"{index}\"")
+}
+
+fn replica_labels(replica: &Partition<RealEnv>) -> String {
+    partition_labels(&replica.id().topic, replica.id().partition)
+}
+
+fn topics(node: &Node<RealEnv>, out: &mut Exposition) {
+    let table = node.partitions.table_owned();
+    let replicas = table.topics().filter_map(|topic| topic.online().next());
+    let topics: Vec<_> = replicas.map(|one| (label("topic", &one.id().topic), one.topic_metrics())).collect();
+    let mut add = |name: &str, help, value: fn(&TopicMetrics) -> u64| {
+        let samples = topics.iter().map(|(labels, metrics)| (labels, value(metrics)));
+        out.family(&format!("kafka_server_brokertopicmetrics_{name}_total"), help, samples);
+    };
+    add("messagesin", "Records appended by producers", |topic| topic.records_in.get());
+    add("bytesin", "Bytes appended by producers", |topic| topic.bytes_in.get());
+    add("bytesout", "Bytes returned to consumers", |topic| topic.bytes_out.get());
+    add("totalproducerequests", "Writes of producers to a partition", |topic| topic.produces.get());
+    add("failedproducerequests", "Writes that have failed", |topic| topic.produces_failed.get());
+    add("totalfetchrequests", "Reads of consumers from a partition", |topic| topic.fetches.get());
+    add("failedfetchrequests", "Reads that have failed", |topic| topic.fetches_failed.get());
+}
+
+fn led_partitions(node: &Node<RealEnv>, out: &mut Exposition) {
+    let image = node.cluster.controller.image();
+    let (mut led, mut under_replicated) = (Vec::new(), 0);
+    for topic in image.topics.iter() {
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            if partition.leader == node.cluster.node_id && node.session_expiry.still_leads(&topic.name, index)
+            {
+                let is_behind = |id| !partition.isr.contains(id) && !partition.adding.contains(id);
+                under_replicated += usize::from(partition.replicas.iter().any(is_behind));
+                let needed = partition.needed_in_sync(topic.min_insync_replicas);
+                led.push((partition_labels(&topic.name, index), partition, needed));
+            }
+        }
+    }
+    let mut add = |name: &str, help, value: fn(&PartitionImage, usize) -> usize| {
+        let samples = led.iter().map(|(labels, partition, needed)| (labels, value(partition, *needed)));
+        out.family(&format!("kafka_cluster_partition_{name}"), help, samples);
+    };
+    add("replicascount", "Assigned replicas", |partition, _| partition.replicas.len());
+    add("underminisr", "1 if acks=all is rejected", |one, needed| (one.isr.len() < needed).into());
+    add("atminisr", "1 if acks=all needs every in-sync replica", |one, needed| {
+        (one.isr.len() == needed).into()
+    });
+
+    let mut add =
+        |name: &str, help, value| out.single(&format!("kafka_server_replicamanager_{name}"), help, value);
+    let all = image.topics.iter().flat_map(|topic| &topic.partitions);
+    let assigned = all.filter(|partition| partition.replicas.contains(&node.cluster.node_id));
+    add("partitioncount", "Replicas assigned to this node", assigned.count() as u64);
+    add("leadercount", "Partitions that this node leads", led.len() as u64);
+    add("underreplicatedpartitions", "Led partitions with a replica out of sync", under_replicated as u64);
+    add("isrshrinks_total", "Times that replicas left an ISR", node.metrics.isr_shrinks.get());
+    add("isrexpands_total", "Times that replicas joined an ISR", node.metrics.isr_expands.get());
+}
+
+fn replicas(node: &Node<RealEnv>, out: &mut Exposition) {
+    let (table, log_dir) = (node.partitions.table_owned(), &node.partitions.log_dir);
+    let online = table.topics().flat_map(|topic| topic.online());
+    let sizes = online.map(|replica| (replica_labels(replica), replica.log().size()));
+    out.family("kafka_log_log_size", "Bytes in the segments of a replica", sizes);
+    let has_failed = log_dir.failure().is_some();
+    let offline = table.topics().flat_map(|topic| &topic.slots).filter(|slot| match slot {
+        Slot::Online(_) => has_failed,
+        Slot::Offline | Slot::Missing(_) => true,
+        Slot::Elsewhere => false,
+    });
+    out.single("headwater_offline_replicas", "Replicas without a usable log", offline.count());
+    out.single("headwater_damaged_replicas", "Replicas with unrepaired damage", log_dir.damaged().len());
+    out.single("headwater_data_directory_offline", "1 after a disk error", u8::from(has_failed));
+}
+
+/// Reads the logs instead of the coordinators, which do not know a hanging transaction.
+fn transactions(node: &Node<RealEnv>, out: &mut Exposition) {
+    let (table, now_ms) = (node.partitions.table_owned(), node.env.wall_ms());
+    let mut ages = Vec::new();
+    for replica in table.topics().flat_map(|topic| topic.online()) {
+        let (id, progress) = (replica.id(), replica.log().progress());
+        if progress.last_stable < progress.high_watermark
+            && node.session_expiry.still_leads(&id.topic, id.partition)
+            && let Some(since_ms) = replica.log().transaction_open_since_ms()
+        {
+            ages.push((replica_labels(replica), now_ms.saturating_sub(since_ms).max(0) as f64 / 1000.0));
+        }
+    }
+    let oldest = ages.iter().map(|(_, age)| *age).fold(0.0, f64::max);
+    out.single("headwater_oldest_transaction_age_seconds", "Age of the oldest open transaction", oldest);
+    out.family(
+        "headwater_partition_transaction_age_seconds",
+        "Age of a partition's oldest open transaction",
+        ages,
+    );
+}
+
+fn quorum(node: &Node<RealEnv>, out: &mut Exposition) {
+    let (controller, node_id) = (&node.cluster.controller, node.cluster.node_id);
+    let (image, voters) = (controller.image(), node.cluster.voters());
+    // A node that is cut off still remembers the last leader.
+    let leader = controller.leader().filter(|_| !node.session_expiry.is_isolated());
+    let mut add = |name: &str, help, count: usize| {
+        let count = if leader == Some(node_id) { count } else { 0 };
+        out.single(&format!("kafka_controller_kafkacontroller_{name}"), help, count);
+    };
+    let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
+    let leaderless = partitions.filter(|partition| partition.leader == NO_LEADER);
+    let fenced = image.brokers.iter().filter(|broker| broker.is_fenced());
+    add("activecontrollercount", "1 on the leader of the metadata quorum", 1);
+    add("offlinepartitionscount", "Partitions without a leader", leaderless.count());
+    add("fencedbrokercount", "Registered nodes that do not serve", fenced.count());
+
+    out.single("headwater_quorum_has_leader", "1 if this node reaches a leader", u8::from(leader.is_some()));
+    out.single("headwater_quorum_is_voter", "1 if this node votes", u8::from(voters.contains(&node_id)));
+    out.single("headwater_quorum_voters", "Voters of the metadata quorum", voters.len());
+    out.single(
+        "headwater_quorum_epoch",
+        "The latest election that this node knows",
+        controller.status().term,
+    );
+    out.single("headwater_quorum_applied_index", "How much metadata this node has applied", image.index);
+    let (cluster_id, version) = (node.cluster.cluster_id, env!("CARGO_PKG_VERSION"));
+    let identity = format!("node_id=\"{node_id}\",cluster_id=\"{cluster_id}\",version=\"{version}\"");
+    out.family("headwater_node_info", "The identity of this node", [(identity, 1)]);
+}
+
+fn latencies(node: &Node<RealEnv>, out: &mut Exposition) {
+    let all = ApiKey::ALL.iter().map(|api| (label("api", api.name()), node.metrics.request_latencies(*api)));
+    let used = all.filter(|(_, latencies)| latencies.count() > 0);
+    out.histograms("headwater_request_duration_seconds", "Time until a response is ready", used);
+    let flushes = [(String::new(), node.partitions.log_dir.flush_latencies())];
+    out.histograms("headwater_flush_duration_seconds", "Time to make new records durable", flushes);
+}
+
+fn resources(node: &Node<RealEnv>, out: &mut Exposition) {
+    if let Ok(space) = node.env.disk().space(node.partitions.log_dir.path()) {
+        out.single("headwater_disk_size_bytes", "Size of the data directory's disk", space.total);
+        out.single("headwater_disk_free_bytes", "Free space for the data directory", space.usable);
+    }
+    let expiries = node.listeners.iter().filter_map(|listener| {
+        Some((label("listener", &listener.name), listener.tls.load_full()?.expiry().valid_ms.end / 1000))
+    });
+    out.family("headwater_certificate_expiry_timestamp_seconds", "When a certificate expires", expiries);
+    if let Some(usage) = ProcessUsage::read() {
+        out.single("process_cpu_seconds_total", "Processor time", usage.cpu_seconds);
+        out.single("process_resident_memory_bytes", "Resident memory", usage.resident_bytes);
+        out.single("process_open_fds", "Open file descriptors", usage.descriptors);
+    }
+    if let Some(limit) = descriptors::limit() {
+        out.single("process_max_fds", "Limit of open file descriptors", limit);
+    }
+}
