@@ -1,6 +1,8 @@
 //! Formats output as text tables or JSON.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Write as _;
+
+pub(crate) use headwater_client::counted;
 
 use crate::escape::printable;
 
@@ -54,16 +56,6 @@ pub(crate) fn comma_separated(numbers: &[i32]) -> String {
         return "-".to_owned();
     }
     numbers.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
-}
-
-/// Formats a count with its noun: `1 batch`, `2 batches`.
-pub(crate) fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    let ending = match noun {
-        _ if count == N::from(1) => "",
-        noun if noun.ends_with("ch") => "es",
-        _ => "s",
-    };
-    format!("{count} {noun}{ending}")
 }
 
 /// Formats a value as indented JSON with a newline at the end.

@@ -146,7 +146,7 @@ impl ClientError {
     }
 
     /// Returns `Ok` for code 0 and [`Rejected`](Self::Rejected) for all others.
-    pub(crate) fn check(code: i16, subject: impl FnOnce() -> String) -> Result<(), Self> {
+    pub fn check(code: i16, subject: impl FnOnce() -> String) -> Result<(), Self> {
         Self::check_with(code, None, subject)
     }
 

@@ -30,6 +30,7 @@ mod offsets;
 pub mod partitioner;
 pub mod producer;
 mod runtime;
+mod wording;
 
 pub use admin::Admin;
 pub use client::{Client, Destination};
@@ -53,3 +54,4 @@ pub use producer::{
     RecordMetadata, ReportedRecord, TopicHandle,
 };
 pub use runtime::Runtime;
+pub use wording::counted;

@@ -28,10 +28,7 @@ impl Admin {
     /// Returns the groups of all brokers, sorted by id.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, ClientError> {
         let image = self.client.fetch_metadata(Scope::Topics(BTreeSet::new()), self.limit()).await?;
-        let operation = || "listing groups".to_owned();
-        let calls = image.nodes.keys().map(|node| async move {
-            self.client.retrying(self.limit(), &operation, || self.list_groups_at(*node)).await
-        });
+        let calls = image.nodes.keys().map(|node| self.list_groups_at(*node));
         let mut groups = Vec::new();
         for part in join_all(calls).await {
             groups.extend(part?);
@@ -41,7 +38,13 @@ impl Admin {
         Ok(groups)
     }
 
-    async fn list_groups_at(&self, node: i32) -> Result<Vec<GroupListing>, ClientError> {
+    /// Returns the groups that one broker coordinates.
+    pub async fn list_groups_at(&self, node: i32) -> Result<Vec<GroupListing>, ClientError> {
+        let operation = || "listing groups".to_owned();
+        self.client.retrying(self.limit(), &operation, || self.list_groups_once(node)).await
+    }
+
+    async fn list_groups_once(&self, node: i32) -> Result<Vec<GroupListing>, ClientError> {
         let answer = self.client.send(&Destination::Node(node), ListGroupsRequest::default()).await?;
         ClientError::check(answer.error_code, || format!("groups of broker {node}"))?;
         let group = |group: &headwater_protocol::messages::list_groups::ListedGroup| GroupListing {

@@ -3,7 +3,7 @@
 //! One method per operation. Each retries retriable errors within `default.api.timeout.ms`. A call fails as a whole
 //! only if the cluster cannot be reached; otherwise each requested item has its own result.
 //!
-//! Not supported yet: log directories, transactions, delegation tokens.
+//! Not supported yet: delegation tokens.
 
 mod acls;
 mod cluster;
@@ -11,12 +11,14 @@ mod configs;
 mod features;
 mod groups;
 mod health;
+mod log_dirs;
 mod quorum;
 mod quotas;
 mod reassignments;
 mod records;
 mod scram;
 mod topics;
+mod transactions;
 mod types;
 
 use std::collections::BTreeMap;
@@ -28,10 +30,14 @@ pub use features::{Feature, Features, UpgradeType};
 use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
 pub use headwater_security::ScramMechanism;
-pub use health::{ClusterHealth, Move, NodeHealth, NodeState, PartitionHealth, TopicHealth, Verdict};
+pub use health::{
+    ClusterHealth, Move, NodeHealth, NodeState, PartitionHealth, TopicHealth, Traffic, Verdict,
+};
+pub use log_dirs::LogDirDescription;
 pub use quorum::QuorumMembers;
 pub use quotas::{QuotaChanges, QuotaEntity, Quotas};
 pub use scram::{ScramChanges, ScramCredentials, ScramPassword, parse_scram_mechanism};
+pub use transactions::TransactionDescription;
 pub use types::*;
 
 use crate::client::Client;

@@ -6,7 +6,7 @@ use headwater_protocol::messages::metadata::MetadataResponsePartition;
 
 use super::details::Details;
 use super::survey::{Answer, Survey};
-use super::{ClusterHealth, NodeHealth, NodeState, PartitionHealth, TopicHealth, Verdict, counted};
+use super::{ClusterHealth, NodeHealth, NodeState, PartitionHealth, TopicHealth, Traffic, Verdict, counted};
 use crate::metadata::Node;
 
 /// The number of topics that a reason names.
@@ -91,6 +91,16 @@ fn answer_of<'a>(
 fn new_node(address: String, answer: Result<&Answer, String>, state: NodeState) -> NodeHealth {
     let status = answer.as_ref().ok().and_then(|answer| answer.status.as_ref());
     let problems = status.iter().flat_map(|status| &status.problems).map(ToString::to_string).collect();
+    let traffic = status.and_then(|status| status.traffic.as_ref()).map(|totals| Traffic {
+        records_in: totals.records_in.cast_unsigned(),
+        bytes_in: totals.bytes_in.cast_unsigned(),
+        bytes_out: totals.bytes_out.cast_unsigned(),
+        produce_requests: totals.produce_requests.cast_unsigned(),
+        produce_micros: totals.produce_micros.cast_unsigned(),
+        flushes: totals.flushes.cast_unsigned(),
+        flush_micros: totals.flush_micros.cast_unsigned(),
+    });
+    let response_micros = answer.as_ref().ok().and_then(|answer| answer.response_micros);
     let (state, detail) = match answer.map(Answer::waiting_for) {
         Err(reason) => (NodeState::Unreachable, Some(reason)),
         Ok(Some(wait)) => (NodeState::Starting, Some(format!("waiting for {wait}"))),
@@ -106,6 +116,8 @@ fn new_node(address: String, answer: Result<&Answer, String>, state: NodeState) 
         drained: false,
         detail,
         problems,
+        traffic,
+        response_micros,
     }
 }
 

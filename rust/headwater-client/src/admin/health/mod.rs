@@ -21,6 +21,7 @@ use survey::Survey;
 
 use super::Admin;
 use crate::net::Address;
+use crate::wording::counted;
 
 /// How long a check takes at most.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
@@ -109,6 +110,29 @@ pub struct NodeHealth {
     pub detail: Option<String>,
     /// Lasting conditions that it reports, such as a full disk. Apache Kafka reports none.
     pub problems: Vec<String>,
+    /// What it has served since its start. Apache Kafka does not report this.
+    pub traffic: Option<Traffic>,
+    /// How long it took to answer a request of the check, without connecting and logging in.
+    pub response_micros: Option<u64>,
+}
+
+/// Totals since the start of a node. Records and bytes are those of clients, without replication.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Traffic {
+    /// The records that producers have appended.
+    pub records_in: u64,
+    /// The size of their batches.
+    pub bytes_in: u64,
+    /// The size of the batches that consumers have fetched.
+    pub bytes_out: u64,
+    /// The number of Produce requests.
+    pub produce_requests: u64,
+    /// The time that they took, including the waits for the disk and for replicas.
+    pub produce_micros: u64,
+    /// The number of flushes, also those of replicated records.
+    pub flushes: u64,
+    /// The time that they took.
+    pub flush_micros: u64,
 }
 
 /// The number of a topic's partitions in each list of [`ClusterHealth`].
@@ -228,8 +252,4 @@ impl fmt::Display for NodeState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&format!("{self:?}").to_lowercase())
     }
-}
-
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

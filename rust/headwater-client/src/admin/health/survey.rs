@@ -29,13 +29,16 @@ pub(super) struct Answer {
     pub(super) status: Option<NodeStatus>,
     /// `None` until the node has opened its metadata.
     pub(super) cluster: Option<ClusterDescription>,
+    /// How long the node took to describe the cluster.
+    pub(super) response_micros: Option<u64>,
 }
 
 impl Answer {
     async fn of(client: &Client, address: &Address, deadline: Instant) -> Result<Answer, ClientError> {
         let (connection, status) = client.connect_as_monitor(address).await?;
-        let mut answer = Answer { connection, status, cluster: None };
+        let mut answer = Answer { connection, status, cluster: None, response_micros: None };
         if answer.status.as_ref().is_none_or(|status| status.node_id >= 0) {
+            let started = client.runtime().now();
             answer.cluster =
                 Some(match answer.call(client, deadline, |version| describe_request(true, version)).await {
                     Err(ClientError::Unsupported { .. }) => {
@@ -44,6 +47,7 @@ impl Answer {
                     }
                     described => description_of_cluster(&described?)?,
                 });
+            answer.response_micros = u64::try_from((client.runtime().now() - started).as_micros()).ok();
         }
         Ok(answer)
     }
