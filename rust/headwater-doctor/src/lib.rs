@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use headwater_client::admin::{ClusterHealth, NodeState, OffsetSpec};
-use headwater_client::{Admin, ClientError, Destination, IsolationLevel};
-use headwater_protocol::{ErrorCode, Request};
+use headwater_client::{Admin, ClientError, IsolationLevel, counted};
 use headwater_record::TopicPartition;
 use serde::Serialize;
 
@@ -143,12 +143,14 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
         return report;
     }
     let (mut of_rebalances, mut of_retention, mut of_transactions) = Default::default();
+    let rebalances =
+        (!options.observe.is_zero()).then(|| rebalances::check(admin, options.observe, &mut of_rebalances));
     let (rebalances, retention, transactions) = tokio::join!(
-        rebalances::check(admin, options.observe, &mut of_rebalances),
+        OptionFuture::from(rebalances),
         retention::check(admin, &health, options.now_ms, &mut of_retention),
         transactions::check(admin, &health, options, &mut of_transactions),
     );
-    if !options.observe.is_zero() {
+    if let Some(rebalances) = rebalances {
         report.add_outcome("rebalances", of_rebalances, rebalances);
     }
     report.add_outcome("retention", of_retention, retention);
@@ -187,22 +189,6 @@ async fn offsets(
     Ok(offsets)
 }
 
-/// Sends a request for which `Admin` has no call.
-async fn ask<R: Request + Send>(admin: &Admin, node: i32, request: R) -> Result<R::Response, ClientError> {
-    let timed_out =
-        |_| ClientError::TimedOut { operation: format!("asking node {node}"), after: CALL_TIMEOUT };
-    let destination = Destination::Node(node);
-    tokio::time::timeout(CALL_TIMEOUT, admin.client().send(&destination, request)).await.map_err(timed_out)?
-}
-
-/// Converts the error code of a response.
-fn accepted(code: i16, subject: impl Display) -> Result<(), ClientError> {
-    match ErrorCode::from_wire(code) {
-        ErrorCode::None => Ok(()),
-        code => Err(ClientError::Rejected { code, subject: subject.to_string(), message: None }),
-    }
-}
-
 /// Formats a list: `a, b, c and 4 more`.
 fn named(items: impl IntoIterator<Item = impl Display>) -> String {
     let mut items = items.into_iter();
@@ -211,10 +197,4 @@ fn named(items: impl IntoIterator<Item = impl Display>) -> String {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),
     }
-}
-
-/// Formats a count with its noun.
-fn counted(count: impl Display, noun: &str) -> String {
-    let count = count.to_string();
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }

@@ -44,9 +44,6 @@ pub(crate) async fn check(
     observe: Duration,
     findings: &mut Findings,
 ) -> Result<(), ClientError> {
-    if observe.is_zero() {
-        return Ok(());
-    }
     let first = sample(admin).await?;
     let mut histories: BTreeMap<_, _> =
         first.into_iter().map(|(group, first)| (group, History::new(first))).collect();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use headwater_client::IsolationLevel::ReadUncommitted;
-use headwater_client::admin::{ClusterHealth, ConfigResource, OffsetSpec};
+use headwater_client::admin::{ClusterHealth, ConfigResource, GroupListing, OffsetSpec};
 use headwater_client::{Admin, ClientError};
 use headwater_record::TopicPartition;
 
@@ -23,17 +23,18 @@ pub(crate) async fn check(
     findings: &mut Findings,
 ) -> Result<(), ClientError> {
     let (groups, led) = (admin.list_groups().await?, led_partitions(health));
-    let mut partitions = BTreeSet::new();
-    for offsets in committed(admin, groups.iter().map(|group| &*group.group_id), &led).await? {
-        partitions.extend(offsets.into_keys());
-    }
+    let positions = committed(admin, &groups, &led).await?;
+    let partitions: BTreeSet<_> = positions.iter().flat_map(Offsets::keys).cloned().collect();
     let each = |spec| partitions.iter().map(move |partition| (partition.clone(), spec));
     let starts = offsets(admin, each(OffsetSpec::Earliest), ReadUncommitted).await?;
     let ends = offsets(admin, each(OffsetSpec::Latest), ReadUncommitted).await?;
     let young = first_young_offsets(admin, &ends, now_ms).await;
+    let is_behind =
+        |positions| young.iter().chain([&starts]).any(|limits| unread_before(positions, limits).is_some());
+    let behind: Vec<_> =
+        groups.into_iter().zip(&positions).filter_map(|(group, at)| is_behind(at).then_some(group)).collect();
     // Read again, because a group that keeps up may have passed these offsets meanwhile.
-    let positions = committed(admin, groups.iter().map(|group| &*group.group_id), &led).await?;
-    for (group, positions) in groups.iter().zip(positions) {
+    for (group, positions) in behind.iter().zip(committed(admin, &behind, &led).await?) {
         let id = &group.group_id;
         if let Some(records) = unread_before(&positions, &starts) {
             let severity = if group.state == "Empty" { Warning } else { Error };
@@ -55,14 +56,16 @@ pub(crate) async fn check(
 }
 
 /// Returns the offsets that each group has committed in `partitions`.
-async fn committed<'a>(
+async fn committed(
     admin: &Admin,
-    groups: impl Iterator<Item = &'a str>,
+    groups: &[GroupListing],
     partitions: &BTreeSet<TopicPartition>,
 ) -> Result<Vec<Offsets>, ClientError> {
     let mut all = Vec::new();
-    for some in groups.collect::<Vec<_>>().chunks(CALLS_MAX) {
-        for outcome in join_all(some.iter().map(|group| admin.list_group_offsets(group, None))).await {
+    for some in groups.chunks(CALLS_MAX) {
+        for outcome in
+            join_all(some.iter().map(|group| admin.list_group_offsets(&group.group_id, None))).await
+        {
             let known = outcome?.into_iter().filter(|(partition, _)| partitions.contains(partition));
             all.push(
                 known.filter_map(|(partition, committed)| Some((partition, committed?.offset))).collect(),

@@ -6,16 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_client::IsolationLevel::{ReadCommitted, ReadUncommitted};
-use headwater_client::admin::{ClusterHealth, OffsetSpec};
-use headwater_client::{Admin, ClientError};
+use headwater_client::admin::{ClusterHealth, OffsetSpec, TransactionDescription};
+use headwater_client::{Admin, ClientError, Destination};
 use headwater_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
-use headwater_protocol::messages::describe_transactions::{DescribeTransactionsRequest, TransactionState};
-use headwater_protocol::messages::list_transactions::ListTransactionsRequest;
-use headwater_protocol::{ErrorCode, Str};
+use headwater_protocol::{Request, Str};
 use headwater_record::TopicPartition;
 
 use crate::Severity::{Error, Warning};
-use crate::{Findings, Options, accepted, ask, led_partitions, named, offsets, serving};
+use crate::{CALL_TIMEOUT, Findings, Options, led_partitions, named, offsets, serving};
 
 /// A transaction that is open in a partition.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -36,13 +34,11 @@ pub(crate) async fn check(
     if before.is_empty() {
         return Ok(());
     }
-    let known = coordinated(admin, health, before.iter().map(|open| open.producer_id).collect()).await?;
+    let known = coordinated(admin, health).await?;
     let after = open_in(admin, &blocked).await?;
     let mut waiting: BTreeMap<i64, Vec<&TopicPartition>> = BTreeMap::new();
     for Open { producer_id, partition, first_offset } in before.intersection(&after) {
-        let topics = known.get(producer_id).into_iter().flat_map(|transaction| &transaction.topics);
-        let mut same = topics.filter(|topic| *topic.topic == *partition.topic);
-        if same.any(|topic| topic.partitions.contains(&partition.partition)) {
+        if known.get(producer_id).is_some_and(|transaction| transaction.partitions.contains(partition)) {
             waiting.entry(*producer_id).or_default().push(partition);
             continue;
         }
@@ -62,8 +58,7 @@ pub(crate) async fn check(
     }
     for (producer_id, partitions) in waiting {
         let transaction = &known[&producer_id];
-        let age_ms =
-            options.now_ms.saturating_sub(transaction.transaction_start_time_ms).max(0).unsigned_abs();
+        let age_ms = options.now_ms.saturating_sub(transaction.start_time_ms).max(0).unsigned_abs();
         if u128::from(age_ms) >= options.transaction_age.as_millis() {
             findings.push(Warning.finding(
                 "long_transaction",
@@ -76,7 +71,7 @@ pub(crate) async fn check(
                 format!(
                     "let its producer commit, or start a producer with the same `transactional.id`, which aborts it. \
                      It times out {} s after its start",
-                    transaction.transaction_timeout_ms / 1000
+                    transaction.timeout_ms / 1000
                 ),
             ));
         }
@@ -117,7 +112,7 @@ async fn open_in(
         {
             for answer in topic.partitions {
                 let partition = TopicPartition::new(&*topic.name, answer.partition_index);
-                accepted(answer.error_code, &partition)?;
+                ClientError::check(answer.error_code, || partition.to_string())?;
                 let producers =
                     answer.active_producers.iter().filter(|one| one.current_txn_start_offset >= 0);
                 open.extend(producers.map(|producer| Open {
@@ -131,28 +126,22 @@ async fn open_in(
     Ok(open)
 }
 
-/// Returns what the coordinators know about the transactions of these producers, by producer id.
+/// Sends a request for which `Admin` has no call.
+async fn ask<R: Request + Send>(admin: &Admin, node: i32, request: R) -> Result<R::Response, ClientError> {
+    let timed_out =
+        |_| ClientError::TimedOut { operation: format!("asking node {node}"), after: CALL_TIMEOUT };
+    let destination = Destination::Node(node);
+    tokio::time::timeout(CALL_TIMEOUT, admin.client().send(&destination, request)).await.map_err(timed_out)?
+}
+
+/// Returns the transactions that the coordinators know to be open, by producer id.
 async fn coordinated(
     admin: &Admin,
     health: &ClusterHealth,
-    producer_ids: BTreeSet<i64>,
-) -> Result<BTreeMap<i64, TransactionState>, ClientError> {
+) -> Result<BTreeMap<i64, TransactionDescription>, ClientError> {
     let mut known = BTreeMap::new();
     for node in serving(health) {
-        let producer_id_filters = producer_ids.iter().copied().collect();
-        let listed =
-            ask(admin, node, ListTransactionsRequest { producer_id_filters, ..Default::default() }).await?;
-        accepted(listed.error_code, format_args!("the transactions of node {node}"))?;
-        let transactional_ids =
-            listed.transaction_states.into_iter().map(|one| one.transactional_id).collect();
-        for state in
-            ask(admin, node, DescribeTransactionsRequest { transactional_ids }).await?.transaction_states
-        {
-            if state.error_code != ErrorCode::TransactionalIdNotFound.code() {
-                accepted(state.error_code, format_args!("transaction {}", state.transactional_id))?;
-                known.insert(state.producer_id, state);
-            }
-        }
+        known.extend(admin.open_transactions(node).await?.into_iter().map(|open| (open.producer_id, open)));
     }
     Ok(known)
 }
