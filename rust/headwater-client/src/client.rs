@@ -133,6 +133,11 @@ impl Client {
         self.fetch_metadata(scope, timeout).await
     }
 
+    /// Fetches the metadata of all topics, retrying until `timeout`.
+    pub async fn refresh_all_metadata(&self, timeout: Duration) -> Result<Arc<ClusterMetadata>, ClientError> {
+        self.fetch_metadata(Scope::All, timeout).await
+    }
+
     /// Returns why the last attempt to reach any broker failed; `None` before the first attempt and after a success.
     pub fn connect_error(&self) -> Option<Arc<ClientError>> {
         self.inner.connect_error.load_full()

@@ -23,6 +23,8 @@ mod error;
 mod fake;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+pub mod json;
+mod leaders;
 mod link;
 mod metadata;
 mod net;

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use headwater_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -23,7 +22,7 @@ use headwater_record::TopicPartition;
 use crate::client::{Client, Destination};
 use crate::config::IsolationLevel;
 use crate::error::ClientError;
-use crate::metadata::Scope;
+use crate::leaders;
 use crate::net::Lane;
 
 /// Requests the offset after the last visible record.
@@ -92,108 +91,14 @@ pub(crate) async fn list(
     isolation: IsolationLevel,
     timeout: Duration,
 ) -> Result<Outcomes<Option<OffsetAndTimestamp>>, ClientError> {
-    let mut outcomes = Outcomes::new();
-    let mut open = specs.clone();
-    let began = client.runtime().now();
-    let deadline = began + timeout;
-    let mut backoff = client.backoff();
-    while !open.is_empty() {
-        let left = deadline.saturating_duration_since(client.runtime().now());
-        let attempt = tokio::time::timeout_at(deadline, list_once(client, &open, isolation, left)).await;
-        // Keep the error of an earlier round: it is more informative than this timeout.
-        let Ok(answered) = attempt else {
-            for partition in open.into_keys() {
-                let operation = format!("finding an offset of {partition}");
-                let timed_out = || Err(ClientError::TimedOut { operation, after: timeout });
-                outcomes.entry(partition).or_insert_with(timed_out);
-            }
-            break;
-        };
-        for (partition, outcome) in answered {
-            // Report the timeout of the whole call, not what was left of it for this round.
-            let outcome = outcome.map_err(|error| match error {
-                ClientError::TimedOut { operation, .. } => {
-                    ClientError::TimedOut { operation, after: timeout }
-                }
-                error => error,
-            });
-            let waited = client.runtime().now() - began;
-            if !outcome.as_ref().is_err_and(|error| error.is_worth_retrying(waited)) {
-                open.remove(&partition);
-            }
-            outcomes.insert(partition, outcome);
-        }
-        if open.is_empty() {
-            break;
-        }
-        let pause = backoff.next(client.runtime());
-        if client.closed().is_cancelled() {
-            return Err(ClientError::Closed);
-        }
-        if client.runtime().now() + pause >= deadline {
-            break;
-        }
-        tokio::time::sleep(pause).await;
-        let topics: BTreeSet<Arc<str>> = open.keys().map(|partition| Arc::clone(&partition.topic)).collect();
-        // A failure shows up in the results of the next round.
-        client.fetch_metadata(Scope::Topics(topics), left).await.ok();
-    }
-    Ok(outcomes)
-}
-
-async fn list_once(
-    client: &Client,
-    specs: &BTreeMap<TopicPartition, i64>,
-    isolation: IsolationLevel,
-    left: Duration,
-) -> Outcomes<Option<OffsetAndTimestamp>> {
-    let mut outcomes = Outcomes::new();
-    let image = client.metadata();
-    let unknown: BTreeSet<Arc<str>> = specs
-        .keys()
-        .filter(|key| image.topic(&key.topic).is_none())
-        .map(|key| Arc::clone(&key.topic))
-        .collect();
-    let image = match unknown.is_empty() {
-        true => image,
-        false => match client.fetch_metadata(Scope::Topics(unknown), left).await {
-            Ok(image) => image,
-            Err(error) => {
-                return specs.keys().map(|partition| (partition.clone(), Err(error.clone()))).collect();
-            }
-        },
-    };
-    let mut by_leader: BTreeMap<i32, Vec<(&TopicPartition, i64)>> = BTreeMap::new();
-    for (partition, timestamp) in specs {
-        match image.topics.get(&partition.topic) {
-            Some(Err(error)) => {
-                outcomes.insert(partition.clone(), Err(error.clone()));
-            }
-            _ => match image.leader(&partition.topic, partition.partition) {
-                Some(leader) => by_leader.entry(leader).or_default().push((partition, *timestamp)),
-                None => {
-                    let known = image.partition(&partition.topic, partition.partition).is_some();
-                    let code = if known {
-                        ErrorCode::LeaderNotAvailable
-                    } else {
-                        ErrorCode::UnknownTopicOrPartition
-                    };
-                    outcomes
-                        .insert(partition.clone(), Err(ClientError::rejected(code, partition.to_string())));
-                }
-            },
-        }
-    }
-    let calls =
-        by_leader.into_iter().map(|(leader, requested)| list_at_leader(client, leader, requested, isolation));
-    outcomes.extend(join_all(calls).await.into_iter().flatten());
-    outcomes
+    let ask = |leader, requested| list_at_leader(client, leader, requested, isolation);
+    leaders::ask_each(client, specs, timeout, "finding an offset of", ask).await
 }
 
 async fn list_at_leader(
     client: &Client,
     leader: i32,
-    requested: Vec<(&TopicPartition, i64)>,
+    requested: Vec<(TopicPartition, i64)>,
     isolation: IsolationLevel,
 ) -> Outcomes<Option<OffsetAndTimestamp>> {
     let timeout = client.config().request_timeout();
@@ -205,7 +110,7 @@ async fn list_at_leader(
     };
     let entries = requested.iter().map(|(partition, timestamp)| {
         let partition_index = partition.partition;
-        (*partition, ListOffsetsPartition { partition_index, timestamp: *timestamp, ..Default::default() })
+        (partition, ListOffsetsPartition { partition_index, timestamp: *timestamp, ..Default::default() })
     });
     request.topics = by_topic(entries, |name, partitions| ListOffsetsTopic { name, partitions });
     let reply = client.call(&Destination::Node(leader), Lane::General, i16::MAX, timeout, |_| request).await;

@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,8 @@ trait Environment: Send + Sync {
     fn load_security(&self, settings: &SecuritySettings) -> Result<ClientSecurity, SettingsError>;
 }
 
-struct Adapter<E>(E);
+/// An environment, with an optional host and port and the address to use instead.
+struct Adapter<E>(E, Option<((String, u16), SocketAddr)>);
 
 impl<E: Env> Environment for Adapter<E> {
     fn spawn(&self, name: &'static str, task: Task) {
@@ -57,7 +59,10 @@ impl<E: Env> Environment for Adapter<E> {
     }
 
     fn connect<'a>(&'a self, host: &'a str, port: u16) -> Connecting<'a> {
-        Box::pin(self.0.connect(host, port))
+        match self.1.as_ref().filter(|(from, _)| (&*from.0, from.1) == (host, port)) {
+            Some((_, to)) => Box::pin(async move { self.0.connect(&to.ip().to_string(), to.port()).await }),
+            None => Box::pin(self.0.connect(host, port)),
+        }
     }
 
     fn load_security(&self, settings: &SecuritySettings) -> Result<ClientSecurity, SettingsError> {
@@ -72,7 +77,13 @@ pub struct Runtime(Arc<dyn Environment>);
 impl Runtime {
     /// Wraps an environment, whose `spawn` runs all tasks.
     pub fn new<E: Env>(env: E) -> Self {
-        Self(Arc::new(Adapter(env)))
+        Self(Arc::new(Adapter(env, None)))
+    }
+
+    /// Like [`new`](Self::new), for clients inside a broker's process. They reach its `advertised` host and port at the
+    /// `local` address, because the advertised one may only work from outside a container.
+    pub fn beside_broker<E: Env>(env: E, advertised: (String, u16), local: SocketAddr) -> Self {
+        Self(Arc::new(Adapter(env, Some((advertised, local)))))
     }
 
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {

@@ -9,6 +9,7 @@ mod acls;
 mod cluster;
 mod configs;
 mod features;
+mod fetch;
 mod groups;
 mod health;
 mod log_dirs;

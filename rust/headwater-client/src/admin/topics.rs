@@ -165,11 +165,21 @@ impl Admin {
         &self,
         topics: &[&str],
     ) -> Result<ItemResults<String, TopicDescription>, ClientError> {
+        self.look_up_topics(topics, false).await
+    }
+
+    /// Like [`describe_topics`](Self::describe_topics). With `allow_auto_creation`, a cluster with
+    /// `auto.create.topics.enable` starts to create the missing ones, as it does for a producer.
+    pub async fn look_up_topics(
+        &self,
+        topics: &[&str],
+        allow_auto_creation: bool,
+    ) -> Result<ItemResults<String, TopicDescription>, ClientError> {
         let scope = Scope::Topics(topics.iter().map(|topic| Arc::from(*topic)).collect());
         let operation = || "describing topics".to_owned();
         let answer = self
             .client
-            .retrying(self.limit(), &operation, || self.client.request_metadata(&scope, false))
+            .retrying(self.limit(), &operation, || self.client.request_metadata(&scope, allow_auto_creation))
             .await?;
         let describe = |topic: Arc<TopicMetadata>| TopicDescription {
             name: topic.name.to_string(),

@@ -123,9 +123,19 @@ impl Producer {
 
     /// Returns a handle to a topic. The first call for a topic starts fetching its metadata. Never waits.
     pub fn topic(&self, name: &str) -> Result<TopicHandle, ProduceError> {
+        self.track_topic(name, true)
+    }
+
+    /// Like [`topic`](Self::topic), for a producer that must never create topics, not even after their deletion. A
+    /// producer must use only one of the two calls.
+    pub fn existing_topic(&self, name: &str) -> Result<TopicHandle, ProduceError> {
+        self.track_topic(name, false)
+    }
+
+    fn track_topic(&self, name: &str, allow_auto_creation: bool) -> Result<TopicHandle, ProduceError> {
         let (topic, new) = self.inner.accumulator.topic(name)?;
         if new {
-            self.inner.client.keep_topic(&topic.name, true);
+            self.inner.client.keep_topic(&topic.name, allow_auto_creation);
         }
         Ok(TopicHandle(topic))
     }

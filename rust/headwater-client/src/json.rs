@@ -1,4 +1,4 @@
-//! One record as one line of JSON, in both directions.
+//! One record as one line of JSON, in both directions. The command line and the REST API share this format.
 //!
 //! `{"topic":"t","partition":0,"offset":7,"timestamp":1357035300000,"key":"AA","value":"…","headers":[{"key":"a","value":"b"}]}`
 //!
@@ -11,13 +11,25 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use headwater_record::NO_TIMESTAMP;
+use headwater_record::{NO_TIMESTAMP, RecordView};
 use serde::de::Error as _;
 use serde::ser::{SerializeMap, SerializeSeq};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use super::{LocatedRecord, OwnedHeader};
+/// A record with its topic and partition.
+#[derive(Clone, Copy)]
+pub struct LocatedRecord<'a> {
+    /// The topic.
+    pub topic: &'a str,
+    /// The partition.
+    pub partition: i32,
+    /// The record.
+    pub record: RecordView<'a>,
+}
+
+/// A header to produce. Its name is bytes, since Kafka does not enforce UTF-8.
+pub type OwnedHeader = (Vec<u8>, Option<Vec<u8>>);
 
 /// Maximum size of a JSON line relative to its record. Worst case: a header with an empty name and a null value takes
 /// 2 bytes in a record and 24 in a line.
@@ -26,12 +38,12 @@ const JSON_EXPANSION_MAX: usize = 12;
 const JSON_FRAME_BYTES_MAX: usize = 1024;
 
 /// Returns the longest line that a record of `record_bytes` can have.
-pub(crate) fn json_line_bytes_max(record_bytes: usize) -> usize {
+pub fn json_line_bytes_max(record_bytes: usize) -> usize {
     record_bytes.saturating_mul(JSON_EXPANSION_MAX).saturating_add(JSON_FRAME_BYTES_MAX)
 }
 
 /// Appends the line, with its newline.
-pub(crate) fn write_json(out: &mut Vec<u8>, located: &LocatedRecord<'_>) {
+pub fn write_json(out: &mut Vec<u8>, located: &LocatedRecord<'_>) {
     // Writing to a vector cannot fail, and all map keys are strings.
     let _ = serde_json::to_writer(&mut *out, located);
     out.push(b'\n');
@@ -85,16 +97,21 @@ impl Serialize for Header<'_> {
 
 /// A record to produce, parsed from one line.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct JsonRecord<'a> {
-    pub(crate) partition: Option<i32>,
-    pub(crate) timestamp: Option<i64>,
-    pub(crate) key: Option<Cow<'a, [u8]>>,
-    pub(crate) value: Option<Cow<'a, [u8]>>,
-    pub(crate) headers: Vec<OwnedHeader>,
+#[expect(missing_docs, reason = "the fields of `ProduceRecord`")]
+pub struct JsonRecord<'a> {
+    pub partition: Option<i32>,
+    pub timestamp: Option<i64>,
+    pub key: Option<Cow<'a, [u8]>>,
+    pub value: Option<Cow<'a, [u8]>>,
+    pub headers: Vec<OwnedHeader>,
 }
 
 impl<'a> JsonRecord<'a> {
-    pub(crate) fn parse(line: &'a [u8]) -> Result<Self, String> {
+    /// Parses one JSON object.
+    ///
+    /// # Errors
+    /// What is wrong with it, without a position.
+    pub fn parse(line: &'a [u8]) -> Result<Self, String> {
         // serde would also accept a list with the fields in order.
         if line.trim_ascii_start().first() != Some(&b'{') {
             return Err("expected an object".to_owned());
