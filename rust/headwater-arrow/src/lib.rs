@@ -22,6 +22,7 @@
 mod bound;
 mod columns;
 mod decode;
+mod download;
 mod error;
 mod export;
 mod extent;
@@ -40,6 +41,7 @@ mod typed;
 
 pub use bound::{BoundError, OffsetBound, ScanBound, parse_time};
 pub use decode::{BatchLimits, Decoder, Filled, RawRange, decode_fetched};
+pub use download::{BytesAsText, Download, DownloadError, FileFormat};
 pub use error::{DecodeError, FilePosition, ScanError, SourceError};
 pub use export::{
     ExportError, ExportOptions, ExportProgress, ExportReport, PARTITION_COLUMN_NOTE, PartitionReport, export,

@@ -29,6 +29,7 @@ pub use error::ExportError;
 use file::PartitionFile;
 use headwater_env::Disk;
 use layout::{FILE_NAME, STAGED_FILE_NAME, key_of, partition_folder};
+pub(crate) use properties::encodings;
 use properties::{Inference, Origin, writer_properties};
 use staging::Staging;
 use widen::Target;

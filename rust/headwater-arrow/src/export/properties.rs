@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow_schema::Schema;
 use parquet::basic::{Compression, Encoding, ZstdLevel};
 use parquet::file::metadata::{FileMetaData, KeyValue};
-use parquet::file::properties::{EnabledStatistics, WriterProperties};
+use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
 use parquet::schema::types::ColumnPath;
 use serde::{Deserialize, Serialize};
 
@@ -66,10 +66,6 @@ impl Origin {
 }
 
 /// Returns the properties of one partition's file.
-///
-/// Only columns that readers filter by have statistics: offset, timestamp and typed columns. Offsets and timestamps
-/// increase almost steadily, so they are stored as deltas. Values rarely repeat, so they have no dictionary. Everything
-/// else uses the writer's defaults, for compatibility with older readers.
 pub(super) fn writer_properties(
     origin: &Origin,
     inference: Option<&Inference>,
@@ -78,13 +74,23 @@ pub(super) fn writer_properties(
 ) -> Result<WriterProperties, ExportError> {
     let level = options.zstd_level;
     let level = ZstdLevel::try_new(level).map_err(|_| ExportError::BadLevel { level })?;
+    Ok(encodings(schema, level)
+        .set_max_row_group_row_count(Some(options.row_group_rows.max(1)))
+        .set_max_row_group_bytes(Some(options.row_group_bytes.max(1)))
+        .set_key_value_metadata(Some(origin.metadata(inference)))
+        .build())
+}
+
+/// Returns how the columns are stored.
+///
+/// Only columns that readers filter by have statistics: offset, timestamp and typed columns. Offsets and timestamps
+/// increase almost steadily, so they are stored as deltas. Values rarely repeat, so they have no dictionary. Everything
+/// else uses the writer's defaults, for compatibility with older readers.
+pub(crate) fn encodings(schema: &Schema, level: ZstdLevel) -> WriterPropertiesBuilder {
     let mut builder = WriterProperties::builder()
         .set_created_by(concat!("headwater version ", env!("CARGO_PKG_VERSION")).to_owned())
         .set_compression(Compression::ZSTD(level))
-        .set_max_row_group_row_count(Some(options.row_group_rows.max(1)))
-        .set_max_row_group_bytes(Some(options.row_group_bytes.max(1)))
-        .set_statistics_enabled(EnabledStatistics::None)
-        .set_key_value_metadata(Some(origin.metadata(inference)));
+        .set_statistics_enabled(EnabledStatistics::None);
     for column in [Column::Offset, Column::Timestamp] {
         let path = ColumnPath::from(column.name());
         builder = builder
@@ -97,5 +103,5 @@ pub(super) fn writer_properties(
         builder = builder.set_column_statistics_enabled(ColumnPath::from(name), EnabledStatistics::Chunk);
     }
     let value = ColumnPath::from(Column::Value.name());
-    Ok(builder.set_column_dictionary_enabled(value, false).build())
+    builder.set_column_dictionary_enabled(value, false)
 }

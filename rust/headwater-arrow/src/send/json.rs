@@ -35,7 +35,7 @@ static PLAIN: LazyLock<EncoderOptions> = LazyLock::new(EncoderOptions::default);
 type FirstError = Arc<OnceLock<String>>;
 
 /// The JSON format, with the errors of its encoders.
-pub(super) struct Json {
+pub(crate) struct Json {
     options: EncoderOptions,
     first_error: FirstError,
 }
@@ -49,8 +49,14 @@ impl Default for Json {
 }
 
 impl Json {
+    /// Returns the format in which objects also have their null fields.
+    pub(crate) fn with_nulls() -> Self {
+        let Self { options, first_error } = Self::default();
+        Self { options: options.with_explicit_nulls(true), first_error }
+    }
+
     /// Checks whether a column can be written as JSON. The error is the reason.
-    pub(super) fn check(&self, field: &FieldRef) -> Result<(), String> {
+    pub(crate) fn check(&self, field: &FieldRef) -> Result<(), String> {
         let empty = new_empty_array(field.data_type());
         make_encoder(field, &empty, &self.options).map(|_| ()).map_err(|error| match error {
             ArrowError::JsonError(reason) => reason,
@@ -59,34 +65,34 @@ impl Json {
     }
 
     /// Returns a column of one batch.
-    pub(super) fn column<'a>(&'a self, field: &'a FieldRef, array: ArrayRef) -> JsonColumn<'a> {
+    pub(crate) fn column<'a>(&'a self, field: &'a FieldRef, array: ArrayRef) -> JsonColumn<'a> {
         JsonColumn { json: self, field, array }
     }
 }
 
 /// A column of one batch to write as JSON.
-pub(super) struct JsonColumn<'a> {
+pub(crate) struct JsonColumn<'a> {
     json: &'a Json,
     field: &'a FieldRef,
     array: ArrayRef,
 }
 
 impl JsonColumn<'_> {
-    pub(super) fn rows(&self) -> Result<JsonRows<'_>, ArrowError> {
+    pub(crate) fn rows(&self) -> Result<JsonRows<'_>, ArrowError> {
         let encoder = make_encoder(self.field, &self.array, &self.json.options)?;
         Ok(JsonRows { encoder, buffer: Vec::new(), first_error: &self.json.first_error })
     }
 }
 
 /// The rows of a column, written one after the other into the same buffer.
-pub(super) struct JsonRows<'a> {
+pub(crate) struct JsonRows<'a> {
     encoder: NullableEncoder<'a>,
     buffer: Vec<u8>,
     first_error: &'a FirstError,
 }
 
 impl JsonRows<'_> {
-    pub(super) fn of(&mut self, row: usize) -> Result<Option<&[u8]>, RowProblem> {
+    pub(crate) fn of(&mut self, row: usize) -> Result<Option<&[u8]>, RowProblem> {
         if self.encoder.is_null(row) {
             return Ok(None);
         }

@@ -16,7 +16,7 @@
 mod bytes;
 mod error;
 mod headers;
-mod json;
+pub(crate) mod json;
 mod numbers;
 mod plan;
 mod topics;
