@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::SecurityProtocol;
 use crate::sasl::TokenCallback;
 
 /// Each row has the names of one setting. The code uses the first.
@@ -92,6 +93,17 @@ impl SecuritySettings {
             self.given.insert(key.to_owned(), Given { name: name.to_owned(), value: value.to_owned() });
         }
         true
+    }
+
+    /// Removes the credentials for SASL, so that those of another user can be set, and returns the mechanism. Returns
+    /// `None` and changes nothing if the settings do not use SASL.
+    pub fn take_login(&mut self) -> Option<String> {
+        SecurityProtocol::from_name(&self.given.get("security.protocol")?.value)
+            .filter(|one| one.has_sasl())?;
+        let mechanism = self.given.get("sasl.mechanism")?.value.to_ascii_uppercase();
+        self.given.retain(|key, _| !key.starts_with("sasl.") || key == "sasl.oauthbearer.extensions");
+        self.token_callback = None;
+        Some(mechanism)
     }
 
     /// Returns whether `security.protocol` asks for neither TLS nor SASL.

@@ -95,7 +95,7 @@ impl BrokerConfig {
     }
 
     /// Returns the name of the listener for connections between nodes.
-    pub(crate) fn listener_between_nodes(&self) -> String {
+    pub fn listener_between_nodes(&self) -> String {
         let set = |key| {
             self.values().get(key).filter(|name| !name.is_empty()).map(|name| name.to_ascii_uppercase())
         };
@@ -108,7 +108,7 @@ impl BrokerConfig {
     }
 
     /// Returns the security settings of a listener, with the defaults.
-    pub(crate) fn listener_settings(&self, listener: &str) -> Result<ListenerSettings, ConfigError> {
+    pub fn listener_settings(&self, listener: &str) -> Result<ListenerSettings, ConfigError> {
         let defaults = broker_keys()
             .iter()
             .filter_map(|key| Some((key.name, key.default.filter(|value| !value.is_empty())?)));

@@ -29,11 +29,12 @@
 //! run their own tasks. An idle single-node broker without TLS has no periodic tasks.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use headwater_access::{CLUSTER_NAME, Operation, ResourceKind};
 use headwater_controller::{
     AccessError, BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
 };
@@ -58,6 +59,7 @@ use crate::partition::LocalReplica;
 use crate::reconcile::{CreatedPartitions, Reconciler, open_partitions};
 use crate::repair::Repairs;
 use crate::replication;
+use crate::security::identity::Authorizer;
 use crate::security::{SecuredListener, Security, certificates, users};
 use crate::server::Server;
 use crate::start_error::StartError;
@@ -522,6 +524,24 @@ impl<E: Env> BrokerHandle<E> {
     /// Returns the metadata of the cluster, as far as this node has applied it.
     pub fn metadata(&self) -> Arc<MetadataImage> {
         self.inner.node.cluster.controller.image()
+    }
+
+    /// Returns the settings with which the broker has started.
+    pub fn config(&self) -> &BrokerConfig {
+        &self.inner.node.config
+    }
+
+    /// Returns whether an authenticated user, or the anonymous one, may `describe` the cluster from `address`.
+    pub fn may_describe_cluster(&self, user: Option<&str>, address: IpAddr) -> bool {
+        let Ok(authorizer) = Authorizer::new(self.config()) else { return false };
+        authorizer.identify(user).requester(Some(address)).is_none_or(|requester| {
+            self.metadata().access.acls.allows(
+                requester,
+                Operation::Describe,
+                ResourceKind::Cluster,
+                CLUSTER_NAME,
+            )
+        })
     }
 
     /// Returns the working replicas of this broker, ordered by topic and partition.

@@ -27,7 +27,7 @@ pub(crate) struct Identity {
 }
 
 impl Authorizer {
-    pub(super) fn new(config: &BrokerConfig) -> Result<Self, ConfigError> {
+    pub(crate) fn new(config: &BrokerConfig) -> Result<Self, ConfigError> {
         let list = config.text("super.users").unwrap_or_default();
         let super_users: BTreeSet<_> =
             list.split(';').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect();

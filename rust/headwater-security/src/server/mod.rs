@@ -13,7 +13,7 @@ use headwater_env::Env;
 use ring::digest::{Context, SHA256};
 
 use crate::settings::{Given, SettingsError, Unread};
-use crate::{ClientSecurity, ServerSasl, ServerTls, host};
+use crate::{ClientSecurity, SecuritySettings, ServerSasl, ServerTls, host};
 
 /// The settings that both ends of a connection between nodes use.
 const SHARED_TLS_KEYS: [&str; 14] = [
@@ -144,6 +144,38 @@ impl ListenerSettings {
         ClientSecurity::read(&host::of(env), settings)
     }
 
+    /// Returns what the listener requires of its connections.
+    pub fn protocol(&self) -> SecurityProtocol {
+        self.protocol
+    }
+
+    /// Returns the enabled SASL mechanisms.
+    ///
+    /// # Errors
+    /// If there are none, or one is unknown.
+    pub fn mechanisms(&self) -> Result<Vec<&'static str>, SettingsError> {
+        sasl::mechanisms(self)
+    }
+
+    /// Returns whether clients without a certificate are rejected.
+    pub fn requires_certificate(&self) -> bool {
+        self.protocol.has_tls() && self.client_auth().is_some_and(|given| given.value == "required")
+    }
+
+    /// Returns the settings with which this node connects to the listener on behalf of a user, without a login. They
+    /// have the node's certificate only if it is required and a login names the user, so they never act as the node.
+    pub fn settings_for_users(&self) -> SecuritySettings {
+        let mut settings = SecuritySettings::default();
+        settings.set("security.protocol", self.protocol.name());
+        let with_key = self.protocol.has_sasl() && self.requires_certificate();
+        for key in SHARED_TLS_KEYS.iter().filter(|key| with_key || !key.starts_with("ssl.key")) {
+            if let Some(given) = self.get(key).filter(|_| self.protocol.has_tls()) {
+                settings.set(key, &given.value);
+            }
+        }
+        settings
+    }
+
     /// Returns a value that changes whenever the key store or the trust store does. Reads them.
     pub fn fingerprint<E: Env>(&self, env: &E) -> Vec<u8> {
         let (host, mut hash) = (host::of(env), Context::new(&SHA256));
@@ -155,6 +187,15 @@ impl ListenerSettings {
             hash.update(&content.unwrap_or_default());
         }
         hash.finish().as_ref().to_vec()
+    }
+
+    fn client_auth(&self) -> Option<Given> {
+        // With SASL, only the listener's own setting counts (KIP-684).
+        let given = match self.protocol.has_sasl() {
+            true => self.exactly(format!("{}ssl.client.auth", self.prefix)),
+            false => self.get("ssl.client.auth"),
+        };
+        given.filter(|given| given.value != "none")
     }
 
     fn exactly(&self, name: String) -> Option<Given> {

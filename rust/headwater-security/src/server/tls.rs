@@ -66,13 +66,7 @@ impl ServerTls {
                 "TLS needs a certificate; set `ssl.keystore.location`, or run `headwater secure init`".into(),
             )
         })?;
-        // With SASL, only the listener's own setting counts (KIP-684).
-        let client_auth = match listener.protocol.has_sasl() {
-            true => listener.exactly(format!("{}ssl.client.auth", listener.prefix)),
-            false => listener.get("ssl.client.auth"),
-        };
-        let client_auth = client_auth.filter(|given| given.value != "none");
-        let requires_certificate = client_auth.as_ref().is_some_and(|given| given.value == "required");
+        let (client_auth, requires_certificate) = (listener.client_auth(), listener.requires_certificate());
         let verifier: Arc<dyn ClientCertVerifier> = match client_auth {
             None => WebPkiClientVerifier::no_client_auth(),
             Some(given) => {
