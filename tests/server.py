@@ -63,7 +63,10 @@ def free_port(count: int = 1) -> int:
 
 
 class Server:
-    """A `headwater start` process with its own data directory. `run_with` is a command that starts it, like `nice`."""
+    """A `headwater start` process with its own data directory.
+
+    `run_with` is a command that starts it, like `nice`, and `http` has the options of its HTTP port.
+    """
 
     def __init__(
         self,
@@ -73,7 +76,10 @@ class Server:
         join: str = "",
         run_with: Sequence[str] = (),
         config_file: Path | None = None,
+        http: Sequence[str] = ("--http", "127.0.0.1:0"),
     ) -> None:
+        self.http = http
+        self.http_url = ""
         self.run_with = run_with
         self.data = data
         self.config = config
@@ -87,7 +93,7 @@ class Server:
         self.log: deque[str] = deque(maxlen=400)
 
     def start(self) -> Server:
-        command = [*self.run_with, *HEADWATER, "start", "--data", str(self.data)]
+        command = [*self.run_with, *HEADWATER, "start", "--data", str(self.data), *self.http]
         if self.config_file:
             command += ["--config", str(self.config_file)]
         elif not any(entry.startswith("listeners=") for entry in self.config):
@@ -109,6 +115,8 @@ class Server:
         found = re.search(r"([\w.\[\]:-]+:\d+)\s*$", line)
         assert found, f"no address in {line!r}; its log: {self.log_text()}"
         self.bootstrap = found.group(1)
+        if "--no-http" not in self.http:
+            self.http_url = self.process.stdout.readline().split()[-1].rstrip("/")
         return self
 
     def _keep_log(self) -> None:

@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 14] = [
+const LAYERS: [(&str, u8); 15] = [
     ("headwater-env", 0),
     ("headwater-record", 0),
     ("headwater-access", 0),
@@ -24,15 +24,18 @@ const LAYERS: [(&str, u8); 14] = [
     ("headwater-broker", 3),
     ("headwater-arrow", 3),
     ("headwater-doctor", 3),
-    ("headwater-cli", 4),
-    ("headwater-python", 5),
+    ("headwater-http", 4),
+    ("headwater-cli", 5),
+    ("headwater-python", 6),
 ];
 
 /// Crates outside the layers, which are not part of the wheel.
 const DEVELOPMENT: [&str; 2] = ["headwater-bench", "xtask"];
 
 /// Prefixes of external crates, and the crates that may import them.
-const OWNERS: [(&str, &[&str]); 7] = [
+const OWNERS: [(&str, &[&str]); 9] = [
+    ("axum", &["headwater-http"]),
+    ("hyper", &["headwater-http"]),
     ("openraft", &["headwater-controller"]),
     ("pyo3", &["headwater-python"]),
     ("arrow", &["headwater-arrow"]),

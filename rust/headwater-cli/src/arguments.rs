@@ -62,6 +62,7 @@ pub(crate) enum Command {
 /// The commands that need no preparation before the runtime starts.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ToolCommand {
+    Console(commands::console::Console),
     Topic(commands::topic::Topic),
     Group(commands::group::Group),
     Cluster(commands::cluster::Cluster),

@@ -99,6 +99,20 @@ pub(crate) fn print_to_stderr(line: &str) {
     drop(io::Write::write_fmt(&mut io::stderr().lock(), format_args!("{line}\n")));
 }
 
+impl From<crate::HttpError> for Failure {
+    fn from(error: crate::HttpError) -> Self {
+        match error {
+            crate::HttpError::Listen(..) => {
+                Self::new(error).hint("choose another address with `--http HOST:PORT`")
+            }
+            crate::HttpError::Start(headwater_http::StartError::Insecure { .. }) => Self::usage(error).hint(
+                "listen on 127.0.0.1, set up TLS and logins, or accept the risk with `--http-insecure`",
+            ),
+            _ => Self::usage(error),
+        }
+    }
+}
+
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         if let ClientError::Config(error) = error {

@@ -18,6 +18,7 @@ mod commands;
 mod connect;
 mod escape;
 mod failure;
+mod http;
 mod input;
 mod logging;
 mod output;
@@ -31,6 +32,7 @@ mod values;
 use std::ffi::OsString;
 
 use clap::{CommandFactory, Parser};
+pub use http::{HttpError, HttpOptions, NodeServer};
 pub use logging::log_to_stderr;
 pub use secrets::Secrets;
 

@@ -3,6 +3,7 @@
 pub(crate) mod acl;
 pub(crate) mod cluster;
 pub(crate) mod config;
+pub(crate) mod console;
 pub(crate) mod consume;
 pub(crate) mod doctor;
 pub(crate) mod export;
@@ -74,6 +75,7 @@ impl PreparedCommand {
 
 async fn run_tool(command: ToolCommand, session: &Session) -> Result<(), Failure> {
     match command {
+        ToolCommand::Console(console) => console.run(session).await,
         ToolCommand::Topic(topic) => session.unless_interrupted(topic.run(session)).await,
         ToolCommand::Group(group) => session.unless_interrupted(group.run(session)).await,
         ToolCommand::Cluster(cluster) => session.unless_interrupted(cluster.run(session)).await,

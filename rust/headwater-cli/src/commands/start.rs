@@ -17,6 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::arguments::{examples, key_value};
 use crate::failure::{Failure, print_to_stderr};
+use crate::http::HttpOptions;
 use crate::session::Session;
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:9092";
@@ -27,8 +28,8 @@ const CONFIG_BYTES_MAX: u64 = 1 << 20;
 /// Run a server
 ///
 /// Runs in the foreground until Ctrl-C or SIGTERM shuts it down cleanly; a second signal ends it immediately. After a
-/// crash the next start recovers all acknowledged records. When the server is ready, it prints one line to stdout that
-/// ends with its address; logs go to stderr.
+/// crash the next start recovers all acknowledged records. When the server is ready, it prints a line to stdout that
+/// ends with its address, and a second one with the URL of its web console and REST API; logs go to stderr.
 ///
 /// Settings use the names of Kafka's server.properties. Unknown settings are ignored with a warning, unless they concern
 /// security. By default, any client that can reach the port has full access; `headwater secure init` creates the
@@ -66,12 +67,22 @@ pub(crate) struct Start {
     /// Setting by its Kafka name; may be repeated, overrides the file
     #[arg(short, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
+    #[command(flatten)]
+    http: HttpOptions,
+    /// Listener whose certificate and logins HTTP uses [default: the most secure one]
+    #[arg(long, value_name = "NAME", help_heading = "HTTP")]
+    http_listener: Option<String>,
+    /// Open no HTTP port
+    #[arg(long, conflicts_with_all = ["http", "http_host", "http_insecure", "http_listener"], help_heading = "HTTP")]
+    no_http: bool,
 }
 
 /// A server with a valid configuration, ready to start.
 #[derive(Debug)]
 pub(crate) struct Server {
     config: BrokerConfig,
+    http: Option<HttpOptions>,
+    http_listener: Option<String>,
 }
 
 impl Start {
@@ -120,7 +131,11 @@ impl Start {
         for warning in config.security_warnings() {
             print_to_stderr(&format!("warning: {warning}"));
         }
-        Ok(Server { config })
+        Ok(Server {
+            config,
+            http: (!self.no_http).then(|| self.http.clone()),
+            http_listener: self.http_listener.clone(),
+        })
     }
 }
 
@@ -175,14 +190,27 @@ impl Server {
             // Other users of the machine must not read records without a login. The start explains a failure.
             drop(private::create_directory(&data));
         }
+        // Before the broker, so that a long recovery passes the liveness check.
+        let http = match &self.http {
+            Some(http) => {
+                Some(http.serve_node(&session.env, &self.config, self.http_listener.as_deref()).await?)
+            }
+            None => None,
+        };
         let started = Broker::start_real(session.env.clone(), self.config, None);
         let broker = session
             .unless_interrupted(async { started.await.map_err(|error| start_failure(&error, &data)) })
             .await?;
         tracing::info!(node_id = broker.node_id(), data = %data.display(), cluster_id = %broker.cluster_id(), "started");
+        let http = http.map(|http| http.attach(&broker));
         if let Some(address) = broker.local_address() {
+            let link = http.as_ref().map(|http| format!("console and REST API at {}\n", http.link()));
             // Ignore a closed stdout.
-            drop(session.print(format!("headwater is serving at {address}\n")).await);
+            drop(
+                session
+                    .print(format!("headwater is serving at {address}\n{}", link.unwrap_or_default()))
+                    .await,
+            );
         }
         let failure = tokio::select! {
             biased;
@@ -191,6 +219,9 @@ impl Server {
         };
         if let Some(signal) = session.signal.get().copied() {
             tracing::info!(signal, "stopping");
+        }
+        if let Some(http) = http {
+            http.stop().await;
         }
         broker.stop_real().await.map_err(|error| {
             Failure::new(format!("the data directory was not closed cleanly: {error}"))

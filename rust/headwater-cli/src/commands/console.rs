@@ -1,0 +1,59 @@
+//! `headwater console`: the HTTP server on its own, for any cluster.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use headwater_client::AdminConfig;
+
+use crate::arguments::examples;
+use crate::connect::Connect;
+use crate::failure::{Failure, print_to_stderr};
+use crate::http::HttpOptions;
+use crate::session::Session;
+
+/// Serve the web console, the REST API and metrics for any cluster
+///
+/// Works with Headwater and Apache Kafka, and runs until Ctrl-C. It prints the link to open. A Headwater server has the
+/// same built in.
+///
+/// With TLS or SASL in the client settings, the link contains a token, and everyone who has it acts with those
+/// settings. To share the console with a team, use `--login` and `--certificate`.
+#[derive(Debug, Args)]
+#[command(after_help = examples!(
+    "headwater console --bootstrap kafka.example:9092",
+    "headwater console -F client.properties",
+    "headwater console -F client.properties --login --certificate console.pem --http console.example:8443",
+))]
+pub(crate) struct Console {
+    /// Let each person log in as a Kafka user, instead of using the credentials in the client settings
+    #[arg(long)]
+    login: bool,
+    /// Serve HTTPS with the key and the certificates in this PEM file
+    #[arg(long, value_name = "FILE")]
+    certificate: Option<PathBuf>,
+    #[command(flatten)]
+    http: HttpOptions,
+    #[command(flatten)]
+    connect: Connect,
+}
+
+impl Console {
+    pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
+        headwater_env::descriptors::raise_limit();
+        let cluster =
+            (self.connect.servers()?, AdminConfig::from_pairs(self.connect.admin_settings())?.client);
+        let admin = (!self.login).then(|| self.connect.unchecked_admin(session)).transpose()?;
+        let server =
+            self.http.serve_cluster(&session.env, cluster, self.login, self.certificate.as_deref()).await?;
+        session.print(format!("console and REST API at {}\n", server.link())).await?;
+        if let Some(admin) = admin
+            && let Err(Failure::Failed { message, .. }) =
+                session.unless_interrupted(self.connect.check_reachable(session, admin.client())).await
+        {
+            print_to_stderr(&format!("warning: {message}"));
+        }
+        session.interrupt.cancelled().await;
+        server.stop().await;
+        Ok(())
+    }
+}

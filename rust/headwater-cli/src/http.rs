@@ -1,0 +1,243 @@
+//! Starts the HTTP server for a node, or for any cluster. The command and the Python module share this.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use clap::Args;
+use headwater_broker::{BrokerConfig, BrokerHandle, Listener};
+use headwater_client::{Bootstrap, ClientConfig, Runtime};
+use headwater_env::net::{self, TcpListener};
+use headwater_env::real::RealEnv;
+use headwater_http::{Backend, Config, Login, Node, Server, StartError};
+use headwater_security::{ListenerSettings, SecurityProtocol};
+
+/// The port of Confluent's REST Proxy.
+const FIRST_PORT: u16 = 8082;
+const FIRST_KAFKA_PORT: u16 = 9092;
+const PORTS_TRIED: u16 = 100;
+const CLIENT_ID: &str = "headwater-http";
+
+/// Where an HTTP server listens, and under which names.
+#[derive(Debug, Clone, Default, Args)]
+#[command(about = None, long_about = None)]
+pub struct HttpOptions {
+    /// Address of the web console, the REST API and the metrics; port 0 picks a free port, an empty host means all
+    /// interfaces [default: 127.0.0.1:8082, or a later free port]
+    #[arg(long, value_name = "HOST:PORT", help_heading = "HTTP")]
+    pub http: Option<String>,
+    /// Host name in the URLs of this server, besides IP addresses, `localhost` and the names of the node; may be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = "HTTP")]
+    pub http_host: Vec<String>,
+    /// Serve other machines even without a login or TLS
+    #[arg(long, help_heading = "HTTP")]
+    pub http_insecure: bool,
+}
+
+/// Why an HTTP server cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// Correct the options.
+    #[error("{0}")]
+    Invalid(String),
+    /// Choose another address.
+    #[error("cannot serve HTTP at `{0}`: {1}")]
+    Listen(String, io::Error),
+    /// See the inner error.
+    #[error(transparent)]
+    Start(#[from] StartError),
+}
+
+fn invalid(error: impl ToString) -> HttpError {
+    HttpError::Invalid(error.to_string())
+}
+
+/// The HTTP server of a node that may still be starting.
+pub struct NodeServer {
+    env: RealEnv,
+    server: Server,
+    /// The Kafka listener through which it works.
+    listener: Option<(String, ListenerSettings)>,
+}
+
+impl HttpOptions {
+    /// Serves a node with the TLS and the logins of its listener `chosen`, by default those of the most secure one.
+    ///
+    /// # Errors
+    /// [`HttpError`].
+    pub async fn serve_node(
+        &self,
+        env: &RealEnv,
+        config: &BrokerConfig,
+        chosen: Option<&str>,
+    ) -> Result<NodeServer, HttpError> {
+        let listener = choose_listener(config, chosen)?;
+        let login = match listener.as_ref().map(|(_, settings)| settings) {
+            // Other users of the machine cannot reach a broker without a port.
+            None => Login::Token,
+            Some(settings) if settings.protocol().has_sasl() => {
+                Login::User(settings.mechanisms().map_err(invalid)?.into_iter().map(str::to_owned).collect())
+            }
+            Some(settings) if settings.requires_certificate() => Login::Certificate,
+            Some(_) => Login::Anonymous,
+        };
+        let own = config.listeners();
+        let advertised = own.iter().filter_map(|listener| config.advertised(&listener.name));
+        let tls = listener.as_ref().map(|(_, settings)| settings.clone());
+        let server = self.start(env, login, tls, own.iter().chain(advertised).cloned().collect()).await?;
+        Ok(NodeServer { env: env.clone(), server, listener })
+    }
+
+    /// Serves any cluster. With `each_user`, callers log in as Kafka users. Otherwise they get the rights of `client`,
+    /// and need a token if it uses TLS or SASL. `certificate` is a file with a key and its certificates.
+    ///
+    /// # Errors
+    /// [`HttpError`].
+    pub async fn serve_cluster(
+        &self,
+        env: &RealEnv,
+        (bootstrap, mut client): (Bootstrap, ClientConfig),
+        each_user: bool,
+        certificate: Option<&Path>,
+    ) -> Result<Server, HttpError> {
+        let login = match each_user.then(|| client.security.take_login()) {
+            Some(Some(mechanism)) => Login::User(vec![mechanism]),
+            Some(None) => {
+                return Err(invalid("a login needs `security.protocol` with SASL, and `sasl.mechanism`"));
+            }
+            None if client.security.is_plaintext() => Login::Anonymous,
+            None => Login::Token,
+        };
+        let tls = certificate.map(|file| {
+            let values = [("ssl.keystore.location".to_owned(), file.to_string_lossy().into_owned())];
+            ListenerSettings::new("HTTP", SecurityProtocol::Ssl, values.into())
+        });
+        let server = self.start(env, login, tls, Vec::new()).await?;
+        server.attach(Backend { runtime: Runtime::new(env.clone()), bootstrap, client, node: None });
+        Ok(server)
+    }
+
+    async fn start(
+        &self,
+        env: &RealEnv,
+        login: Login,
+        tls: Option<ListenerSettings>,
+        mut addresses: Vec<Listener>,
+    ) -> Result<Server, HttpError> {
+        if let Some(name) = self.http_host.iter().find(|name| name.contains([':', '/', '*'])) {
+            return Err(invalid(format!("`--http-host` expects a host name without a port, got `{name}`")));
+        }
+        let socket = match &self.http {
+            Some(text) => {
+                let address = Listener::parse("listeners", &format!("HTTP://{text}"));
+                let address =
+                    address.map_err(|_| invalid(format!("expected HOST:PORT for HTTP, got `{text}`")))?;
+                addresses.push(address.clone());
+                listen(&address).await.map_err(|error| HttpError::Listen(text.clone(), error))?
+            }
+            None => listen_beside(&addresses)
+                .await
+                .map_err(|error| HttpError::Listen("127.0.0.1".into(), error))?,
+        };
+        let names = addresses.into_iter().map(|address| address.host).chain(self.http_host.clone());
+        let hosts = names.filter(|name| !name.is_empty()).collect();
+        Ok(Server::start(env, socket, Config { login, tls, hosts, allow_insecure: self.http_insecure })?)
+    }
+}
+
+async fn listen(address: &Listener) -> io::Result<TcpListener> {
+    match net::listen(address.bind_address()).await {
+        // The machine may not have IPv6.
+        Err(_) if address.host.is_empty() => net::listen((Ipv4Addr::UNSPECIFIED, address.port)).await,
+        outcome => outcome,
+    }
+}
+
+/// Listens on loopback. The nodes at 9092, 9093 and so on get 8082, 8083 and so on, in whatever order they start.
+async fn listen_beside(kafka: &[Listener]) -> io::Result<TcpListener> {
+    let kafka_port = kafka.first().map_or(FIRST_KAFKA_PORT, |listener| listener.port);
+    let first =
+        FIRST_PORT + kafka_port.checked_sub(FIRST_KAFKA_PORT).filter(|step| *step < PORTS_TRIED).unwrap_or(0);
+    for port in (first..first + PORTS_TRIED).filter(|_| kafka_port != 0) {
+        if kafka.iter().all(|listener| listener.port != port)
+            && let Ok(socket) = net::listen((Ipv4Addr::LOCALHOST, port)).await
+        {
+            return Ok(socket);
+        }
+    }
+    net::listen((Ipv4Addr::LOCALHOST, 0)).await
+}
+
+fn choose_listener(
+    config: &BrokerConfig,
+    chosen: Option<&str>,
+) -> Result<Option<(String, ListenerSettings)>, HttpError> {
+    let mut candidates = Vec::new();
+    for Listener { name, .. } in config.listeners() {
+        if chosen.is_none_or(|chosen| chosen.eq_ignore_ascii_case(name)) {
+            candidates.push((name.clone(), config.listener_settings(name).map_err(invalid)?));
+        }
+    }
+    if let Some(chosen) = chosen.filter(|_| candidates.is_empty()) {
+        return Err(invalid(format!("there is no listener `{chosen}` in `listeners`")));
+    }
+    let between_nodes = config.listener_between_nodes();
+    Ok(candidates.into_iter().min_by_key(|(name, settings)| {
+        let protocol = settings.protocol();
+        // Other nodes are surely reachable at the listener between nodes, but its logins may only be for them.
+        (!protocol.has_sasl(), !protocol.has_tls(), (*name == between_nodes) == protocol.has_sasl())
+    }))
+}
+
+impl NodeServer {
+    /// Starts to serve the broker, which is ready.
+    pub fn attach(self, broker: &BrokerHandle<RealEnv>) -> Server {
+        let mut client = ClientConfig { client_id: CLIENT_ID.into(), ..ClientConfig::default() };
+        let (runtime, bootstrap) = match self.listener {
+            None => (Runtime::new(self.env), Bootstrap::Memory(broker.memory_network().unwrap_or_default())),
+            Some((name, settings)) => {
+                let bound = broker.local_addresses().into_iter().find(|(listener, _)| *listener == name);
+                let (_, mut local) = bound.expect("a broker listens on all its listeners");
+                if local.ip().is_unspecified() {
+                    local.set_ip(Ipv4Addr::LOCALHOST.into());
+                }
+                let metadata = broker.metadata();
+                let endpoint = metadata.brokers.get(broker.node_id()).and_then(|own| own.endpoint(&name));
+                let (host, port) = endpoint
+                    .map_or((local.ip().to_string(), local.port()), |own| (own.host.clone(), own.port));
+                client.security = settings.settings_for_users();
+                let bootstrap = Bootstrap::Servers(vec![Listener::plaintext(&host, port).bind_address()]);
+                (Runtime::beside_broker(self.env, (host, port), local), bootstrap)
+            }
+        };
+        self.server.attach(Backend {
+            runtime,
+            bootstrap,
+            client,
+            node: Some(Arc::new(LocalNode(broker.clone()))),
+        });
+        self.server
+    }
+}
+
+struct LocalNode(BrokerHandle<RealEnv>);
+
+impl Node for LocalNode {
+    fn id(&self) -> i32 {
+        self.0.node_id()
+    }
+
+    fn metrics(&self) -> String {
+        self.0.scrape()
+    }
+
+    fn may_see_metrics(&self, user: Option<&str>, address: IpAddr) -> bool {
+        self.0.may_describe_cluster(user, address)
+    }
+
+    fn not_ready_reason(&self) -> Pin<Box<dyn Future<Output = Option<String>> + Send>> {
+        self.0.not_ready_reason()
+    }
+}

@@ -1,0 +1,77 @@
+//! The health of this server and of the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::Query;
+use axum::{Extension, Json};
+use futures_util::future::join_all;
+use headwater_client::admin::ClusterHealth;
+use headwater_doctor::{Options, Report, examine};
+use headwater_env::Env;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Answer, partition_list};
+use crate::Login;
+use crate::connection::Peer;
+use crate::error::{Error, Result, Warnings};
+use crate::login::AdminCall;
+
+const OBSERVE_SECONDS_DEFAULT: u64 = 5;
+const OBSERVE_SECONDS_MAX: u64 = 30;
+const LONG_TRANSACTION: Duration = Duration::from_secs(60);
+
+pub(crate) async fn live() -> Json<Value> {
+    Json(json!({ "status": "ok" }))
+}
+
+/// A server without a node is always ready, because its console is most useful when the cluster is not.
+pub(crate) async fn ready(Extension(peer): Extension<Arc<Peer>>) -> Answer {
+    let Some(node) = &peer.app.callers()?.backend.node else { return Ok(live().await) };
+    match node.not_ready_reason().await {
+        None => Ok(live().await),
+        Some(reason) if peer.app.config.login == Login::Anonymous => Err(Error::not_ready(reason)),
+        // This call needs no login, and a reason can name paths and other nodes.
+        Some(_) => Err(Error::not_ready("the node does not serve clients")),
+    }
+}
+
+pub(crate) async fn health(call: AdminCall) -> Json<ClusterHealth> {
+    Json(call.admin.cluster_health().await)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Examination {
+    observe: Option<u64>,
+}
+
+pub(crate) async fn doctor(call: AdminCall, Query(examination): Query<Examination>) -> Result<Json<Report>> {
+    let observe = match examination.observe.unwrap_or(OBSERVE_SECONDS_DEFAULT) {
+        seconds @ ..=OBSERVE_SECONDS_MAX => Duration::from_secs(seconds),
+        _ => return Err(Error::invalid(format!("`observe` must be at most {OBSERVE_SECONDS_MAX}"))),
+    };
+    let options = Options { observe, transaction_age: LONG_TRANSACTION, now_ms: call.app.env.wall_ms() };
+    Ok(Json(examine(&call.admin, &options).await))
+}
+
+pub(crate) async fn transactions(call: AdminCall) -> Answer {
+    let (admin, mut warnings) = (call.briefly(), Warnings::default());
+    let outcomes = join_all(call.nodes().await?.into_iter().map(|node| admin.open_transactions(node))).await;
+    let mut open: Vec<_> =
+        outcomes.into_iter().filter_map(|one| warnings.known("transactions", one)).flatten().collect();
+    open.sort_by_key(|transaction| transaction.start_time_ms);
+    let now_ms = call.app.env.wall_ms();
+    let transactions = open.iter().map(|transaction| {
+        json!({
+            "id": transaction.transactional_id,
+            "state": transaction.state,
+            "producer_id": transaction.producer_id,
+            "age_seconds": now_ms.saturating_sub(transaction.start_time_ms).max(0) as f64 / 1000.0,
+            "timeout_seconds": f64::from(transaction.timeout_ms) / 1000.0,
+            "partitions": partition_list(&transaction.partitions),
+        })
+    });
+    Ok(Json(json!({ "transactions": Value::from_iter(transactions), "warnings": warnings })))
+}

@@ -1,0 +1,89 @@
+//! The settings of topics and nodes.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::Path;
+use axum::response::NoContent;
+use headwater_client::ErrorCode;
+use headwater_client::admin::{ConfigChange, ConfigResource};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::{Answer, Done};
+use crate::error::{Error, Result, only};
+use crate::login::{AdminCall, Call};
+use crate::request::JsonBody;
+
+/// The value of a setting, given as a string, a number or a boolean.
+#[derive(Deserialize)]
+#[serde(try_from = "Box<RawValue>")]
+pub(crate) struct Setting(pub(super) String);
+
+impl TryFrom<Box<RawValue>> for Setting {
+    type Error = &'static str;
+
+    fn try_from(json: Box<RawValue>) -> Result<Self, Self::Error> {
+        let text = match json.get().bytes().next() {
+            Some(b'"') => serde_json::from_str(json.get()).ok(),
+            Some(b'[' | b'{' | b'n') => None,
+            _ => Some(json.get().to_owned()),
+        };
+        text.map(Self).ok_or("a setting must be a string, a number or a boolean")
+    }
+}
+
+type Changes = JsonBody<BTreeMap<String, Option<Setting>>>;
+
+pub(crate) async fn of_topic(call: AdminCall, Path(topic): Path<String>) -> Answer {
+    describe(&call, ConfigResource::Topic(call.topic(&topic).await?.name)).await
+}
+
+pub(crate) async fn alter_topic(call: AdminCall, Path(topic): Path<String>, changes: Changes) -> Done {
+    alter(&call, ConfigResource::Topic(call.topic(&topic).await?.name), changes).await
+}
+
+pub(crate) async fn of_node(call: AdminCall, Path(id): Path<String>) -> Answer {
+    describe(&call, node(&call, &id).await?).await
+}
+
+pub(crate) async fn alter_node(call: AdminCall, Path(id): Path<String>, changes: Changes) -> Done {
+    alter(&call, node(&call, &id).await?, changes).await
+}
+
+async fn node(call: &Call, id: &str) -> Result<ConfigResource> {
+    match id.parse() {
+        _ if id == "default" => Ok(ConfigResource::Broker(None)),
+        Ok(id) if call.nodes().await?.contains(&id) => Ok(ConfigResource::Broker(Some(id))),
+        _ => Err(Error::kafka(ErrorCode::ResourceNotFound, format!("there is no active node `{id}`"))
+            .hint("`GET /api/v1/cluster` lists the nodes; `default` stands for all")),
+    }
+}
+
+async fn describe(call: &Call, resource: ConfigResource) -> Answer {
+    let mut entries = only(call.admin.describe_configs(&[resource]).await?)?;
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    let configs = entries.iter().map(|entry| {
+        let source = (1..)
+            .zip(["topic", "node", "cluster", "static", "default"])
+            .find(|(code, _)| *code == entry.source);
+        json!({
+            "name": entry.name,
+            "value": entry.value,
+            "source": source.map_or("unknown", |(_, name)| name),
+            "read_only": entry.read_only,
+            "sensitive": entry.sensitive,
+            "documentation": entry.documentation,
+        })
+    });
+    Ok(Json(json!({ "configs": Value::from_iter(configs) })))
+}
+
+async fn alter(call: &Call, resource: ConfigResource, JsonBody(changes): Changes) -> Done {
+    let changes = changes.into_iter().map(|(name, value)| match value {
+        Some(Setting(value)) => ConfigChange::Set(name, value),
+        None => ConfigChange::Delete(name),
+    });
+    only(call.admin.alter_configs(&[(resource, changes.collect())].into(), false).await?).map(|()| NoContent)
+}

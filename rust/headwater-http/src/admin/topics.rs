@@ -1,0 +1,167 @@
+//! Topics and their partitions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::Path;
+use axum::http::StatusCode;
+use axum::response::NoContent;
+use futures_util::future::join_all;
+use headwater_client::admin::NewTopic;
+use headwater_client::{ClientError, PartitionMetadata};
+use headwater_record::TopicPartition;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::configs::Setting;
+use super::{Answer, Done};
+use crate::callers::LogRanges;
+use crate::error::{Error, Result, Warnings, only};
+use crate::login::{AdminCall, Call};
+use crate::request::JsonBody;
+
+/// What the leaders report about their logs.
+struct Logs {
+    ranges: LogRanges,
+    sizes: BTreeMap<TopicPartition, i64>,
+    warnings: Warnings,
+}
+
+impl Logs {
+    async fn read(call: &Call, topics: Vec<(&Arc<str>, &[PartitionMetadata])>) -> Result<Self> {
+        let (mut by_leader, mut warnings) = (BTreeMap::<i32, Vec<_>>::new(), Warnings::default());
+        for (name, partition) in topics.into_iter().flat_map(|(topic, partitions)| named(topic, partitions)) {
+            match partition.leader {
+                Some(leader) => by_leader.entry(leader).or_default().push(name),
+                None => warnings.add(format_args!("{name} has no leader")),
+            }
+        }
+        let (admin, led) = (call.briefly(), by_leader.values().flatten().cloned().collect());
+        let directories =
+            join_all(by_leader.iter().map(|(leader, names)| admin.describe_log_dirs(*leader, Some(names))));
+        let (ranges, mut directories) = tokio::join!(call.log_ranges(led, &mut warnings), directories);
+        // Most users may not see sizes, and that is no problem to warn of.
+        directories.retain(|outcome| !outcome.as_ref().is_err_and(ClientError::is_authorization));
+        let directories =
+            directories.into_iter().filter_map(|outcome| warnings.known("sizes", outcome)).flatten();
+        Ok(Self {
+            sizes: directories.flat_map(|directory| directory.sizes).collect(),
+            ranges: ranges?,
+            warnings,
+        })
+    }
+}
+
+fn named<'a>(
+    topic: &'a Arc<str>,
+    partitions: &'a [PartitionMetadata],
+) -> impl Iterator<Item = (TopicPartition, &'a PartitionMetadata)> {
+    partitions
+        .iter()
+        .map(|partition| (TopicPartition::new(Arc::clone(topic), partition.partition), partition))
+}
+
+fn replicas(PartitionMetadata { partition, leader, replicas, isr, .. }: &PartitionMetadata) -> Value {
+    json!({ "partition": partition, "leader": leader, "replicas": replicas, "isr": isr })
+}
+
+pub(crate) async fn list(call: AdminCall) -> Answer {
+    let metadata = call.metadata().await?;
+    let all = metadata.topics.values().flatten().map(|topic| (&topic.name, &topic.partitions[..])).collect();
+    let Logs { ranges, sizes, warnings } = Logs::read(&call, all).await?;
+    let topics = metadata.topics.values().flatten().map(|topic| {
+        let sum = |of: &dyn Fn(&TopicPartition) -> Option<i64>| -> Option<i64> {
+            named(&topic.name, &topic.partitions).map(|(name, _)| of(&name)).sum()
+        };
+        let count = |is: fn(&&PartitionMetadata) -> bool| topic.partitions.iter().filter(is).count();
+        json!({
+            "name": *topic.name,
+            "internal": topic.internal,
+            "partitions": topic.partitions.len(),
+            "replication_factor": topic.partitions.iter().map(|one| one.replicas.len()).min().unwrap_or_default(),
+            "under_replicated": count(|one| one.leader.is_some() && one.isr.len() < one.replicas.len()),
+            "leaderless": count(|one| one.leader.is_none()),
+            "records": sum(&|name| ranges.get(name).map(|range| range.end - range.start)),
+            "written": sum(&|name| ranges.get(name).map(|range| range.end)),
+            "bytes": sum(&|name| sizes.get(name).copied()),
+        })
+    });
+    Ok(Json(json!({ "topics": Value::from_iter(topics), "warnings": warnings })))
+}
+
+pub(crate) async fn all_partitions(call: AdminCall) -> Answer {
+    let metadata = call.metadata().await?;
+    let topics = metadata.topics.values().flatten().map(|topic| {
+        let partitions: Value = topic.partitions.iter().map(replicas).collect();
+        json!({ "name": *topic.name, "internal": topic.internal, "partitions": partitions })
+    });
+    Ok(Json(json!({ "topics": Value::from_iter(topics) })))
+}
+
+pub(crate) async fn describe(call: AdminCall, Path(name): Path<String>) -> Answer {
+    let (topic, name) = (call.topic(&name).await?, name.into());
+    let Logs { ranges, sizes, warnings } = Logs::read(&call, vec![(&name, &topic.partitions)]).await?;
+    let partitions = named(&name, &topic.partitions).map(|(name, partition)| {
+        let mut row = replicas(partition);
+        row["start_offset"] = json!(ranges.get(&name).map(|range| range.start));
+        row["end_offset"] = json!(ranges.get(&name).map(|range| range.end));
+        row["bytes"] = json!(sizes.get(&name));
+        row
+    });
+    Ok(Json(json!({
+        "name": topic.name,
+        "id": topic.topic_id.to_string(),
+        "internal": topic.internal,
+        "partitions": Value::from_iter(partitions),
+        "warnings": warnings,
+    })))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Creation {
+    name: String,
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    #[serde(default)]
+    configs: BTreeMap<String, Setting>,
+}
+
+pub(crate) async fn create(
+    call: AdminCall,
+    JsonBody(creation): JsonBody<Creation>,
+) -> Result<(StatusCode, Json<Value>)> {
+    let Creation { name, partitions, replication_factor, configs } = creation;
+    if [partitions, replication_factor.map(i32::from)].into_iter().flatten().any(|count| count < 1) {
+        return Err(Error::unprocessable("`partitions` and `replication_factor` must be at least 1"));
+    }
+    let configs = configs.into_iter().map(|(name, value)| (name, value.0)).collect();
+    let topic =
+        NewTopic { name: name.clone(), partitions, replication_factor, configs, ..NewTopic::default() };
+    let created = only(call.admin.create_topics(&[topic], false).await?)?;
+    let body = json!({ "name": name, "partitions": created.partitions, "replication_factor": created.replication_factor });
+    Ok((StatusCode::CREATED, Json(body)))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Growth {
+    partitions: i32,
+}
+
+pub(crate) async fn add_partitions(
+    call: AdminCall,
+    Path(topic): Path<String>,
+    JsonBody(growth): JsonBody<Growth>,
+) -> Done {
+    only(call.admin.create_partitions(&[(topic.clone(), growth.partitions.into())].into(), false).await?)?;
+    call.writer.lock().forget(&topic);
+    Ok(NoContent)
+}
+
+pub(crate) async fn delete(call: AdminCall, Path(topic): Path<String>) -> Done {
+    only(call.admin.delete_topics(&[&topic]).await?)?;
+    call.writer.lock().forget(&topic);
+    Ok(NoContent)
+}

@@ -1,0 +1,291 @@
+//! The Kafka clients of each caller. They are created by the first request, and closed when they have been idle.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use headwater_client::admin::{OffsetSpec, TopicDescription};
+use headwater_client::{
+    Admin, AdminConfig, Bootstrap, ClientConfig, ClientError, ClusterMetadata, ErrorCode, IsolationLevel,
+    Node, Runtime, Token, TokenCallback,
+};
+use headwater_env::Env;
+use headwater_env::real::RealEnv;
+use headwater_env::sync::Mutex;
+use headwater_record::TopicPartition;
+use tokio::time::{Instant, sleep};
+
+use crate::error::{Error, Result, Warnings, only};
+use crate::lag::Timestamps;
+use crate::records::produce::Writer;
+use crate::request::Slots;
+use crate::{App, Backend, Login};
+
+/// How long a call to the cluster may take, including retries.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a part that an answer can do without, so that one failed node does not hold up a page.
+const PART_TIMEOUT: Duration = Duration::from_secs(3);
+const CALLERS_MAX: usize = 256;
+const LOGINS_MAX: usize = 16;
+/// Longer than the usual intervals of Prometheus.
+const IDLE_MAX: Duration = Duration::from_secs(75);
+/// After this time, credentials are checked again. Open connections would survive a change of the password.
+const LOGIN_LASTS: Duration = Duration::from_secs(30);
+/// The pauses before an unknown topic is looked up again. Not all brokers learn of a new topic at the same time.
+const NEW_TOPIC_PAUSES_MS: [u64; 6] = [20, 80, 200, 700, 1000, 1000];
+/// How many of them apply to a topic that the same request has not created.
+const UNKNOWN_TOPIC_RETRIES: usize = 3;
+
+/// What a caller has presented. Not `Debug`, because it is secret.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Credentials {
+    /// Those of the backend, if it has any.
+    OfServer,
+    Password {
+        user: Arc<str>,
+        password: Arc<str>,
+    },
+    Bearer(Arc<str>),
+}
+
+impl Credentials {
+    pub(crate) fn user(&self) -> Option<&str> {
+        if let Self::Password { user, .. } = self { Some(user) } else { None }
+    }
+
+    /// Returns `config` with these credentials, if they suit `mechanism`.
+    fn applied(&self, mut config: ClientConfig, mechanism: &str) -> Option<ClientConfig> {
+        config.security.set("sasl.mechanism", mechanism);
+        match (self, mechanism == "OAUTHBEARER") {
+            (Self::Password { user, password }, false) => {
+                config.security.set("sasl.username", user);
+                config.security.set("sasl.password", password);
+            }
+            (Self::Bearer(token), true) => {
+                let token = Token { value: token.to_string(), ..Token::default() };
+                config.security.token_callback =
+                    Some(TokenCallback::new("Authorization", move || Ok(token.clone())));
+            }
+            _ => return None,
+        }
+        Some(config)
+    }
+}
+
+/// The callers whose credentials the cluster has accepted.
+pub(crate) struct Callers {
+    pub(crate) backend: Backend,
+    env: RealEnv,
+    login: Login,
+    logins: Slots,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    entries: HashMap<Credentials, Entry>,
+    /// Whether the task runs that removes idle entries.
+    is_swept: bool,
+    /// The brokers at the last login, for the time when the bootstrap servers are down.
+    brokers: Option<Bootstrap>,
+}
+
+struct Entry {
+    caller: Arc<Caller>,
+    verified_at: Instant,
+    used_at: Instant,
+}
+
+impl Callers {
+    pub(crate) fn new(app: &App, backend: Backend) -> Arc<Self> {
+        let (env, login, logins) =
+            (app.env.clone(), app.config.login.clone(), Slots::new(LOGINS_MAX, "logins"));
+        Arc::new(Self { backend, env, login, logins, state: Mutex::default() })
+    }
+
+    /// Returns the caller with these credentials, after a login if the last one is not recent.
+    pub(crate) async fn get(self: &Arc<Self>, credentials: Credentials) -> Result<Arc<Caller>> {
+        if let Some(caller) = self.verified(&credentials) {
+            return Ok(caller);
+        }
+        let _slot = self.logins.take().await?;
+        if let Some(caller) = self.verified(&credentials) {
+            return Ok(caller);
+        }
+        let caller = Arc::new(Box::pin(self.log_in(&credentials)).await?);
+        let (mut state, now) = (self.state.lock(), self.env.now());
+        if state.entries.len() >= CALLERS_MAX {
+            let oldest = state.entries.values().map(|entry| entry.used_at).min();
+            state.entries.retain(|_, entry| Some(entry.used_at) != oldest);
+        }
+        if !std::mem::replace(&mut state.is_swept, true) {
+            drop(self.env.spawn("http-sweep", sweep(Arc::downgrade(self))));
+        }
+        let entry =
+            state.entries.entry(credentials).or_insert(Entry { caller, verified_at: now, used_at: now });
+        (entry.verified_at, entry.used_at) = (now, now);
+        Ok(Arc::clone(&entry.caller))
+    }
+
+    /// Makes a user log in again at the next request.
+    pub(crate) fn forget(&self, user: &str) {
+        self.state.lock().entries.retain(|credentials, _| credentials.user() != Some(user));
+    }
+
+    fn verified(&self, credentials: &Credentials) -> Option<Arc<Caller>> {
+        let (mut state, now) = (self.state.lock(), self.env.now());
+        let is_recent = |entry: &&mut Entry| {
+            *credentials == Credentials::OfServer || now < entry.verified_at + LOGIN_LASTS
+        };
+        let entry = state.entries.get_mut(credentials).filter(is_recent)?;
+        entry.used_at = now;
+        Some(Arc::clone(&entry.caller))
+    }
+
+    async fn log_in(&self, credentials: &Credentials) -> Result<Caller> {
+        let Login::User(mechanisms) = &self.login else {
+            // Even if no broker answers: the console then explains why.
+            return Ok(self.connect(credentials, self.backend.client.clone()).await?.0);
+        };
+        // A user may have a password for only one of the mechanisms.
+        for mechanism in mechanisms {
+            let Some(config) = credentials.applied(self.backend.client.clone(), mechanism) else { continue };
+            match self.connect(credentials, config).await? {
+                (caller, None) => return Ok(caller),
+                (_, Some(error)) if error.code() == Some(ErrorCode::SaslAuthenticationFailed) => {}
+                (_, Some(error)) => return Err(error.into()),
+            }
+        }
+        Err(Error::new(StatusCode::UNAUTHORIZED, "LOGIN_FAILED", "the cluster has rejected the login")
+            .hint("check the name and the password, or the OAuth token"))
+    }
+
+    /// Returns a new caller, and the error of its first request.
+    async fn connect(
+        &self,
+        credentials: &Credentials,
+        client: ClientConfig,
+    ) -> Result<(Caller, Option<ClientError>)> {
+        let config = AdminConfig { client, default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64 };
+        // Only as a fallback: the health check reports every bootstrap server, also one that was removed on purpose.
+        let (mut bootstrap, mut fallback) =
+            (self.backend.bootstrap.clone(), self.state.lock().brokers.clone());
+        loop {
+            let (runtime, seeds, config) = (self.backend.runtime.clone(), bootstrap.clone(), config.clone());
+            let admin = self.env.blocking(move || Admin::new(runtime, seeds, config)).await?;
+            let error = admin.client().refresh_metadata(&[], PART_TIMEOUT).await.err();
+            if let Some(brokers) =
+                fallback.take().filter(|_| error.as_ref().is_some_and(ClientError::retriable))
+            {
+                bootstrap = brokers;
+                continue;
+            }
+            let (credentials, runtime) = (credentials.clone(), self.backend.runtime.clone());
+            let (writer, timestamps) = Default::default();
+            let caller = Caller { credentials, admin, runtime, bootstrap, writer, timestamps };
+            if error.is_none() {
+                self.state.lock().brokers = Some(caller.brokers());
+            }
+            return Ok((caller, error));
+        }
+    }
+}
+
+/// Removes idle callers until there are none.
+async fn sweep(callers: Weak<Callers>) {
+    loop {
+        sleep(IDLE_MAX / 4).await;
+        let Some(callers) = callers.upgrade() else { return };
+        let (mut state, now) = (callers.state.lock(), callers.env.now());
+        state.entries.retain(|_, entry| now < entry.used_at + IDLE_MAX);
+        state.is_swept = !state.entries.is_empty();
+        if !state.is_swept {
+            return;
+        }
+    }
+}
+
+/// The clients that all requests with the same credentials share.
+pub(crate) struct Caller {
+    pub(crate) credentials: Credentials,
+    pub(crate) admin: Admin,
+    pub(crate) runtime: Runtime,
+    bootstrap: Bootstrap,
+    pub(crate) writer: Mutex<Writer>,
+    pub(crate) timestamps: Mutex<Timestamps>,
+}
+
+impl Caller {
+    /// Returns the bootstrap servers and the known brokers, for a new producer or consumer.
+    pub(crate) fn brokers(&self) -> Bootstrap {
+        let Bootstrap::Servers(seeds) = &self.bootstrap else { return self.bootstrap.clone() };
+        let metadata = self.admin.client().metadata();
+        let all: BTreeSet<String> =
+            metadata.nodes.values().map(address).chain(seeds.iter().cloned()).collect();
+        Bootstrap::Servers(all.into_iter().collect())
+    }
+
+    /// Returns the admin client for a part that an answer can do without.
+    pub(crate) fn briefly(&self) -> Admin {
+        self.admin.within(PART_TIMEOUT)
+    }
+
+    /// Returns the active brokers, and all topics that the caller may see.
+    pub(crate) async fn metadata(&self) -> Result<Arc<ClusterMetadata>> {
+        Ok(self.admin.client().refresh_all_metadata(CALL_TIMEOUT).await?)
+    }
+
+    /// Returns the ids of the active brokers.
+    pub(crate) async fn nodes(&self) -> Result<Vec<i32>> {
+        Ok(self.admin.client().refresh_metadata(&[], CALL_TIMEOUT).await?.nodes.keys().copied().collect())
+    }
+
+    pub(crate) async fn topic(&self, name: &str) -> Result<TopicDescription> {
+        self.look_up_topic(name, false).await
+    }
+
+    pub(crate) async fn look_up_topic(
+        &self,
+        name: &str,
+        allow_auto_creation: bool,
+    ) -> Result<TopicDescription> {
+        let retries = if allow_auto_creation { usize::MAX } else { UNKNOWN_TOPIC_RETRIES };
+        let mut pauses = NEW_TOPIC_PAUSES_MS.into_iter().take(retries);
+        loop {
+            let outcomes = self.admin.look_up_topics(&[name], allow_auto_creation).await?;
+            let may_appear =
+                outcomes.values().any(|outcome| outcome.as_ref().is_err_and(ClientError::retriable));
+            match pauses.next().filter(|_| may_appear) {
+                Some(pause) => sleep(Duration::from_millis(pause)).await,
+                None => return only(outcomes),
+            }
+        }
+    }
+
+    /// Returns the first offset and the high watermark of those `partitions` whose leader answers.
+    pub(crate) async fn log_ranges(
+        &self,
+        partitions: Vec<TopicPartition>,
+        warnings: &mut Warnings,
+    ) -> Result<LogRanges> {
+        let (admin, isolation) = (self.briefly(), IsolationLevel::ReadUncommitted);
+        let each = |spec| partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+        let (starts, ends) = (each(OffsetSpec::Earliest), each(OffsetSpec::Latest));
+        let (starts, ends) =
+            tokio::try_join!(admin.list_offsets(&starts, isolation), admin.list_offsets(&ends, isolation))?;
+        let ranges = starts.into_iter().zip(ends.into_values()).filter_map(|((partition, start), end)| {
+            let (start, end) = (warnings.known("offsets", start)??, warnings.known("offsets", end)??);
+            Some((partition, start.offset.min(end.offset)..end.offset))
+        });
+        Ok(ranges.collect())
+    }
+}
+
+/// The offsets that each partition holds.
+pub(crate) type LogRanges = BTreeMap<TopicPartition, std::ops::Range<i64>>;
+
+/// Returns `host:port`.
+pub(crate) fn address(Node { host, port, .. }: &Node) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}

@@ -1,0 +1,244 @@
+//! Accepts connections, and limits their number and how long they may stall.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use headwater_env::net::{TcpListener, TcpStream};
+use headwater_env::real::RealEnv;
+use headwater_env::{Env, descriptors};
+use headwater_security::{ListenerSettings, ServerTls, SettingsError};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{App, STOP_WAIT, routes};
+
+const CONNECTIONS_MAX: usize = 1024;
+/// The limit of a request's headers. `Last-Event-ID` has an offset for each partition.
+const BUFFER_BYTES_MAX: usize = 256 << 10;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client may take to send the headers of its next request. Longer than the minute for which load balancers
+/// keep an idle connection, so that they close it first.
+const IDLE_MAX: Duration = Duration::from_secs(75);
+/// How long a client may read nothing of a response.
+const STALL_MAX: Duration = Duration::from_secs(30);
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The client of one connection.
+pub(crate) struct Peer {
+    pub(crate) app: Arc<App>,
+    pub(crate) address: IpAddr,
+    /// The user that its certificate names.
+    pub(crate) certificate_user: OnceLock<String>,
+    /// Whether it has passed the login. If not, it makes room for a new connection when there are too many.
+    pub(crate) is_accepted: AtomicBool,
+    evicted: CancellationToken,
+}
+
+/// Serves `listener` until the server stops.
+pub(crate) async fn accept(app: Arc<App>, listener: TcpListener, mut certificate: Option<Certificate>) {
+    let mut open: VecDeque<Weak<Peer>> = VecDeque::new();
+    while let Some(accepted) = app.stop.run_until_cancelled(listener.accept()).await {
+        let Ok((stream, address)) =
+            accepted.inspect_err(|error| tracing::warn!(%error, "cannot accept an HTTP connection"))
+        else {
+            sleep(ACCEPT_RETRY).await;
+            continue;
+        };
+        if descriptors::is_for_nodes(&*stream) || !make_room(&mut open) {
+            tracing::warn!(open = open.len(), "rejected an HTTP connection, because too many are open");
+            continue;
+        }
+        let tls = match &mut certificate {
+            Some(certificate) => Some(certificate.current(&app.env).await),
+            None => None,
+        };
+        let (certificate_user, is_accepted, evicted) = Default::default();
+        let address = address.ip().to_canonical();
+        let peer = Arc::new(Peer { app: Arc::clone(&app), address, certificate_user, is_accepted, evicted });
+        open.push_back(Arc::downgrade(&peer));
+        app.spawn("http-connection", async move {
+            let stopped = async {
+                peer.app.stop.cancelled().await;
+                if peer.is_accepted.load(Ordering::Relaxed) {
+                    sleep(STOP_WAIT).await;
+                }
+            };
+            tokio::select! {
+                outcome = serve(&peer, stream, tls) => if let Err(error) = outcome {
+                    tracing::debug!(%address, %error, "HTTP connection failed");
+                },
+                () = peer.evicted.cancelled() => {}
+                () = stopped => {}
+            }
+        });
+    }
+}
+
+/// Returns whether another connection fits, if necessary in place of the oldest one without a login.
+fn make_room(open: &mut VecDeque<Weak<Peer>>) -> bool {
+    open.retain(|peer| peer.strong_count() > 0);
+    if open.len() < CONNECTIONS_MAX.min(descriptors::for_logins()) {
+        return true;
+    }
+    let is_unknown =
+        |peer: &Weak<Peer>| peer.upgrade().is_none_or(|peer| !peer.is_accepted.load(Ordering::Relaxed));
+    let oldest = open.iter().position(is_unknown).and_then(|index| open.remove(index));
+    oldest.iter().filter_map(Weak::upgrade).for_each(|peer| peer.evicted.cancel());
+    oldest.is_some()
+}
+
+async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<ServerTls>>) -> io::Result<()> {
+    let stream: Pin<Box<dyn Stream>> = match tls {
+        None => Box::pin(stream),
+        Some(tls) => {
+            let (stream, user) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
+            if let Some(user) = user {
+                peer.certificate_user.get_or_init(|| user);
+            }
+            Box::pin(stream)
+        }
+    };
+    let service = service_fn(|request| {
+        let response = routes::respond(Arc::clone(peer), request);
+        async { Ok::<_, Infallible>(response.await) }
+    });
+    let mut connection = pin!(
+        http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(IDLE_MAX)
+            .max_buf_size(BUFFER_BYTES_MAX)
+            .serve_connection(TokioIo::new(WriteTimeout { stream, stalled: None }), service)
+    );
+    if let Some(outcome) = peer.app.stop.run_until_cancelled(&mut connection).await {
+        return outcome.map_err(io::Error::other);
+    }
+    connection.as_mut().graceful_shutdown();
+    connection.await.map_err(io::Error::other)
+}
+
+/// The TLS of the server. Its files are checked when a connection arrives, so an idle server needs no timer.
+pub(crate) struct Certificate {
+    settings: Arc<ListenerSettings>,
+    tls: Arc<ServerTls>,
+    fingerprint: Vec<u8>,
+    checked_at: Instant,
+}
+
+impl Certificate {
+    pub(crate) fn load(env: &RealEnv, settings: ListenerSettings) -> Result<Option<Self>, SettingsError> {
+        let (fingerprint, checked_at) = (settings.fingerprint(env), env.now());
+        let tls = settings.load_tls(env)?;
+        Ok(tls.map(|tls| Self { settings: Arc::new(settings), tls: Arc::new(tls), fingerprint, checked_at }))
+    }
+
+    async fn current(&mut self, env: &RealEnv) -> Arc<ServerTls> {
+        if env.now() >= self.checked_at + RELOAD_INTERVAL {
+            self.checked_at = env.now();
+            let (own_env, settings, known) =
+                (env.clone(), Arc::clone(&self.settings), self.fingerprint.clone());
+            let reload = move || match settings.fingerprint(&own_env) == known {
+                true => Ok(None),
+                false => Self::load(&own_env, ListenerSettings::clone(&settings)),
+            };
+            match env.blocking(reload).await {
+                Ok(None) => {}
+                Ok(Some(renewed)) => *self = renewed,
+                Err(error) => tracing::warn!(%error, "HTTP keeps its previous certificate"),
+            }
+        }
+        Arc::clone(&self.tls)
+    }
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send {}
+impl<S: AsyncRead + AsyncWrite + Send> Stream for S {}
+
+/// Fails writes that make no progress for [`STALL_MAX`]. hyper has no such limit.
+struct WriteTimeout {
+    stream: Pin<Box<dyn Stream>>,
+    stalled: Option<Pin<Box<Sleep>>>,
+}
+
+impl WriteTimeout {
+    fn limited<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        write: impl FnOnce(Pin<&mut dyn Stream>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if let Poll::Ready(outcome) = write(self.stream.as_mut(), context) {
+            self.stalled = None;
+            return Poll::Ready(outcome);
+        }
+        ready!(self.stalled.get_or_insert_with(|| Box::pin(sleep(STALL_MAX))).as_mut().poll(context));
+        Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+    }
+}
+
+impl AsyncRead for WriteTimeout {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.stream.as_mut().poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for WriteTimeout {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[io::IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffers: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.limited(context, |stream, context| stream.poll_write_vectored(context, buffers))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.limited(context, |stream, context| stream.poll_flush(context))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.limited(context, |stream, context| stream.poll_shutdown(context))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reader_is_served_until_it_stops_reading() {
+        let (near, mut far) = tokio::io::duplex(1);
+        let mut stream = WriteTimeout { stream: Box::pin(near), stalled: None };
+        let reading = async {
+            for _ in 0..4 {
+                sleep(STALL_MAX / 2).await;
+                far.read_u8().await.unwrap();
+            }
+        };
+        tokio::join!(stream.write_all(&[0; 5]), reading).0.unwrap();
+        assert_eq!(stream.write_all(&[0]).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+}

@@ -1,0 +1,204 @@
+//! How far consumer groups are behind, in offsets and in seconds.
+//!
+//! The lag in seconds is the age of the first record that a group has not read. It is read from that record, not
+//! estimated. Transaction markers and aborted records do not count: many consumers never commit past the last ones.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use headwater_client::admin::GroupDescription;
+use headwater_client::{Admin, ClusterMetadata, ErrorCode, IsolationLevel};
+use headwater_env::Env;
+use headwater_record::{TopicPartition, Uuid};
+use serde::Serialize;
+use tokio::time::timeout;
+
+use crate::callers::LogRanges;
+use crate::error::{Error, Result, Warnings, only};
+use crate::login::Call;
+
+/// How many groups are requested at a time. The queue of a connection is limited.
+const GROUPS_AT_ONCE: usize = 16;
+/// How long one answer may spend on reading groups, and again on reading records.
+const STEP_TIMEOUT: Duration = Duration::from_secs(4);
+const TIMESTAMPS_MAX: usize = 100_000;
+/// Only one batch of each partition is needed, but its size is unknown. The first fetch asks for few bytes.
+const FETCH_BYTES: std::ops::Range<i32> = 4 << 10..1 << 20;
+
+/// The timestamp of the first record at or after an offset, by topic id and position. A group that has stopped thus
+/// causes no further reads.
+pub(crate) type Timestamps = HashMap<(Uuid, Position), i64>;
+type Position = (TopicPartition, i64);
+
+pub(crate) struct Group {
+    pub(crate) id: String,
+    /// `None` if it is not a classic group, such as one with the protocol of KIP-848.
+    pub(crate) description: Option<GroupDescription>,
+    /// The partitions that have a committed offset or are assigned.
+    pub(crate) partitions: BTreeMap<TopicPartition, Lag>,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Lag {
+    pub(crate) committed: Option<i64>,
+    end_offset: Option<i64>,
+    pub(crate) lag: Option<i64>,
+    pub(crate) lag_seconds: Option<f64>,
+    member: Option<String>,
+}
+
+impl Group {
+    pub(crate) async fn read(admin: &Admin, id: String) -> Result<Self> {
+        let ids = [id.as_str()];
+        let (described, committed) =
+            tokio::try_join!(admin.describe_groups(&ids), admin.list_group_offsets(&id, None))?;
+        let description = match only(described) {
+            Err(error) if error.code == ErrorCode::GroupIdNotFound.name() => None,
+            outcome => Some(outcome?).filter(|group| group.state != "Dead"),
+        };
+        let mut partitions = BTreeMap::<_, Lag>::new();
+        for (partition, committed) in committed {
+            partitions.entry(partition).or_default().committed = committed.map(|committed| committed.offset);
+        }
+        for member in description.iter().flat_map(|group| &group.members) {
+            for partition in &member.assignment {
+                partitions.entry(partition.clone()).or_default().member = Some(member.member_id.clone());
+            }
+        }
+        Ok(Self { id, description, partitions })
+    }
+
+    /// Returns the groups that `nodes` coordinate, sorted.
+    pub(crate) async fn read_all(call: &Call, nodes: Vec<i32>, warnings: &mut Warnings) -> Vec<Self> {
+        let (admin, mut ids, mut groups) = (call.briefly(), BTreeSet::new(), Vec::new());
+        for listed in join_all(nodes.into_iter().map(|node| admin.list_groups_at(node))).await {
+            ids.extend(warnings.known("groups", listed).into_iter().flatten().map(|group| group.group_id));
+        }
+        let mut outcomes =
+            stream::iter(ids).map(|id| Self::read(&admin, id)).buffer_unordered(GROUPS_AT_ONCE);
+        let reading = async {
+            while let Some(outcome) = outcomes.next().await {
+                groups.extend(warnings.known("group", outcome));
+            }
+        };
+        if timeout(STEP_TIMEOUT, reading).await.is_err() {
+            warnings.add("some groups are missing, because their coordinators have not answered in time");
+        }
+        groups.sort_by(|one, other| one.id.cmp(&other.id));
+        groups
+    }
+
+    /// Returns the sum of the lags and the largest lag in seconds, each if it is known in all partitions.
+    pub(crate) fn total(&self) -> (Option<i64>, Option<f64>) {
+        let lags = || self.partitions.values();
+        let seconds = lags().try_fold(0.0, |largest, one| Some(one.lag_seconds?.max(largest)));
+        (lags().map(|one| one.lag).sum(), seconds)
+    }
+}
+
+/// Fills in the lag of `groups`, and drops their partitions that are not in `metadata`.
+pub(crate) async fn measure(
+    call: &Call,
+    metadata: &ClusterMetadata,
+    groups: &mut [Group],
+    warnings: &mut Warnings,
+) -> Result<()> {
+    let mut names = BTreeSet::new();
+    for group in &mut *groups {
+        group.partitions.retain(|name, _| metadata.partition(&name.topic, name.partition).is_some());
+        names.extend(group.partitions.keys().cloned());
+    }
+    let ranges = call.log_ranges(names.into_iter().collect(), warnings).await?;
+    let mut behind = BTreeMap::<Position, Vec<&mut Lag>>::new();
+    for group in groups {
+        for (name, lag) in &mut group.partitions {
+            let Some(range) = ranges.get(name) else { continue };
+            lag.end_offset = Some(range.end);
+            let Some(next) = lag.committed.or(range.is_empty().then_some(range.end)) else { continue };
+            lag.lag = Some(range.end.saturating_sub(next).max(0));
+            match next.max(range.start) {
+                next if next >= range.end => lag.lag_seconds = Some(0.0),
+                next => behind.entry((name.clone(), next)).or_default().push(lag),
+            }
+        }
+    }
+    let key = |position: Position| {
+        (metadata.topic(&position.0.topic).map_or(Uuid::ZERO, |topic| topic.id), position)
+    };
+    let (mut search, now_ms) = (Search::default(), call.app.env.wall_ms());
+    for position in behind.keys().cloned() {
+        match call.timestamps.lock().get(&key(position.clone())) {
+            Some(timestamp) => search.found.push((position, Some(*timestamp))),
+            None => search.open.entry(position.0).or_default().push(position.1..position.1),
+        }
+    }
+    match timeout(STEP_TIMEOUT, search.run(call, &ranges, warnings)).await {
+        Ok(outcome) => outcome?,
+        Err(_) => warnings.add("the lag in seconds is not known yet for all partitions"),
+    }
+    let mut cache = call.timestamps.lock();
+    if cache.len() > TIMESTAMPS_MAX {
+        cache.clear();
+    }
+    for (position, timestamp) in search.found {
+        let written_ms = Some(timestamp.unwrap_or(now_ms)).filter(|written_ms| *written_ms >= 0);
+        for lag in behind.remove(&position).into_iter().flatten() {
+            lag.lag_seconds = written_ms.map(|written_ms| (now_ms - written_ms).max(0) as f64 / 1000.0);
+        }
+        cache.extend(timestamp.map(|timestamp| (key(position), timestamp)));
+    }
+    Ok(())
+}
+
+/// Looks for the first record at or after each of several positions.
+#[derive(Default)]
+struct Search {
+    /// For each position, the offsets from it that are known to have no record.
+    open: BTreeMap<TopicPartition, Vec<std::ops::Range<i64>>>,
+    /// The timestamps; `None` if no record follows.
+    found: Vec<(Position, Option<i64>)>,
+}
+
+impl Search {
+    async fn run(&mut self, call: &Call, ranges: &LogRanges, warnings: &mut Warnings) -> Result<()> {
+        // The second pass reads the records that an open transaction holds back.
+        for isolation in [IsolationLevel::ReadCommitted, IsolationLevel::ReadUncommitted] {
+            let (mut open, mut bytes) = (std::mem::take(&mut self.open), FETCH_BYTES.start);
+            while !open.is_empty() {
+                let offsets =
+                    open.iter().filter_map(|(name, gaps)| Some((name.clone(), gaps.last()?.end))).collect();
+                let mut needs_more_bytes = false;
+                for (name, outcome) in call.briefly().fetch(&offsets, bytes, isolation).await? {
+                    let (Some(mut gaps), end) = (open.remove(&name), ranges[&name].end) else { continue };
+                    let outcome = outcome.map_err(Error::from).and_then(|fetched| {
+                        let timestamp = fetched.records().next_record()?.map(|record| record.timestamp);
+                        Ok((fetched, timestamp))
+                    });
+                    let (Some((fetched, timestamp)), Some(gap)) =
+                        (warnings.known("lag in seconds", outcome), gaps.pop())
+                    else {
+                        continue;
+                    };
+                    let gap = gap.start..fetched.end_offset;
+                    if timestamp.is_some() || gap.end >= end {
+                        self.found.push(((name.clone(), gap.start), timestamp));
+                    } else if isolation == IsolationLevel::ReadCommitted
+                        && gap.end >= fetched.last_stable_offset
+                    {
+                        self.open.entry(name.clone()).or_default().push(gap);
+                    } else {
+                        needs_more_bytes = true;
+                        gaps.push(gap);
+                    }
+                    open.extend((!gaps.is_empty()).then_some((name, gaps)));
+                }
+                if needs_more_bytes {
+                    bytes = (bytes * 4).min(FETCH_BYTES.end);
+                }
+            }
+        }
+        Ok(())
+    }
+}

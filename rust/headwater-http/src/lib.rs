@@ -1,0 +1,210 @@
+//! The HTTP port: a REST API, a web console, metrics and health checks, for any cluster that speaks the Kafka protocol.
+//!
+//! ```text
+//!  connection ─► origin ─► routes ─┬► console, health
+//!  TLS, limits   Host and Origin   └► login ─► callers ─► records/, admin/, proxy_v2, metrics ─► headwater-client
+//!                                              Kafka clients with the caller's credentials
+//! ```
+//!
+//! Brokers decide what a caller may do. Only the metrics and the readiness of a [`Node`] do not come through a client.
+//! Without callers, the server has one task, which waits for connections. `openapi.yaml` describes the API.
+//!
+//! Deliberately absent: cookies, which browsers also send to other ports of a host; CORS; and consumers that the server
+//! keeps between requests.
+
+mod admin;
+mod callers;
+mod connection;
+mod console;
+mod error;
+mod lag;
+mod login;
+mod metrics;
+mod origin;
+mod proxy_v2;
+mod records;
+mod request;
+mod routes;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use headwater_client::{Bootstrap, ClientConfig, Runtime};
+use headwater_env::Env;
+use headwater_env::net::TcpListener;
+use headwater_env::real::RealEnv;
+use headwater_security::{ListenerSettings, SettingsError};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use crate::callers::Callers;
+use crate::connection::Certificate;
+use crate::login::Tokens;
+use crate::request::Limits;
+
+/// How long running requests may continue after a stop.
+const STOP_WAIT: Duration = Duration::from_secs(2);
+
+/// Who may use a server.
+pub struct Config {
+    /// How callers identify themselves.
+    pub login: Login,
+    /// The certificate and key; `None`, or settings without TLS, for plain HTTP. Changed files are reloaded.
+    pub tls: Option<ListenerSettings>,
+    /// The names that `Host` may have, besides IP addresses and `localhost`.
+    pub hosts: Vec<String>,
+    /// Whether other machines may connect although TLS or a login is missing.
+    pub allow_insecure: bool,
+}
+
+/// How callers identify themselves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Login {
+    /// Not at all. The backend must have no more rights than everyone has at the Kafka port.
+    Anonymous,
+    /// With [`Server::token`]. All callers get the rights of the backend.
+    Token,
+    /// With the credentials of a Kafka user, for one of these SASL mechanisms.
+    User(Vec<String>),
+    /// With a client certificate. It cannot be passed on to brokers, so only the node's own metrics are served.
+    Certificate,
+}
+
+/// The cluster behind a server.
+pub struct Backend {
+    /// The runtime of the clients.
+    pub runtime: Runtime,
+    /// Where they find the cluster.
+    pub bootstrap: Bootstrap,
+    /// Their settings. With [`Login::User`], they must select SASL and have no credentials.
+    pub client: ClientConfig,
+    /// The node in this process, if any.
+    pub node: Option<Arc<dyn Node>>,
+}
+
+/// What only the broker in this process knows.
+pub trait Node: Send + Sync {
+    /// Returns its id.
+    fn id(&self) -> i32;
+    /// Returns its metrics in the OpenMetrics text format. May block.
+    fn metrics(&self) -> String;
+    /// Returns whether an authenticated user, or the anonymous one, may see them.
+    fn may_see_metrics(&self, user: Option<&str>, address: IpAddr) -> bool;
+    /// Returns why it does not serve clients, if it does not.
+    fn not_ready_reason(&self) -> BoxFuture<'static, Option<String>>;
+}
+
+/// Why a server cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// Listen on loopback, secure the server, or set [`Config::allow_insecure`].
+    #[error("HTTP at {address} would be open to other machines without {missing}")]
+    Insecure {
+        /// The address of the listener.
+        address: SocketAddr,
+        /// `a login` or `TLS`.
+        missing: &'static str,
+    },
+    /// Fix the certificate or the key.
+    #[error(transparent)]
+    Tls(#[from] SettingsError),
+    /// The socket is unusable.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+}
+
+/// A running HTTP server. Dropping it stops it.
+pub struct Server {
+    app: Arc<App>,
+    url: String,
+    _stops: DropGuard,
+}
+
+/// What all requests share.
+struct App {
+    env: RealEnv,
+    config: Config,
+    /// Empty while the node starts.
+    callers: OnceLock<Arc<Callers>>,
+    tokens: Tokens,
+    limits: Limits,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl Server {
+    /// Serves `listener`. Until [`attach`](Self::attach), the server is live but not ready.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub fn start(env: &RealEnv, listener: TcpListener, config: Config) -> Result<Self, StartError> {
+        let certificate = config.tls.clone().map(|tls| Certificate::load(env, tls)).transpose()?.flatten();
+        let mut address = listener.local_addr()?;
+        let missing = match config.login {
+            Login::Anonymous => Some("a login"),
+            _ => certificate.is_none().then_some("TLS"),
+        };
+        if let Some(missing) = missing.filter(|_| !address.ip().is_loopback()) {
+            if !config.allow_insecure {
+                return Err(StartError::Insecure { address, missing });
+            }
+            tracing::warn!(%address, "HTTP is open to other machines without {missing}");
+        }
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        let url = format!("{}://{address}", if certificate.is_some() { "https" } else { "http" });
+        let (callers, limits, stop, tasks) = Default::default();
+        let app = Arc::new(App {
+            env: env.clone(),
+            config,
+            callers,
+            tokens: Tokens::new(env),
+            limits,
+            stop,
+            tasks,
+        });
+        app.spawn("http-accept", connection::accept(Arc::clone(&app), listener, certificate));
+        Ok(Self { _stops: app.stop.clone().drop_guard(), app, url })
+    }
+
+    /// Starts to serve a cluster. Later calls do nothing.
+    pub fn attach(&self, backend: Backend) {
+        self.app.callers.get_or_init(|| Callers::new(&self.app, backend));
+    }
+
+    /// Returns the base URL, without a slash at the end.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Returns the secret of the server's owner. [`Login::Token`] requires it. With [`Login::Anonymous`], it admits
+    /// requests through a proxy whose name is unknown here.
+    pub fn token(&self) -> Option<&str> {
+        matches!(self.app.config.login, Login::Anonymous | Login::Token).then(|| self.app.tokens.of_owner())
+    }
+
+    /// Returns the link that opens the console.
+    pub fn link(&self) -> String {
+        match self.app.config.login {
+            Login::Token => format!("{}/#token={}", self.url, self.app.tokens.of_owner()),
+            _ => format!("{}/", self.url),
+        }
+    }
+
+    /// Closes the port, and gives running requests two seconds to finish.
+    pub async fn stop(self) {
+        self.app.stop.cancel();
+        self.app.tasks.close();
+        self.app.tasks.wait().await;
+    }
+}
+
+impl App {
+    /// Spawns a task that ends soon after [`App::stop`] is cancelled.
+    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        drop(self.env.spawn(name, self.tasks.track_future(task)));
+    }
+}

@@ -1,0 +1,205 @@
+//! Serves a range of a topic as a table. A blocking thread scans and encodes, one piece ahead of the client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Path, Query};
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::http::{StatusCode, Version};
+use axum::response::{AppendHeaders, IntoResponse, Response};
+use futures_util::{StreamExt, stream};
+use headwater_arrow::source::ClusterSources;
+use headwater_arrow::{
+    BatchLimits, BytesAsText, DecodeError, Download, DownloadError, FieldSource, FileFormat, InferError,
+    Interruption, OffsetBound, ScanBound, ScanError, ScanPlan, SourceError, TableOptions, ValueSchema,
+};
+use headwater_client::ErrorCode;
+use headwater_env::Env;
+use headwater_record::DECOMPRESSED_BYTES_MAX;
+use serde::Deserialize;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use super::range::{Partitions, Place, Selection};
+use super::{Isolation, consumer_config};
+use crate::error::{Error, Result};
+use crate::login::Call;
+
+const DURATION_MAX: Duration = Duration::from_secs(3600);
+const BATCH_LIMITS: BatchLimits =
+    BatchLimits { rows: 8192, bytes: 1 << 20, decompressed: DECOMPRESSED_BYTES_MAX };
+const WARNING_CHARACTERS_MAX: usize = 1000;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Parameters {
+    partitions: Option<Partitions>,
+    start: Option<Place>,
+    end: Option<Place>,
+    columns: Option<String>,
+    value_schema: Option<String>,
+    encoding: BytesAsText,
+    isolation: Isolation,
+}
+
+impl Parameters {
+    fn table(&self) -> Result<TableOptions> {
+        let fields = match self.value_schema.as_deref() {
+            None => None,
+            Some("infer") => Some(FieldSource::Records { sample: None }),
+            Some(schema) => Some(FieldSource::Chosen(ValueSchema::parse(schema).map_err(Error::invalid)?)),
+        };
+        let columns =
+            self.columns.as_ref().map(|names| names.split(',').map(|name| name.trim().to_owned()).collect());
+        Ok(TableOptions { columns, fields, bad_rows: None })
+    }
+
+    /// Converts `start` or `end`. `unbounded` is the place that it has by default.
+    async fn bound(
+        &self,
+        call: &Call,
+        topic: &str,
+        place: Option<&Place>,
+        unbounded: Place,
+    ) -> Result<ScanBound> {
+        let offsets = match place.filter(|place| **place != unbounded) {
+            None => return Ok(ScanBound::default()),
+            Some(Place::Time(time_ms)) => return Ok(ScanBound::time(*time_ms)),
+            Some(Place::Offset(offset)) => OffsetBound::All(*offset),
+            Some(Place::Offsets(offsets)) => OffsetBound::Each(offsets.clone()),
+            Some(place) => {
+                let found = Selection::find(
+                    call,
+                    topic,
+                    self.partitions.as_ref(),
+                    (place, place),
+                    self.isolation.into(),
+                );
+                OffsetBound::Each(found.await?.complete()?.starts())
+            }
+        };
+        Ok(ScanBound { offsets: Some(offsets), time_ms: None })
+    }
+}
+
+pub(crate) async fn download(
+    call: Call,
+    Path((topic, extension)): Path<(String, String)>,
+    Query(parameters): Query<Parameters>,
+    version: Version,
+) -> Result<Response> {
+    let (format, media_type) = match extension.as_str() {
+        "arrow" => (FileFormat::Arrow, "application/vnd.apache.arrow.stream"),
+        "parquet" => (FileFormat::Parquet, "application/vnd.apache.parquet"),
+        "csv" => (FileFormat::Csv(parameters.encoding), "text/csv; charset=utf-8"),
+        "jsonl" => (FileFormat::JsonLines(parameters.encoding), "application/jsonl; charset=utf-8"),
+        _ => {
+            return Err(Error::invalid(format!("unknown format `{extension}`"))
+                .hint("use arrow, parquet, csv or jsonl"));
+        }
+    };
+    if version < Version::HTTP_11 {
+        return Err(Error::invalid("with HTTP/1.0, a download that fails would look complete")
+            .hint("use HTTP/1.1; for nginx, set `proxy_http_version 1.1`"));
+    }
+    let table = parameters.table()?;
+    call.topic(&topic).await?;
+    let slot = call.app.limits.downloads.take().await?;
+    let (env, (sender, pieces)) = (call.app.env.clone(), mpsc::channel(1));
+    let (own_env, client, deadline) = (env.clone(), sender.clone(), env.now() + DURATION_MAX);
+    let plan = ScanPlan {
+        start: parameters.bound(&call, &topic, parameters.start.as_ref(), Place::Earliest).await?,
+        end: parameters.bound(&call, &topic, parameters.end.as_ref(), Place::Latest).await?,
+        partitions: parameters.partitions.map(|partitions| partitions.0.into_iter().collect()),
+        limits: BATCH_LIMITS,
+        interrupt: Arc::new(move || match own_env.now() < deadline {
+            _ if client.is_closed() => Err(Interruption::Cancelled),
+            true => Ok(()),
+            false => Err(Interruption::DeadlinePassed),
+        }),
+        ..ScanPlan::default()
+    };
+    let disposition = format!("attachment; filename=\"{topic}.{extension}\"");
+    // An error in the first piece can still be the status of the response.
+    let begin = move || {
+        let mut download = begin(&call, &topic, parameters.isolation, plan, &table, format)?;
+        Ok::<_, Error>((download.next_piece()?, download, slot))
+    };
+    let (first, mut download, slot) = env.blocking(begin).await?;
+    let warnings: Vec<_> =
+        download.warnings.iter().map(|warning| ("headwater-warning", ascii(warning))).collect();
+    drop(env.blocking(move || {
+        while sender.blocking_send(download.next_piece().map_err(Error::from)).is_ok() {}
+        drop(slot);
+    }));
+    // Only the explicit end completes the response. A closed channel means that the thread has panicked.
+    let others = stream::try_unfold(pieces, |mut pieces| async {
+        let piece = pieces.recv().await.unwrap_or_else(|| Err(Error::not_ready("the scan has stopped")));
+        let piece = piece.inspect_err(|error| tracing::warn!(reason = error.message, "download failed"))?;
+        Ok::<_, Error>(piece.map(|piece| (piece, pieces)))
+    });
+    let body = Body::from_stream(stream::iter(first.map(Ok)).chain(others));
+    let headers = [(CONTENT_TYPE, media_type), (CONTENT_DISPOSITION, &disposition)];
+    Ok((headers, AppendHeaders(warnings), body).into_response())
+}
+
+fn begin(
+    call: &Call,
+    topic: &str,
+    isolation: Isolation,
+    plan: ScanPlan,
+    table: &TableOptions,
+    format: FileFormat,
+) -> Result<Download> {
+    let interrupt = Arc::clone(&plan.interrupt);
+    let open = || {
+        let consumer =
+            ClusterSources::consumer(call.runtime.clone(), call.brokers(), consumer_config(call, isolation));
+        let consumer = consumer.map_err(|error| ScanError::Open(error.into()))?;
+        let sources = ClusterSources::new(consumer, Handle::current()).of_topic(topic, &*interrupt);
+        sources
+            .map_err(|error| ScanError::Open(error.into()))?
+            .ok_or_else(|| ScanError::Open("the topic is gone".into()))
+    };
+    Ok(Download::begin(plan, &open, table, format)?)
+}
+
+fn ascii(text: &str) -> String {
+    text.chars()
+        .take(WARNING_CHARACTERS_MAX)
+        .map(|one| if matches!(one, ' '..='~') { one } else { '?' })
+        .collect()
+}
+
+impl From<DownloadError> for Error {
+    fn from(error: DownloadError) -> Self {
+        match error {
+            DownloadError::Scan(error) | DownloadError::Infer(InferError::Scan(error)) => error.into(),
+            DownloadError::NotText(_) => {
+                Self::unprocessable(error).hint("add `encoding=base64`, or download Arrow or Parquet")
+            }
+            _ => Self::invalid(error).hint("check `columns` and `value_schema`, or choose another format"),
+        }
+    }
+}
+
+impl From<ScanError> for Error {
+    fn from(error: ScanError) -> Self {
+        match error {
+            ScanError::Source { source: SourceError::Client(error), .. } => error.into(),
+            ScanError::Source { .. } | ScanError::DataLoss { .. } | ScanError::Recreated { .. } => {
+                Self::kafka(ErrorCode::OffsetOutOfRange, error)
+            }
+            ScanError::Decode(DecodeError::BadValue { .. }) => {
+                Self::unprocessable(error).hint("correct `value_schema`, or set it to `infer`")
+            }
+            ScanError::Decode(_) => Self::kafka(ErrorCode::CorruptMessage, error),
+            ScanError::UnknownPartitions { .. } => {
+                Self::new(StatusCode::NOT_FOUND, "UNKNOWN_PARTITION", error)
+            }
+            ScanError::Reversed => Self::invalid(error),
+            ScanError::Open(_) | ScanError::Interrupted(_) => Self::not_ready(error),
+        }
+    }
+}

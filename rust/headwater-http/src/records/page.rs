@@ -1,0 +1,323 @@
+//! Reads one page of records, oldest or newest first, without state on the server.
+//!
+//! Each partition offers its matches in the order of reading, and the page keeps those of the lowest rank. The rank
+//! follows the timestamps, but never falls within a partition. So a page has a prefix of each partition even if
+//! timestamps are out of order, and one offset per partition says where the next page begins.
+//!
+//! Kafka only reads forwards. To read backwards, a partition fetches a window before its end, and a smaller one if the
+//! response does not reach that end.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Path, Query};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use headwater_client::FetchedPartition;
+use headwater_env::Env;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::range::{Partitions, Place, Selection, cursor};
+use super::{Isolation, Search, SearchIn, to_json};
+use crate::error::{Error, Result, Warnings};
+use crate::login::Call;
+use crate::request::JsonBody;
+
+const RECORDS_DEFAULT: usize = 100;
+const RECORDS_MAX: usize = 10_000;
+/// The size of a page, unless its only record is larger.
+const BYTES_MAX: usize = 8_000_000;
+const READING_MAX: Duration = Duration::from_secs(5);
+const PARTITIONS_PER_FETCH: usize = 1000;
+const PARTITION_FETCH_BYTES: i32 = 1 << 20;
+/// The pause after a fetch that has returned nothing, as it does while a new leader catches up.
+const EMPTY_PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Parameters {
+    partitions: Option<Partitions>,
+    start: Option<Place>,
+    end: Option<Place>,
+    group: Option<String>,
+    order: Order,
+    limit: Option<usize>,
+    search: Option<String>,
+    search_in: SearchIn,
+    isolation: Isolation,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Order {
+    #[default]
+    Oldest,
+    Newest,
+}
+
+#[derive(Serialize)]
+struct Answer {
+    records: Vec<Box<RawValue>>,
+    next: String,
+    complete: bool,
+    scanned: u64,
+    warnings: Warnings,
+}
+
+/// A response that keeps its slot until it is sent, so that slow readers cannot pile up pages in memory.
+struct Unsent {
+    json: Vec<u8>,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.json
+    }
+}
+
+pub(crate) async fn search(
+    call: Call,
+    topic: Path<String>,
+    JsonBody(parameters): JsonBody<Parameters>,
+) -> Result<Response> {
+    read(call, topic, Query(parameters)).await
+}
+
+pub(crate) async fn read(
+    call: Call,
+    Path(topic): Path<String>,
+    Query(parameters): Query<Parameters>,
+) -> Result<Response> {
+    let Parameters { partitions, start, end, group, order, limit, search, search_in, isolation } = parameters;
+    let limit = limit.unwrap_or(RECORDS_DEFAULT);
+    if !(1..=RECORDS_MAX).contains(&limit) {
+        return Err(Error::invalid(format!("`limit` must be from 1 to {RECORDS_MAX}")));
+    }
+    let slot = call.app.limits.pages.take().await?;
+    let search = Search::new(search.as_deref(), search_in)?;
+    let start = match (start, group) {
+        (Some(_), Some(_)) => return Err(Error::invalid("`start` and `group` cannot both be set")),
+        (None, Some(group)) => committed(&call, &group, &topic).await?,
+        (start, None) => start.unwrap_or(Place::Earliest),
+    };
+    let end = end.unwrap_or(Place::Latest);
+    let mut selection =
+        Selection::find(&call, &topic, partitions.as_ref(), (&start, &end), isolation.into()).await?;
+    let page = Page::new(&selection.ranges, order, limit, search);
+    let (page, slot) = fill(&call, (page, slot), &mut selection, isolation).await?;
+    // A partition that is unavailable keeps the offset that the request gave it.
+    let mut next = if order == Order::Oldest { start.named() } else { end.named() };
+    next.extend(page.next());
+    let answer = Answer {
+        complete: selection.is_complete
+            && page.partitions.values().all(|partition| partition.unread.is_empty()),
+        records: page.records.into_values().map(|record| record.json).collect(),
+        next: cursor(&next),
+        scanned: page.scanned,
+        warnings: selection.warnings,
+    };
+    let unsent = Unsent { json: serde_json::to_vec(&answer).map_err(Error::invalid)?, _slot: slot };
+    Ok(([(CONTENT_TYPE, "application/json")], Body::from(Bytes::from_owner(unsent))).into_response())
+}
+
+async fn committed(call: &Call, group: &str, topic: &str) -> Result<Place> {
+    let all = call.admin.list_group_offsets(group, None).await?.into_iter();
+    let of_topic = all.filter(|(name, _)| *name.topic == *topic);
+    Ok(Place::Offsets(of_topic.filter_map(|(name, offset)| Some((name.partition, offset?.offset))).collect()))
+}
+
+/// Reads until the page is final or the time is up. The slot goes with the page, because decoding continues after the
+/// caller has left.
+async fn fill(
+    call: &Call,
+    (mut page, mut slot): (Page, OwnedSemaphorePermit),
+    selection: &mut Selection,
+    isolation: Isolation,
+) -> Result<(Page, OwnedSemaphorePermit)> {
+    let env = &call.app.env;
+    let deadline = env.now() + READING_MAX;
+    loop {
+        let wanted = page.wanted().take(PARTITIONS_PER_FETCH);
+        let offsets: BTreeMap<_, _> =
+            wanted.map(|(partition, offset)| (selection.name(partition), offset)).collect();
+        if offsets.is_empty() {
+            return Ok((page, slot));
+        }
+        if env.now() >= deadline {
+            selection.warnings.add("the time for this page ended before all records were examined");
+            return Ok((page, slot));
+        }
+        let mut responses = Vec::new();
+        for (name, outcome) in call.briefly().fetch(&offsets, PARTITION_FETCH_BYTES, isolation.into()).await?
+        {
+            match outcome {
+                Ok(fetched) => {
+                    responses.extend((fetched.end_offset > fetched.start_offset).then_some(fetched))
+                }
+                Err(error) if error.retriable() => {
+                    selection.warnings.add(format_args!("cannot read {name}: {error}"));
+                    page.partition(name.partition).is_stopped = true;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        if responses.is_empty() {
+            tokio::time::sleep(EMPTY_PAUSE).await;
+        }
+        let own_env = env.clone();
+        let decode = move || {
+            let is_late = || own_env.now() >= deadline;
+            responses.into_iter().try_for_each(|fetched| page.add(fetched, &is_late)).map(|()| (page, slot))
+        };
+        (page, slot) = env.blocking(decode).await?;
+    }
+}
+
+struct Page {
+    order: Order,
+    limit: usize,
+    search: Search,
+    partitions: BTreeMap<i32, Partition>,
+    /// By rank, partition, and the order of reading.
+    records: BTreeMap<(i64, i32, i64), Match>,
+    bytes: usize,
+    scanned: u64,
+}
+
+struct Partition {
+    /// The offsets that are left for later pages.
+    unread: Range<i64>,
+    /// The rank of its last match.
+    rank: i64,
+    /// How many offsets the next fetch covers when reading backwards.
+    window: i64,
+    /// Whether it has failed, or a match did not fit.
+    is_stopped: bool,
+}
+
+struct Match {
+    offset: i64,
+    timestamp: i64,
+    json: Box<RawValue>,
+}
+
+impl Page {
+    fn new(ranges: &BTreeMap<i32, Range<i64>>, order: Order, limit: usize, search: Search) -> Self {
+        let window = (limit / ranges.len() + 1) as i64;
+        let partition = |unread| Partition { unread, rank: i64::MIN, window, is_stopped: false };
+        let partitions = ranges.iter().map(|(index, range)| (*index, partition(range.clone()))).collect();
+        Self { order, limit, search, partitions, records: BTreeMap::new(), bytes: 0, scanned: 0 }
+    }
+
+    fn partition(&mut self, index: i32) -> &mut Partition {
+        self.partitions.get_mut(&index).expect("only partitions of the page are fetched")
+    }
+
+    /// Returns the partitions and offsets to fetch next.
+    fn wanted(&self) -> impl Iterator<Item = (i32, i64)> {
+        let open = self.partitions.iter().filter(|(_, one)| !one.is_stopped && !one.unread.is_empty());
+        open.map(|(index, Partition { unread, window, .. })| match self.order {
+            Order::Oldest => (*index, unread.start),
+            Order::Newest => (*index, unread.start.max(unread.end - window)),
+        })
+    }
+
+    /// Returns where the next page begins.
+    fn next(&self) -> impl Iterator<Item = (i32, i64)> {
+        let edge = |unread: &Range<i64>| if self.order == Order::Oldest { unread.start } else { unread.end };
+        self.partitions.iter().map(move |(index, partition)| (*index, edge(&partition.unread)))
+    }
+
+    fn add(&mut self, mut fetched: FetchedPartition, is_late: &dyn Fn() -> bool) -> Result<()> {
+        let (order, partition) = (self.order, self.partition(fetched.partition));
+        let (covered, missing) =
+            (fetched.end_offset - fetched.start_offset, partition.unread.end - fetched.end_offset);
+        fetched.end_offset = fetched.end_offset.min(partition.unread.end);
+        match order {
+            _ if partition.is_stopped || is_late() => {}
+            Order::Oldest => self.add_forwards(&fetched, is_late)?,
+            Order::Newest if missing > 0 => partition.window = covered.min(missing),
+            Order::Newest => {
+                partition.window = covered - covered / 4;
+                self.add_backwards(&fetched, is_late)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_forwards(&mut self, fetched: &FetchedPartition, is_late: &dyn Fn() -> bool) -> Result<()> {
+        let (index, mut records) = (fetched.partition, fetched.records());
+        while let Some(record) = records.next_record()? {
+            self.scanned += 1;
+            self.partition(index).unread.start = record.offset + 1;
+            if self.search.matches(&record) {
+                let (offset, timestamp) = (record.offset, record.timestamp);
+                self.offer(index, Match { offset, timestamp, json: to_json(fetched, record)? });
+            }
+            if self.partition(index).is_stopped || is_late() {
+                return Ok(());
+            }
+        }
+        self.partition(index).unread.start = fetched.end_offset;
+        Ok(())
+    }
+
+    fn add_backwards(&mut self, fetched: &FetchedPartition, is_late: &dyn Fn() -> bool) -> Result<()> {
+        let (index, mut records) = (fetched.partition, fetched.records());
+        // The last matches, which are all those from `first` on.
+        let (mut last, mut bytes, mut first) = (VecDeque::new(), 0, fetched.start_offset);
+        while let Some(record) = records.next_record()? {
+            if is_late() {
+                return Ok(());
+            }
+            self.scanned += 1;
+            if self.search.matches(&record) {
+                let json = to_json(fetched, record)?;
+                bytes += json.get().len();
+                last.push_back(Match { offset: record.offset, timestamp: record.timestamp, json });
+            }
+            while self.overflows(last.len(), bytes)
+                && let Some(dropped) = last.pop_front()
+            {
+                (bytes, first) = (bytes - dropped.json.get().len(), dropped.offset + 1);
+            }
+        }
+        self.partition(index).unread.end = first;
+        while let Some(found) = last.pop_back().filter(|_| !self.partition(index).is_stopped) {
+            self.offer(index, found);
+        }
+        Ok(())
+    }
+
+    fn overflows(&self, count: usize, bytes: usize) -> bool {
+        count > self.limit || count > 1 && bytes > BYTES_MAX
+    }
+
+    /// Adds the next match of a partition, and leaves those that no longer fit to the next page.
+    fn offer(&mut self, index: i32, found: Match) {
+        let order = self.order;
+        let ascending = |number: i64| if order == Order::Oldest { number } else { !number };
+        let partition = self.partition(index);
+        partition.rank = partition.rank.max(ascending(found.timestamp));
+        let key = (partition.rank, index, ascending(found.offset));
+        self.bytes += found.json.get().len();
+        self.records.insert(key, found);
+        while self.overflows(self.records.len(), self.bytes)
+            && let Some(((_, index, _), dropped)) = self.records.pop_last()
+        {
+            self.bytes -= dropped.json.get().len();
+            let partition = self.partition(index);
+            partition.is_stopped = true;
+            match order {
+                Order::Oldest => partition.unread.start = dropped.offset,
+                Order::Newest => partition.unread.end = dropped.offset + 1,
+            }
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Writes records. The requests of one caller share an idempotent producer, and so its batches and flushes.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, Request};
+use axum::response::{IntoResponse, Response};
+use headwater_client::json::JsonRecord;
+use headwater_client::{
+    ClientError, ErrorCode, ProduceError, ProduceRecord, Producer, ProducerConfig, RecordHeader, TopicHandle,
+};
+use headwater_env::Env;
+use headwater_record::Uuid;
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+
+use crate::callers::CALL_TIMEOUT;
+use crate::error::{Error, Result};
+use crate::login::Call;
+use crate::request::{Body, RECORDS_BODY_BYTES_MAX};
+
+const RECORDS_MAX: usize = 100_000;
+/// Enough to replace a leader that hangs.
+const DELIVERY_TIMEOUT_MS: u64 = 30_000;
+/// How long a topic is used without looking it up again.
+const LOOKUP_LASTS: Duration = Duration::from_secs(1);
+const TOPICS_MAX: usize = 5000;
+
+/// A list that stops reading at [`RECORDS_MAX`]: a small body can hold millions of empty records.
+pub(crate) struct Records<T>(Vec<T>);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Records<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(RecordsVisitor(PhantomData))
+    }
+}
+
+struct RecordsVisitor<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for RecordsVisitor<T> {
+    type Value = Records<T>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "a list of 1 to {RECORDS_MAX} records")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Records<T>, A::Error> {
+        let records = std::iter::from_fn(|| list.next_element().transpose()).take(RECORDS_MAX + 1);
+        let records: Vec<T> = records.collect::<Result<_, _>>()?;
+        match records.len() {
+            1..=RECORDS_MAX => Ok(Records(records)),
+            count => Err(A::Error::invalid_length(count, &self)),
+        }
+    }
+}
+
+impl<T> Records<T> {
+    pub(crate) fn convert<'a>(
+        self,
+        read: impl Fn(T) -> Result<JsonRecord<'a>, String>,
+    ) -> Result<Vec<JsonRecord<'a>>> {
+        let read = |(index, record)| {
+            read(record).map_err(|why| Error::unprocessable(format!("record {index}: {why}")))
+        };
+        self.0.into_iter().enumerate().map(read).collect()
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Batch<'a> {
+    #[serde(borrow)]
+    records: Records<&'a RawValue>,
+}
+
+/// What has happened to one record.
+#[derive(Clone, Default, Serialize)]
+pub(crate) struct Outcome {
+    partition: Option<i32>,
+    offset: Option<i64>,
+    error_code: Option<u32>,
+    error: Option<&'static str>,
+}
+
+/// The outcomes of a request, and the first error.
+#[derive(Default, Serialize)]
+pub(crate) struct Written {
+    #[serde(flatten)]
+    error: Option<Error>,
+    offsets: Vec<Outcome>,
+}
+
+impl Written {
+    /// Returns `success` if all records are stored. REST Proxy also answers 200 if they are not, which clients miss.
+    pub(crate) fn respond(self, success: impl FnOnce(Vec<Outcome>) -> Response) -> Response {
+        match &self.error {
+            Some(error) => (error.status, Json(&self)).into_response(),
+            None => success(self.offsets),
+        }
+    }
+
+    fn failed(&mut self, error: ClientError) -> Outcome {
+        let error = Error::from(error);
+        let outcome =
+            Outcome { error_code: Some(error.error_code), error: Some(error.code), ..Outcome::default() };
+        self.error.get_or_insert(error);
+        outcome
+    }
+}
+
+/// The producer of a caller. It is replaced when one of its topics changes, which it would only notice much later.
+#[derive(Default)]
+pub(crate) struct Writer {
+    topics: HashMap<String, Target>,
+}
+
+#[derive(Clone)]
+struct Target {
+    producer: Producer,
+    handle: TopicHandle,
+    id: Uuid,
+    partitions: i32,
+    found_at: Instant,
+}
+
+impl Writer {
+    /// Stops using the producer if it knows `topic`. Running requests keep it until they end.
+    pub(crate) fn forget(&mut self, topic: &str) {
+        if self.topics.contains_key(topic) {
+            self.topics.clear();
+        }
+    }
+}
+
+pub(crate) async fn produce(call: Call, Path(topic): Path<String>, request: Request) -> Result<Response> {
+    let body = Body::read(request, RECORDS_BODY_BYTES_MAX).await?;
+    let records =
+        body.json::<Batch<'_>>()?.records.convert(|record| JsonRecord::parse(record.get().as_bytes()))?;
+    let written = write(&call, &topic, &records, false).await?;
+    Ok(written.respond(|offsets| Json(Written { error: None, offsets }).into_response()))
+}
+
+/// Writes the records, and waits until each is stored or has failed. After an `Err`, none was written.
+pub(crate) async fn write(
+    call: &Call,
+    topic: &str,
+    records: &[JsonRecord<'_>],
+    allow_auto_creation: bool,
+) -> Result<Written> {
+    let unknown = |count| {
+        records.iter().filter_map(|record| record.partition).find(|index| !(0..count).contains(index))
+    };
+    let is_usable = |target: &Target| {
+        call.app.env.now() < target.found_at + LOOKUP_LASTS && unknown(target.partitions).is_none()
+    };
+    let known = call.writer.lock().topics.get(topic).cloned();
+    let target = match known.filter(is_usable) {
+        Some(target) => target,
+        None => Box::pin(look_up(call, topic, allow_auto_creation)).await?,
+    };
+    if let Some(partition) = unknown(target.partitions) {
+        return Err(Error::unknown_partition(topic, partition));
+    }
+    let written = send(&target.producer, &target.handle, records).await;
+    // A broker rejects a whole batch for one invalid record, which may belong to another request.
+    let rejections = [ErrorCode::InvalidRecord, ErrorCode::InvalidTimestamp].map(|code| Some(code.name()));
+    if written.offsets.iter().all(|outcome| rejections.contains(&outcome.error)) {
+        let alone = new_producer(call)?;
+        return Ok(send(&alone, &alone.existing_topic(topic).map_err(ClientError::from)?, records).await);
+    }
+    if written.error.is_some() {
+        call.writer.lock().forget(topic);
+    }
+    Ok(written)
+}
+
+async fn look_up(call: &Call, name: &str, allow_auto_creation: bool) -> Result<Target> {
+    let topic = call
+        .look_up_topic(name, allow_auto_creation)
+        .await
+        .inspect_err(|_| call.writer.lock().forget(name))?;
+    let (id, partitions) = (topic.topic_id, topic.partitions.len() as i32);
+    let topics = &mut call.writer.lock().topics;
+    if topics
+        .get(name)
+        .map_or(topics.len() >= TOPICS_MAX, |known| (known.id, known.partitions) != (id, partitions))
+    {
+        topics.clear();
+    }
+    let producer =
+        topics.values().next().map_or_else(|| new_producer(call), |other| Ok(other.producer.clone()))?;
+    let handle = producer.existing_topic(name).map_err(ClientError::from)?;
+    let target = Target { producer, handle, id, partitions, found_at: call.app.env.now() };
+    topics.insert(name.to_owned(), target.clone());
+    Ok(target)
+}
+
+fn new_producer(call: &Call) -> Result<Producer> {
+    let call_timeout_ms = CALL_TIMEOUT.as_millis() as u64;
+    let mut config = ProducerConfig {
+        client: call.admin.client().config().clone(),
+        linger_ms: 0,
+        max_block_ms: call_timeout_ms,
+        delivery_timeout_ms: DELIVERY_TIMEOUT_MS,
+        // The topic decides how large a record may be.
+        max_request_size: RECORDS_BODY_BYTES_MAX,
+        ..ProducerConfig::default()
+    };
+    config.client.request_timeout_ms = call_timeout_ms;
+    Ok(Producer::new(call.runtime.clone(), call.brokers(), config)?)
+}
+
+async fn send(producer: &Producer, topic: &TopicHandle, records: &[JsonRecord<'_>]) -> Written {
+    let (mut written, mut unsent) = (Written::default(), Outcome::default());
+    let mut deliveries = Vec::with_capacity(records.len());
+    for JsonRecord { partition, timestamp, key, value, headers } in records {
+        let headers: Vec<_> =
+            headers.iter().map(|(key, value)| RecordHeader { key, value: value.as_deref() }).collect();
+        let (key, value) = (key.as_deref(), value.as_deref());
+        let record = ProduceRecord {
+            partition: *partition,
+            timestamp: *timestamp,
+            key,
+            value,
+            headers: &headers,
+            token: None,
+        };
+        let appended = match producer.produce_tracked(topic, &record) {
+            Err(ProduceError::WouldBlock(_)) => Box::pin(producer.send(topic, &record)).await,
+            outcome => outcome.map_err(ClientError::from),
+        };
+        match appended {
+            Ok(delivery) => deliveries.push(delivery),
+            Err(error) => {
+                unsent = written.failed(error);
+                break;
+            }
+        }
+    }
+    for delivery in deliveries {
+        let result = match delivery.peek() {
+            Some(result) => result,
+            None => delivery.wait().await,
+        };
+        let outcome = match result {
+            Ok(stored) => Outcome {
+                partition: Some(stored.partition),
+                offset: Some(stored.offset),
+                ..Outcome::default()
+            },
+            Err(error) => written.failed(error),
+        };
+        written.offsets.push(outcome);
+    }
+    written.offsets.resize(records.len(), unsent);
+    written
+}

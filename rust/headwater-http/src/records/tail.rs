@@ -1,0 +1,209 @@
+//! Follows a topic as server-sent events. Each tail has a consumer, which only fetches as fast as the client reads.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::fmt::Write;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Path, Query};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use futures_util::{StreamExt, stream};
+use headwater_arrow::source::ClusterSources;
+use headwater_client::{Consumer, ErrorCode, FetchedPartition, PollLimits};
+use headwater_env::Env;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+use super::range::{Partitions, Place, Selection, cursor};
+use super::{Isolation, Search, SearchIn, consumer_config, to_json};
+use crate::error::{Error, Result};
+use crate::login::Call;
+use crate::request::header;
+
+const SECONDS_MAX: u64 = 600;
+/// How often a tail checks its topic and its login, and shows proxies that it is alive.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const FETCH_WAIT_MS: u64 = 2000;
+const PIECE_BYTES: usize = 256 << 10;
+/// With more partitions, an id is too long to repeat in each event.
+const PARTITIONS_WITH_EACH_ID_MAX: usize = 64;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Parameters {
+    partitions: Option<Partitions>,
+    start: Option<Place>,
+    limit: Option<std::num::NonZeroU64>,
+    seconds: Option<u64>,
+    search: Option<String>,
+    search_in: SearchIn,
+    isolation: Isolation,
+}
+
+struct Tail {
+    call: Call,
+    consumer: Consumer,
+    selection: Selection,
+    search: Search,
+    /// The offset after the last examined record of each partition.
+    positions: BTreeMap<i32, i64>,
+    polled: VecDeque<FetchedPartition>,
+    records_left: u64,
+    check_at: Instant,
+    ends_at: Instant,
+    _slot: OwnedSemaphorePermit,
+}
+
+pub(crate) async fn follow(
+    call: Call,
+    Path(topic): Path<String>,
+    Query(mut parameters): Query<Parameters>,
+    headers: HeaderMap,
+) -> Result<Response> {
+    if let Some(id) = header(&headers, "last-event-id").filter(|id| !id.is_empty()) {
+        let place = id.to_owned().try_into();
+        parameters.start =
+            Some(place.map_err(|why| Error::invalid(format!("invalid `Last-Event-ID`: {why}")))?);
+    }
+    let tail = Box::new(Tail::open(call, &topic, parameters).await?);
+    let first = tail.event("start", &json!({ "warnings": tail.selection.warnings }));
+    let others = stream::unfold(Some(tail), |tail| async { Some(tail?.next_piece().await) });
+    let body = Body::from_stream(stream::iter([first]).chain(others).map(Ok::<_, Infallible>));
+    // The second header keeps nginx from holding events back.
+    Ok(([("content-type", "text/event-stream; charset=utf-8"), ("x-accel-buffering", "no")], body)
+        .into_response())
+}
+
+impl Tail {
+    async fn open(call: Call, topic: &str, parameters: Parameters) -> Result<Self> {
+        let Parameters { partitions, start, limit, seconds, search, search_in, isolation } = parameters;
+        let (start, seconds) = (start.unwrap_or(Place::Latest), seconds.unwrap_or(SECONDS_MAX));
+        if seconds > SECONDS_MAX {
+            return Err(Error::invalid(format!("`seconds` must be at most {SECONDS_MAX}")));
+        }
+        let _slot = call.app.limits.tails.take().await?;
+        let search = Search::new(search.as_deref(), search_in)?;
+        let selection =
+            Selection::find(&call, topic, partitions.as_ref(), (&start, &Place::Latest), isolation.into())
+                .await?;
+        // A missing permission must be found while it can still be the status of the response.
+        let first = selection
+            .ranges
+            .iter()
+            .take(1)
+            .map(|(index, range)| (selection.name(*index), range.end))
+            .collect();
+        let mut errors =
+            call.briefly().fetch(&first, 1, isolation.into()).await?.into_values().filter_map(Result::err);
+        errors.find(|error| error.is_authorization()).map_or(Ok(()), Err)?;
+
+        let mut config = consumer_config(&call, isolation);
+        (config.fetch_max_wait_ms, config.client.metadata_max_age_ms) =
+            (FETCH_WAIT_MS, CHECK_INTERVAL.as_millis() as u64);
+        let consumer = ClusterSources::consumer(call.runtime.clone(), call.brokers(), config)?;
+        consumer.assign(&Vec::from_iter(selection.ranges.keys().map(|index| selection.name(*index))))?;
+        selection
+            .ranges
+            .iter()
+            .try_for_each(|(index, range)| consumer.seek(&selection.name(*index), range.start))?;
+        if partitions.is_none() && selection.is_complete {
+            consumer.assign_topics(&[topic])?;
+        }
+        let now = call.app.env.now();
+        Ok(Self {
+            positions: start.named().into_iter().chain(selection.starts()).collect(),
+            polled: VecDeque::new(),
+            records_left: limit.map_or(u64::MAX, u64::from),
+            check_at: now + CHECK_INTERVAL,
+            ends_at: now + Duration::from_secs(seconds),
+            call,
+            consumer,
+            selection,
+            search,
+            _slot,
+        })
+    }
+
+    fn event(&self, name: &str, data: &Value) -> String {
+        format!("event: {name}\nid: {}\ndata: {data}\n\n", cursor(&self.positions))
+    }
+
+    /// Returns the next events, and the tail unless they are the last.
+    async fn next_piece(mut self: Box<Self>) -> (String, Option<Box<Self>>) {
+        let (env, stop, mut piece) = (self.call.app.env.clone(), self.call.app.stop.clone(), String::new());
+        while piece.is_empty() {
+            if self.records_left == 0 || env.now() >= self.ends_at || stop.is_cancelled() {
+                return (self.event("end", &json!({})), None);
+            }
+            let mut outcome = stop.run_until_cancelled(self.poll(&mut piece)).await.unwrap_or(Ok(()));
+            if outcome.is_ok() && !self.polled.is_empty() {
+                (outcome, self, piece) =
+                    env.blocking(move || (self.write_records(&mut piece), self, piece)).await;
+            }
+            if let Err(error) = outcome {
+                return (piece + &self.event("failure", &json!(error)), None);
+            }
+        }
+        (piece, Some(self))
+    }
+
+    async fn poll(&mut self, piece: &mut String) -> Result<()> {
+        let env = &self.call.app.env;
+        if env.now() >= self.check_at {
+            self.call.app.callers()?.get(self.call.credentials.clone()).await?;
+            if self.call.topic(&self.selection.topic).await?.topic_id != self.selection.topic_id {
+                return Err(Error::kafka(
+                    ErrorCode::OffsetOutOfRange,
+                    "the topic was deleted and created again",
+                ));
+            }
+            self.check_at = env.now() + CHECK_INTERVAL;
+            piece.push_str(":\n\n");
+        } else if self.polled.is_empty() {
+            let wait = self.check_at.min(self.ends_at).saturating_duration_since(env.now());
+            self.polled = self.consumer.poll(PollLimits::bytes(PIECE_BYTES), wait).await?.partitions.into();
+        }
+        Ok(())
+    }
+
+    fn write_records(&mut self, piece: &mut String) -> Result<()> {
+        let has_each_id = self.positions.len() <= PARTITIONS_WITH_EACH_ID_MAX;
+        let is_full = |piece: &str, left| piece.len() >= PIECE_BYTES || left == 0;
+        while !is_full(piece, self.records_left)
+            && let Some(mut fetched) = self.polled.pop_front()
+        {
+            let (mut records, mut next) = (fetched.records(), fetched.end_offset);
+            while let Some(record) = records.next_record()? {
+                if is_full(piece, self.records_left) {
+                    next = record.offset;
+                    break;
+                }
+                if self.search.matches(&record) {
+                    let json = to_json(&fetched, record)?;
+                    self.positions.insert(fetched.partition, record.offset + 1);
+                    self.records_left -= 1;
+                    let id = if has_each_id {
+                        format!("id: {}\n", cursor(&self.positions))
+                    } else {
+                        String::new()
+                    };
+                    // Writing to a string cannot fail.
+                    let _ = write!(piece, "{id}data: {json}\n\n");
+                }
+            }
+            self.positions.insert(fetched.partition, next);
+            if next < fetched.end_offset {
+                fetched.start_offset = next;
+                self.polled.push_front(fetched);
+            }
+        }
+        if !has_each_id && piece.pop().is_some() {
+            let _ = write!(piece, "id: {}\n\n", cursor(&self.positions));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,162 @@
+//! The table of all paths, and what happens before and after each handler.
+
+use std::sync::{Arc, LazyLock};
+
+use axum::Router;
+use axum::body::to_bytes;
+use axum::http::header::{self, HeaderName, HeaderValue};
+use axum::http::{Request, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post, put};
+use hyper::body::Incoming;
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+
+use crate::admin::{access, cluster, configs, groups, topics};
+use crate::connection::Peer;
+use crate::error::{Error, Result};
+use crate::login::TOKEN_HEADER;
+use crate::records::{download, page, produce, tail};
+use crate::{App, Login, console, login, metrics, origin, proxy_v2};
+
+/// The headers of every response that does not set them. A browser neither runs nor embeds such a response.
+const DEFAULT_HEADERS: [(HeaderName, &str); 5] = [
+    (header::CACHE_CONTROL, "no-store"),
+    (header::CONTENT_SECURITY_POLICY, "default-src 'none'; frame-ancestors 'none'"),
+    (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+    (header::REFERRER_POLICY, "same-origin"),
+    (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+];
+
+static ROUTES: LazyLock<TowerToHyperService<Router>> = LazyLock::new(|| TowerToHyperService::new(routes()));
+
+#[rustfmt::skip]
+fn routes() -> Router {
+    Router::new()
+        .route("/api/v1/topics/{topic}/records", get(page::read).post(produce::produce))
+        .route("/api/v1/topics/{topic}/search", post(page::search))
+        .route("/api/v1/topics/{topic}/tail", get(tail::follow))
+        .route("/api/v1/topics/{topic}/records.{format}", get(download::download))
+        .route("/api/v1/topics", get(topics::list).post(topics::create))
+        .route("/api/v1/topics/{topic}", get(topics::describe).patch(topics::add_partitions).delete(topics::delete))
+        .route("/api/v1/topics/{topic}/configs", get(configs::of_topic).patch(configs::alter_topic))
+        .route("/api/v1/groups", get(groups::list))
+        .route("/api/v1/groups/{group}", get(groups::describe).delete(groups::delete))
+        .route("/api/v1/groups/{group}/offsets", get(groups::offsets).post(groups::commit))
+        .route("/api/v1/groups/{group}/reset", post(groups::reset))
+        .route("/api/v1/cluster", get(cluster::health))
+        .route("/api/v1/partitions", get(topics::all_partitions))
+        .route("/api/v1/nodes/{node}/configs", get(configs::of_node).patch(configs::alter_node))
+        .route("/api/v1/transactions", get(cluster::transactions))
+        .route("/api/v1/doctor", get(cluster::doctor))
+        .route("/api/v1/users", get(access::users))
+        .route("/api/v1/users/{user}", put(access::set_password).delete(access::delete_user))
+        .route("/api/v1/acls", get(access::acls).post(access::create_acl).delete(access::delete_acl))
+        .route("/api/v1/quotas", get(access::quotas).patch(access::alter_quotas))
+        .route("/api/v1/session", get(login::describe_session).post(login::create_token).delete(login::delete_token))
+        .route("/brokers", get(proxy_v2::brokers))
+        .route("/topics", get(proxy_v2::topics))
+        .route("/topics/{topic}", get(proxy_v2::topic).post(proxy_v2::produce))
+        .route("/topics/{topic}/partitions", get(proxy_v2::partitions))
+        .route("/topics/{topic}/partitions/{partition}", get(proxy_v2::partition).post(proxy_v2::produce))
+        .route("/topics/{topic}/partitions/{partition}/offsets", get(proxy_v2::offsets))
+        .route("/metrics", get(metrics::scrape))
+        .route("/health/live", get(cluster::live))
+        .route("/health/ready", get(cluster::ready))
+        // Prepares the handlers once instead of for each request.
+        .with_state(())
+}
+
+/// Answers a request.
+pub(crate) async fn respond(peer: Arc<Peer>, mut request: Request<Incoming>) -> Response {
+    // The console has its own form, so the browser must not open a dialog.
+    let asks_for_password = matches!(peer.app.config.login, Login::User(_))
+        && !request.headers().contains_key("x-requested-with");
+    request.extensions_mut().insert(Arc::clone(&peer));
+    let mut response = route(&peer.app, request).await.into_response();
+    let advice = match response.status() {
+        StatusCode::UNAUTHORIZED if asks_for_password => {
+            Some((header::WWW_AUTHENTICATE, r#"Basic realm="Headwater", charset="UTF-8""#))
+        }
+        StatusCode::TOO_MANY_REQUESTS => Some((header::RETRY_AFTER, "1")),
+        _ => None,
+    };
+    for (name, value) in DEFAULT_HEADERS.into_iter().chain(advice) {
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+async fn route(app: &App, mut request: Request<Incoming>) -> Result<Response> {
+    normalize(&mut request)?;
+    let headers = request.headers();
+    if let Some(file) = console::file(&app.env, request.method(), request.uri().path()) {
+        // The files are public. Behind Jupyter's proxy, the page needs them before it can send its token.
+        if !headers.contains_key("x-forwarded-context") {
+            origin::check_host(headers, &app.config.hosts)?;
+        }
+        return Ok(file);
+    }
+    // Another site cannot know a token.
+    if app.tokens.find(&app.env, headers).is_none() {
+        origin::check_host(headers, &app.config.hosts)?;
+        origin::check_site(headers)?;
+    }
+    if request.uri().path().starts_with("/consumers/") {
+        return Err(Error::new(StatusCode::NOT_FOUND, "NOT_FOUND", "this server has no consumer instances")
+            .hint("read with `GET /api/v1/topics/TOPIC/records?group=GROUP`, and then commit the offsets"));
+    }
+    let Ok(response) = ROUTES.call(request).await;
+    Ok(with_json_error(response).await)
+}
+
+/// Removes a slash at the end of the path, as REST Proxy does, and moves the parameter `token` into its header.
+fn normalize(request: &mut Request<Incoming>) -> Result<()> {
+    let uri = request.uri().clone();
+    let path = uri.path().strip_suffix('/').filter(|path| !path.is_empty()).unwrap_or(uri.path());
+    let parameters = || uri.query().unwrap_or_default().split('&');
+    let token = parameters().find_map(|parameter| parameter.strip_prefix("token="));
+    if let Some(token) = token {
+        request.headers_mut().insert(TOKEN_HEADER, token.parse().map_err(Error::invalid)?);
+    }
+    if token.is_some() || path != uri.path() {
+        let others: Vec<&str> = parameters().filter(|parameter| !parameter.starts_with("token=")).collect();
+        *request.uri_mut() = format!("{path}?{}", others.join("&")).parse().map_err(Error::invalid)?;
+    }
+    Ok(())
+}
+
+/// Replaces the text errors of axum's router and extractors.
+async fn with_json_error(response: Response) -> Response {
+    let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
+    if response.status().is_success() || is_json {
+        return response;
+    }
+    let (parts, body) = response.into_parts();
+    let error = match parts.status {
+        StatusCode::NOT_FOUND => Error::new(parts.status, "NOT_FOUND", "there is no such path"),
+        StatusCode::METHOD_NOT_ALLOWED => {
+            Error::new(parts.status, "METHOD_NOT_ALLOWED", "the path has other methods")
+        }
+        _ => {
+            let text = to_bytes(body, usize::MAX).await.unwrap_or_default();
+            Error::invalid(
+                String::from_utf8_lossy(&text).replace("Failed to deserialize query string", "invalid query"),
+            )
+        }
+    };
+    (parts.headers.get(header::ALLOW).map(|methods| [(header::ALLOW, methods.clone())]), error)
+        .into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_document_has_every_path() {
+        let source = include_str!("routes.rs").lines();
+        let routed = source.filter_map(|line| line.trim().strip_prefix(".route(\"/")?.split('"').next());
+        let described = include_str!("../openapi.yaml").lines();
+        let described = described.filter_map(|line| line.strip_prefix("  /")?.strip_suffix(':'));
+        assert_eq!(routed.collect::<Vec<_>>(), described.collect::<Vec<_>>());
+    }
+}
