@@ -1,0 +1,64 @@
+// Badges and messages, and the loading, failed and stale states of a resource.
+
+import { capitalized, clock } from "../format.js";
+import { emit, html, useEffect, useEvent, useState } from "../view.js";
+import { Icon } from "./icon.js";
+
+const TOAST_MS = 8000;
+const STATES_BY_TONE = {
+  good: ["healthy", "active", "Stable", "allow", "live"],
+  warn: ["degraded", "starting", "fenced", "PreparingRebalance", "CompletingRebalance", "reconnecting"],
+  bad: ["unavailable", "unreachable", "isolated", "foreign", "Dead", "deny", "failed"],
+};
+
+/** `tone` is `good`, `warn`, `bad`, `info`, or missing. */
+export const Badge = ({ tone = "", children }) => html`<span class="badge ${tone}">${children}</span>`;
+
+export function State({ name }) {
+  const tone = Object.keys(STATES_BY_TONE).find((tone) => STATES_BY_TONE[tone].includes(name));
+  return html`<${Badge} tone=${tone}><i class="dot" />${capitalized(name)}<//>`;
+}
+
+/** Returns a message of the server as a sentence, with its `literals` as code. */
+export const sentence = (text) =>
+  capitalized(text).split(/`([^`]*)`/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+
+export const Notice = ({ tone, title, children }) => html`
+  <div class="notice ${tone}" role=${tone === "bad" ? "alert" : "status"}>
+    <${Icon} name=${tone} />
+    <div>${title && html`<strong>${sentence(title)}</strong>`}${children}</div>
+  </div>`;
+
+export const Warnings = ({ texts, tone = "warn" }) =>
+  texts?.length > 0 && html`<${Notice} tone=${tone}>${texts.map((text) => html`<p>${sentence(text)}</p>`)}<//>`;
+
+export const Failure = ({ error, children }) => error && html`
+  <${Notice} tone="bad" title=${error.message}>${error.hint && html`<p>${sentence(error.hint)}</p>`}${children}<//>`;
+
+export const Loading = ({ children = "Loading…" }) =>
+  html`<div class="empty muted loading" role="status"><i class="spinner" />${children}</div>`;
+
+/** Shows the error and the warnings of a resource. */
+export const Problems = ({ resource: { data, error, time } }) => html`
+  <${Failure} error=${error}>
+    ${data && html`<p>The data below is out of date. It was loaded at ${clock(time)}.</p>`}
+    <button type="button" onClick=${() => emit("refresh")}>Try again</button>
+  <//>
+  <${Warnings} texts=${data?.warnings} />`;
+
+/** Calls its child, a function, with the data of `resource` as soon as there is some. */
+export const Loaded = ({ resource, children }) => html`
+  <${Problems} resource=${resource} />
+  ${resource.data
+    ? html`<div class="stack ${resource.error ? "stale" : ""}">${children(resource.data)}</div>`
+    : !resource.error && html`<${Loading} />`}`;
+
+export function Toast() {
+  const [event, setEvent] = useState(null);
+  useEvent("toast", setEvent);
+  useEffect(() => {
+    const timer = setTimeout(setEvent, TOAST_MS, null);
+    return () => clearTimeout(timer);
+  }, [event]);
+  return html`<div class="toast" role="status">${event?.detail}</div>`;
+}

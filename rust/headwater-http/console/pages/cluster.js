@@ -1,0 +1,115 @@
+// The cluster: its verdict and traffic, the nodes by rack, and which node has which replica.
+
+import { QueryToggle } from "../components/form.js";
+import { Icon } from "../components/icon.js";
+import { Figures, Page } from "../components/layout.js";
+import { Replica, RoleLegend, roleOf } from "../components/partitions.js";
+import { Badge, Loaded, Problems, State, Warnings, sentence } from "../components/status.js";
+import { Table } from "../components/table.js";
+import { Traffic, sampleTopics } from "../components/traffic.js";
+import { bytes, number, total } from "../format.js";
+import { useResource } from "../resource.js";
+import { link, route } from "../router.js";
+import { html } from "../view.js";
+
+const REPLICAS_PER_CELL_MAX = 24;
+
+function Node({ node, partitions }) {
+  const { id, state } = node;
+  const hosted = partitions?.filter(({ replicas }) => replicas.includes(id));
+  const count = (test) => number(state === "active" ? hosted?.filter(test).length : null);
+  return html`
+    <div class="card node ${state}">
+      <div class="row">
+        <${Icon} name="cluster" />
+        <h2>${id === null ? "Not registered" : html`<a href=${link("cluster", id)}>Node ${id}</a>`}</h2>
+        <span class="end"><${State} name=${state} /></span>
+      </div>
+      <div class="row">
+        <code class="muted">${node.address}</code>
+        ${node.controller && html`<${Badge} tone="info">Controller<//>`}
+        ${node.voter && html`<${Badge}>Voter<//>`}
+        ${node.drained && html`<${Badge} tone="warn">Drained<//>`}
+      </div>
+      <${Figures} small values=${{
+        Leads: count(({ leader }) => leader === id),
+        "In sync": count(({ isr }) => isr.includes(id)),
+        Replicas: number(hosted?.length),
+      }} />
+      ${[node.detail, ...node.problems].map((text) => text && html`<small>${sentence(text)}</small>`)}
+    </div>`;
+}
+
+function Racks({ nodes, topics }) {
+  const partitions = topics?.flatMap((topic) => topic.partitions);
+  const cards = (nodes) => nodes.map((node) => html`<${Node} key=${node.address} ...${{ node, partitions }} />`);
+  const racks = [...Map.groupBy(nodes, (node) => node.rack)].map(([rack, nodes]) => html`
+    <fieldset class="rack columns"><legend>${rack ? `Rack ${rack}` : "No rack"}</legend>${cards(nodes)}</fieldset>`);
+  return html`<div class="columns">${nodes.some((node) => node.rack) ? racks : cards(nodes)}</div>`;
+}
+
+function ReplicasOnNode({ topic, id, nodes }) {
+  const hosted = topic.partitions.filter(({ replicas }) => replicas.includes(id));
+  const hidden = hosted.length - REPLICAS_PER_CELL_MAX;
+  // Replicas that are out of sync must not be cut off.
+  if (hidden > 0) hosted.sort((a, b) => a.isr.includes(id) - b.isr.includes(id));
+  return html`
+    <div class="replicas">
+      ${hosted.slice(0, REPLICAS_PER_CELL_MAX).map((entry) => html`
+        <${Replica} role=${roleOf(entry, id, nodes)} noun="Partition" id=${entry.partition} />`)}
+      ${hidden > 0 && html`<a href=${link("topics", topic.name, "partitions")}>+${number(hidden)}</a>`}
+    </div>`;
+}
+
+function Placement({ nodes, topics }) {
+  const columns = [
+    {
+      title: "Topic",
+      value: "name",
+      kind: "name",
+      show: ({ name }) => html`<a href=${link("topics", name, "partitions")}>${name}</a>`,
+    },
+    ...nodes.filter(({ id }) => id !== null).map(({ id }) => ({
+      title: `Node ${id}`,
+      show: (topic) => html`<${ReplicasOnNode} ...${{ topic, id, nodes }} />`,
+    })),
+  ];
+  const { internal } = route().query;
+  return html`
+    <${Table} title="Replicas" label="topics" columns=${columns} pageSize=${10}
+      rows=${topics.filter((topic) => internal || !topic.internal)}
+      tools=${html`<${RoleLegend} /><${QueryToggle} name="internal">Internal topics<//>`}
+      empty=${html`<a href=${link("topics")}>Create a topic</a> to see its partitions here.`} />`;
+}
+
+function Overview({ health, history }) {
+  const topics = useResource("topics", { sample: sampleTopics });
+  const placement = useResource("partitions");
+  const { nodes } = health;
+  const fresh = (resource) => (resource.error ? undefined : resource.data?.topics);
+  // If no node has reported the partitions, the lists are empty.
+  const count = (value) => number(health.partitions || health.verdict !== "unavailable" ? value : null);
+  return html`
+    <${Warnings} texts=${health.reasons} tone=${health.verdict === "unavailable" ? "bad" : "warn"} />
+    <${Figures} values=${{
+      "Active nodes": `${nodes.filter((node) => node.state === "active").length} of ${nodes.length}`,
+      Topics: number(fresh(topics)?.filter((topic) => !topic.internal).length),
+      "Partitions, with internal": count(health.partitions),
+      "Under-replicated": count(health.under_replicated.length),
+      "Without a leader": count(health.leaderless.length),
+      "Size on leaders": bytes(fresh(topics) && total(fresh(topics), "bytes")),
+    }} />
+    <${Traffic} nodes=${history} topics=${topics.history} />
+    <${Racks} nodes=${nodes} topics=${fresh(placement)} />
+    <${Loaded} resource=${placement}>${({ topics }) => html`<${Placement} nodes=${nodes} topics=${topics} />`}<//>
+    <${Problems} resource=${topics.error ? { error: topics.error } : topics} />`;
+}
+
+export function ClusterPage({ cluster }) {
+  const { data, error, history } = cluster;
+  return html`
+    <${Page} title="Cluster" badge=${data && !error && html`<${State} name=${data.verdict} />`}
+      actions=${data?.cluster_id && html`<span class="muted">ID <code>${data.cluster_id}</code></span>`}>
+      <${Loaded} resource=${cluster}>${(health) => html`<${Overview} health=${health} history=${history} />`}<//>
+    <//>`;
+}

@@ -1,0 +1,119 @@
+// One consumer group: its lag over time, offsets and members, and the reset of its offsets.
+
+import { call, path } from "../api.js";
+import { Chart } from "../components/chart.js";
+import { Delete, DialogButton, changed } from "../components/dialog.js";
+import { Form, PartitionsField, PositionField, Select, position } from "../components/form.js";
+import { Figures, Page, Tabs } from "../components/layout.js";
+import { partitionList, topicLink } from "../components/partitions.js";
+import { Loaded, Notice, State } from "../components/status.js";
+import { Table } from "../components/table.js";
+import { compact, counted, duration, number } from "../format.js";
+import { useResource } from "../resource.js";
+import { link } from "../router.js";
+import { html, useState } from "../view.js";
+
+const TARGETS = { earliest: "The beginning", latest: "The end", time: "A time", offset: "An offset" };
+const OFFSET_COLUMNS = [
+  { title: "Topic", value: "topic", kind: "name", show: ({ topic }) => topicLink(topic) },
+  { title: "Partition", value: "partition" },
+  { title: "Member", value: "member", kind: "name", missing: "none" },
+  { title: "Committed", value: "committed", format: number, missing: "none" },
+  { title: "End offset", value: "end_offset", format: number },
+  { title: "Lag in records", value: "lag", format: number },
+  { title: "Lag in time", value: "lag_seconds", format: duration },
+];
+const MEMBER_COLUMNS = [
+  { title: "Member", value: "id", kind: "name" },
+  { title: "Client", value: "client_id", kind: "name" },
+  { title: "Instance", value: "instance_id", missing: "none" },
+  { title: "Host", value: "host" },
+  { title: "Assignment", kind: "name", show: ({ assignment }) => partitionList(assignment) },
+];
+const PREVIEW_COLUMNS = [
+  { title: "Partition", value: "partition" },
+  { title: "Committed", value: "previous", format: number, missing: "none" },
+  { title: "New offset", value: "offset", format: number },
+  { title: "Effect", show: effect },
+];
+
+function effect({ previous, offset }) {
+  if (previous === null) return "First commit";
+  if (previous === offset) return "No change";
+  return offset > previous ? `Skips ${number(offset - previous)}` : `Repeats ${number(previous - offset)}`;
+}
+
+function ResetForm({ group, close }) {
+  const [target, setTarget] = useState("earliest");
+  const [preview, setPreview] = useState(null);
+  async function plan({ topic, partitions, at = target }) {
+    const body = { topic, partitions: partitions || null, to: position(target, at), preview: true };
+    setPreview({ topic, ...(await call("POST", path("groups", group.id, "reset"), body)) });
+  }
+  // A second reset could differ from the preview, because the end of a topic moves.
+  async function apply() {
+    const offsets = preview.offsets.map(({ topic, partition, offset }) => ({ topic, partition, offset }));
+    await call("POST", path("groups", group.id, "offsets"), { offsets });
+    changed(`Committed ${counted(offsets.length, "offset")}`);
+    close();
+  }
+  return html`
+    ${group.members.length > 0 && html`
+      <${Notice} tone="warn">The group has members. Stop its consumers before you apply a reset.<//>`}
+    <div hidden=${Boolean(preview)}>
+      <${Form} submit="Preview" onSubmit=${plan} onCancel=${close}>
+        <div class="fields">
+          <${Select} label="Topic" name="topic" options=${[...new Set(group.offsets.map(({ topic }) => topic))]} />
+          <${PartitionsField} />
+        </div>
+        <div class="fields">
+          <${Select} label="Move to" options=${TARGETS} onChange=${(event) => setTarget(event.target.value)} />
+          <${PositionField} kind=${target} />
+        </div>
+      <//>
+    </div>
+    ${preview && html`
+      <${Form} submit="Apply" danger onSubmit=${apply} onCancel=${() => setPreview(null)}>
+        <${Table} title="Preview for ${preview.topic}" label="new offsets" columns=${PREVIEW_COLUMNS}
+          rows=${preview.offsets} filterable=${false} pageSize=${8} />
+      <//>`}`;
+}
+
+const Actions = ({ group }) => html`
+  <${Delete} what="group ${group.id}" kind="" url=${() => path("groups", group.id)} next=${link("groups")}>
+    This deletes the group and its committed offsets. It cannot be undone.
+  <//>
+  ${group.offsets.length > 0 && html`
+    <${DialogButton} label="Reset offsets" icon="refresh" kind="primary">
+      ${(close) => html`<${ResetForm} group=${group} close=${close} />`}
+    <//>`}`;
+
+export function GroupPage({ name, tab }) {
+  const sample = ({ lag, lag_seconds }) => ({ lag, lag_seconds });
+  const resource = useResource(path("groups", name), { seconds: 3, sample });
+  const { data, history } = resource;
+  const details = (group) => html`
+    <${Figures} values=${{
+      Members: number(group.members.length),
+      "Lag in records": number(group.lag),
+      "Lag in time": duration(group.lag_seconds),
+      Protocol: group.protocol || "none",
+      Coordinator: group.coordinator === null ? "unknown" : `Node ${group.coordinator}`,
+    }} />
+    <div class="columns">
+      <${Chart} title="Lag in records" history=${history} format=${compact} lines=${{ Total: (at) => at.lag }} />
+      <${Chart} title="Lag in time" history=${history} format=${duration} lines=${{ Oldest: (at) => at.lag_seconds }} />
+    </div>
+    <${Tabs} base=${link("groups", name)} current=${tab} tabs=${{
+      Offsets: html`
+        <${Table} label="offsets" columns=${OFFSET_COLUMNS} rows=${group.offsets}
+          rowKey=${({ topic, partition }) => `${topic}/${partition}`} empty="The group has not committed yet." />`,
+      Members: html`
+        <${Table} label="members" columns=${MEMBER_COLUMNS} rows=${group.members} empty="No consumer is running." />`,
+    }} />`;
+  return html`
+    <${Page} parent="groups" title=${name} badge=${data && !resource.error && html`<${State} name=${data.state} />`}
+      actions=${data && html`<${Actions} group=${data} />`}>
+      <${Loaded} resource=${resource}>${details}<//>
+    <//>`;
+}

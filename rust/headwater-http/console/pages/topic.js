@@ -1,0 +1,79 @@
+// One topic: its records, partitions, consumer groups and settings.
+
+import { call, path } from "../api.js";
+import { Action, Delete } from "../components/dialog.js";
+import { Field } from "../components/form.js";
+import { Figures, Page, Tabs } from "../components/layout.js";
+import { Replica, RoleLegend, TopicHealth, roleOf } from "../components/partitions.js";
+import { Settings } from "../components/settings.js";
+import { Loaded } from "../components/status.js";
+import { Table } from "../components/table.js";
+import { bytes, counted, number, total } from "../format.js";
+import { RecordBrowser } from "../records/browser.js";
+import { Produce } from "../records/produce.js";
+import { useResource } from "../resource.js";
+import { link } from "../router.js";
+import { html } from "../view.js";
+import { GroupList } from "./groups.js";
+
+function AddPartitions({ name, count }) {
+  async function add(fields) {
+    const partitions = Number(fields.partitions);
+    await call("PATCH", path("topics", name), { partitions });
+    return `The topic now has ${counted(partitions, "partition")}`;
+  }
+  return html`
+    <${Action} label="Add partitions" icon="add" submit="Add" onSubmit=${add}>
+      <${Field} label="New total" name="partitions" type="number" min=${count + 1} defaultValue=${count + 1} required
+        help="Partitions cannot be removed. New records with an existing key may go to another partition." />
+    <//>`;
+}
+
+function Partitions({ name, partitions, nodes }) {
+  const showRecords = ({ partition }) => html`<a href="${link("topics", name)}?partitions=${partition}">${partition}</a>`;
+  const showReplicas = (entry) => html`
+    <div class="replicas">
+      ${entry.replicas.map((id) => html`<${Replica} role=${roleOf(entry, id, nodes)} noun="Node" id=${id} />`)}
+    </div>`;
+  const columns = [
+    { title: "Partition", value: "partition", show: showRecords },
+    { title: "Leader", value: "leader", missing: "none" },
+    { title: "Replicas on nodes", value: ({ isr }) => isr.length, show: showReplicas },
+    { title: "Start offset", value: "start_offset", format: number },
+    { title: "End offset", value: "end_offset", format: number },
+    { title: "Size", value: "bytes", format: bytes },
+  ];
+  return html`
+    <${Table} label="partitions" columns=${columns} rows=${partitions}
+      tools=${html`<${RoleLegend} /><${AddPartitions} name=${name} count=${partitions.length} />`} />`;
+}
+
+export function TopicPage({ name, tab, cluster }) {
+  const topic = useResource(path("topics", name));
+  const health = !cluster.error && cluster.data?.topics.find((topic) => topic.name === name);
+  const actions = topic.data && !topic.data.internal && html`
+    <${Delete} what="topic ${name}" kind="" url=${() => path("topics", name)} confirm=${name} next=${link("topics")}>
+      This deletes the topic and all its records. It cannot be undone.
+    <//>
+    <${Produce} topic=${name} label="Produce record" kind="primary" />`;
+  function details({ partitions }) {
+    const [start, end] = [total(partitions, "start_offset"), total(partitions, "end_offset")];
+    return html`
+      <${Figures} values=${{
+        Partitions: number(partitions.length),
+        "Replication factor": number(partitions[0]?.replicas.length),
+        "Records, at most": number(start === null || end === null ? null : end - start),
+        Size: bytes(total(partitions, "bytes")),
+      }} />
+      <${Tabs} base=${link("topics", name)} current=${tab} tabs=${{
+        Records: html`<${RecordBrowser} topic=${name} />`,
+        Partitions: html`<${Partitions} name=${name} partitions=${partitions} nodes=${cluster.data?.nodes} />`,
+        Consumers: html`<${GroupList} topic=${name} />`,
+        Settings: html`<${Settings} url=${path("topics", name, "configs")} scope="topic" />`,
+      }} />`;
+  }
+  return html`
+    <${Page} parent="topics" title=${name} badge=${health && TopicHealth(health)} actions=${actions}>
+      <${Loaded} resource=${topic}>${details}<//>
+    <//>`;
+}

@@ -1,0 +1,79 @@
+// One record in a drawer: its key, value and headers as a JSON tree, as text or as bytes.
+
+import { path } from "../api.js";
+import { Dialog } from "../components/dialog.js";
+import { Choice, Copy } from "../components/form.js";
+import { Card, Empty, Figures } from "../components/layout.js";
+import { Loaded, Toast } from "../components/status.js";
+import { counted, localTime, number, shortened } from "../format.js";
+import { useResource } from "../resource.js";
+import { queryString, replaceQuery } from "../router.js";
+import { html, useMemo, useState } from "../view.js";
+import { hexDump, toBytes } from "./bytes.js";
+import { JsonTree, asJson } from "./json.js";
+import { preview } from "./list.js";
+import { Produce } from "./produce.js";
+import { CopyAsPython, producingCode } from "./python.js";
+
+const LENGTH_STEP = 16_384;
+const HEADERS_STEP = 20;
+
+function Content({ title, text, encoding }) {
+  const bytes = useMemo(() => toBytes(text ?? "", encoding), [text]);
+  const json = useMemo(() => asJson(text), [text]);
+  const isBinary = encoding === "base64";
+  const views = isBinary ? ["Bytes", "Base64"] : [...(json ? ["Tree"] : []), "Text", "Bytes"];
+  const [view, setView] = useState(views[0]);
+  const [limit, setLimit] = useState(LENGTH_STEP);
+  if (!text) return html`<${Card} title=${title} tools=${preview(text)} />`;
+
+  const tools = html`
+    <span class="muted">${counted(bytes.length, "byte")}</span>
+    <div class="row end">
+      <${Choice} label="View of ${title}" options=${views} value=${view} onChange=${setView} />
+      <${Copy} text=${text}>${isBinary ? "Copy Base64" : "Copy"}<//>
+    </div>`;
+  return html`
+    <${Card} title=${title} tools=${tools}>
+      <div class="code ${view === "Bytes" ? "unwrapped" : ""}" tabindex="0" role="group" aria-label=${title}>
+        ${view === "Tree" ? html`<${JsonTree} key=${json} json=${json} />`
+          : view === "Bytes" ? hexDump(bytes.subarray(0, limit))
+          : shortened(text, limit)}
+      </div>
+      ${view !== "Tree" && (view === "Bytes" ? bytes : text).length > limit && html`
+        <div class="bar pager"><button onClick=${() => setLimit(limit * 4)}>Show more</button></div>`}
+    <//>`;
+}
+
+function Record({ topic, record }) {
+  const [limit, setLimit] = useState(HEADERS_STEP);
+  const { headers } = record;
+  return html`
+    <div class="row">
+      <${Figures} small values=${{ "Local time": localTime(record.timestamp), Headers: number(headers.length) }} />
+      <div class="row end">
+        <${CopyAsPython} code=${(session) => producingCode(session, topic, record)} />
+        <${Produce} topic=${topic} record=${record} label="Send again" />
+      </div>
+    </div>
+    <${Content} title="Key" text=${record.key} encoding=${record.key_encoding} />
+    <${Content} title="Value" text=${record.value} encoding=${record.value_encoding} />
+    ${headers.slice(0, limit).map(({ key, value, value_encoding }) => html`
+      <${Content} title="Header ${shortened(key, 200)}" text=${value} encoding=${value_encoding} />`)}
+    ${headers.length > limit && html`<button onClick=${() => setLimit(limit * 2)}>Show more headers</button>`}`;
+}
+
+/** `id` is `partition:offset`. The drawer reads the record itself, so that its URL works as a link. */
+export function RecordDrawer({ topic, id, isolation }) {
+  const [partition, offset] = id.split(":").map(Number);
+  const range = { partitions: partition, start: offset, limit: 1, isolation };
+  const resource = useResource(path("topics", topic, "records") + queryString(range), { seconds: 0 });
+  const show = ({ records: [record] }) => record?.offset === offset
+    ? html`<${Record} topic=${topic} record=${record} />`
+    : html`<${Empty} title="No record at this offset">It may be deleted, compacted, or not committed.<//>`;
+  // The toast of the page is behind the drawer.
+  return html`
+    <${Dialog} drawer title="Partition ${partition}, offset ${offset}" onClose=${() => replaceQuery({ record: null })}>
+      ${() => html`<${Loaded} resource=${resource}>${show}<//><${Toast} />`}
+    <//>`;
+}

@@ -1,0 +1,66 @@
+// Records as rows: with their value, or with one column for each field of their JSON values.
+
+import { Badge } from "../components/status.js";
+import { Grid } from "../components/table.js";
+import { localTime, shortened } from "../format.js";
+import { linkWith } from "../router.js";
+import { html, useMemo } from "../view.js";
+import { hexBytes, toBytes } from "./bytes.js";
+import { JsonText, asJson, entriesOf } from "./json.js";
+
+const PREVIEW_LENGTH = 200;
+const FIELDS_MAX = 30;
+
+export const recordId = ({ partition, offset }) => `${partition}:${offset}`;
+
+/** Returns about how many characters a record keeps in memory. */
+export const recordLength = (record) =>
+  [record, ...record.headers].reduce((sum, { key, value }) => sum + (key?.length ?? 0) + (value?.length ?? 0), 0);
+
+/** Shows the beginning of a key or a value. */
+export function preview(text, encoding) {
+  if (!text) return html`<${Badge}>${text === null ? "null" : "empty"}<//>`;
+  if (encoding !== "base64") return shortened(text, PREVIEW_LENGTH);
+  const digits = hexBytes(toBytes(text.slice(0, PREVIEW_LENGTH), encoding));
+  return html`<${Badge}>binary<//> ${shortened(digits, PREVIEW_LENGTH)}`;
+}
+
+const showValue = (record) => preview(record.value, record.value_encoding);
+const showOffset = (record) => html`
+  <a class="row-link" href=${linkWith({ record: recordId(record) })}
+    aria-label="Offset ${record.offset} of partition ${record.partition}">${record.offset}</a>`;
+
+const COLUMNS = [
+  { title: "Local time", kind: "time", show: ({ timestamp }) => localTime(timestamp) },
+  { title: "Partition", kind: "number", value: "partition" },
+  { title: "Offset", kind: "number", show: showOffset },
+  { title: "Key", kind: "data", show: (record) => preview(record.key, record.key_encoding) },
+];
+
+/** Values that the columns cannot show completely also appear whole, in a last column. */
+function fieldColumns(records) {
+  const [names, fields, partial] = [new Set(), new Map(), new Set()];
+  for (const record of records) {
+    const json = asJson(record.value);
+    const entries = json?.startsWith("{") ? entriesOf(json) : [];
+    for (const [name] of entries) if (names.size < FIELDS_MAX) names.add(name);
+    fields.set(record, new Map(entries.filter(([name]) => names.has(name))));
+    if (!entries.length || fields.get(record).size < entries.length) partial.add(record);
+  }
+  const showField = (json) => json && html`<${JsonText} json=${json} length=${PREVIEW_LENGTH} />`;
+  const columns = [...names].map((name) => ({
+    title: shortened(name, PREVIEW_LENGTH) || '""',
+    kind: "data",
+    show: (record) => showField(fields.get(record).get(name)),
+  }));
+  const rest = { title: "Whole value", kind: "data", show: (record) => partial.has(record) && showValue(record) };
+  return partial.size ? [...columns, rest] : columns;
+}
+
+export function RecordList({ records, asColumns }) {
+  const values = useMemo(
+    () => (asColumns ? fieldColumns(records) : [{ title: "Value", kind: "data rest", show: showValue }]),
+    [records, asColumns],
+  );
+  return html`<${Grid} label="records" columns=${[...COLUMNS, ...values]} rows=${records} rowKey=${recordId} />`;
+}

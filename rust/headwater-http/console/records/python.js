@@ -1,0 +1,70 @@
+// "Copy as Python". Records and URLs are untrusted, so they only enter the code as escaped literals or as integers.
+
+import { DialogButton } from "../components/dialog.js";
+import { Copy } from "../components/form.js";
+import { shortened } from "../format.js";
+import { Session, html, useContext } from "../view.js";
+import { hex, printable, toBytes } from "./bytes.js";
+
+const SHOWN_LENGTH_MAX = 20_000;
+const CONFIG_FILE = "'client.properties'";
+
+function escape(code) {
+  if (code > 0xff) return `\\U${hex(code, 8)}`;
+  return printable(code)?.replace(/['\\]/, "\\$&") ?? `\\x${hex(code)}`;
+}
+
+const string = (text) => `'${Array.from(text, (character) => escape(character.codePointAt(0))).join("")}'`;
+const bytes = (text, encoding) => (text === null ? "None" : `b'${Array.from(toBytes(text, encoding), escape).join("")}'`);
+const integerOrString = (text) => (/^\d+$/.test(text) ? BigInt(text) : string(text));
+const target = ({ bootstrap_servers }) => (bootstrap_servers ? string(bootstrap_servers) : "broker");
+
+const program = (session, ...lines) => [
+  "import headwater\n",
+  !session.bootstrap_servers && "# `broker` is your headwater.Broker, which has no port.",
+  session.secured && "# client.properties has your TLS and login settings.",
+  ...lines,
+].filter(Boolean).join("\n") + "\n";
+
+/** Returns a program that reads the selected range into a DataFrame. */
+export function readingCode(session, topic, { partitions, start, isolation, search }) {
+  const config = session.secured ? `, config={'config_file': ${CONFIG_FILE}}` : "";
+  const options = [
+    partitions && `partitions=[${partitions.split(",").map(integerOrString).join(", ")}]`,
+    start && `start=${integerOrString(start)}`,
+    isolation && `isolation_level=${string(isolation)}`,
+  ];
+  return program(
+    session,
+    `topic = headwater.Topic(${string(topic)}, ${target(session)}${config})`,
+    search && "# The search text does not apply here: filter the DataFrame instead.",
+    `records = topic.to_pandas(${options.filter(Boolean).join(", ")})`,
+    "print(records)",
+  );
+}
+
+/** Returns a program that writes the record again. */
+export function producingCode(session, topic, record) {
+  const config = session.secured ? `, config_file=${CONFIG_FILE}` : "";
+  const headers = record.headers.map((header) => `(${string(header.key)}, ${bytes(header.value, header.value_encoding)})`);
+  return program(
+    session,
+    `with headwater.Producer(${target(session)}${config}) as producer:`,
+    "    producer.produce(",
+    `        ${string(topic)},`,
+    `        key=${bytes(record.key, record.key_encoding)},`,
+    `        value=${bytes(record.value, record.value_encoding)},`,
+    headers.length && `        headers=[${headers.join(", ")}],`,
+    `        partition=${record.partition},`,
+    "    )",
+  );
+}
+
+/** `code` gets the `Session` and returns the program. */
+export function CopyAsPython({ code }) {
+  const session = useContext(Session);
+  const show = (text) => html`
+    <div class="card code" tabindex="0" role="group" aria-label="Program">${shortened(text, SHOWN_LENGTH_MAX)}</div>
+    <div class="row end"><${Copy} text=${text} /></div>`;
+  return html`<${DialogButton} label="Copy as Python" icon="code">${() => show(code(session))}<//>`;
+}
