@@ -14,6 +14,7 @@ Every `target` argument accepts a `Broker` or the address of any Kafka-compatibl
 from headwater import _exit as _exit
 from headwater._cluster import Cluster
 from headwater._cluster_status import ClusterStatus, NodeStatus, PartitionStatus
+from headwater._console import ConsoleLink
 from headwater._headwater import (
     Admin,
     ArrowBatch,
@@ -92,6 +93,7 @@ __all__ = [
     "ConfigSynonym",
     "ConfigValue",
     "ConnectionFailedError",
+    "ConsoleLink",
     "Consumer",
     "CorruptRecordError",
     "Delivery",

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from headwater import _html
 from headwater._cluster_status import POLL_SECONDS, ClusterStatus, NodeStatus, read_status
+from headwater._console import ConsoleLink
 from headwater._nodes import Nodes
 from headwater._secure import client_settings
 from headwater.errors import ClosedError, MisuseError, StorageError, TimedOutError
@@ -90,6 +91,14 @@ class Cluster:
     def client_config_file(self) -> str | None:
         """The path of the administrator's `client.properties`, for the command line and Java; None without `secure`."""
         return self._nodes.secrets.client_config_file(self.bootstrap_servers) if self._nodes.secrets else None
+
+    def console(self, listen: str | None = None, *, insecure: bool = False) -> ConsoleLink:
+        """Starts the web console and the REST API, and returns the link to them; see `Broker.console`.
+
+        They run in this process, so they keep working whichever nodes fail.
+        """
+        servers, key_file = self.bootstrap_servers, self._nodes.secrets.key_file if self._nodes.secrets else None
+        return self._nodes.console.link_to_cluster(servers, self.client_settings(), key_file, listen, insecure)
 
     @property
     def nodes(self) -> list[NodeStatus]:

@@ -7,6 +7,7 @@ from typing import Any, Literal, Protocol, TypeAlias, TypeVar, final
 
 from typing_extensions import Self
 
+from headwater._console import ConsoleLink
 from headwater._topic import Topics
 from headwater._types import (
     Acl,
@@ -135,6 +136,23 @@ class Broker:
     @property
     def client_config_file(self) -> str | None:
         """The path of the administrator's `client.properties`, for the command line and Java; None without `secure`."""
+    def console(self, listen: str | None = None, *, insecure: bool = False) -> ConsoleLink:
+        """Starts the web console, the REST API and the metrics, and returns the link to them.
+
+        The broker has no HTTP port before the first call. Later calls return the same link, until the broker stops.
+        With `secure=True`, the port uses TLS, and users log in with their passwords. If the broker has no Kafka port,
+        the link contains a token that every request needs.
+
+        Args:
+            listen: `host:port` of the HTTP port; None is a free port of 127.0.0.1.
+            insecure: serve other machines even without TLS or a login.
+
+        Raises:
+            ConfigError: `listen` is invalid, or would be open to other machines.
+            ConnectionFailedError: the port is in use.
+            MisuseError: the console already runs at another address.
+            ClosedError: the broker is stopped.
+        """
     @property
     def data(self) -> str:
         """The data directory."""
@@ -153,6 +171,23 @@ class Broker:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None: ...
+
+@final
+class ConsoleServer:
+    """The HTTP server of `Cluster.console`."""
+
+    def __new__(cls) -> Self: ...
+    def link_to_cluster(
+        self,
+        servers: str,
+        settings: dict[str, Any],
+        certificate: PathLike[str] | None,
+        listen: str | None,
+        insecure: bool,
+    ) -> ConsoleLink:
+        """Starts the server unless it runs. With a `certificate`, users log in."""
+    def stop(self) -> None:
+        """Stops the server if it runs."""
 
 def prepare_secrets(directory: str | PathLike[str], hosts: Sequence[str]) -> tuple[str, str]:
     """Issues a certificate, and returns the passwords of the administrator and the nodes. See `headwater._secure`."""

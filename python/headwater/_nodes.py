@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 
 from headwater import _exit
 from headwater._cluster_status import POLL_SECONDS, NodeStatus
-from headwater._headwater import Broker
+from headwater._headwater import Broker, ConsoleServer
 from headwater._secure import Secrets
 from headwater.errors import (
     ClosedError,
@@ -81,6 +81,8 @@ class Nodes:
         self._mutex = threading.RLock()
         self._numbers = itertools.count()
         self._resources = contextlib.ExitStack()
+        self.console = ConsoleServer()
+        self._resources.callback(self.console.stop)
         self._is_temporary = directory is None
         self._supervisor: subprocess.Popen[str] | None = None
         try:
@@ -108,7 +110,7 @@ class Nodes:
         _check_settings({**self._own_settings(0), **config})
         for node in range(count):
             _write_settings(self._file(node, ".properties"), {**self._own_settings(node), **config})
-        (directory / "ports").write_text("".join(" ".join(map(str, ports)) + "\n" for ports in self._ports))
+        _save_ports(directory, self._ports)
         self._start_supervisor()
 
     def _own_settings(self, node: int) -> dict[str, Any]:
@@ -125,7 +127,7 @@ class Nodes:
         }
 
     def _start_supervisor(self) -> None:
-        start = [sys.executable, "-m", "headwater", "start"]
+        start = [sys.executable, "-m", "headwater", "start", "--no-http"]
         nodes = [
             {
                 "command": [*start, "--data", self._file(node), "--config", self._file(node, ".properties")],
@@ -276,6 +278,26 @@ def _lock(directory: Path, resources: contextlib.ExitStack) -> os.stat_result:
     file.write(str(os.getpid()))
     file.flush()
     return os.fstat(file.fileno())
+
+
+def _save_ports(directory: Path, ports: list[Ports]) -> None:
+    """Saves the ports if they have changed. After a power failure, the file has either the old or the new ones."""
+    file, text = directory / "ports", "".join(" ".join(map(str, of_node)) + "\n" for of_node in ports)
+    if file.exists() and file.read_text() == text:
+        return
+    temporary = file.with_suffix(".tmp")
+    temporary.write_text(text)
+    _sync(temporary)
+    temporary.replace(file)
+    _sync(directory)
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def _choose_ports(directory: Path, count: int) -> list[Ports]:

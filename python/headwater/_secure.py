@@ -18,6 +18,7 @@ class Secrets:
 
     def __init__(self, directory: Path, host: str) -> None:
         self._directory = Path(directory).absolute()
+        self.key_file = self._directory / "node" / "node.pem"
         hosts = [name for name in (host.strip("[]"), socket.gethostname()) if name and name.isascii()]
         self._admin_password, self._node_password = prepare_secrets(self._directory, hosts)
 
@@ -26,7 +27,7 @@ class Secrets:
         login = f'ScramLoginModule required username="{_NODE}" password="{self._node_password}";'
         return {
             "listeners": f"SASL_SSL://{address}",
-            "ssl.keystore.location": str(self._directory / "node" / "node.pem"),
+            "ssl.keystore.location": str(self.key_file),
             "ssl.truststore.location": str(self._directory / "ca.pem"),
             "sasl.enabled.mechanisms": f"{_MECHANISM},SCRAM-SHA-256,PLAIN",
             f"listener.name.{node_listener.lower()}.{_MECHANISM.lower()}.sasl.jaas.config": login,

@@ -17,6 +17,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
 use crate::config::pairs;
+use crate::console::ConsoleServer;
 use crate::embedded::{self, Arguments, Embedded, Handle};
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
@@ -124,6 +125,7 @@ impl Prepared {
                 _ => Listener { port: address.port(), ..listener.clone() }.bind_address(),
             }),
             handle: Mutex::new(Some(handle)),
+            console: ConsoleServer::new(),
             memory,
             lock_file: embedded::lock_file(&self.directory),
             directory: self.directory,
@@ -215,6 +217,19 @@ impl Broker {
         let py = slf.py();
         let names = slf.get().topic_names(py)?;
         py.import("headwater._topic")?.getattr("Topics")?.call1((slf, names))
+    }
+
+    #[pyo3(signature = (listen=None, *, insecure=false))]
+    fn console<'py>(
+        &self,
+        py: Python<'py>,
+        listen: Option<String>,
+        insecure: bool,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let handle = self.running(py)?;
+        self.inner.console.link(py, listen, insecure, |options| {
+            Ok(wait(py, options.serve_node(&env()?, handle.config(), None))?.attach(&handle))
+        })
     }
 
     fn stop(&self, py: Python<'_>) -> PyResult<()> {

@@ -13,6 +13,7 @@ use headwater_env::sync::Mutex;
 use headwater_log::LOCK_FILE;
 use pyo3::prelude::*;
 
+use crate::console::ConsoleServer;
 use crate::errors::ExceptionClass;
 use crate::open_producers;
 use crate::runtime::OwnerProcess;
@@ -35,6 +36,7 @@ pub(crate) struct Arguments {
 pub(crate) struct Embedded {
     /// `None` once stopped.
     pub(crate) handle: Mutex<Option<Handle>>,
+    pub(crate) console: ConsoleServer,
     pub(crate) memory: MemoryNetwork,
     /// An absolute path, because the program may change its working directory.
     pub(crate) directory: PathBuf,
@@ -113,6 +115,7 @@ pub(crate) fn find(
 
 /// Delivers the records of open producers, and stops a broker.
 pub(crate) fn stop(py: Python<'_>, broker: &Embedded) -> PyResult<()> {
+    broker.console.stop(py)?;
     let Some(handle) = broker.take() else { return Ok(()) };
     let producers = open_producers::pending(py, &handle.cluster_id().to_string());
     let delivered = wait(py, open_producers::deliver(producers));
@@ -124,6 +127,7 @@ pub(crate) fn stop(py: Python<'_>, broker: &Embedded) -> PyResult<()> {
 impl Embedded {
     /// Marks the broker as stopped. Returns its handle to the first caller, who must stop it.
     pub(crate) fn take(&self) -> Option<Handle> {
+        drop(self.console.take());
         self.handle.lock().take()
     }
 }

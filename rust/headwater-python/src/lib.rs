@@ -18,6 +18,7 @@ mod capsule;
 mod cli;
 mod client_settings;
 mod config;
+mod console;
 mod consumer;
 mod delivery;
 mod display;
@@ -59,6 +60,8 @@ mod _headwater {
     use super::broker::Broker;
     #[pymodule_export]
     use super::cli::run_cli;
+    #[pymodule_export]
+    use super::console::ConsoleServer;
     #[pymodule_export]
     use super::consumer::Consumer;
     #[pymodule_export]
