@@ -48,12 +48,12 @@ test-python: python-setup ## the rest of `make test`
 # comes last, because two processes must not install packages at the same time.
 .PHONY: test-setup python-setup downloads build-rust-tests
 test-setup: | $(PY)
-	@scripts/need java mvn go
+	@scripts/need java mvn go npm
 	@$(MAKE) $(TOGETHER) build-rust-tests downloads
 	@$(MAKE) --no-print-directory .venv/dev.stamp
 python-setup: downloads
 	@$(MAKE) --no-print-directory .venv/dev.stamp
-downloads: .venv/spark.stamp go-clients kcat kafka-jars spark-jars
+downloads: .venv/spark.stamp go-clients programs .cache/axe.min.js kafka-jars spark-jars
 build-rust-tests: | $(PY)
 	@$(STEP) "build of the rust tests" scripts/quietly cargo test --workspace --locked --no-run
 
@@ -197,15 +197,15 @@ sim-parts: ## the same for the log, the controller and a single node
 fuzz: ## fuzz all decoders, for SECONDS=n each
 	@scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
 
-.PHONY: tools kafka-jars spark-jars spark-versions go-clients kcat crates licenses
+.PHONY: tools kafka-jars spark-jars spark-versions go-clients programs crates licenses
 tools: .venv/tools.stamp
 kafka-jars: .cache/kafka-jars.stamp
 spark-jars: .cache/spark-jars.stamp
 spark-versions: .venv/pip.stamp
 	@$(STEP) "other Spark versions" tests/spark/spark.sh versions
 go-clients: .cache/go-clients
-kcat:
-	@scripts/need-kcat
+programs:
+	@scripts/need-packages kcat curl chromium prometheus promtool
 crates: | $(PY)
 	@$(STEP) "rust crates" cargo fetch --quiet --locked --target host-tuple
 licenses: | $(PY)
@@ -267,6 +267,12 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@scripts/need go
 	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/interop/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o $(CURDIR)/$@
 	@touch $@
+
+# Checks the accessibility of the console.
+.cache/axe.min.js:
+	@scripts/need npm
+	@$(STEP) "axe-core" scripts/quietly npm install --prefix .cache/npm --no-save --ignore-scripts axe-core@4.14.1
+	@cp .cache/npm/node_modules/axe-core/axe.min.js $@
 
 .cache/kafka-jars.stamp: tests/kafka/pom.xml tests/kafka/kafka.sh
 	@scripts/need java mvn

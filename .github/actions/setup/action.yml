@@ -26,9 +26,9 @@ runs:
       with:
         path: ~/.m2/repository
         key: maven-${{ hashFiles('tests/kafka/*', 'tests/spark/pom.xml', 'tests/spark/spark.sh') }}
-    - name: Install kcat
+    - name: Install the programs that tests use
       shell: bash
-      run: sudo apt-get update && sudo apt-get install --yes kcat
+      run: sudo apt-get update && sudo apt-get install --yes kcat prometheus
     - name: Allow network namespaces
       shell: bash
       run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
