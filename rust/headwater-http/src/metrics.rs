@@ -21,11 +21,13 @@ use crate::connection::Peer;
 use crate::error::{Error, Result, Warnings};
 use crate::lag::{self, Group};
 use crate::login::Call;
-use crate::request::peer;
+use crate::request::{header, peer};
 use crate::{Login, Node};
 
-/// Prometheus gives up after 10 seconds by default, and the node's own metrics matter most when the cluster is slow.
-const CLUSTER_TIMEOUT: Duration = Duration::from_secs(6);
+/// When Prometheus gives up by default. It sends the actual value in a header.
+const TIMEOUT_SECONDS_MAX: f64 = 10.0;
+/// The share of that time for offsets and lag. The node's own metrics matter most when the cluster is slow.
+const CLUSTER_SHARE: f64 = 0.6;
 const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The name and the help text of a gauge.
@@ -67,11 +69,18 @@ pub(crate) async fn scrape(mut parts: Parts) -> Result<Response> {
     let of_node =
         peer.app.env.blocking(move || node.map_or_else(|| "# EOF\n".to_owned(), |node| node.metrics()));
     if let Some(call) = &call {
-        let outcome = tokio::time::timeout(CLUSTER_TIMEOUT, scrape.add_cluster(call)).await;
+        let outcome = tokio::time::timeout(cluster_timeout(&parts), scrape.add_cluster(call)).await;
         let too_slow = |_| Err(Error::not_ready("the cluster has not answered in time"));
         scrape.warnings.known("offsets and lag", outcome.unwrap_or_else(too_slow));
     }
     Ok(([(CONTENT_TYPE, MEDIA_TYPE)], scrape.finish() + &of_node.await).into_response())
+}
+
+fn cluster_timeout(parts: &Parts) -> Duration {
+    let asked =
+        header(&parts.headers, "x-prometheus-scrape-timeout-seconds").and_then(|text| text.parse().ok());
+    let seconds = asked.filter(|seconds| (0.0..TIMEOUT_SECONDS_MAX).contains(seconds));
+    Duration::from_secs_f64(seconds.unwrap_or(TIMEOUT_SECONDS_MAX) * CLUSTER_SHARE)
 }
 
 /// Requires `describe` on the cluster, with which the Kafka port also reveals the name and size of every partition.
