@@ -186,6 +186,20 @@ def test_end_offsets_of_a_log_with_an_index_and_several_segments() -> None:
         assert cluster.status().partition("t").end_offsets == {0: 3000}
 
 
+def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_: int) -> None:
+        raise OSError("the disk has failed")
+
+    headwater.Cluster(1, tmp_path).stop()
+    file = tmp_path / "ports"
+    saved = (file.read_text(), file.stat().st_mtime_ns)
+    headwater.Cluster(1, tmp_path).stop()
+    monkeypatch.setattr(os, "fsync", fail)
+    with pytest.raises((OSError, headwater.HeadwaterError), match="the disk has failed"):
+        headwater.Cluster(2, tmp_path)
+    assert (file.read_text(), file.stat().st_mtime_ns) == saved
+
+
 def test_a_restarted_cluster_keeps_its_addresses(tmp_path: Path) -> None:
     with headwater.Cluster(3, tmp_path / "cluster") as cluster:
         addresses = cluster.bootstrap_servers
