@@ -1,0 +1,133 @@
+# promtool test rules monitoring/alerts.test.yml
+# Each series is healthy for 30 minutes, and then shows a problem. Only the alert for that problem may fire.
+rule_files:
+  - alerts.yml
+
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="headwater"}', values: 1x29 0x30}
+    promql_expr_test:
+      - &quiet {eval_time: 29m, expr: ALERTS, exp_samples: []}
+      - eval_time: 50m
+        expr: &firing count by (alertname) (ALERTS{alertstate="firing"})
+        exp_samples: [{labels: '{alertname="HeadwaterNodeDown"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kafka_controller_kafkacontroller_fencedbrokercount{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterNodeFenced"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_quorum_has_leader{job="headwater"}', values: 1x29 0x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterNoQuorum"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kafka_controller_kafkacontroller_offlinepartitionscount{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterOfflinePartitions"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kafka_cluster_partition_underminisr{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterUnderMinIsr"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kafka_server_replicamanager_underreplicatedpartitions{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterUnderReplicated"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_damaged_replicas{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterDamagedReplicas"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_offline_replicas{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterOfflineReplicas"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_disk_free_bytes{job="headwater"}', values: 11x29 9x30}
+      - {series: 'headwater_disk_size_bytes{job="headwater"}', values: 100x60}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterDiskAlmostFull"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_flush_duration_seconds_sum{job="headwater"}', values: 0+2x29 61+3x30}
+      - {series: 'headwater_flush_duration_seconds_count{job="headwater"}', values: 0+10x60}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterSlowFlushes"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'kafka_consumergroup_lag_seconds{job="headwater"}', values: 299x29 301x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterConsumerLag"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_partition_transaction_age_seconds{job="headwater"}', values: 900x29 1201x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterHangingTransaction"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_certificate_expiry_timestamp_seconds{job="headwater"}', values: 1211400x60}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterCertificateExpires"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'headwater_scrape_errors{job="headwater"}', values: 0x29 1x30}
+    promql_expr_test:
+      - *quiet
+      - eval_time: 50m
+        expr: *firing
+        exp_samples: [{labels: '{alertname="HeadwaterIncompleteMetrics"}', value: 1}]
