@@ -664,7 +664,7 @@ paths:
       operationId: metrics
       summary: Get the metrics for Prometheus
       responses:
-        "200": {description: The metrics., content: {application/openmetrics-text: {}, text/plain: {}}}
+        "200": {description: The metrics., content: {text/plain: {}}}
         default: {$ref: "#/components/responses/Error"}
   /health/live:
     get:

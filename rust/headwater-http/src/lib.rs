@@ -88,7 +88,7 @@ pub struct Backend {
 pub trait Node: Send + Sync {
     /// Returns its id.
     fn id(&self) -> i32;
-    /// Returns its metrics in the OpenMetrics text format. May block.
+    /// Returns its metrics in the text format of Prometheus. May block.
     fn metrics(&self) -> String;
     /// Returns whether an authenticated user, or the anonymous one, may see them.
     fn may_see_metrics(&self, user: Option<&str>, address: IpAddr) -> bool;

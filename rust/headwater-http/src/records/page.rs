@@ -115,7 +115,7 @@ pub(crate) async fn read(
     let mut next = if order == Order::Oldest { start.named() } else { end.named() };
     next.extend(page.next());
     let answer = Answer {
-        complete: selection.is_complete
+        complete: selection.unavailable.is_empty()
             && page.partitions.values().all(|partition| partition.unread.is_empty()),
         records: page.records.into_values().map(|record| record.json).collect(),
         next: cursor(&next),

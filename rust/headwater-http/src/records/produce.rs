@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, Request};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use headwater_client::json::JsonRecord;
 use headwater_client::{
@@ -145,7 +146,7 @@ pub(crate) async fn produce(call: Call, Path(topic): Path<String>, request: Requ
     Ok(written.respond(|offsets| Json(Written { error: None, offsets }).into_response()))
 }
 
-/// Writes the records, and waits until each is stored or has failed. After an `Err`, none was written.
+/// Writes the records, and waits until each is stored or has failed. After an `Err`, none is stored.
 pub(crate) async fn write(
     call: &Call,
     topic: &str,
@@ -166,17 +167,32 @@ pub(crate) async fn write(
     if let Some(partition) = unknown(target.partitions) {
         return Err(Error::unknown_partition(topic, partition));
     }
-    let written = send(&target.producer, &target.handle, records).await;
+    let written = tokio::select! { biased;
+        written = send(&target.producer, &target.handle, records) => written,
+        error = deletion(call, topic) => return Err(error),
+    };
     // A broker rejects a whole batch for one invalid record, which may belong to another request.
     let rejections = [ErrorCode::InvalidRecord, ErrorCode::InvalidTimestamp].map(|code| Some(code.name()));
     if written.offsets.iter().all(|outcome| rejections.contains(&outcome.error)) {
         let alone = new_producer(call)?;
         return Ok(send(&alone, &alone.existing_topic(topic).map_err(ClientError::from)?, records).await);
     }
-    if written.error.is_some() {
+    // The producer would keep rejecting the topic for a while after an ACL allows it.
+    if written.error.as_ref().is_some_and(|error| error.status == StatusCode::FORBIDDEN) {
         call.writer.lock().forget(topic);
     }
     Ok(written)
+}
+
+/// Waits until the topic is gone. The producer would wait for it to come back.
+async fn deletion(call: &Call, topic: &str) -> Error {
+    loop {
+        tokio::time::sleep(LOOKUP_LASTS).await;
+        match Box::pin(look_up(call, topic, false)).await {
+            Err(error) if error.status == StatusCode::NOT_FOUND => return error,
+            _ => {}
+        }
+    }
 }
 
 async fn look_up(call: &Call, name: &str, allow_auto_creation: bool) -> Result<Target> {

@@ -78,8 +78,8 @@ pub(crate) struct Selection {
     pub(crate) topic_id: Uuid,
     /// The offsets to read in each partition whose leader has answered. At least one has.
     pub(crate) ranges: BTreeMap<i32, Range<i64>>,
-    /// Whether all have.
-    pub(crate) is_complete: bool,
+    /// The other partitions.
+    pub(crate) unavailable: BTreeSet<i32>,
     pub(crate) warnings: Warnings,
 }
 
@@ -133,7 +133,7 @@ impl Selection {
         Ok(Self {
             topic,
             topic_id: described.topic_id,
-            is_complete: ranges.len() == chosen.len(),
+            unavailable: chosen.into_iter().filter(|index| !ranges.contains_key(index)).collect(),
             ranges,
             warnings,
         })
@@ -149,7 +149,7 @@ impl Selection {
 
     /// Fails unless all partitions are available.
     pub(crate) fn complete(self) -> Result<Self> {
-        match self.is_complete {
+        match self.unavailable.is_empty() {
             true => Ok(self),
             false => {
                 Err(Error::kafka(ErrorCode::LeaderNotAvailable, self.warnings.first().unwrap_or_default()))

@@ -1,17 +1,17 @@
 //! Follows a topic as server-sent events. Each tail has a consumer, which only fetches as fast as the client reads.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::fmt::Write;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Path, Query};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use headwater_arrow::source::ClusterSources;
-use headwater_client::{Consumer, ErrorCode, FetchedPartition, PollLimits};
+use headwater_client::{Consumer, ConsumerConfig, ErrorCode, FetchedPartition, PollLimits};
 use headwater_env::Env;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -48,6 +48,9 @@ struct Tail {
     call: Call,
     consumer: Consumer,
     selection: Selection,
+    /// Where to start in the partitions that were unavailable at first.
+    late_start: Place,
+    has_all_partitions: bool,
     search: Search,
     /// The offset after the last examined record of each partition.
     positions: BTreeMap<i32, i64>,
@@ -85,6 +88,7 @@ impl Tail {
         if seconds > SECONDS_MAX {
             return Err(Error::invalid(format!("`seconds` must be at most {SECONDS_MAX}")));
         }
+        let opened_ms = call.app.env.wall_ms();
         let _slot = call.app.limits.tails.take().await?;
         let search = Search::new(search.as_deref(), search_in)?;
         let selection =
@@ -101,21 +105,13 @@ impl Tail {
             call.briefly().fetch(&first, 1, isolation.into()).await?.into_values().filter_map(Result::err);
         errors.find(|error| error.is_authorization()).map_or(Ok(()), Err)?;
 
-        let mut config = consumer_config(&call, isolation);
-        (config.fetch_max_wait_ms, config.client.metadata_max_age_ms) =
-            (FETCH_WAIT_MS, CHECK_INTERVAL.as_millis() as u64);
+        let config = ConsumerConfig { fetch_max_wait_ms: FETCH_WAIT_MS, ..consumer_config(&call, isolation) };
         let consumer = ClusterSources::consumer(call.runtime.clone(), call.brokers(), config)?;
-        consumer.assign(&Vec::from_iter(selection.ranges.keys().map(|index| selection.name(*index))))?;
-        selection
-            .ranges
-            .iter()
-            .try_for_each(|(index, range)| consumer.seek(&selection.name(*index), range.start))?;
-        if partitions.is_none() && selection.is_complete {
-            consumer.assign_topics(&[topic])?;
-        }
-        let now = call.app.env.now();
-        Ok(Self {
-            positions: start.named().into_iter().chain(selection.starts()).collect(),
+        let (now, starts) = (call.app.env.now(), selection.starts());
+        let mut tail = Self {
+            positions: start.named(),
+            late_start: if start == Place::Latest { Place::Time(opened_ms) } else { start },
+            has_all_partitions: partitions.is_none(),
             polled: VecDeque::new(),
             records_left: limit.map_or(u64::MAX, u64::from),
             check_at: now + CHECK_INTERVAL,
@@ -125,7 +121,47 @@ impl Tail {
             selection,
             search,
             _slot,
-        })
+        };
+        tail.assign(starts)?;
+        Ok(tail)
+    }
+
+    /// Starts to read further partitions at these offsets.
+    fn assign(&mut self, starts: BTreeMap<i32, i64>) -> Result<()> {
+        let added = starts.keys().map(|index| self.selection.name(*index));
+        self.consumer.assign(&Vec::from_iter(added.chain(self.consumer.assignment())))?;
+        for (index, offset) in starts {
+            self.consumer.seek(&self.selection.name(index), offset)?;
+            self.selection.unavailable.remove(&index);
+            self.positions.insert(index, offset);
+        }
+        Ok(())
+    }
+
+    /// Fails if the login or the topic is gone, and adds the partitions that are new or available again.
+    async fn check(&mut self) -> Result<()> {
+        self.call.app.callers()?.get(self.call.credentials.clone()).await?;
+        let topic = self.call.topic(&self.selection.topic).await?;
+        if topic.topic_id != self.selection.topic_id {
+            return Err(Error::kafka(ErrorCode::OffsetOutOfRange, "the topic was deleted and created again"));
+        }
+        let led = topic.partitions.iter().filter(|one| one.leader.is_some()).map(|one| one.partition);
+        let (returned, mut new): (BTreeSet<_>, _) =
+            led.partition(|index| self.selection.unavailable.contains(index));
+        new.retain(|index| self.has_all_partitions && !self.positions.contains_key(index));
+        for (partitions, start) in
+            [(Partitions(returned), self.late_start.clone()), (Partitions(new), Place::Earliest)]
+        {
+            if partitions.0.is_empty() {
+                continue;
+            }
+            let (places, isolation) = ((&start, &Place::Latest), self.consumer.config().isolation_level);
+            match Selection::find(&self.call, &topic.name, Some(&partitions), places, isolation).await {
+                Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {}
+                found => self.assign(found?.starts())?,
+            }
+        }
+        Ok(())
     }
 
     fn event(&self, name: &str, data: &Value) -> String {
@@ -152,15 +188,9 @@ impl Tail {
     }
 
     async fn poll(&mut self, piece: &mut String) -> Result<()> {
-        let env = &self.call.app.env;
+        let env = self.call.app.env.clone();
         if env.now() >= self.check_at {
-            self.call.app.callers()?.get(self.call.credentials.clone()).await?;
-            if self.call.topic(&self.selection.topic).await?.topic_id != self.selection.topic_id {
-                return Err(Error::kafka(
-                    ErrorCode::OffsetOutOfRange,
-                    "the topic was deleted and created again",
-                ));
-            }
+            self.check().await?;
             self.check_at = env.now() + CHECK_INTERVAL;
             piece.push_str(":\n\n");
         } else if self.polled.is_empty() {
