@@ -32,6 +32,7 @@ from secured_server import (
     secured_server,
 )
 from server import Server, free_port
+from web.rest import Rest
 from wire import Connection, Message, batch, errors, values
 
 LISTENERS = {
@@ -550,3 +551,31 @@ def test_a_node_warns_if_its_settings_ignore_users_or_acls(tmp_path: Path) -> No
     with Server(tmp_path) as node:
         for warning in ["has users, but this node requires no login", "has ACLs, but this node ignores them"]:
             until(lambda warning=warning: warning in node.log_text(), warning)
+
+
+@pytest.mark.parametrize("listener", ["sasltls", "optional", "mutual"])
+def test_http_has_the_identity_of_the_caller_and_never_that_of_the_node(
+    keys: Path, tmp_path: Path, listener: str
+) -> None:
+    own = {
+        "listeners": ",".join(f"{name.upper()}://127.0.0.1:0" for name in LISTENERS),
+        "listener.security.protocol.map": ",".join(f"{name.upper()}:{kind}" for name, kind in LISTENERS.items()),
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "allow.everyone.if.no.acl.found": "false",
+        "super.users": "User:alice;User:APP-CLIENT;User:CN=server",
+    }
+    config = (f"{name}={value}" for name, value in (settings(keys) | own).items())
+    with Server(tmp_path, *config, http=["--http-listener", listener]) as node:
+        rest = Rest(node.http_url, verify=str(keys / "ca.crt"))
+
+        def statuses(**options: Any) -> list[int]:
+            return [rest.send("GET", path, **options).status_code for path in ("acls", "/metrics")]
+
+        if listener == "sasltls":
+            for bearer, status in [(token(keys), 200), (token(keys, sub="bob"), 403), (forged_token(keys), 401)]:
+                assert statuses(headers={"Authorization": f"Bearer {bearer}"}) == [status, status]
+        elif listener == "optional":
+            assert statuses() == [403, 403]
+        else:
+            assert statuses(cert=(keys / "chain.crt", keys / "client.key")) == [403, 200]
+            assert statuses(cert=str(keys / "localhost.pem")) == [403, 403]

@@ -130,10 +130,12 @@ impl Server {
         self.stdout.read_line(&mut line).unwrap();
         let address = line.strip_prefix("headwater is serving at ").unwrap_or_else(|| panic!("{line:?}"));
         address.trim_end().clone_into(&mut self.bootstrap);
+        self.stdout.read_line(&mut line).unwrap();
+        assert!(line.contains("\nconsole and REST API at http"), "{line:?}");
         self
     }
 
-    /// Stops the server with a signal. Returns its status and the rest of its stdout after the first line.
+    /// Stops the server with a signal. Returns its status and the rest of its stdout after the addresses.
     pub(crate) fn end(mut self, how: Signal) -> (ExitStatus, String) {
         signal(&self.child, how);
         let status = wait(&mut self.child);
