@@ -169,6 +169,12 @@ bench-acls: .venv/dev.stamp ## measure what 10,000 ACLs add to a produce request
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) benches/acls.py $(BENCH_ARGS)
 
+.PHONY: bench-http
+bench-http: .venv/release.stamp ## compare the REST API with the Kafka port, and time a scrape of the metrics
+	@scripts/need-packages wrk
+	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
+	@$(PY) benches/http_port.py $(BENCH_ARGS)
+
 .PHONY: bench-load
 bench-load: .venv/tools.stamp kafka-jars ## compare one server with Apache Kafka and the disk, using a load generator, for docs/performance.md
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
