@@ -4,7 +4,8 @@
 #   docker compose --file docker/compose.secured.yaml cp init:/security/client.properties .
 #   headwater cluster status -F client.properties --bootstrap localhost:19092,localhost:29092,localhost:39092
 #
-# Other containers of the project connect to node1:9092, node2:9092 and node3:9092.
+# Other containers of the project connect to node1:9092, node2:9092 and node3:9092. The console is at
+# https://localhost:18082, with the user and password in client.properties.
 name: headwater-secured
 
 x-image: &image
@@ -19,11 +20,17 @@ x-node: &node
     headwater start --data /data --config /security/server.properties
     -c listeners=CLIENTS://:9092,NODES://:9192,HOST://:19092
     -c listener.security.protocol.map=CLIENTS:SASL_SSL,NODES:SSL,HOST:SASL_SSL
+    --http :8082
   depends_on:
     init: {condition: service_completed_successfully}
-  # The image's own check has no login. A node answers a TLS handshake as soon as it listens.
   healthcheck:
-    test: ["CMD", "python", "-c", "import ssl; ssl.get_server_certificate(('localhost', 9092))"]
+    test:
+      - CMD
+      - python
+      - -c
+      - >
+        import ssl; from urllib.request import urlopen;
+        urlopen('https://localhost:8082/health/ready', context=ssl.create_default_context(cafile='/security/ca.pem'))
   restart: unless-stopped
 
 services:
@@ -41,21 +48,21 @@ services:
   node1:
     <<: *node
     command: -c advertised.listeners=CLIENTS://node1:9092,NODES://node1:9192,HOST://localhost:19092
-    ports: ["127.0.0.1:19092:19092"]
+    ports: ["127.0.0.1:19092:19092", "127.0.0.1:18082:8082"]
     volumes:
       - node1:/data
       - {type: volume, source: security, target: /security, read_only: true, volume: {subpath: node-1}}
   node2:
     <<: *node
     command: -c advertised.listeners=CLIENTS://node2:9092,NODES://node2:9192,HOST://localhost:29092
-    ports: ["127.0.0.1:29092:19092"]
+    ports: ["127.0.0.1:29092:19092", "127.0.0.1:28082:8082"]
     volumes:
       - node2:/data
       - {type: volume, source: security, target: /security, read_only: true, volume: {subpath: node-2}}
   node3:
     <<: *node
     command: -c advertised.listeners=CLIENTS://node3:9092,NODES://node3:9192,HOST://localhost:39092
-    ports: ["127.0.0.1:39092:19092"]
+    ports: ["127.0.0.1:39092:19092", "127.0.0.1:38082:8082"]
     volumes:
       - node3:/data
       - {type: volume, source: security, target: /security, read_only: true, volume: {subpath: node-3}}

@@ -3,6 +3,8 @@
 #   docker compose --file docker/compose.yaml up --build --wait
 #   headwater cluster status --bootstrap localhost:19092,localhost:29092,localhost:39092
 #
+# The console is at http://localhost:18082, and also at the ports 28082 and 38082.
+#
 # There is no authentication, so the ports are only published on the loopback interface. compose.secured.yaml has
 # TLS, passwords and ACLs.
 name: headwater
@@ -18,6 +20,9 @@ x-node: &node
     -c listeners=CONTAINERS://:9092,HOST://:19092
     -c listener.security.protocol.map=CONTAINERS:PLAINTEXT,HOST:PLAINTEXT
     -c inter.broker.listener.name=CONTAINERS
+    --http :8082 --http-insecure
+  healthcheck:
+    test: ["CMD", "python", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:8082/health/ready')"]
   restart: unless-stopped
 
 services:
@@ -28,17 +33,17 @@ services:
       context: ..
       dockerfile: docker/Dockerfile
     command: -c advertised.listeners=CONTAINERS://node1:9092,HOST://localhost:19092
-    ports: ["127.0.0.1:19092:19092"]
+    ports: ["127.0.0.1:19092:19092", "127.0.0.1:18082:8082"]
     volumes: ["node1:/data"]
   node2:
     <<: *node
     command: -c advertised.listeners=CONTAINERS://node2:9092,HOST://localhost:29092
-    ports: ["127.0.0.1:29092:19092"]
+    ports: ["127.0.0.1:29092:19092", "127.0.0.1:28082:8082"]
     volumes: ["node2:/data"]
   node3:
     <<: *node
     command: -c advertised.listeners=CONTAINERS://node3:9092,HOST://localhost:39092
-    ports: ["127.0.0.1:39092:19092"]
+    ports: ["127.0.0.1:39092:19092", "127.0.0.1:38082:8082"]
     volumes: ["node3:/data"]
 
 volumes:
