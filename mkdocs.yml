@@ -126,6 +126,8 @@ nav:
       - Connect to a secured cluster: guides/secured-clusters.md
       - Read topics as tables: guides/tables.md
       - Export to Parquet: guides/parquet.md
+      - Use the web console: guides/console.md
+      - Use the REST API: guides/rest.md
       - Test code that uses Kafka: guides/testing.md
       - Use Headwater with asyncio: guides/asyncio.md
       - Run in several processes: guides/processes.md
@@ -133,6 +135,7 @@ nav:
       - Repair damaged data: guides/repair.md
       - Run a three-node cluster: guides/cluster.md
       - Secure a cluster: guides/security.md
+      - Start and secure the HTTP port: guides/http.md
       - Run a cluster across three sites: guides/sites.md
       - Copy topics from and to Apache Kafka: guides/mirror-maker.md
       - Back up and restore: guides/backup.md
@@ -151,6 +154,7 @@ nav:
           - Result types: reference/python/types.md
           - Errors: reference/python/errors.md
       - Command line: reference/cli.md
+      - REST API: reference/rest.md
       - Configuration: configuration.md
       - Security settings: reference/security.md
       - Authorization: reference/authorization.md

@@ -6,7 +6,8 @@ In a page, these blocks run in order, with the same variables, in an empty direc
 - ```` ```console ````: commands after `$ `, each followed by its expected output.
 
 `...` in an expected output stands for any text. The addresses `localhost:9092` and `127.0.0.1:9092` are replaced with
-that of a running server. Blocks in other languages (`sh`, `text`) are not run.
+that of a running server, and those with the port 8082 with its HTTP address. Blocks in other languages (`sh`, `text`)
+are not run.
 """
 
 from __future__ import annotations
@@ -70,12 +71,13 @@ def needs_spark(file: Path) -> bool:
     return re.search(r"pyspark|spark\.read", file.read_text()) is not None
 
 
-def run_page(page: Path, bootstrap: str = "", variables: dict[str, Any] | None = None) -> None:
+def run_page(page: Path, bootstrap: str = "", variables: dict[str, Any] | None = None, http: str = "") -> None:
     """Runs all blocks of a page in the current directory, against the server at `bootstrap` if it needs one."""
     variables = {"__name__": "__main__", **(variables or {})}
     try:
         for snippet in snippets(page):
             code = re.sub(r"(localhost|127\.0\.0\.1):9092", bootstrap, snippet.code)
+            code = re.sub(r"(localhost|127\.0\.0\.1):8082\b", http, code)
             where = f"{page.relative_to(ROOT)}:{snippet.line}"
             if snippet.language == "console":
                 for command, expected in _commands(code):

@@ -10,11 +10,14 @@
 from __future__ import annotations
 
 import ast
+import json
 import logging
 import os
 import re
+from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 
+import yaml
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
@@ -134,7 +137,39 @@ def example_sources() -> str:
     return "\n\n".join(parts)
 
 
+def rest_calls() -> str:
+    """Every call in the OpenAPI document, with its query parameters and the fields of its body."""
+    document = yaml.safe_load((ROOT / "rust/headwater-http/openapi.yaml").read_text())
+
+    def resolved(part: dict) -> dict:
+        *_, kind, name = part.get("$ref", "/").split("/")
+        return document["components"][kind][name] if name else part
+
+    def item(name: str, schema: dict, text: str) -> str:
+        choices = ", ".join(f"`{choice}`" for choice in schema.get("enum", []))
+        default = f"Default: `{json.dumps(schema['default'])}`." if "default" in schema else ""
+        return f"- `{name}`: {text} {choices and f'One of {choices}.'} {default}".rstrip(": ")
+
+    def fields(schema: dict, prefix: str = "") -> Iterator[str]:
+        for name, field in resolved(schema).get("properties", {}).items():
+            inner = list(fields(field.get("items", {}), f"{prefix}{name}[]."))
+            yield from inner or [item(prefix + name, field, field.get("description", ""))]
+
+    sections: dict[str, list[str]] = {}
+    for path, calls in document["paths"].items():
+        for method, call in ((method, call) for method, call in calls.items() if method != "parameters"):
+            parts = sections.setdefault(call["tags"][0], [])
+            parts += [f"### {call['summary']}", f"`{method.upper()} {path}`", call.get("description", "")]
+            query = map(resolved, call.get("parameters", []))
+            parts.append("\n".join(item(one["name"], one["schema"], one.get("description", "")) for one in query))
+            if body := resolved(call.get("requestBody", {})):
+                schema = next(iter(body["content"].values()))["schema"]
+                parts += [f"The body is a JSON object. {body.get('description', '')}", "\n".join(fields(schema))]
+    return "\n\n".join(part for tag, parts in sections.items() for part in [f"## {tag}", *parts])
+
+
 GENERATORS = {
+    "rest_calls": rest_calls,
     "command_line": command_line,
     "protocol_versions": protocol_versions,
     "example_sources": example_sources,

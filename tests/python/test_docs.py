@@ -37,12 +37,12 @@ def _small_brokers_in_an_empty_directory(monkeypatch: pytest.MonkeyPatch, tmp_pa
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_page(page: Path) -> None:
-    if ":9092" not in page.read_text():
+    if not any(port in page.read_text() for port in (":9092", ":8082")):
         run_page(page)
         return
     with headwater.Broker() as server:
         assert server.bootstrap_servers is not None
-        run_page(page, server.bootstrap_servers)
+        run_page(page, server.bootstrap_servers, http=server.console().url.removeprefix("http://"))
 
 
 @pytest.mark.parametrize("example", PROGRAMS, ids=lambda example: example.name)
