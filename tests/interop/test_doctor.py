@@ -92,6 +92,8 @@ def test_a_group_that_falls_behind_retention(server: SecuredServer, address: str
     topics = [{"name": "old", "partitions": [{"partition_index": 0, "offset": 2}]}]
     server.admin.call_until_ok("DeleteRecords", 2, topics=topics, timeout_ms=60_000)
     assert "group slow has missed up to 1 record of old-0" in findings(address)["records_missed"]
+    commit(9)
+    assert "after the end of old-0" in findings(address)["offset_after_end"]
     commit(3)
     assert findings(address) == {}
 
@@ -181,3 +183,12 @@ def test_nodes_that_fail_one_after_another(tmp_path: Path) -> None:
         until_found("node_down", "offline_partitions", "below_min_isr", "under_replicated")
         cluster.nodes[1].kill()
         until(lambda: "no_quorum" in doctor(cluster.bootstrap)["findings"], "the quorum is not missed")
+
+
+def test_the_address_of_another_cluster_or_of_http(tmp_path: Path) -> None:
+    with (
+        Server(tmp_path / "a") as other,
+        Server(tmp_path / "b", f"advertised.listeners=PLAINTEXT://{other.bootstrap}") as own,
+    ):
+        assert other.bootstrap in doctor(own.bootstrap)["findings"]["advertised_address"]
+        assert "speaks HTTP" in doctor(other.http_url.removeprefix("http://"))["findings"]["no_server"]

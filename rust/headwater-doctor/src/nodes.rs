@@ -30,6 +30,9 @@ pub(crate) async fn connection(admin: &Admin, health: &ClusterHealth) -> Finding
             ),
         }];
     }
+    if let Some(finding) = address_of_another_cluster(admin, health).await {
+        return vec![finding];
+    }
     let mut unreachable: Vec<_> =
         health.nodes.iter().filter(|node| node.state == NodeState::Unreachable).collect();
     // Without a quorum, failed nodes remain active in the metadata.
@@ -40,6 +43,22 @@ pub(crate) async fn connection(admin: &Admin, health: &ClusterHealth) -> Finding
     let is_active = |id| cluster.nodes.iter().any(|node| node.id == id) && !cluster.fenced.contains(&id);
     unreachable.retain(|node| node.id.is_some_and(is_active));
     unreachable.into_iter().map(advertised_address).collect()
+}
+
+/// Finds a bootstrap server that sends its clients to another cluster, as after a port of a container was remapped.
+async fn address_of_another_cluster(admin: &Admin, health: &ClusterHealth) -> Option<Finding> {
+    health.nodes.iter().find(|node| node.state == NodeState::Foreign)?;
+    let own = admin.describe_cluster().await.ok()?;
+    let is_examined = health.cluster_id.as_ref() == Some(&own.cluster_id);
+    let mut others = health.nodes.iter().filter(|node| (node.state == NodeState::Foreign) == is_examined);
+    let other = others
+        .find(|other| own.nodes.iter().any(|node| format!("{}:{}", node.host, node.port) == other.address))?;
+    Some(Error.finding(
+        "advertised_address",
+        format!("the cluster advertises {}, but a node of another cluster answers there", other.address),
+        "clients read and write that other cluster. Set `advertised.listeners` to the address at which clients reach \
+         this node; for a container, with its published port",
+    ))
 }
 
 fn advertised_address(node: &NodeHealth) -> Finding {
@@ -133,9 +152,10 @@ fn no_quorum(health: &ClusterHealth) -> Finding {
 
 /// Checks that every partition has a leader, and that its replicas are in sync.
 pub(crate) fn partitions(health: &ClusterHealth) -> Findings {
-    let active =
-        health.nodes.iter().filter(|node| node.state == NodeState::Active).filter_map(|node| node.id);
-    let active: BTreeSet<i32> = active.collect();
+    // Without a quorum, every node that runs is isolated.
+    let running = if health.controller.is_some() { NodeState::Active } else { NodeState::Isolated };
+    let active = health.nodes.iter().filter(|node| [NodeState::Active, running].contains(&node.state));
+    let active: BTreeSet<i32> = active.filter_map(|node| node.id).collect();
     let explain = |partitions: Vec<&PartitionHealth>| {
         let names = named(partitions.iter().map(|one| format!("{}-{}", one.topic, one.partition)));
         let missing = partitions.iter().flat_map(|one| {

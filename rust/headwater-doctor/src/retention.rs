@@ -28,6 +28,18 @@ pub(crate) async fn check(
     let each = |spec| partitions.iter().map(move |partition| (partition.clone(), spec));
     let starts = offsets(admin, each(OffsetSpec::Earliest), ReadUncommitted).await?;
     let ends = offsets(admin, each(OffsetSpec::Latest), ReadUncommitted).await?;
+    for (group, positions) in groups.iter().zip(&positions) {
+        let is_ahead =
+            |(partition, position): &(_, &i64)| ends.get(*partition).is_some_and(|end| *position > end);
+        let ahead = named(positions.iter().filter(is_ahead).map(|(partition, _)| partition));
+        findings.extend((!ahead.is_empty()).then(|| {
+            Warning.finding(
+                "offset_after_end",
+                format!("group {} has committed an offset after the end of {ahead}", group.group_id),
+                "reset its offsets, or it can skip new records. The log may have lost records, or a wrong offset was committed",
+            )
+        }));
+    }
     let young = first_young_offsets(admin, &ends, now_ms).await;
     let is_behind =
         |positions| young.iter().chain([&starts]).any(|limits| unread_before(positions, limits).is_some());

@@ -217,6 +217,12 @@ impl TcpReader {
         loop {
             let mut missing = READ_BYTES;
             if let Some(prefix) = self.ahead.first_chunk::<4>() {
+                if self.is_first_frame && prefix == b"HTTP" {
+                    return Err(io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "this port speaks HTTP, not Kafka's protocol",
+                    ));
+                }
                 // An alert and the major version 3. As a length, this would be more than 350 MB.
                 if std::mem::take(&mut self.is_first_frame) && prefix.starts_with(&[21, 3]) {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, SpeaksTls));
