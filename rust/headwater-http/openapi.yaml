@@ -746,11 +746,12 @@ components:
         headers: {type: array, items: {$ref: "#/components/schemas/Header"}}
     Page:
       type: object
-      required: [records, next, complete, scanned, warnings]
+      required: [records, next, complete, scanned, topic_id, warnings]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
         next: {type: string, description: "Offsets by partition. The `start` of the next page, or its `end` with `order=newest`."}
         complete: {type: boolean, description: Whether no records are left in the range. A page can be empty and incomplete.}
+        topic_id: {type: string, description: "Changes when the topic is deleted and created again, which makes earlier offsets meaningless."}
         scanned: {type: integer, description: How many records were examined.}
         warnings: {$ref: "#/components/schemas/Warnings"}
     Produced:

@@ -72,8 +72,8 @@ class Rest:
 
     def tail(self, topic: str, last_id: str | None = None, **parameters: Any) -> Iterator[dict[str, Any]]:
         """Yields server-sent events, with their data parsed."""
-        options = {"params": parameters, "headers": {"Last-Event-ID": last_id}, "stream": True}
-        with self.send("GET", f"topics/{topic}/tail", **options) as response:
+        headers = {**self.options.get("headers", {}), "Last-Event-ID": last_id}
+        with self.send("GET", f"topics/{topic}/tail", params=parameters, headers=headers, stream=True) as response:
             assert response.ok, response.text
             event: dict[str, Any] = {}
             for line in response.iter_lines():

@@ -157,6 +157,8 @@ def test_acknowledged_records_survive_the_loss_of_the_bootstrap_server(tmp_path:
 
         page = rest.get(f"topics/{single}/records")
         assert (len(page["records"]), page["complete"], bool(page["warnings"])) == (2, False, True)
+        # The end of the missing partition is unknown, so no later request could continue there.
+        rest.fails(503, "GET", f"topics/{single}/tail")
         [listed] = [one for one in rest.get("topics")["topics"] if one["name"] == single]
         assert (listed["leaderless"], listed["records"]) == (1, None)
 
@@ -164,3 +166,12 @@ def test_acknowledged_records_survive_the_loss_of_the_bootstrap_server(tmp_path:
         assert next(events)["data"]["warnings"]
         cluster.start()
         assert sorted(event["data"]["partition"] for event in events if "event" not in event) == [0, 1, 2]
+
+
+def test_records_that_expand_are_rejected_without_affecting_others(rest: Rest) -> None:
+    topic, limits = rest.topic(), {"max_request_size": 2**26, "buffer_memory": 2**27}
+    with headwater.Producer(rest.get("session")["bootstrap_servers"], compression_type="zstd", **limits) as producer:
+        producer.produce_many(topic, ["first", "x" * (33 << 20)])
+    assert [record["value"] for record in rest.get(f"topics/{topic}/records")["records"]] == ["first"]
+    assert rest.fails(422, "GET", f"topics/{topic}/records?start=1")["code"] == "RECORD_TOO_LARGE"
+    assert "32 MiB" in rest.fails(502, "GET", f"topics/{topic}/records.jsonl?start=1")["hint"]

@@ -101,7 +101,11 @@ def test_tokens_end_with_the_session_and_with_the_password(broker: headwater.Bro
     link = one.call("POST", "session")
     assert link["seconds"] == 60
     assert caller(broker).get("session", token=link["token"])["user"] == "bob"
+    admin.call("POST", "acls", acl("read", "readable") | {"principal": "bob"})
+    events = one.tail("readable")
+    next(events)
     one.call("DELETE", "session")
+    assert [event["data"]["code"] for event in events] == ["LOGIN_REQUIRED"]
     one.fails(401, "GET", "session")
     assert other.get("session")["user"] == "bob"
     admin.call("DELETE", "users/bob")

@@ -64,11 +64,11 @@ def test_records_keep_their_bytes_when_they_are_read_and_sent_again(rest: Rest, 
 
 
 def test_rest_proxy_v2(rest: Rest, address: str) -> None:
-    answer = rest.call("POST", "/topics/v2", {"records": [{"key": "k", "value": {"a": [1, " "]}}]}, headers=V2_JSON)
+    answer = rest.call("POST", "/topics/v2", {"records": [{"key": "k", "value": {"a": [1, " é"]}}]}, headers=V2_JSON)
     offsets = [{"partition": 0, "offset": 0, "error_code": None, "error": None}]
     assert answer == {"offsets": offsets, "key_schema_id": None, "value_schema_id": None}
     rest.call("POST", "/topics/v2/partitions/0", {"records": [{"value": "/w=="}, {"key": "aw=="}]}, headers=V2_BINARY)
-    assert stored(address, "v2") == [(b'"k"', b'{"a":[1," "]}'), (None, b"\xff"), (b"k", None)]
+    assert stored(address, "v2") == [(b'"k"', '{"a":[1," é"]}'.encode()), (None, b"\xff"), (b"k", None)]
 
     [node] = rest.get("/brokers")["brokers"]
     partition = {"partition": 0, "leader": node, "replicas": [{"broker": node, "leader": True, "in_sync": True}]}
@@ -92,6 +92,7 @@ def test_a_bad_request_writes_nothing(rest: Rest) -> None:
     rest.fails(400, "POST", path, data="{", headers={"Content-Type": "application/json"})
     rest.fails(415, "POST", path, data='{"records":[{"value":1}]}', headers={"Content-Type": "text/plain"})
     rest.fails(404, "POST", "topics/missing/records", {"records": [good]})
+    rest.fails(400, "POST", path + "?dry_run=true", {"records": [good]})
     rest.fails(405, "PUT", path)
     assert "ofset" in rest.fails(400, "GET", path + "?ofset=1")["message"]
     assert rest.values(topic) == []
@@ -105,15 +106,16 @@ def test_a_partial_failure_shows_which_records_are_stored(rest: Rest) -> None:
 
 
 def test_an_invalid_record_does_not_fail_other_requests(rest: Rest) -> None:
-    topic = rest.topic(configs={"cleanup.policy": "compact"})
+    topic = rest.topic(2, configs={"cleanup.policy": "compact"})
 
     def status(number: int) -> int:
-        record = {"key": number if number % 4 else None, "value": number}
-        return rest.send("POST", f"topics/{topic}/records", {"records": [record]}).status_code
+        records = [{"key": number if number % 4 or at else None, "value": number, "partition": at} for at in (0, 1)]
+        return rest.send("POST", f"topics/{topic}/records", {"records": records}).status_code
 
     with ThreadPoolExecutor(16) as pool:
         assert list(pool.map(status, range(64))) == [400, 200, 200, 200] * 16
-    assert sorted(map(int, rest.values(topic))) == [number for number in range(64) if number % 4]
+    assert sorted(map(int, rest.values(topic, partitions=1))) == list(range(64))
+    assert sorted(map(int, rest.values(topic, partitions=0))) == [number for number in range(64) if number % 4]
 
 
 def test_writes_follow_changes_of_the_topic(rest: Rest, address: str) -> None:
@@ -286,6 +288,7 @@ def test_reading_committing_and_resetting_as_a_group(rest: Rest, address: str) -
         assert rest.get(path)["members"][0]["assignment"] == [{"topic": topic, "partition": 0}]
         rest.fails(409, "POST", f"{path}/offsets", offsets)
         rest.fails(409, "DELETE", path)
+    rest.fails(400, "DELETE", "topics/__consumer_offsets")
     rest.call("DELETE", path)
     assert "a/b ?" not in [group["id"] for group in rest.get("groups")["groups"]]
 

@@ -96,7 +96,7 @@ impl App {
         self.callers.get().ok_or_else(|| Error::not_ready("the node is starting"))
     }
 
-    fn credentials(&self, headers: &HeaderMap) -> Result<Credentials> {
+    pub(crate) fn credentials(&self, headers: &HeaderMap) -> Result<Credentials> {
         let missing = |code, message| Error::new(StatusCode::UNAUTHORIZED, code, message);
         let of_token = self.tokens.find(&self.env, headers).map(|grant| grant.credentials);
         match &self.config.login {

@@ -182,6 +182,9 @@ impl Scrape {
     }
 
     fn add_group(&mut self, group: &Group) {
+        if group.id.contains('\0') {
+            return self.warnings.add("a group is left out, because Prometheus rejects the NUL in its name");
+        }
         let of_group = format!("consumergroup={}", quoted(&group.id));
         if let Some(description) = &group.description {
             self.add(MEMBERS, &of_group, description.members.len());
@@ -218,7 +221,6 @@ fn partition_labels(name: &TopicPartition) -> String {
 
 /// Returns the value of a label. Any client can choose the name of a group, and one bad line fails the whole scrape.
 fn quoted(text: &str) -> String {
-    let escaped =
-        text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n").replace('\0', "\u{2400}");
+    let escaped = text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
     format!("\"{escaped}\"")
 }

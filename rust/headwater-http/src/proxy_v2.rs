@@ -110,7 +110,7 @@ struct Produced {
 pub(crate) async fn produce(call: Call, Path(target): Path<Target>, request: Request) -> Result<Response> {
     let body = Body::read(request, RECORDS_BODY_BYTES_MAX).await?;
     let decode: fn(&RawValue) -> Result<Cow<'_, [u8]>, String> = match body.media_type.as_str() {
-        "application/vnd.kafka.json.v2+json" => |json| Ok(compact(json.get().as_bytes())),
+        "application/vnd.kafka.json.v2+json" => compact,
         "application/vnd.kafka.binary.v2+json" | MEDIA_TYPE => from_base64,
         _ => {
             let hint = "send `application/vnd.kafka.json.v2+json` or `application/vnd.kafka.binary.v2+json`";
@@ -132,26 +132,31 @@ fn from_base64(json: &RawValue) -> Result<Cow<'_, [u8]>, String> {
     BASE64_STANDARD.decode(text).map(Cow::Owned).map_err(|error| format!("invalid Base64: {error}"))
 }
 
-/// Removes the white space between the tokens of valid JSON, as REST Proxy does, so that the partition of a key does not
-/// depend on it. Parsing and printing would round large numbers.
-fn compact(json: &[u8]) -> Cow<'_, [u8]> {
-    if json.starts_with(b"\"") || !json.iter().any(u8::is_ascii_whitespace) {
-        return Cow::Borrowed(json);
+/// Removes white space and needless escapes from valid JSON, so that the partition of a key does not depend on how a
+/// client writes it. Parsing and printing all of it would round large numbers.
+fn compact(json: &RawValue) -> Result<Cow<'_, [u8]>, String> {
+    let (mut rest, mut bytes) = (json.get(), Vec::new());
+    if !rest.bytes().any(|byte| byte.is_ascii_whitespace() || byte == b'\\') {
+        return Ok(Cow::Borrowed(rest.as_bytes()));
     }
-    let (mut bytes, mut in_string, mut is_escaped) = (json.to_vec(), false, false);
-    bytes.retain(|byte| {
-        in_string ^= *byte == b'"' && !is_escaped;
-        is_escaped = *byte == b'\\' && !is_escaped;
-        in_string || !byte.is_ascii_whitespace()
-    });
-    Cow::Owned(bytes)
+    loop {
+        let (outside, from_quote) = rest.split_at(rest.find('"').unwrap_or(rest.len()));
+        bytes.extend(outside.bytes().filter(|byte| !byte.is_ascii_whitespace()));
+        let mut strings = serde_json::Deserializer::from_str(from_quote).into_iter::<String>();
+        let Some(string) = strings.next() else { return Ok(Cow::Owned(bytes)) };
+        string
+            .and_then(|string| serde_json::to_writer(&mut bytes, &string))
+            .map_err(|error| error.to_string())?;
+        rest = &from_quote[strings.byte_offset()..];
+    }
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn only_white_space_outside_strings_is_removed() {
-        let compacted = super::compact(br#"{ "a \" b\\" : [ 1.10, " " ] }"#);
+        let compacted =
+            super::compact(serde_json::from_str(r#"{ "a \" b\\" : [ 1.10, " " ] }"#).unwrap()).unwrap();
         assert_eq!(&*compacted, br#"{"a \" b\\":[1.10," "]}"#);
     }
 }

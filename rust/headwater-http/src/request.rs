@@ -20,6 +20,7 @@ const OTHER_BODY_BYTES_MAX: usize = 2 << 20;
 const ALL_BODIES_BYTES_MAX: usize = 64 << 20;
 /// This much of each body does not count, so that large uploads cannot block small ones.
 const FREE_BODY_BYTES: usize = 64 << 10;
+const DECODERS_MAX: usize = 4;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for one of the [`Slots`].
 const SLOT_WAIT: Duration = Duration::from_secs(10);
@@ -27,6 +28,7 @@ const SLOT_WAIT: Duration = Duration::from_secs(10);
 /// The limits of one server.
 pub(crate) struct Limits {
     body_bytes: Arc<Semaphore>,
+    pub(crate) decoders: Arc<Semaphore>,
     pub(crate) pages: Slots,
     pub(crate) tails: Slots,
     pub(crate) downloads: Slots,
@@ -39,6 +41,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             body_bytes: Arc::new(Semaphore::new(ALL_BODIES_BYTES_MAX)),
+            decoders: Arc::new(Semaphore::new(DECODERS_MAX)),
             pages: Slots::new(16, "reads"),
             tails: Slots::new(64, "tails"),
             downloads: Slots::new(8, "downloads"),

@@ -106,6 +106,12 @@ async fn route(app: &App, mut request: Request<Incoming>) -> Result<Response> {
         return Err(Error::new(StatusCode::NOT_FOUND, "NOT_FOUND", "this server has no consumer instances")
             .hint("read with `GET /api/v1/topics/TOPIC/records?group=GROUP`, and then commit the offsets"));
     }
+    // Handlers without parameters would ignore `?preview=true`, and make the change.
+    let takes_query =
+        request.method().is_safe() || request.method() == "DELETE" && request.uri().path() == "/api/v1/acls";
+    if !takes_query && request.uri().path().starts_with("/api/") && request.uri().query() > Some("") {
+        return Err(Error::invalid("this call has no query parameters"));
+    }
     let Ok(response) = ROUTES.call(request).await;
     Ok(with_json_error(response).await)
 }

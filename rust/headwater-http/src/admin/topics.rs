@@ -161,6 +161,11 @@ pub(crate) async fn add_partitions(
 }
 
 pub(crate) async fn delete(call: AdminCall, Path(topic): Path<String>) -> Done {
+    if call.topic(&topic).await?.internal {
+        return Err(
+            Error::invalid(format!("{topic} belongs to the brokers")).hint("delete single groups instead")
+        );
+    }
     only(call.admin.delete_topics(&[&topic]).await?)?;
     call.writer.lock().forget(&topic);
     Ok(NoContent)

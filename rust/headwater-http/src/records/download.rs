@@ -16,7 +16,6 @@ use headwater_arrow::{
 };
 use headwater_client::ErrorCode;
 use headwater_env::Env;
-use headwater_record::DECOMPRESSED_BYTES_MAX;
 use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -27,8 +26,7 @@ use crate::error::{Error, Result};
 use crate::login::Call;
 
 const DURATION_MAX: Duration = Duration::from_secs(3600);
-const BATCH_LIMITS: BatchLimits =
-    BatchLimits { rows: 8192, bytes: 1 << 20, decompressed: DECOMPRESSED_BYTES_MAX };
+const BATCH_LIMITS: BatchLimits = BatchLimits { rows: 8192, bytes: 1 << 20, decompressed: 32 << 20 };
 const WARNING_CHARACTERS_MAX: usize = 1000;
 
 #[derive(Default, Deserialize)]
@@ -194,7 +192,8 @@ impl From<ScanError> for Error {
             ScanError::Decode(DecodeError::BadValue { .. }) => {
                 Self::unprocessable(error).hint("correct `value_schema`, or set it to `infer`")
             }
-            ScanError::Decode(_) => Self::kafka(ErrorCode::CorruptMessage, error),
+            ScanError::Decode(_) => Self::kafka(ErrorCode::CorruptMessage, error)
+                .hint("`headwater export` reads batches that expand to over 32 MiB; otherwise see the log of the broker"),
             ScanError::UnknownPartitions { .. } => {
                 Self::new(StatusCode::NOT_FOUND, "UNKNOWN_PARTITION", error)
             }

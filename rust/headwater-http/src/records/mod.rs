@@ -6,22 +6,25 @@ pub(crate) mod produce;
 pub(crate) mod range;
 pub(crate) mod tail;
 
+use std::io;
+use std::sync::Arc;
+
 use axum::http::StatusCode;
 use headwater_client::json::LocatedRecord;
 use headwater_client::{ConsumerConfig, FetchedPartition, IsolationLevel};
+use headwater_env::Env;
 use headwater_record::RecordView;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::App;
 use crate::callers::{CALL_TIMEOUT, Caller};
 use crate::error::{Error, Result};
 
 const SEARCH_CHARACTERS_MAX: usize = 1000;
-/// The largest record that is returned as JSON, which can be six times as large.
-const RECORD_BYTES_MAX: usize = 16 << 20;
-/// What the JSON of a header adds to its name and value.
-const HEADER_OVERHEAD_BYTES: usize = 24;
+/// The largest JSON of a record. Control characters take six bytes each, and compress to almost nothing.
+const JSON_BYTES_MAX: usize = 12 << 20;
 
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -82,21 +85,34 @@ impl Search {
 
 /// Returns a record in the format of `headwater consume --json`.
 fn to_json(fetched: &FetchedPartition, record: RecordView<'_>) -> Result<Box<RawValue>> {
-    let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
-    let headers =
-        record.headers.iter().map(|header| HEADER_OVERHEAD_BYTES + header.key.len() + size(header.value));
-    let bytes = size(record.key) + size(record.value) + headers.sum::<usize>();
-    if bytes > RECORD_BYTES_MAX {
-        let message = format!(
-            "the record at offset {} of {} has {bytes} bytes",
-            record.offset,
-            fetched.topic_partition()
-        );
-        return Err(Error::new(StatusCode::UNPROCESSABLE_ENTITY, "RECORD_TOO_LARGE", message)
-            .hint("download it as Arrow or Parquet, or choose a range without it"));
-    }
+    let (offset, mut json) = (record.offset, Limited(Vec::new()));
     let located = LocatedRecord { topic: &fetched.topic, partition: fetched.partition, record };
-    serde_json::value::to_raw_value(&located).map_err(Error::invalid)
+    serde_json::to_writer(&mut json, &located).and_then(|()| serde_json::from_slice(&json.0)).map_err(|_| {
+        let name = fetched.topic_partition();
+        let message =
+            format!("the record at offset {offset} of {name} has over {JSON_BYTES_MAX} bytes as JSON");
+        Error::new(StatusCode::UNPROCESSABLE_ENTITY, "RECORD_TOO_LARGE", message)
+            .hint("read it with a Kafka client, and choose a range without it")
+    })
+}
+
+/// A buffer of at most [`JSON_BYTES_MAX`].
+struct Limited(Vec<u8>);
+
+impl io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > JSON_BYTES_MAX { Ok(0) } else { self.0.write(bytes) }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Decodes records on a blocking thread. Few run at a time, because one batch can expand to 256 MiB.
+async fn decode<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 'static) -> T {
+    let turn = Arc::clone(&app.limits.decoders).acquire_owned().await;
+    app.env.blocking(move || (work(), turn).0).await
 }
 
 /// Returns the settings of a consumer that serves one request.

@@ -23,7 +23,7 @@ use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::range::{Partitions, Place, Selection, cursor};
-use super::{Isolation, Search, SearchIn, to_json};
+use super::{Isolation, Search, SearchIn, decode, to_json};
 use crate::error::{Error, Result, Warnings};
 use crate::login::Call;
 use crate::request::JsonBody;
@@ -66,6 +66,7 @@ struct Answer {
     next: String,
     complete: bool,
     scanned: u64,
+    topic_id: String,
     warnings: Warnings,
 }
 
@@ -109,15 +110,18 @@ pub(crate) async fn read(
     let end = end.unwrap_or(Place::Latest);
     let mut selection =
         Selection::find(&call, &topic, partitions.as_ref(), (&start, &end), isolation.into()).await?;
+    let mut next = match order {
+        Order::Oldest => selection.unread(&start, &Place::Earliest)?,
+        Order::Newest => selection.unread(&end, &Place::Latest)?,
+    };
     let page = Page::new(&selection.ranges, order, limit, search);
     let (page, slot) = fill(&call, (page, slot), &mut selection, isolation).await?;
-    // A partition that is unavailable keeps the offset that the request gave it.
-    let mut next = if order == Order::Oldest { start.named() } else { end.named() };
     next.extend(page.next());
     let answer = Answer {
         complete: selection.unavailable.is_empty()
             && page.partitions.values().all(|partition| partition.unread.is_empty()),
-        records: page.records.into_values().map(|record| record.json).collect(),
+        records: page.records.into_values().map(|record| record.json).collect::<Result<_>>()?,
+        topic_id: selection.topic_id.to_string(),
         next: cursor(&next),
         scanned: page.scanned,
         warnings: selection.warnings,
@@ -171,11 +175,11 @@ async fn fill(
             tokio::time::sleep(EMPTY_PAUSE).await;
         }
         let own_env = env.clone();
-        let decode = move || {
+        let add = move || {
             let is_late = || own_env.now() >= deadline;
             responses.into_iter().try_for_each(|fetched| page.add(fetched, &is_late)).map(|()| (page, slot))
         };
-        (page, slot) = env.blocking(decode).await?;
+        (page, slot) = decode(&call.app, add).await?;
     }
 }
 
@@ -204,7 +208,14 @@ struct Partition {
 struct Match {
     offset: i64,
     timestamp: i64,
-    json: Box<RawValue>,
+    json: Result<Box<RawValue>>,
+}
+
+impl Match {
+    /// A record that is too large fills a page, so its error does not affect the records around it.
+    fn size(&self) -> usize {
+        self.json.as_ref().map_or(BYTES_MAX, |json| json.get().len())
+    }
 }
 
 impl Page {
@@ -258,7 +269,7 @@ impl Page {
             self.partition(index).unread.start = record.offset + 1;
             if self.search.matches(&record) {
                 let (offset, timestamp) = (record.offset, record.timestamp);
-                self.offer(index, Match { offset, timestamp, json: to_json(fetched, record)? });
+                self.offer(index, Match { offset, timestamp, json: to_json(fetched, record) });
             }
             if self.partition(index).is_stopped || is_late() {
                 return Ok(());
@@ -278,14 +289,18 @@ impl Page {
             }
             self.scanned += 1;
             if self.search.matches(&record) {
-                let json = to_json(fetched, record)?;
-                bytes += json.get().len();
-                last.push_back(Match { offset: record.offset, timestamp: record.timestamp, json });
+                let found = Match {
+                    offset: record.offset,
+                    timestamp: record.timestamp,
+                    json: to_json(fetched, record),
+                };
+                bytes += found.size();
+                last.push_back(found);
             }
             while self.overflows(last.len(), bytes)
                 && let Some(dropped) = last.pop_front()
             {
-                (bytes, first) = (bytes - dropped.json.get().len(), dropped.offset + 1);
+                (bytes, first) = (bytes - dropped.size(), dropped.offset + 1);
             }
         }
         self.partition(index).unread.end = first;
@@ -306,12 +321,12 @@ impl Page {
         let partition = self.partition(index);
         partition.rank = partition.rank.max(ascending(found.timestamp));
         let key = (partition.rank, index, ascending(found.offset));
-        self.bytes += found.json.get().len();
+        self.bytes += found.size();
         self.records.insert(key, found);
         while self.overflows(self.records.len(), self.bytes)
             && let Some(((_, index, _), dropped)) = self.records.pop_last()
         {
-            self.bytes -= dropped.json.get().len();
+            self.bytes -= dropped.size();
             let partition = self.partition(index);
             partition.is_stopped = true;
             match order {

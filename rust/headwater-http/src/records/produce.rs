@@ -1,6 +1,6 @@
 //! Writes records. The requests of one caller share an idempotent producer, and so its batches and flushes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -105,6 +105,22 @@ impl Written {
         }
     }
 
+    /// Returns the records that were rejected as invalid, and keep their order if they are sent again.
+    fn rejected(&self) -> Vec<usize> {
+        let rejections =
+            [ErrorCode::InvalidRecord, ErrorCode::InvalidTimestamp].map(|code| Some(code.name()));
+        let (mut rejected, mut with_later_records) = (Vec::new(), BTreeSet::new());
+        for (index, outcome) in self.offsets.iter().enumerate().rev().take_while(|_| self.error.is_some()) {
+            if !rejections.contains(&outcome.error) {
+                with_later_records.insert(outcome.partition);
+            } else if !with_later_records.contains(&outcome.partition) {
+                rejected.push(index);
+            }
+        }
+        rejected.reverse();
+        rejected
+    }
+
     fn failed(&mut self, error: ClientError) -> Outcome {
         let error = Error::from(error);
         let outcome =
@@ -167,15 +183,20 @@ pub(crate) async fn write(
     if let Some(partition) = unknown(target.partitions) {
         return Err(Error::unknown_partition(topic, partition));
     }
-    let written = tokio::select! { biased;
-        written = send(&target.producer, &target.handle, records) => written,
+    let mut written = tokio::select! { biased;
+        written = send(&target.producer, &target.handle, records.iter()) => written,
         error = deletion(call, topic) => return Err(error),
     };
-    // A broker rejects a whole batch for one invalid record, which may belong to another request.
-    let rejections = [ErrorCode::InvalidRecord, ErrorCode::InvalidTimestamp].map(|code| Some(code.name()));
-    if written.offsets.iter().all(|outcome| rejections.contains(&outcome.error)) {
+    let rejected = written.rejected();
+    if !rejected.is_empty() {
+        // A broker rejects a whole batch for one invalid record, which may belong to another request.
         let alone = new_producer(call)?;
-        return Ok(send(&alone, &alone.existing_topic(topic).map_err(ClientError::from)?, records).await);
+        let handle = alone.existing_topic(topic).map_err(ClientError::from)?;
+        let again = Vec::from_iter(rejected.iter().map(|index| &records[*index]));
+        let again = Box::pin(send(&alone, &handle, again.into_iter())).await;
+        rejected.into_iter().zip(again.offsets).for_each(|(index, outcome)| written.offsets[index] = outcome);
+        let has_failed = written.offsets.iter().any(|outcome| outcome.error.is_some());
+        written.error = again.error.or(written.error.filter(|_| has_failed));
     }
     // The producer would keep rejecting the topic for a while after an ACL allows it.
     if written.error.as_ref().is_some_and(|error| error.status == StatusCode::FORBIDDEN) {
@@ -231,9 +252,13 @@ fn new_producer(call: &Call) -> Result<Producer> {
     Ok(Producer::new(call.runtime.clone(), call.brokers(), config)?)
 }
 
-async fn send(producer: &Producer, topic: &TopicHandle, records: &[JsonRecord<'_>]) -> Written {
+async fn send<'a>(
+    producer: &Producer,
+    topic: &TopicHandle,
+    records: impl ExactSizeIterator<Item = &'a JsonRecord<'a>>,
+) -> Written {
     let (mut written, mut unsent) = (Written::default(), Outcome::default());
-    let mut deliveries = Vec::with_capacity(records.len());
+    let (count, mut deliveries) = (records.len(), Vec::with_capacity(records.len()));
     for JsonRecord { partition, timestamp, key, value, headers } in records {
         let headers: Vec<_> =
             headers.iter().map(|(key, value)| RecordHeader { key, value: value.as_deref() }).collect();
@@ -269,10 +294,10 @@ async fn send(producer: &Producer, topic: &TopicHandle, records: &[JsonRecord<'_
                 offset: Some(stored.offset),
                 ..Outcome::default()
             },
-            Err(error) => written.failed(error),
+            Err(error) => Outcome { partition: Some(delivery.partition()), ..written.failed(error) },
         };
         written.offsets.push(outcome);
     }
-    written.offsets.resize(records.len(), unsent);
+    written.offsets.resize(count, unsent);
     written
 }

@@ -48,7 +48,7 @@ impl TryFrom<String> for Place {
 
 impl Place {
     /// Returns the offsets that are given by partition.
-    pub(crate) fn named(&self) -> BTreeMap<i32, i64> {
+    fn named(&self) -> BTreeMap<i32, i64> {
         if let Self::Offsets(offsets) = self { offsets.clone() } else { BTreeMap::new() }
     }
 }
@@ -145,6 +145,16 @@ impl Selection {
 
     pub(crate) fn starts(&self) -> BTreeMap<i32, i64> {
         self.ranges.iter().map(|(partition, range)| (*partition, range.start)).collect()
+    }
+
+    /// Returns the offsets with which a later request continues at `place` in the unavailable partitions. `unnamed` is
+    /// the place of a partition that it leaves out. Fails if only their leaders know these offsets.
+    pub(crate) fn unread(&self, place: &Place, unnamed: &Place) -> Result<BTreeMap<i32, i64>> {
+        if self.unavailable.is_empty() || place == unnamed || matches!(place, Place::Offsets(_)) {
+            return Ok(place.named());
+        }
+        Err(Error::kafka(ErrorCode::LeaderNotAvailable, self.warnings.first().unwrap_or_default())
+            .hint("try again, or choose other partitions"))
     }
 
     /// Fails unless all partitions are available.

@@ -1,8 +1,9 @@
 //! Follows a topic as server-sent events. Each tail has a consumer, which only fetches as fast as the client reads.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::fmt::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -19,7 +20,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::range::{Partitions, Place, Selection, cursor};
-use super::{Isolation, Search, SearchIn, consumer_config, to_json};
+use super::{Isolation, Search, SearchIn, consumer_config, decode, to_json};
 use crate::error::{Error, Result};
 use crate::login::Call;
 use crate::request::header;
@@ -48,8 +49,8 @@ struct Tail {
     call: Call,
     consumer: Consumer,
     selection: Selection,
-    /// Where to start in the partitions that were unavailable at first.
-    late_start: Place,
+    /// Those of the request, with its credentials.
+    headers: HeaderMap,
     has_all_partitions: bool,
     search: Search,
     /// The offset after the last examined record of each partition.
@@ -72,7 +73,7 @@ pub(crate) async fn follow(
         parameters.start =
             Some(place.map_err(|why| Error::invalid(format!("invalid `Last-Event-ID`: {why}")))?);
     }
-    let tail = Box::new(Tail::open(call, &topic, parameters).await?);
+    let tail = Box::new(Tail::open(call, &topic, parameters, headers).await?);
     let first = tail.event("start", &json!({ "warnings": tail.selection.warnings }));
     let others = stream::unfold(Some(tail), |tail| async { Some(tail?.next_piece().await) });
     let body = Body::from_stream(stream::iter([first]).chain(others).map(Ok::<_, Infallible>));
@@ -82,13 +83,12 @@ pub(crate) async fn follow(
 }
 
 impl Tail {
-    async fn open(call: Call, topic: &str, parameters: Parameters) -> Result<Self> {
+    async fn open(call: Call, topic: &str, parameters: Parameters, headers: HeaderMap) -> Result<Self> {
         let Parameters { partitions, start, limit, seconds, search, search_in, isolation } = parameters;
         let (start, seconds) = (start.unwrap_or(Place::Latest), seconds.unwrap_or(SECONDS_MAX));
         if seconds > SECONDS_MAX {
             return Err(Error::invalid(format!("`seconds` must be at most {SECONDS_MAX}")));
         }
-        let opened_ms = call.app.env.wall_ms();
         let _slot = call.app.limits.tails.take().await?;
         let search = Search::new(search.as_deref(), search_in)?;
         let selection =
@@ -109,8 +109,8 @@ impl Tail {
         let consumer = ClusterSources::consumer(call.runtime.clone(), call.brokers(), config)?;
         let (now, starts) = (call.app.env.now(), selection.starts());
         let mut tail = Self {
-            positions: start.named(),
-            late_start: if start == Place::Latest { Place::Time(opened_ms) } else { start },
+            positions: selection.unread(&start, &Place::Earliest)?,
+            headers,
             has_all_partitions: partitions.is_none(),
             polled: VecDeque::new(),
             records_left: limit.map_or(u64::MAX, u64::from),
@@ -140,28 +140,27 @@ impl Tail {
 
     /// Fails if the login or the topic is gone, and adds the partitions that are new or available again.
     async fn check(&mut self) -> Result<()> {
-        self.call.app.callers()?.get(self.call.credentials.clone()).await?;
+        self.call.app.callers()?.get(self.call.app.credentials(&self.headers)?).await?;
         let topic = self.call.topic(&self.selection.topic).await?;
         if topic.topic_id != self.selection.topic_id {
             return Err(Error::kafka(ErrorCode::OffsetOutOfRange, "the topic was deleted and created again"));
         }
         let led = topic.partitions.iter().filter(|one| one.leader.is_some()).map(|one| one.partition);
-        let (returned, mut new): (BTreeSet<_>, _) =
-            led.partition(|index| self.selection.unavailable.contains(index));
-        new.retain(|index| self.has_all_partitions && !self.positions.contains_key(index));
-        for (partitions, start) in
-            [(Partitions(returned), self.late_start.clone()), (Partitions(new), Place::Earliest)]
-        {
-            if partitions.0.is_empty() {
-                continue;
-            }
-            let (places, isolation) = ((&start, &Place::Latest), self.consumer.config().isolation_level);
-            match Selection::find(&self.call, &topic.name, Some(&partitions), places, isolation).await {
-                Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {}
-                found => self.assign(found?.starts())?,
-            }
+        let is_new = |index: &i32| self.has_all_partitions && !self.positions.contains_key(index);
+        let added = Partitions(
+            led.filter(|index| self.selection.unavailable.contains(index) || is_new(index)).collect(),
+        );
+        if added.0.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let (start, isolation) =
+            (Place::Offsets(self.positions.clone()), self.consumer.config().isolation_level);
+        match Selection::find(&self.call, &topic.name, Some(&added), (&start, &Place::Latest), isolation)
+            .await
+        {
+            Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Ok(()),
+            found => self.assign(found?.starts()),
+        }
     }
 
     fn event(&self, name: &str, data: &Value) -> String {
@@ -170,7 +169,8 @@ impl Tail {
 
     /// Returns the next events, and the tail unless they are the last.
     async fn next_piece(mut self: Box<Self>) -> (String, Option<Box<Self>>) {
-        let (env, stop, mut piece) = (self.call.app.env.clone(), self.call.app.stop.clone(), String::new());
+        let app = Arc::clone(&self.call.app);
+        let (env, stop, mut piece) = (&app.env, &app.stop, String::new());
         while piece.is_empty() {
             if self.records_left == 0 || env.now() >= self.ends_at || stop.is_cancelled() {
                 return (self.event("end", &json!({})), None);
@@ -178,7 +178,7 @@ impl Tail {
             let mut outcome = stop.run_until_cancelled(self.poll(&mut piece)).await.unwrap_or(Ok(()));
             if outcome.is_ok() && !self.polled.is_empty() {
                 (outcome, self, piece) =
-                    env.blocking(move || (self.write_records(&mut piece), self, piece)).await;
+                    decode(&app, move || (self.write_records(&mut piece), self, piece)).await;
             }
             if let Err(error) = outcome {
                 return (piece + &self.event("failure", &json!(error)), None);
@@ -195,7 +195,12 @@ impl Tail {
             piece.push_str(":\n\n");
         } else if self.polled.is_empty() {
             let wait = self.check_at.min(self.ends_at).saturating_duration_since(env.now());
-            self.polled = self.consumer.poll(PollLimits::bytes(PIECE_BYTES), wait).await?.partitions.into();
+            let polled = self.consumer.poll(PollLimits::bytes(PIECE_BYTES), wait).await;
+            if polled.is_err() {
+                // It names the cause if the topic or the login is gone.
+                self.check().await?;
+            }
+            self.polled = polled?.partitions.into();
         }
         Ok(())
     }
