@@ -1,4 +1,4 @@
-"""Prints the license texts and notices of the crates that the wheel for this platform links.
+"""Prints the license texts and notices of the crates and JavaScript libraries in the wheel for this platform.
 
 Release builds write them to LICENSE-THIRD-PARTY, which `license-files` in pyproject.toml adds to the wheel.
 """
@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).parents[1]
+CONSOLE_LIBRARIES = ROOT / "rust/headwater-http/console/vendor"
 FILE_PREFIXES = ("LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE")
 INTRODUCTION = """\
-Headwater contains the Rust crates below. Their source code is available at the given addresses.
-Each text follows the list of the crates that include it. Some crates offer a choice of licenses: Headwater uses
+Headwater contains the Rust crates and JavaScript libraries below. Their source code is at the given addresses.
+Each text follows the list of the packages that include it. Some crates offer a choice of licenses: Headwater uses
 the Zstandard library in zstd-sys under the BSD license, and Rust's standard library under the Apache License 2.0."""
 APACHE = "These crates have no license file. Headwater uses them under the Apache License 2.0; see LICENSE."
 
@@ -44,13 +45,17 @@ def license_texts(crate: dict[str, Any]) -> set[str]:
 
 
 def main() -> None:
-    crates_by_text: dict[str, list[str]] = {}
+    titles_by_text: dict[str, list[str]] = {}
     for crate in linked_crates():
         title = "{name} {version} ({license}) https://crates.io/crates/{name}/{version}".format_map(crate)
         for text in sorted(license_texts(crate)):
-            crates_by_text.setdefault(text, []).append(title)
+            titles_by_text.setdefault(text, []).append(title)
+    for library in json.loads((CONSOLE_LIBRARIES / "libraries.json").read_text(encoding="utf-8")):
+        title = "{name} {version} ({license}) https://www.npmjs.com/package/{name}/v/{version}".format_map(library)
+        text = (CONSOLE_LIBRARIES / library["name"] / "LICENSE").read_text(encoding="utf-8").strip("\n")
+        titles_by_text.setdefault(text, []).append(title)
     print(INTRODUCTION)
-    for text, titles in crates_by_text.items():
+    for text, titles in titles_by_text.items():
         print("", "=" * 80, *titles, "-" * 80, text, sep="\n")
 
 

@@ -26,7 +26,7 @@ export const shortened = (text, length) => (text.length > length ? `${text.slice
 
 /** Returns a timestamp in the time zone of the browser, like `2026-07-01 14:00:00.000`. */
 export function localTime(milliseconds) {
-  if (milliseconds === -1) return "none";
+  if (milliseconds === null) return "none";
   const shifted = new Date(milliseconds - new Date(milliseconds).getTimezoneOffset() * 60_000);
   return isNaN(shifted) ? "out of range" : shifted.toISOString().replace("T", " ").slice(0, -1);
 }

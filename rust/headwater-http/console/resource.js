@@ -1,7 +1,7 @@
 // Hooks that load data and keep it fresh. Polls never overlap, and a hidden tab sends none.
 
 import { call } from "./api.js";
-import { useEffect, useEvent, useState } from "./view.js";
+import { useEvent, useLayoutEffect, useState } from "./view.js";
 
 const TIMEOUT_MS = 45_000;
 const HISTORY_SECONDS = 15 * 60;
@@ -12,7 +12,7 @@ export const sleep = (seconds) => new Promise((resolve) => setTimeout(resolve, s
 
 /** Runs `task(signal)`, and aborts it when a dependency changes or the component disappears. */
 export function useTask(task, dependencies) {
-  useEffect(() => {
+  useLayoutEffect(() => {
     const controller = new AbortController();
     task(controller.signal);
     return () => controller.abort();

@@ -18,21 +18,23 @@ function options(element, count, format, onCursor) {
     ticks: { show: false },
     grid: { stroke: "#88999926", width: 1 },
   };
-  const line = (color) => ({ stroke: color, fill: `${color}1c`, width: 2, points: { size: 3, space: 0, fill: color } });
+  const line = (color) =>
+    ({ stroke: color, fill: `${color}1c`, width: 2, points: { size: 3, space: 0, width: 0, fill: color } });
   return {
     width: element.clientWidth,
     height: HEIGHT,
+    pxAlign: false,
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, points: { size: 7 } },
     hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx)] },
     series: [{}, ...COLORS.slice(0, count).map(line)],
     scales: {
       x: { range: ({ data: [times] }) => [Math.min(times[0], times.at(-1) - SPAN_SECONDS_MIN), times.at(-1)] },
-      y: { range: (_plot, _min, max) => [0, max * 1.2 || 1] },
+      y: { range: (_plot, _min, max) => [0, max * 1.2 || 4] },
     },
     axes: [
       { ...axis, size: 26, space: 80, grid: { show: false }, values: (_, all) => all.map((at) => clock(at * 1000)) },
-      { ...axis, size: 60, values: (_, all) => all.map(format) },
+      { ...axis, size: 60, space: 24, values: (_, all) => all.map(format) },
     ],
   };
 }

@@ -1,7 +1,7 @@
 // Labelled controls, and forms that show the error of their call.
 
 import { replaceQuery, route } from "../router.js";
-import { html, useId, useState } from "../view.js";
+import { emit, html, useId, useState } from "../view.js";
 import { Icon } from "./icon.js";
 import { Failure } from "./status.js";
 
@@ -86,6 +86,8 @@ export function Form({ submit, danger, onSubmit, onCancel, children }) {
       setState({});
     } catch (error) {
       setState({ error });
+      // The user has closed the dialog while the call ran.
+      if (!event.target.isConnected) emit("toast", `Failed: ${error.message}`);
     }
   }
   return html`

@@ -43,8 +43,9 @@ export function Settings({ url, scope }) {
     {
       title: "Actions",
       kind: "actions",
-      show: (setting) =>
-        setting.read_only ? html`<span class="muted">read-only</span>` : html`<${Edit} ...${{ url, scope, setting }} />`,
+      show: (setting) => setting.read_only
+        ? html`<span class="muted">read-only</span>`
+        : html`<${Edit} ...${{ url, scope, setting }} />`,
     },
   ];
   const changedFirst = (a, b) => (a.source === "default") - (b.source === "default");

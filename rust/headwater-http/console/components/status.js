@@ -3,6 +3,7 @@
 import { capitalized, clock } from "../format.js";
 import { emit, html, useEffect, useEvent, useState } from "../view.js";
 import { Icon } from "./icon.js";
+import { Card, Empty } from "./layout.js";
 
 const TOAST_MS = 8000;
 const STATES_BY_TONE = {
@@ -46,12 +47,18 @@ export const Problems = ({ resource: { data, error, time } }) => html`
   <//>
   <${Warnings} texts=${data?.warnings} />`;
 
-/** Calls its child, a function, with the data of `resource` as soon as there is some. */
-export const Loaded = ({ resource, children }) => html`
-  <${Problems} resource=${resource} />
-  ${resource.data
-    ? html`<div class="stack ${resource.error ? "stale" : ""}">${children(resource.data)}</div>`
-    : !resource.error && html`<${Loading} />`}`;
+/** Calls its child, a function, with the data of `resource` when there is some. `missing` is the title for a 404. */
+export function Loaded({ resource, missing, children }) {
+  const { data, error } = resource;
+  if (missing && error?.status === 404) {
+    return html`<${Card}><${Empty} title=${missing}>Check the name. It may also have been deleted.<//><//>`;
+  }
+  return html`
+    <${Problems} resource=${resource} />
+    ${data
+      ? html`<div class="stack ${error ? "stale" : ""}">${children(data)}</div>`
+      : !error && html`<${Loading} />`}`;
+}
 
 export function Toast() {
   const [event, setEvent] = useState(null);

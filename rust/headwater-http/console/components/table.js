@@ -62,8 +62,18 @@ export const Pager = ({ onPrevious, onNext, children }) => html`
     <button type="button" disabled=${!onNext} onClick=${onNext}>Next</button>
   </div>`;
 
-/** `label` names the rows in the plural, and `empty` says how to get some. The filter is part of the URL. */
-export function Table({ label, title, columns, rows, rowKey, empty, tools, filterable = true, pageSize = 50 }) {
+function NoRows({ label, rows, empty, warnings }) {
+  if (rows.length) return html`<${Empty} title="No ${label}">Nothing matches the filter.<//>`;
+  if (warnings?.length) return html`<${Empty} title="No known ${label}">The answer is incomplete.<//>`;
+  return html`<${Empty} title="No ${label}">${empty}<//>`;
+}
+
+/**
+ * `label` names the rows in the plural, and `empty` says how to get some. With `warnings`, an empty table does not
+ * claim that there are none. The filter is part of the URL.
+ */
+export function Table(properties) {
+  const { label, title, columns, rows, rowKey, tools, filterable = true, pageSize = 50 } = properties;
   const [sort, onSort] = useState(null);
   const [page, setPage] = useState(0);
   const filter = (filterable && route().query.filter) || "";
@@ -87,7 +97,7 @@ export function Table({ label, title, columns, rows, rowKey, empty, tools, filte
     <${Card} title=${title} tools=${(input || tools) && html`${input}<div class="row end">${tools}</div>`}>
       ${shown.length
         ? html`<${Grid} rows=${shown} ...${{ label, columns, rowKey, sort, onSort }} />`
-        : html`<${Empty} title="No ${label}">${rows.length ? "Nothing matches the filter." : empty}<//>`}
+        : html`<${NoRows} ...${properties} />`}
       ${last > 0 && html`
         <${Pager} onPrevious=${current > 0 && (() => setPage(current - 1))}
           onNext=${current < last && (() => setPage(current + 1))}>

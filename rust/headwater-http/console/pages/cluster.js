@@ -93,8 +93,8 @@ function Overview({ health, history }) {
     <${Warnings} texts=${health.reasons} tone=${health.verdict === "unavailable" ? "bad" : "warn"} />
     <${Figures} values=${{
       "Active nodes": `${nodes.filter((node) => node.state === "active").length} of ${nodes.length}`,
-      Topics: number(fresh(topics)?.filter((topic) => !topic.internal).length),
-      "Partitions, with internal": count(health.partitions),
+      Topics: number(fresh(placement)?.filter((topic) => !topic.internal).length),
+      "All partitions": count(health.partitions),
       "Under-replicated": count(health.under_replicated.length),
       "Without a leader": count(health.leaderless.length),
       "Size on leaders": bytes(fresh(topics) && total(fresh(topics), "bytes")),

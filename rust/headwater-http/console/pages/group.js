@@ -106,7 +106,7 @@ export function GroupPage({ name, tab }) {
     </div>
     <${Tabs} base=${link("groups", name)} current=${tab} tabs=${{
       Offsets: html`
-        <${Table} label="offsets" columns=${OFFSET_COLUMNS} rows=${group.offsets}
+        <${Table} label="offsets" columns=${OFFSET_COLUMNS} rows=${group.offsets} warnings=${group.warnings}
           rowKey=${({ topic, partition }) => `${topic}/${partition}`} empty="The group has not committed yet." />`,
       Members: html`
         <${Table} label="members" columns=${MEMBER_COLUMNS} rows=${group.members} empty="No consumer is running." />`,
@@ -114,6 +114,6 @@ export function GroupPage({ name, tab }) {
   return html`
     <${Page} parent="groups" title=${name} badge=${data && !resource.error && html`<${State} name=${data.state} />`}
       actions=${data && html`<${Actions} group=${data} />`}>
-      <${Loaded} resource=${resource}>${details}<//>
+      <${Loaded} resource=${resource} missing="This group does not exist">${details}<//>
     <//>`;
 }

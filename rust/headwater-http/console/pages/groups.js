@@ -19,9 +19,9 @@ const COLUMNS = [
 
 /** Lists all groups, or those that read `topic`. */
 export function GroupList({ topic }) {
-  const list = ({ groups }) => html`
+  const list = ({ groups, warnings }) => html`
     <${Table} label="groups" columns=${COLUMNS} rows=${groups.filter(({ topics }) => !topic || topics.includes(topic))}
-      empty="A group appears when a consumer joins it or commits an offset." />`;
+      warnings=${warnings} empty="A group appears when a consumer joins it or commits an offset." />`;
   return html`<${Loaded} resource=${useResource("groups")}>${list}<//>`;
 }
 

@@ -57,7 +57,9 @@ function TokenForm() {
   }
   return html`
     <${Page} title="Enter the token" subtitle="Paste the link that was shown when this console started.">
-      <${Form} submit="Open" onSubmit=${open}><${Field} label="Link or token" name="text" type="password" required /><//>
+      <${Form} submit="Open" onSubmit=${open}>
+        <${Field} label="Link or token" name="text" type="password" required />
+      <//>
     <//>`;
 }
 

@@ -30,7 +30,8 @@ function AddPartitions({ name, count }) {
 }
 
 function Partitions({ name, partitions, nodes }) {
-  const showRecords = ({ partition }) => html`<a href="${link("topics", name)}?partitions=${partition}">${partition}</a>`;
+  const showRecords = ({ partition }) =>
+    html`<a href="${link("topics", name)}?partitions=${partition}">${partition}</a>`;
   const showReplicas = (entry) => html`
     <div class="replicas">
       ${entry.replicas.map((id) => html`<${Replica} role=${roleOf(entry, id, nodes)} noun="Node" id=${id} />`)}
@@ -74,6 +75,6 @@ export function TopicPage({ name, tab, cluster }) {
   }
   return html`
     <${Page} parent="topics" title=${name} badge=${health && TopicHealth(health)} actions=${actions}>
-      <${Loaded} resource=${topic}>${details}<//>
+      <${Loaded} resource=${topic} missing="This topic does not exist">${details}<//>
     <//>`;
 }

@@ -51,7 +51,8 @@ const CreateTopic = () => html`
 
 export function TopicsPage({ cluster }) {
   // The health check also counts the failed nodes that the metadata still lists as in sync.
-  const health = new Map(cluster.data?.topics.map(({ name, partitions, ...counts }) => [name, counts]));
+  const checked = cluster.error ? [] : cluster.data?.topics;
+  const health = new Map(checked?.map(({ name, partitions, ...counts }) => [name, counts]));
   const { internal } = route().query;
   function list({ topics }) {
     const rows = topics

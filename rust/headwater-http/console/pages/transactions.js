@@ -23,8 +23,8 @@ const COLUMNS = [
 ];
 
 export function TransactionsPage() {
-  const list = ({ transactions }) => html`
-    <${Table} label="open transactions" columns=${COLUMNS} rows=${transactions}
+  const list = ({ transactions, warnings }) => html`
+    <${Table} label="open transactions" columns=${COLUMNS} rows=${transactions} warnings=${warnings}
       empty="A transaction is listed until its producer commits or aborts it." />`;
   return html`
     <${Page} title="Transactions" subtitle="Consumers that read only committed records wait for open transactions.">

@@ -32,7 +32,8 @@ function Filters({ query: { from = "newest", at = "", partitions = "", search = 
   const applied = { from, at: shownAt, partitions, search, scope };
   const [draft, setDraft] = useState(applied);
   useLayoutEffect(() => setDraft(applied), Object.values(applied));
-  const bind = (name) => ({ value: draft[name], onInput: (event) => setDraft({ ...draft, [name]: event.target.value }) });
+  const bind = (name) =>
+    ({ value: draft[name], onInput: (event) => setDraft({ ...draft, [name]: event.target.value }) });
 
   function apply(draft) {
     const next = linkWith({ ...draft, at: position(draft.from, draft.at) });
@@ -40,8 +41,8 @@ function Filters({ query: { from = "newest", at = "", partitions = "", search = 
     if (isSame || next === location.hash) onRepeat();
     else location.hash = next;
   }
-  function onStart(event) {
-    const next = { ...draft, from: event.target.value, at: "" };
+  function startAt(from) {
+    const next = { ...draft, from, at: "" };
     setDraft(next);
     if (!needsPosition(next.from)) apply(next);
   }
@@ -51,12 +52,16 @@ function Filters({ query: { from = "newest", at = "", partitions = "", search = 
   }
   return html`
     <form class="fields filters" role="search" onSubmit=${onSubmit}>
-      <${Select} label="Start at" options=${STARTS} value=${draft.from} onChange=${onStart} />
+      <${Select} label="Start at" options=${STARTS} value=${draft.from}
+        onChange=${(event) => startAt(event.target.value)} />
       <${PositionField} kind=${draft.from} ...${bind("at")} />
       <${PartitionsField} ...${bind("partitions")} />
       <${Field} label="Contains" type="search" maxlength="1000" placeholder="Any text" ...${bind("search")} />
       <${Select} label="Search in" options=${SCOPES} ...${bind("scope")} />
       <button>Search</button>
+      <button type="button" onClick=${() => startAt(from === "live" ? "newest" : "live")}>
+        ${from === "live" ? "End tail" : "Live tail"}
+      </button>
     </form>`;
 }
 

@@ -2,10 +2,20 @@
 
 const BYTES_PER_LINE = 16;
 
-export const toBytes = (text, encoding) =>
-  encoding === "base64" ? Uint8Array.from(atob(text), (byte) => byte.charCodeAt(0)) : new TextEncoder().encode(text);
+/** Returns the `key` or `value` of a record or header as `{text, binary}`. Binary content has Base64 as its text. */
+export function content(owner, name) {
+  const base64 = owner[`${name}_base64`];
+  return { text: base64 ?? owner[name] ?? null, binary: base64 != null };
+}
 
-export const toBase64 = (text) => btoa(Array.from(toBytes(text), (byte) => String.fromCharCode(byte)).join(""));
+/** Returns a copy of `owner` with other content. */
+export const withContent = (owner, name, { text, binary }) =>
+  ({ ...owner, [name]: binary ? undefined : text, [`${name}_base64`]: binary ? text : undefined });
+
+export const toBytes = ({ text, binary }) =>
+  binary ? Uint8Array.from(atob(text), (byte) => byte.charCodeAt(0)) : new TextEncoder().encode(text);
+
+export const toBase64 = (text) => btoa(Array.from(toBytes({ text }), (byte) => String.fromCharCode(byte)).join(""));
 
 export const hex = (value, digits = 2) => value.toString(16).padStart(digits, "0");
 export const hexBytes = (bytes) => Array.from(bytes, (byte) => hex(byte)).join(" ");

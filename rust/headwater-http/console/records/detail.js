@@ -9,7 +9,7 @@ import { counted, localTime, number, shortened } from "../format.js";
 import { useResource } from "../resource.js";
 import { queryString, replaceQuery } from "../router.js";
 import { html, useMemo, useState } from "../view.js";
-import { hexDump, toBytes } from "./bytes.js";
+import { content, hexDump, toBytes } from "./bytes.js";
 import { JsonTree, asJson } from "./json.js";
 import { preview } from "./list.js";
 import { Produce } from "./produce.js";
@@ -18,20 +18,19 @@ import { CopyAsPython, producingCode } from "./python.js";
 const LENGTH_STEP = 16_384;
 const HEADERS_STEP = 20;
 
-function Content({ title, text, encoding }) {
-  const bytes = useMemo(() => toBytes(text ?? "", encoding), [text]);
+function Content({ title, text, binary }) {
+  const bytes = useMemo(() => toBytes({ text: text ?? "", binary }), [text]);
   const json = useMemo(() => asJson(text), [text]);
-  const isBinary = encoding === "base64";
-  const views = isBinary ? ["Bytes", "Base64"] : [...(json ? ["Tree"] : []), "Text", "Bytes"];
+  const views = binary ? ["Bytes", "Base64"] : [...(json ? ["Tree"] : []), "Text", "Bytes"];
   const [view, setView] = useState(views[0]);
   const [limit, setLimit] = useState(LENGTH_STEP);
-  if (!text) return html`<${Card} title=${title} tools=${preview(text)} />`;
+  if (!text) return html`<${Card} title=${title} tools=${preview({ text })} />`;
 
   const tools = html`
     <span class="muted">${counted(bytes.length, "byte")}</span>
     <div class="row end">
       <${Choice} label="View of ${title}" options=${views} value=${view} onChange=${setView} />
-      <${Copy} text=${text}>${isBinary ? "Copy Base64" : "Copy"}<//>
+      <${Copy} text=${text}>${binary ? "Copy Base64" : "Copy"}<//>
     </div>`;
   return html`
     <${Card} title=${title} tools=${tools}>
@@ -56,10 +55,11 @@ function Record({ topic, record }) {
         <${Produce} topic=${topic} record=${record} label="Send again" />
       </div>
     </div>
-    <${Content} title="Key" text=${record.key} encoding=${record.key_encoding} />
-    <${Content} title="Value" text=${record.value} encoding=${record.value_encoding} />
-    ${headers.slice(0, limit).map(({ key, value, value_encoding }) => html`
-      <${Content} title="Header ${shortened(key, 200)}" text=${value} encoding=${value_encoding} />`)}
+    <${Content} title="Key" ...${content(record, "key")} />
+    <${Content} title="Value" ...${content(record, "value")} />
+    ${headers.slice(0, limit).map((header) => html`
+      <${Content} title="Header ${shortened(header.key ?? `(Base64) ${header.key_base64}`, 200)}"
+        ...${content(header, "value")} />`)}
     ${headers.length > limit && html`<button onClick=${() => setLimit(limit * 2)}>Show more headers</button>`}`;
 }
 

@@ -5,7 +5,7 @@ import { Grid } from "../components/table.js";
 import { localTime, shortened } from "../format.js";
 import { linkWith } from "../router.js";
 import { html, useMemo } from "../view.js";
-import { hexBytes, toBytes } from "./bytes.js";
+import { content, hexBytes, toBytes } from "./bytes.js";
 import { JsonText, asJson, entriesOf } from "./json.js";
 
 const PREVIEW_LENGTH = 200;
@@ -13,19 +13,15 @@ const FIELDS_MAX = 30;
 
 export const recordId = ({ partition, offset }) => `${partition}:${offset}`;
 
-/** Returns about how many characters a record keeps in memory. */
-export const recordLength = (record) =>
-  [record, ...record.headers].reduce((sum, { key, value }) => sum + (key?.length ?? 0) + (value?.length ?? 0), 0);
-
 /** Shows the beginning of a key or a value. */
-export function preview(text, encoding) {
+export function preview({ text, binary }) {
   if (!text) return html`<${Badge}>${text === null ? "null" : "empty"}<//>`;
-  if (encoding !== "base64") return shortened(text, PREVIEW_LENGTH);
-  const digits = hexBytes(toBytes(text.slice(0, PREVIEW_LENGTH), encoding));
+  if (!binary) return shortened(text, PREVIEW_LENGTH);
+  const digits = hexBytes(toBytes({ text: text.slice(0, PREVIEW_LENGTH), binary }));
   return html`<${Badge}>binary<//> ${shortened(digits, PREVIEW_LENGTH)}`;
 }
 
-const showValue = (record) => preview(record.value, record.value_encoding);
+const showValue = (record) => preview(content(record, "value"));
 const showOffset = (record) => html`
   <a class="row-link" href=${linkWith({ record: recordId(record) })}
     aria-label="Offset ${record.offset} of partition ${record.partition}">${record.offset}</a>`;
@@ -34,7 +30,7 @@ const COLUMNS = [
   { title: "Local time", kind: "time", show: ({ timestamp }) => localTime(timestamp) },
   { title: "Partition", kind: "number", value: "partition" },
   { title: "Offset", kind: "number", show: showOffset },
-  { title: "Key", kind: "data", show: (record) => preview(record.key, record.key_encoding) },
+  { title: "Key", kind: "data", show: (record) => preview(content(record, "key")) },
 ];
 
 /** Values that the columns cannot show completely also appear whole, in a last column. */

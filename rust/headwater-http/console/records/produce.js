@@ -9,6 +9,7 @@ import { Field, Form, Select, optionalNumber } from "../components/form.js";
 import { Icon } from "../components/icon.js";
 import { counted } from "../format.js";
 import { html, useState } from "../view.js";
+import { content, withContent } from "./bytes.js";
 
 const FORMATS = { utf8: "Text", base64: "Base64", null: "Null" };
 const EDITABLE_LENGTH_MAX = 100_000;
@@ -16,16 +17,16 @@ const EDITABLE_HEADERS_MAX = 50;
 
 /** Edits the field `name` of `owner`, and its encoding. */
 function BytesField({ label, owner, name, rows = 1, onChange }) {
-  const [text, encoding = "utf8"] = [owner[name], owner[`${name}_encoding`]];
+  const { text, binary } = content(owner, name);
   const [tooLong] = useState(text?.length > EDITABLE_LENGTH_MAX);
   if (tooLong) return html`<p class="muted">${label}: too long to edit, and sent unchanged.</p>`;
-  const set = (text, encoding) => onChange({ ...owner, [name]: text, [`${name}_encoding`]: encoding });
+  const set = (text, binary) => onChange(withContent(owner, name, { text, binary }));
   return html`
     <${Field} label=${label} as="textarea" rows=${rows} value=${text ?? ""} placeholder=${text === null ? "null" : ""}
-      onInput=${(event) => set(event.target.value, encoding)} />
+      onInput=${(event) => set(event.target.value, binary)} />
     <${Select} label="Format" aria-label="Format of ${label}" options=${FORMATS}
-      value=${text === null ? "null" : encoding}
-      onChange=${({ target: { value } }) => (value === "null" ? set(null) : set(text ?? "", value))} />`;
+      value=${text === null ? "null" : binary ? "base64" : "utf8"}
+      onChange=${({ target: { value } }) => (value === "null" ? set(null) : set(text ?? "", value === "base64"))} />`;
 }
 
 function Headers({ headers, onChange }) {
@@ -34,7 +35,7 @@ function Headers({ headers, onChange }) {
   }
   const row = (header, index) => html`
     <div class="fields" key="${index} of ${headers.length}">
-      <${Field} label="Header name" value=${header.key}
+      <${Field} label="Header name" value=${content(header, "key").text} disabled=${content(header, "key").binary}
         onInput=${(event) => onChange(headers.with(index, { ...header, key: event.target.value }))} />
       <${BytesField} label="Header value" owner=${header} name="value"
         onChange=${(header) => onChange(headers.with(index, header))} />
@@ -51,8 +52,8 @@ function Headers({ headers, onChange }) {
     </div>`;
 }
 
-function ProduceForm({ topic, record: { partition, offset, timestamp, ...content }, close }) {
-  const [draft, setDraft] = useState(content);
+function ProduceForm({ topic, record: { partition, offset, timestamp, ...initial }, close }) {
+  const [draft, setDraft] = useState(initial);
   async function send(fields) {
     const records = [{ ...draft, partition: optionalNumber(fields.partition) }];
     const { offsets: [written] } = await call("POST", path("topics", fields.topic, "records"), { records });
@@ -62,7 +63,9 @@ function ProduceForm({ topic, record: { partition, offset, timestamp, ...content
   return html`
     <${Form} submit="Send" onSubmit=${send} onCancel=${close}>
       <div class="fields"><${BytesField} label="Key" owner=${draft} name="key" onChange=${setDraft} /></div>
-      <div class="fields"><${BytesField} label="Value" owner=${draft} name="value" rows="7" onChange=${setDraft} /></div>
+      <div class="fields">
+        <${BytesField} label="Value" owner=${draft} name="value" rows="7" onChange=${setDraft} />
+      </div>
       <${Headers} headers=${draft.headers} onChange=${(headers) => setDraft({ ...draft, headers })} />
       <div class="fields">
         <${Field} label="Topic" name="topic" defaultValue=${topic} required />

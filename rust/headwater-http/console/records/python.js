@@ -4,7 +4,7 @@ import { DialogButton } from "../components/dialog.js";
 import { Copy } from "../components/form.js";
 import { shortened } from "../format.js";
 import { Session, html, useContext } from "../view.js";
-import { hex, printable, toBytes } from "./bytes.js";
+import { content, hex, printable, toBytes } from "./bytes.js";
 
 const SHOWN_LENGTH_MAX = 20_000;
 const CONFIG_FILE = "'client.properties'";
@@ -15,7 +15,7 @@ function escape(code) {
 }
 
 const string = (text) => `'${Array.from(text, (character) => escape(character.codePointAt(0))).join("")}'`;
-const bytes = (text, encoding) => (text === null ? "None" : `b'${Array.from(toBytes(text, encoding), escape).join("")}'`);
+const bytes = (data) => (data.text === null ? "None" : `b'${Array.from(toBytes(data), escape).join("")}'`);
 const integerOrString = (text) => (/^\d+$/.test(text) ? BigInt(text) : string(text));
 const target = ({ bootstrap_servers }) => (bootstrap_servers ? string(bootstrap_servers) : "broker");
 
@@ -46,14 +46,16 @@ export function readingCode(session, topic, { partitions, start, isolation, sear
 /** Returns a program that writes the record again. */
 export function producingCode(session, topic, record) {
   const config = session.secured ? `, config_file=${CONFIG_FILE}` : "";
-  const headers = record.headers.map((header) => `(${string(header.key)}, ${bytes(header.value, header.value_encoding)})`);
+  const name = (header) => ("key" in header ? string(header.key) : bytes(content(header, "key")));
+  const headers = record.headers.map((header) => `(${name(header)}, ${bytes(content(header, "value"))})`);
   return program(
     session,
+    record.headers.some((header) => header.key_base64) && "# Python needs text as header names: replace the bytes.",
     `with headwater.Producer(${target(session)}${config}) as producer:`,
     "    producer.produce(",
     `        ${string(topic)},`,
-    `        key=${bytes(record.key, record.key_encoding)},`,
-    `        value=${bytes(record.value, record.value_encoding)},`,
+    `        key=${bytes(content(record, "key"))},`,
+    `        value=${bytes(content(record, "value"))},`,
     headers.length && `        headers=[${headers.join(", ")}],`,
     `        partition=${record.partition},`,
     "    )",
@@ -64,7 +66,9 @@ export function producingCode(session, topic, record) {
 export function CopyAsPython({ code }) {
   const session = useContext(Session);
   const show = (text) => html`
-    <div class="card code" tabindex="0" role="group" aria-label="Program">${shortened(text, SHOWN_LENGTH_MAX)}</div>
+    <div class="card code unwrapped" tabindex="0" role="group" aria-label="Program">
+      ${shortened(text, SHOWN_LENGTH_MAX)}
+    </div>
     <div class="row end"><${Copy} text=${text} /></div>`;
   return html`<${DialogButton} label="Copy as Python" icon="code">${() => show(code(session))}<//>`;
 }

@@ -5,13 +5,16 @@ import { Empty } from "../components/layout.js";
 import { Failure, Loading, Warnings } from "../components/status.js";
 import { Pager } from "../components/table.js";
 import { counted, number } from "../format.js";
-import { useEventCount, useTask } from "../resource.js";
+import { sleep, useEventCount, useTask } from "../resource.js";
 import { html, useState } from "../view.js";
-import { RecordList, recordLength } from "./list.js";
+import { RecordList } from "./list.js";
 
 const PAGE_RECORDS = 50;
 const PAGE_LENGTH_MAX = 4e6;
+const RETRY_SECONDS = 2;
 const NEW_PAGE = { records: [], warnings: [], scanned: 0, busy: true };
+
+const isTemporary = ({ status }) => status === 503 || status === 504;
 
 /** Returns `page` with the records of one more call. It stays `busy` while another call could add more. */
 async function extend(page, topic, selection, signal) {
@@ -19,7 +22,7 @@ async function extend(page, topic, selection, signal) {
   const body = { ...selection, ...bound, limit: PAGE_RECORDS - page.records.length };
   const part = await call("POST", path("topics", topic, "search"), body, { signal });
   const records = [...page.records, ...part.records];
-  const length = records.reduce((sum, record) => sum + recordLength(record), 0);
+  const length = JSON.stringify(records).length;
   return {
     ...part,
     records,
@@ -45,8 +48,9 @@ export function Search({ topic, selection, asColumns }) {
     while (!signal.aborted) {
       setPage({ ...page, stop: () => stopper.abort() });
       if (!page.busy) return;
+      if (page.error) await sleep(RETRY_SECONDS);
       page = await extend(page, topic, selection, AbortSignal.any([signal, stopper.signal]))
-        .catch((error) => ({ ...page, busy: false, error: !stopper.signal.aborted && error }));
+        .catch((error) => ({ ...page, busy: isTemporary(error), error: !stopper.signal.aborted && error }));
     }
   }, [cursors, useEventCount("refresh")]);
 

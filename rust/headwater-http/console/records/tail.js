@@ -4,12 +4,12 @@
 
 import { ApiError, path, request } from "../api.js";
 import { Empty } from "../components/layout.js";
-import { Failure, State } from "../components/status.js";
+import { Failure, State, Warnings } from "../components/status.js";
 import { counted } from "../format.js";
 import { sleep, useTask, useVisible } from "../resource.js";
 import { queryString } from "../router.js";
 import { html, useState } from "../view.js";
-import { RecordList, recordId, recordLength } from "./list.js";
+import { RecordList, recordId } from "./list.js";
 
 const RECORDS_MAX = 100;
 const LENGTH_MAX = 8e6;
@@ -36,7 +36,7 @@ async function readEvents(response, onEvent) {
 
 /** The newest records of a topic, and the place from which the next connection continues. */
 class Follower {
-  #records = [];
+  #entries = [];
   #length = 0;
   #lastId = null;
   // The records after the last id. A new connection repeats them.
@@ -48,7 +48,7 @@ class Follower {
   /** Returns what to draw, which is `previous` if nothing has changed. */
   snapshot(previous) {
     if (previous?.count === this.#count && previous.status === this.#status) return previous;
-    return { count: this.#count, status: this.#status, records: this.#records.toReversed() };
+    return { count: this.#count, status: this.#status, records: this.#entries.map(({ record }) => record).reverse() };
   }
 
   async follow(url, signal) {
@@ -70,22 +70,22 @@ class Follower {
 
   #receive({ event, id, data }) {
     if (event === "failure") throw new ApiError(JSON.parse(data));
-    if (event === "start") this.#status = { state: "live" };
-    if (!event && data) this.#add(JSON.parse(data));
+    if (event === "start") this.#status = { state: "live", warnings: JSON.parse(data).warnings };
+    if (!event && data) this.#add(JSON.parse(data), data.length);
     if (id) {
       this.#lastId = id;
       this.#unconfirmed.clear();
     }
   }
 
-  #add(record) {
+  #add(record, length) {
     this.#unconfirmed.add(recordId(record));
     if (this.#repeats.delete(recordId(record))) return;
     this.#count += 1;
-    this.#length += recordLength(record);
-    this.#records.push(record);
-    while (this.#records.length > (this.#length > LENGTH_MAX ? 1 : RECORDS_MAX)) {
-      this.#length -= recordLength(this.#records.shift());
+    this.#length += length;
+    this.#entries.push({ record, length });
+    while (this.#entries.length > (this.#length > LENGTH_MAX ? 1 : RECORDS_MAX)) {
+      this.#length -= this.#entries.shift().length;
     }
   }
 }
@@ -113,6 +113,7 @@ export function Tail({ topic, selection, asColumns }) {
       <button class="end" onClick=${() => setPaused(!paused)}>${paused ? "Resume" : "Pause"}</button>
     </div>
     <${Failure} error=${status.error} />
+    <${Warnings} texts=${status.warnings} />
     ${records.length
       ? html`<${RecordList} records=${records} asColumns=${asColumns} />`
       : html`<${Empty} title="Waiting for records">New records appear here as they are written.<//>`}`;
