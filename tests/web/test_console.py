@@ -321,6 +321,7 @@ def test_a_reset_commits_the_previewed_offsets(console, broker, admin, topic):
     console.shows("cannot be part of a URL")
 
 
+@pytest.mark.slow
 def test_members_and_open_transactions_are_listed(console, broker, topic):
     consumer = headwater.Consumer(broker, "orders", group="readers", client_id=MARKUP, auto_offset_reset="earliest")
     with consumer:

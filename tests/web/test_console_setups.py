@@ -157,6 +157,7 @@ def test_manage_users_acls_and_quotas(chromium, secured):
         expect(console.control("Delete user b/ob")).to_have_count(0)
 
 
+@pytest.mark.slow
 def test_a_broker_without_a_port_needs_the_token_of_its_link(chromium):
     with headwater.Broker(listen=None) as broker:
         link = broker.console()
