@@ -10,7 +10,6 @@ from urllib.parse import urlsplit
 
 import headwater
 import pytest
-import requests
 import yaml
 from cluster import until
 from server import QUICK_GROUPS, Server, free_port
@@ -60,8 +59,7 @@ def test_every_call_needs_a_login(broker: headwater.Broker) -> None:
     assert stranger.fails(401, "GET", "topics", auth=("admin", "wrong"))["code"] == "LOGIN_FAILED"
     for headers in ({"Authorization": "Bearer x"}, {"Authorization": "Basic YWRtaW46"}, {"Headwater-Token": ""}):
         stranger.fails(401, "GET", "topics", headers=headers)
-    with pytest.raises(requests.ConnectionError):
-        Rest(stranger.url.replace("https", "http")).send("GET", "/health/live")
+    assert "https://" in Rest(stranger.url.replace("https", "http")).fails(400, "GET", "/health/live")["hint"]
 
 
 def test_a_user_gets_only_what_acls_allow(broker: headwater.Broker, admin: Rest) -> None:

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use axum::response::IntoResponse;
 use headwater_env::net::{TcpListener, TcpStream};
 use headwater_env::real::RealEnv;
 use headwater_env::{Env, descriptors};
@@ -21,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::error::Error;
 use crate::{App, STOP_WAIT, routes};
 
 const CONNECTIONS_MAX: usize = 1024;
@@ -103,6 +105,13 @@ async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<ServerTls>>)
     let stream: Pin<Box<dyn Stream>> = match tls {
         None => Box::pin(stream),
         Some(tls) => {
+            let mut first = [0];
+            timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await??;
+            if first[0].is_ascii_uppercase() {
+                return timeout(HANDSHAKE_TIMEOUT, reject_plain_http(stream))
+                    .await?
+                    .map_err(io::Error::other);
+            }
             let (stream, user) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
             if let Some(user) = user {
                 peer.certificate_user.get_or_init(|| user);
@@ -126,6 +135,15 @@ async fn serve(peer: &Arc<Peer>, stream: TcpStream, tls: Option<Arc<ServerTls>>)
     }
     connection.as_mut().graceful_shutdown();
     connection.await.map_err(io::Error::other)
+}
+
+async fn reject_plain_http(stream: TcpStream) -> hyper::Result<()> {
+    let reject = |_| async {
+        Ok::<_, Infallible>(
+            Error::invalid("this port uses TLS").hint("start the URL with `https://`").into_response(),
+        )
+    };
+    http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service_fn(reject)).await
 }
 
 /// The TLS of the server. Its files are checked when a connection arrives, so an idle server needs no timer.
