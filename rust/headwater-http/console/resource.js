@@ -38,10 +38,11 @@ function remember(url, value) {
 }
 
 /**
- * Gets `url` every `seconds` (0: once) and after each `refresh` event. Returns `{data, time, error, history}`.
+ * Gets `url` every `seconds` (0: once), after each `refresh` event, and when `version` changes.
+ * Returns `{data, time, error, history}`.
  * After a failure, `data` and `time` are those of the last success. `history` has the results of `sample(data)`.
  */
-export function useResource(url, { seconds = 5, sample } = {}) {
+export function useResource(url, { seconds = 5, sample, version } = {}) {
   const [state, setState] = useState({});
   const active = useVisible() || seconds === 0;
   useTask(async (signal) => {
@@ -58,6 +59,6 @@ export function useResource(url, { seconds = 5, sample } = {}) {
       if (seconds === 0 || result.error?.status === 403) return;
       await sleep(seconds);
     }
-  }, [url, active, useEventCount("refresh")]);
+  }, [url, active, version, useEventCount("refresh")]);
   return { ...(state.url === url && state), history: histories.get(url) ?? [] };
 }

@@ -36,6 +36,7 @@ function Node({ node, partitions }) {
         "In sync": count(({ isr }) => isr.includes(id)),
         Replicas: number(hosted?.length),
       }} />
+      ${state === "isolated" && html`<small>Runs, but does not reach a majority of the voters</small>`}
       ${[node.detail, ...node.problems].map((text) => text && html`<small>${sentence(text)}</small>`)}
     </div>`;
 }
@@ -84,7 +85,7 @@ function Placement({ nodes, topics }) {
 
 function Overview({ health, history }) {
   const topics = useResource("topics", { sample: sampleTopics });
-  const placement = useResource("partitions");
+  const placement = useResource("partitions", { version: health.reasons.join() });
   const { nodes } = health;
   const fresh = (resource) => (resource.error ? undefined : resource.data?.topics);
   // If no node has reported the partitions, the lists are empty.
