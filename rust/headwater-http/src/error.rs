@@ -117,7 +117,7 @@ impl Error {
             }
             _ if code.is_retriable() => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "try again, but a write may have taken effect; `headwater doctor` finds what has failed",
+                "try again; if this was a change, it may have taken effect; `headwater doctor` finds what has failed",
             ),
             _ => (StatusCode::BAD_REQUEST, "correct the request as the message says"),
         };
