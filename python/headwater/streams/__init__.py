@@ -1,0 +1,38 @@
+"""Stream processing with Polars: transformations, windows and joins, exactly once, on any Kafka-compatible cluster.
+
+    job = streams.Job("delays", "localhost:9092")
+    flights = job.stream("flights", "origin string, delay long, time timestamp", time="time")
+    flights.key_by("origin").window("1h").agg(delay=streams.mean("delay")).to("hourly")
+    job.run()
+
+Needs `pip install 'headwater[streams]'`.
+"""
+
+# ruff: noqa: E402
+from headwater._extras import require as _require
+
+_require("polars", "streams")
+
+from headwater.streams._aggregates import Aggregate, count, first, last, max, mean, min, sum
+from headwater.streams._errors import RecordError, StateError
+from headwater.streams._job import Job
+from headwater.streams._stream import Stream, Table, Windows
+from headwater.streams._worker import Progress
+
+__all__ = [
+    "Aggregate",
+    "Job",
+    "Progress",
+    "RecordError",
+    "StateError",
+    "Stream",
+    "Table",
+    "Windows",
+    "count",
+    "first",
+    "last",
+    "max",
+    "mean",
+    "min",
+    "sum",
+]

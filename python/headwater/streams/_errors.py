@@ -1,0 +1,23 @@
+"""The errors that stop a job."""
+
+from __future__ import annotations
+
+from headwater.errors import HeadwaterError
+
+RESET_HINT = "hint: call `job.reset()` to delete the state and read the input again, or give the job a new name"
+
+
+class RecordError(HeadwaterError):
+    """A record is invalid, or a transformation failed for it. The exception of your function is the `__cause__`.
+
+    Attributes:
+        topic: where the record was read, with `partition` and `offset`; None for the result of an aggregation.
+    """
+
+    topic: str | None = None
+    partition: int | None = None
+    offset: int | None = None
+
+
+class StateError(HeadwaterError):
+    """The state exceeds `state_bytes_max`, or the stored state does not fit the job or its topics."""

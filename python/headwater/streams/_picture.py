@@ -1,0 +1,43 @@
+"""Draws the graph of a job as SVG, from top to bottom."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from html import escape
+
+from headwater.streams._inputs import Repartition, Source
+from headwater.streams._node import Node
+from headwater.streams._transforms import Sink
+
+_ROW, _HEIGHT, _GAP, _CHARACTER = 52, 28, 24, 8
+
+
+def draw(name: str, nodes: Sequence[Node]) -> str:
+    """Returns the picture. Topics are blue and round, and operators with state are orange."""
+    width = max((len(node.label) for node in nodes), default=0) * _CHARACTER + _GAP
+    places: dict[Node, tuple[int, int]] = {}
+    continued: set[Node] = set()
+    shapes, right = [], 1
+    for node in nodes:
+        y = max((places[parent][1] + _ROW for parent in node.parents), default=1)
+        if node.parents and node.parents[0] not in continued:
+            x = places[node.parents[0]][0]
+        else:
+            x, right = right, right + width + _GAP
+        continued.update(node.parents)
+        places[node] = x, y
+        for from_x, from_y in (places[parent] for parent in node.parents):
+            line = f"M{from_x + width // 2} {from_y + _HEIGHT}V{y - 14}H{x + width // 2}V{y}m-4 -6l4 6l4 -6"
+            shapes.append(f'<path d="{line}" fill="none" stroke="gray"/>')
+        is_topic = isinstance(node, Source | Repartition | Sink)
+        color = "steelblue" if is_topic else "darkorange" if node.stores else "gray"
+        shapes.append(
+            f'<rect x="{x}" y="{y}" width="{width}" height="{_HEIGHT}" rx="{14 if is_topic else 3}" stroke="{color}" '
+            f'fill="{color}" fill-opacity=".15"/><text x="{x + width // 2}" y="{y + 19}">{escape(node.label)}</text>'
+        )
+    height = max((y for _, y in places.values()), default=0) + _HEIGHT + 1
+    return (
+        f'<svg xmlns="http://www.w3.org/2000/svg" role="img" width="{right}" height="{height}" fill="currentColor" '
+        f'font-family="sans-serif" font-size="13" text-anchor="middle"><title>Job {escape(name)}</title>'
+        f"{''.join(shapes)}</svg>"
+    )

@@ -1,0 +1,116 @@
+"""Reads the input topics. Each has its own consumer, because a poll decodes with one schema."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import polars as pl
+
+from headwater._headwater import Admin, scan
+from headwater.errors import OffsetError
+from headwater.streams._errors import RESET_HINT, StateError
+from headwater.streams._inputs import RECORD_COLUMNS, TOMBSTONE, Repartition, Source, TableSource
+from headwater.streams._node import RAW, REASON, Output
+from headwater.streams._store import Store
+from headwater.streams._task import Task
+from headwater.streams._topics import Settings, log, offsets
+
+
+class Reader:
+    """Reads some partitions of one input."""
+
+    def __init__(self, settings: Settings, node: Source | Repartition, on_gap: str = "none") -> None:
+        self.node, self._settings = node, settings
+        self.consumer = settings.consumer(auto_offset_reset=on_gap)
+        self._paused: set[int] = set()
+
+    def assign(self, admin: Admin, tasks: Iterable[Task]) -> None:
+        """Continues at the checkpoints of these tasks, after checking that the topic still has those offsets."""
+        name, topic = self.node.name, self.node.topic
+        checkpoints = {task.partition: task.checkpoint for task in tasks if self.node in task.inputs}
+        topic_id = admin.describe_topic(topic).topic_id
+        starts, ends = (offsets(admin, topic, list(checkpoints), at) for at in ("earliest", "latest"))
+        self.pause(set())
+        self.consumer.assign((topic, partition) for partition in checkpoints)
+        for partition, checkpoint in checkpoints.items():
+            offset = checkpoint.offsets.setdefault(name, starts[partition])
+            if checkpoint.topic_ids.setdefault(name, topic_id) != topic_id or offset > ends[partition]:
+                raise StateError(f"the topic `{topic}` was recreated or truncated after the job read it\n{RESET_HINT}")
+            if offset < starts[partition]:
+                lost = f"offsets {offset} to {starts[partition] - 1} of `{topic}-{partition}` were deleted unread"
+                if self._settings.on_data_loss == "fail":
+                    raise OffsetError(f'{lost}\nhint: `Job(..., on_data_loss="warn")` continues', fatal=True)
+                log.warning("job %s: %s", self._settings.name, lost)
+            self.consumer.seek((topic, partition), max(offset, starts[partition]))
+
+    def pause(self, partitions: set[int]) -> None:
+        """Pauses exactly these partitions."""
+        if partitions != self._paused:
+            self.consumer.resume((self.node.topic, partition) for partition in self._paused - partitions)
+            self.consumer.pause((self.node.topic, partition) for partition in partitions)
+            self._paused = partitions
+
+    def positions(self) -> dict[int, int]:
+        return {each.partition: position.offset for each, position in self.consumer.positions().items()}
+
+    def lag(self, partition: int) -> int | None:
+        return self.consumer.lag((self.node.topic, partition))
+
+    def poll(self, timeout: float = 0) -> dict[int, pl.DataFrame]:
+        """Returns the records that have arrived, by partition."""
+        if not self.consumer.assignment():
+            return {}
+        node = self.node
+        options = {"max_records": self._settings.batch_size, **node.decoding} if isinstance(node, Source) else {}
+        batch = self.consumer.poll_arrow(timeout=timeout, columns=[*RECORD_COLUMNS, "value"], **options)
+        if not len(batch):
+            return {}
+        records = pl.DataFrame(batch)
+        if isinstance(node, Source):
+            records.columns = [*RECORD_COLUMNS.values(), *node.fields, REASON, RAW]
+            records = self._mark_tombstones(records, node)
+        else:
+            records = records.rename(RECORD_COLUMNS)
+        return {partition: part for (partition,), part in records.partition_by("@partition", as_dict=True).items()}
+
+    def _mark_tombstones(self, records: pl.DataFrame, source: Source) -> pl.DataFrame:
+        """A tombstone and a value whose fields are all null decode alike, so this reads such records again as bytes."""
+        records = records.with_columns(pl.all_horizontal(pl.col(*source.fields, REASON).is_null()).alias(TOMBSTONE))
+        if not records[TOMBSTONE].any():
+            return records
+        doubtful = records.filter(TOMBSTONE).group_by("@partition")
+        start, end = (dict(doubtful.agg(bound).iter_rows()) for bound in (pl.min("@offset"), pl.max("@offset") + 1))
+        raw = scan(
+            source.topic,
+            self._settings.target,
+            partitions=list(start),
+            start=start,
+            end=end,
+            columns=["partition", "offset", "value"],
+            isolation_level="read_uncommitted",
+            config=self._settings.config,
+        )
+        try:
+            values = pl.DataFrame(raw).drop_nulls("value").rename(RECORD_COLUMNS, strict=False)
+        except Exception as error:
+            raise raw._failure() or error from None
+        place = pl.struct("@partition", "@offset")
+        return records.with_columns(pl.col(TOMBSTONE) & ~place.is_in(values.select(place).to_series().implode()))
+
+
+class TableReader(Reader):
+    """Keeps all partitions of a table in one store."""
+
+    def __init__(self, settings: Settings, table: TableSource, partitions: int) -> None:
+        super().__init__(settings, table, on_gap="earliest")
+        self._table = table
+        self.store = Store(table.store_schema)
+        self.consumer.assign((table.topic, partition) for partition in range(partitions))
+
+    def catch_up(self, output: Output) -> Iterator[None]:
+        """Applies everything that is committed now. Yields after each batch."""
+        ends = self.consumer.end_offsets(self.consumer.assignment())
+        while any(self.consumer.position(partition) < end for partition, end in ends.items()):
+            for records in self.poll(timeout=0.02).values():
+                self.store.replay(self._table.changes(records, output))
+            yield

@@ -1,0 +1,132 @@
+"""The state of one operator in one partition: rows that are found, replaced and expired a batch at a time.
+
+Joining each batch with one large DataFrame would take time in proportion to the state. Instead the rows are in a few
+runs of decreasing size, as in an LSM tree. Each is sorted by a hash and searched by bisection. Hashes are never stored.
+"""
+
+from __future__ import annotations
+
+from typing import cast
+
+import polars as pl
+
+# Every row has a unique id, and the watermark at which it expires. Rows are found by their bucket, or else their id.
+# The id of a row with a bucket is `BUCKET#SUFFIX`, so that the key of a tombstone is enough to find the row.
+ID, UNTIL, BUCKET = "@id", "@until", "@bucket"
+
+_RUN_GROWTH = 4
+_RUN_ROWS_MIN = 1024
+# Polars' estimate counts only the characters of a string.
+_STRING_VIEW_BYTES = 16
+
+
+class _Run:
+    def __init__(self, rows: pl.DataFrame, index: str) -> None:
+        hashes = rows[index].hash()
+        order = hashes.arg_sort()
+        self.rows = rows[order].rechunk()
+        self.hashes = hashes.gather(order).rechunk().set_sorted()
+        self.live = pl.repeat(True, len(rows), eager=True)
+        self.count = len(rows)
+        self.until_min = cast(int, rows[UNTIL].min())
+        strings = sum(dtype in (pl.String, pl.Binary) for dtype in rows.dtypes)
+        self.row_bytes = (rows.estimated_size() + hashes.estimated_size()) / len(rows) + strings * _STRING_VIEW_BYTES
+
+    def positions(self, hashes: pl.Series) -> pl.Series:
+        first, end = self.hashes.search_sorted(hashes, "left"), self.hashes.search_sorted(hashes, "right")
+        found: pl.Series = pl.int_ranges(first, end, dtype=pl.UInt32, eager=True).explode(empty_as_null=False)
+        return found.filter(self.live.gather(found))
+
+    def remove(self, positions: pl.Series) -> pl.DataFrame:
+        if len(positions):
+            self.live.scatter(positions, False)
+            self.count -= len(positions)
+        return self.rows[positions]
+
+
+class Store:
+    """Rows with a unique id. Remembers what has changed since the last call of `changes`."""
+
+    def __init__(self, schema: pl.Schema) -> None:
+        self.schema = schema
+        self._index = BUCKET if BUCKET in schema else ID
+        self._empty = pl.DataFrame(schema=schema)
+        self._runs: list[_Run] = []
+        self._added: list[pl.DataFrame] = []
+        self._expired: list[pl.DataFrame] = []
+
+    def __len__(self) -> int:
+        return sum(run.count for run in self._runs)
+
+    @property
+    def size_bytes(self) -> int:
+        return int(sum(run.count * run.row_bytes for run in self._runs))
+
+    def rows(self) -> pl.DataFrame:
+        """Returns all rows, in no particular order."""
+        return pl.concat([self._empty, *(run.rows.filter(run.live) for run in self._runs)])
+
+    def find(self, values: pl.Series) -> pl.DataFrame:
+        """Returns the rows with these ids or buckets, and others if hashes collide."""
+        hashes = values.hash().unique().sort()
+        return pl.concat([self._empty, *(run.rows[run.positions(hashes)] for run in self._runs)])
+
+    def take(self, rows: pl.DataFrame) -> pl.DataFrame:
+        """Removes and returns the stored versions of `rows`. This is not a change: `add` their new versions."""
+        hashes, ids = rows[self._index].hash().unique().sort(), rows[ID].implode()
+        taken = [self._empty]
+        for run in self._runs:
+            if len(found := run.positions(hashes)):
+                taken.append(run.remove(found.filter(run.rows[ID].gather(found).is_in(ids))))
+        return pl.concat(taken)
+
+    def add(self, rows: pl.DataFrame) -> None:
+        """Adds rows whose ids are not in the store."""
+        if len(rows):
+            self._added.append(rows[self.schema.names()])
+            self._push(self._added[-1])
+
+    def expire(self, watermark: int) -> pl.DataFrame:
+        """Removes and returns the rows whose time has come."""
+        expired = []
+        for run in self._runs:
+            if run.until_min <= watermark:
+                expired.append(run.remove((run.live & (run.rows[UNTIL] <= watermark)).arg_true()))
+                run.until_min = cast(int, run.rows[UNTIL].filter(run.live).min())
+        self._expired += expired
+        self._release()
+        return pl.concat(expired) if expired else self._empty
+
+    def changes(self) -> tuple[pl.DataFrame, pl.Series] | None:
+        """Returns the rows that were added or replaced and the ids that have expired; None if there are neither."""
+        if not self._added and not self._expired:
+            return None
+        added, expired = pl.concat([self._empty, *self._added]), pl.concat([self._empty, *self._expired])[ID]
+        if len(self._added) > 1:
+            added = added.unique(ID, keep="last")
+        if len(expired):
+            added = added.filter(~added[ID].is_in(expired.implode()))
+        self._added, self._expired = [], []
+        return added, expired
+
+    def replay(self, records: pl.DataFrame) -> None:
+        """Applies records of a compacted topic, which are not changes. A null in `UNTIL` deletes the row."""
+        records = records.unique(ID, keep="last")
+        self.take(records)
+        self._push(records.drop_nulls(UNTIL)[self.schema.names()])
+
+    def _push(self, rows: pl.DataFrame) -> None:
+        while self._runs and self._runs[-1].count <= max(_RUN_GROWTH * len(rows), _RUN_ROWS_MIN):
+            run = self._runs.pop()
+            rows = pl.concat([run.rows.filter(run.live), rows])
+        if len(rows):
+            self._runs.append(_Run(rows, self._index))
+        self._release()
+
+    def _release(self) -> None:
+        """Frees the memory of runs that consist mostly of removed rows."""
+        self._runs = [
+            run if 2 * run.count >= len(run.rows) else _Run(run.rows.filter(run.live), self._index)
+            for run in self._runs
+            if run.count
+        ]

@@ -1,0 +1,309 @@
+"""The methods that define a job. Each checks its arguments and adds a node to the graph."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from typing import TYPE_CHECKING, Any, Literal
+
+import polars as pl
+
+from headwater.errors import MisuseError
+from headwater.streams import _testing
+from headwater.streams._aggregates import Aggregate
+from headwater.streams._changelog import Restoration
+from headwater.streams._inputs import Repartition, TableSource
+from headwater.streams._joins import TableJoin, WindowJoin
+from headwater.streams._node import Node, Output
+from headwater.streams._reader import TableReader
+from headwater.streams._rows import HIDDEN, Duration, milliseconds, record_key, require_columns
+from headwater.streams._store import Store
+from headwater.streams._topics import make_plan
+from headwater.streams._transforms import BatchFunction, Sink, Transform, on_numbered, on_visible, require_row_wise
+from headwater.streams._windows import COPIES_MAX, Aggregation, Deduplication, Window
+
+if TYPE_CHECKING:
+    from headwater.streams._job import Job
+
+_Columns = str | pl.Expr | Sequence[str | pl.Expr]
+
+
+class Stream:
+    """Rows with typed columns, from `Job.stream`. Methods return a new stream, and a stream can be used several times.
+
+    Expressions must work row by row. Durations are a `timedelta`, or text like `500ms`, `10s`, `1h30m` or `7d`. Invalid
+    arguments raise a `MisuseError` or an error of Polars at once, not when the job runs.
+    """
+
+    def __init__(self, job: Job, node: Node) -> None:
+        self._job, self._node = job, node
+        job._add(node)
+
+    def __repr__(self) -> str:
+        return f"Stream({dict(self.schema)}, key={self.key})"
+
+    @property
+    def schema(self) -> pl.Schema:
+        """The names and types of the columns."""
+        return pl.Schema(self._node.schema)
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        """The columns by which the stream is partitioned. It loses its key if you replace or drop one of them."""
+        return self._node.key
+
+    def filter(self, *conditions: pl.Expr) -> Stream:
+        """Keeps the rows for which all conditions are true."""
+        require_row_wise(self.schema, conditions)
+        keep = pl.all_horizontal(*conditions)
+        return self._transform("filter", lambda rows: rows.filter(rows.drop(*HIDDEN).select(keep).to_series()))
+
+    def select(self, *columns: _Columns, **named: pl.Expr | str) -> Stream:
+        """Keeps or computes these columns, as in Polars. Rows keep their event time even without its column."""
+        computed = self._computed(columns, named)
+        names = pl.DataFrame(schema=self.schema).select(*columns, **named).columns
+        return self._transform("select", on_visible(lambda rows: rows.with_columns(*columns, **named)[names]), computed)
+
+    def with_columns(self, *columns: _Columns, **named: pl.Expr | str) -> Stream:
+        """Adds or replaces columns, as in Polars."""
+        computed = self._computed(columns, named)
+        return self._transform("with columns", on_visible(lambda rows: rows.with_columns(*columns, **named)), computed)
+
+    def explode(self, *columns: str) -> Stream:
+        """Makes a row of each element of these lists. An empty or null list gives no row."""
+        require_columns(self.schema, columns)
+        return self._transform("explode", lambda rows: rows.explode(columns, empty_as_null=False, keep_nulls=False))
+
+    def map_batches(self, function: Callable[[pl.DataFrame], Any], schema: Mapping[str, Any] | None = None) -> Stream:
+        """Calls any function for each batch. It may drop, repeat and reorder rows, but not change the key.
+
+        Args:
+            function: returns anything that `polars.DataFrame` accepts. It gets the extra column `_row` and must keep
+                it. It can be called several times for a row, so its side effects are not exactly once.
+            schema: the Polars types of the result, without `_row`; by default found by a call with an empty batch.
+        """
+        declared = None if schema is None else pl.Schema(schema)
+        return self._transform(getattr(function, "__name__", "function"), on_numbered(function, self.key, declared))
+
+    def branch(self, *conditions: pl.Expr) -> tuple[Stream, ...]:
+        """Returns a stream for each condition and one for the other rows. A row goes to the first that fits."""
+        tests = [condition.fill_null(False) for condition in conditions]
+        branches = [self.filter(test, *(~earlier for earlier in tests[:n])) for n, test in enumerate(tests)]
+        return (*branches, self.filter(*(~test for test in tests)))
+
+    def merge(self, *others: Stream) -> Stream:
+        """Combines streams with the same columns. The result has a key if they all have the same one."""
+        for other in others:
+            if dict(other.schema) != dict(self.schema):
+                raise MisuseError(f"cannot merge {self} and {other}\nhint: give them the same columns with `select`")
+        key = self.key if all(other.key == self.key for other in others) else ()
+        return Stream(self._job, Node("merge", [self._node, *(other._node for other in others)], self.schema, key))
+
+    def key_by(self, column: str, *more: str) -> Stream:
+        """Makes these columns the key, and moves the rows through a repartition topic. Null is a key like any other."""
+        key = (column, *more)
+        require_columns(self.schema, key)
+        self._require_events("key_by")
+        for each in key:
+            if self.schema[each].is_nested() or self.schema[each] in (pl.Binary, pl.Duration):
+                raise MisuseError(f"the key `{each}` cannot have the type {self.schema[each]}\nhint: make it a string")
+        name = self._job._next_name("repartition")
+        return Stream(self._job, Repartition(name, f"{self._job.name}-{name}", self._node, key))
+
+    def deduplicate(self, *columns: str, within: Duration | None) -> Stream:
+        """Keeps only the first to arrive of the rows with the same key and the same values in `columns`.
+
+        Args:
+            within: the most event time that passes between two copies; None remembers all rows forever.
+        """
+        self._require_key("deduplicate")
+        require_columns(self.schema, columns)
+        within_ms = None if within is None else milliseconds("within", within, 1)
+        return Stream(self._job, Deduplication(self._job._next_name("deduplicate"), self._node, columns, within_ms))
+
+    def agg(self, **aggregates: Aggregate) -> Stream:
+        """Aggregates all rows of each key, as in `agg(total=streams.sum("price"))`.
+
+        The result has one update for each key that a batch changes.
+        """
+        return self._aggregate(aggregates, None)
+
+    def window(
+        self,
+        size: Duration,
+        *,
+        every: Duration | None = None,
+        grace: Duration = "0s",
+        emit: Literal["final", "updates"] = "final",
+        late: str | None = None,
+    ) -> Windows:
+        """Groups the rows of each key in windows of event time, which include their start but not their end.
+
+        Args:
+            every: the time between two starts, counted from 1970 in UTC; default: `size`, for tumbling windows.
+            grace: how long after its end a window still accepts rows, in the event time of their partition.
+            emit: "final" gives one result when the window closes, "updates" one for each batch that changes it.
+            late: a topic for rows that missed one or more of their windows. They are counted in any case.
+        """
+        size_ms = milliseconds("size", size, 1)
+        every_ms = size_ms if every is None else milliseconds("every", every, -(-size_ms // COPIES_MAX))
+        if every_ms > size_ms:
+            raise MisuseError(f"`every` ({every}) exceeds `size` ({size}), so some rows would be in no window")
+        if emit not in ("final", "updates"):
+            raise MisuseError(f"`emit` expects `final` or `updates`, got {emit!r}")
+        label = f"window {size}" + (f" every {every}" if every else "")
+        return Windows(self, Window(size_ms, every_ms, milliseconds("grace", grace), emit == "final", late, label))
+
+    def join(
+        self,
+        other: Stream,
+        *,
+        within: Duration | tuple[Duration, Duration],
+        how: Literal["inner", "left"] = "inner",
+        grace: Duration | None = None,
+        late: str | None = None,
+        suffix: str = "_right",
+    ) -> Stream:
+        """Pairs each row with the rows of another stream that have the same key and are close in event time.
+
+        A result has the event time of the row of this stream. A null key has no partner.
+
+        Args:
+            within: how much earlier or later the other row may be, inclusive; or a pair `(earlier, later)`.
+            how: "left" also returns rows without a partner, as soon as none can arrive any more.
+            grace: how far a row may be behind the newest one of its partition; default: the longer of `within`.
+            late: a topic for the rows of both streams that are further behind. They are counted in any case.
+            suffix: added to the names of columns of `other` that this stream has too.
+        """
+        if not isinstance(other, Stream):
+            raise MisuseError("`join` expects a stream\nhint: use `join_table` for a table")
+        self._require_key("join")
+        other._require_key("join")
+        earlier, later = within if isinstance(within, tuple) else (within, within)
+        within_ms = milliseconds("within", earlier), milliseconds("within", later)
+        grace_ms = max(within_ms) if grace is None else milliseconds("grace", grace)
+        name = self._job._next_name("join")
+        node = WindowJoin(
+            name, self._node, other._node, how=how, suffix=suffix, within_ms=within_ms, grace_ms=grace_ms, late=late
+        )
+        return Stream(self._job, node)
+
+    def join_table(
+        self, table: Table, *, on: str | None = None, how: Literal["inner", "left"] = "inner", suffix: str = "_right"
+    ) -> Stream:
+        """Adds the columns of the table's current row. The table is read to its end before each batch.
+
+        Args:
+            on: the column of this stream that holds the table's key; default: the one with the same name.
+            how: "left" also keeps the rows that the table has no row for.
+            suffix: added to the names of columns of the table that this stream has too.
+        """
+        if not isinstance(table, Table):
+            raise MisuseError("`join_table` expects the result of `job.table`\nhint: use `join` for a stream")
+        columns = (on,) if on else table._node.key
+        require_columns(self.schema, columns)
+        return Stream(self._job, TableJoin(self._node, table._node, columns, how, suffix))
+
+    def to(self, topic: str, *, key: str | Sequence[str] | None = None, timestamp: str | None = None) -> None:
+        """Writes each row as a JSON object. A missing topic is created with the partitions and replicas of the input.
+
+        Args:
+            key: one column, written as text, or several, written as JSON; default: the key that the row has.
+            timestamp: the column with the record's timestamp; default: now, so that retention spares old events.
+        """
+        names = [key] if isinstance(key, str) else list(key or ())
+        require_columns(self.schema, [*names, timestamp] if timestamp else names)
+        columns = {"key": record_key(names)} if names else {}
+        if timestamp:
+            columns["timestamp"] = pl.col(timestamp)
+        self._job._add(Sink(self._node, topic, columns))
+
+    def state(self) -> pl.DataFrame:
+        """Returns the committed state of all instances, which it reads from the changelog. The job need not run.
+
+        That is the current results of `agg` (with windows: of the open ones), the rows of both sides that a `join`
+        keeps, or the rows that `deduplicate` remembers.
+        """
+        node, settings = self._node, self._job._settings
+        if not node.stores:
+            raise MisuseError("only the streams that `agg`, `join` and `deduplicate` return have a state")
+        with settings.admin() as admin:
+            if settings.changelog not in admin.list_topics():
+                return node.state({name: Store(schema) for name, schema in node.stores.items()})
+            plan = make_plan(admin, self._job._nodes)
+            with closing(Restoration(admin, settings, plan, range(plan.count))) as restoration:
+                while not restoration.poll():
+                    pass
+        states = (node.state(task.stores) for task in restoration.tasks.values())
+        return pl.concat(states).sort(self.key, maintain_order=True)
+
+    def test(self, data: pl.DataFrame | Mapping[str, pl.DataFrame], *, close_windows: bool = True) -> pl.DataFrame:
+        """Returns the rows of this stream for some input. Needs no broker, and starts with an empty state.
+
+        Args:
+            data: the rows of the input topic in their order, or a DataFrame for each topic. If the event time is the
+                record's timestamp, it is taken from the column `timestamp`.
+            close_windows: also return the results of the windows that are open at the end.
+        """
+        return _testing.run(self._node, self._job._settings, data, close_windows=close_windows)
+
+    def _transform(self, label: str, function: BatchFunction, computed: Sequence[str] = ()) -> Stream:
+        return Stream(self._job, Transform(label, self._node, function, keeps_key=set(self.key).isdisjoint(computed)))
+
+    def _computed(self, columns: Sequence[_Columns], named: Mapping[str, pl.Expr | str]) -> list[str]:
+        """Checks expressions, and returns the names of those that do more than select a column."""
+        flat = [each for column in columns for each in (column if isinstance(column, list | tuple) else [column])]
+        if not all(isinstance(each, str | pl.Expr) for each in flat):
+            raise MisuseError("expected names of columns, Polars expressions, or lists of them")
+        computed = [each for each in flat if isinstance(each, pl.Expr) and not each.meta.is_column_selection()]
+        require_row_wise(self.schema, [*computed, *named.values()])
+        return pl.DataFrame(schema=self.schema).select(*computed, **named).columns
+
+    def _aggregate(self, aggregates: Mapping[str, Aggregate], window: Window | None) -> Stream:
+        self._require_key("agg")
+        if not aggregates:
+            raise MisuseError("`agg` needs at least one aggregate, such as `count=streams.count()`")
+        return Stream(self._job, Aggregation(self._job._next_name("agg"), self._node, aggregates, window))
+
+    def _require_events(self, method: str) -> None:
+        if self._node.is_updates:
+            raise MisuseError(
+                f"`{method}` cannot follow an aggregation that emits updates, because it would take each for a new "
+                'event\nhint: use a window with `emit="final"`, or start from the original stream'
+            )
+
+    def _require_key(self, method: str) -> None:
+        self._require_events(method)
+        if not self.key:
+            raise MisuseError(f"`{method}` needs a stream with a key\nhint: call `key_by` first")
+
+
+class Windows:
+    """The windows of a stream, from `Stream.window`."""
+
+    def __init__(self, stream: Stream, window: Window) -> None:
+        self._stream, self._window = stream, window
+
+    def agg(self, **aggregates: Aggregate) -> Stream:
+        """Returns a stream with the key, `window_start`, `window_end` and the aggregates.
+
+        The event time of a result is the last millisecond of its window.
+        """
+        return self._stream._aggregate(aggregates, self._window)
+
+
+class Table:
+    """The latest value of each key of a topic, from `Job.table`."""
+
+    def __init__(self, job: Job, node: TableSource) -> None:
+        self._settings, self._node = job._settings, node
+        job._add(node)
+
+    def state(self) -> pl.DataFrame:
+        """Reads the topic, and returns its current rows in the order of their keys."""
+        with self._settings.admin() as admin:
+            reader = TableReader(self._settings, self._node, make_plan(admin, [self._node]).partitions[self._node])
+        with reader.consumer:
+            for _ in reader.catch_up(Output(self._settings.dead_letters)):
+                pass
+        return reader.store.rows()[self._node.schema.names()].sort(self._node.key)

@@ -1,0 +1,63 @@
+"""Runs a graph on DataFrames instead of topics, with the same task that runs it in a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import zip_longest
+
+import polars as pl
+
+from headwater.errors import MisuseError
+from headwater.streams._inputs import TOMBSTONE, Source
+from headwater.streams._node import RAW, REASON, Node, Output
+from headwater.streams._rows import KEY, TIME, record_key, require_columns
+from headwater.streams._store import Store
+from headwater.streams._task import Plan, Task
+from headwater.streams._topics import Settings
+
+
+def run(
+    node: Node, settings: Settings, data: pl.DataFrame | Mapping[str, pl.DataFrame], *, close_windows: bool
+) -> pl.DataFrame:
+    """Implements `Stream.test`."""
+    topics = [each.topic for each in node.lineage() if isinstance(each, Source)]
+    frames = data if isinstance(data, Mapping) else {topics[0]: data}
+    if missing := set(topics) - set(frames):
+        raise MisuseError(f"no data for the topic `{min(missing)}`\nhint: pass a dict with a DataFrame for each topic")
+    plan = Plan(node.lineage(), dict.fromkeys(topics, 1))
+    task, results = Task(plan, 0), [node.empty]
+    tables = {table.name: Store(table.store_schema) for table in plan.tables}
+    for table in plan.tables:
+        tables[table.name].replay(table.changes(_records(table, frames, plan), Output(settings.dead_letters)))
+
+    def step(records: dict[Node, pl.DataFrame]) -> None:
+        output = Output(settings.dead_letters)
+        results.append(task.step(records, tables, output)[node])
+        sent = dict(output.records)
+        if moved := [each for each in plan.repartitions if each.topic in sent]:
+            step({each: sent[each.topic].rename({"key": KEY}) for each in moved})
+
+    slices = (_records(source, frames, plan).iter_slices(settings.batch_size) for source in plan.sources)
+    for batches in zip_longest(*slices):
+        step({source: batch for source, batch in zip(plan.sources, batches, strict=True) if batch is not None})
+    if close_windows:
+        task.close_windows()
+        step({})
+    return pl.concat(results)[node.schema.names()]
+
+
+def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: Plan) -> pl.DataFrame:
+    rows = pl.DataFrame(frames[source.topic])
+    needs_timestamp = source in plan.peers and not source.time_column
+    require_columns(rows.schema, [*source.schema, *(["timestamp"] if needs_timestamp else [])])
+    has_timestamp = "timestamp" in rows and not source.time_column
+    return rows.select(
+        *(pl.col(name).cast(dtype) for name, dtype in source.fields.items()),
+        record_key(source.key) if source.key else pl.lit(None, pl.Binary).alias(KEY),
+        (pl.col("timestamp") if has_timestamp else pl.lit(0, pl.Int64)).alias(TIME),
+        pl.lit(0, pl.Int32).alias("@partition"),
+        pl.int_range(pl.len()).alias("@offset"),
+        pl.lit(None, pl.String).alias(REASON),
+        pl.lit(None, pl.Binary).alias(RAW),
+        pl.lit(False).alias(TOMBSTONE),
+    )

@@ -1,0 +1,350 @@
+"""Jobs on a broker. Links name reports of the same situation in other stream processors."""
+
+from __future__ import annotations
+
+import json
+import random
+import threading
+import time
+from collections.abc import Iterator
+from datetime import date, timedelta
+from decimal import Decimal
+from typing import Any
+
+import headwater
+import polars as pl
+import pytest
+from headwater import Admin, Broker, MisuseError, Producer, streams
+from server import QUICK_GROUPS
+from stream_jobs import EVENTS, check_flights_job, create, events, flights_and_weather, flights_job, read, send, until
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction")
+
+
+@pytest.fixture
+def broker() -> Iterator[Broker]:
+    with Broker(config={**QUICK_GROUPS, "log.cleaner.backoff.ms": 100}) as broker:
+        create(broker, one=1, two=2)
+        yield broker
+
+
+def totals(broker: Broker, topic: str = "one", **options: Any) -> tuple[streams.Job, streams.Stream]:
+    job = streams.Job("job", broker, **options)
+    result = job.stream(topic, EVENTS, key="k").agg(v=streams.sum("v"))
+    result.to("out")
+    return job, result
+
+
+def add(broker: Broker, value: int, keys: Any = "a", topic: str = "one") -> None:
+    send(broker, topic, events(*((str(key), 0, value) for key in keys)), key="k")
+
+
+def changelog(broker: Broker) -> pl.DataFrame:
+    return pl.DataFrame(headwater.scan("job-changelog", broker))
+
+
+def test_flights_with_restarts_and_partitions_that_arrive_one_after_another(broker: Broker) -> None:
+    # https://github.com/volga-project/volga/issues/169, https://github.com/quixio/quix-streams/issues/1116
+    flights, weather = flights_and_weather(3)
+    create(broker, flights=3, weather=3)
+    send(broker, "weather", weather, key="origin")
+    for part in range(3):
+        send(broker, "flights", flights.filter(part=part), partition="part")
+        flights_job(broker, batch_size=400).catch_up(close_windows=part == 2)
+    check_flights_job(broker, flights, weather)
+    assert headwater.scan("delays-repartition-1", broker).count() == 0
+
+
+def test_state_moves_between_instances(broker: Broker) -> None:
+    # https://github.com/robinhood/faust/issues/658, https://github.com/robinhood/faust/pull/542
+    (first, result), (second, _) = totals(broker, "two"), totals(broker, "two")
+    with first.start():
+        add(broker, 1, "abcdef", "two")
+        first.catch_up()
+        with second.start():
+            until(lambda: len(first.progress.partitions) == len(second.progress.partitions) == 1)
+            add(broker, 10, "abcdef", "two")
+            first.catch_up()
+            assert result.state()["v"].to_list() == [11] * 6
+            # An instance without a partition also returns.
+            totals(broker, "two")[0].catch_up()
+            with pytest.raises(MisuseError, match="is running"):
+                totals(broker)[0].reset()
+        add(broker, 100, "abcdef", "two")
+        first.catch_up()
+    assert sorted(read(broker, "out", "v long")["v"]) == [1] * 6 + [11] * 6 + [111] * 6
+
+
+def test_a_paused_instance_writes_nothing_after_it_was_replaced(broker: Broker) -> None:
+    paused, resume = threading.Event(), threading.Event()
+
+    def pause(batch: pl.DataFrame) -> pl.DataFrame:
+        if len(batch):
+            paused.set()
+            resume.wait()
+        return batch
+
+    old = streams.Job("job", broker)
+    old.stream("one", EVENTS, key="k").map_batches(pause).agg(v=streams.sum("v")).to("out")
+    add(broker, 1)
+    with old.start(), Admin(broker) as admin:
+        try:
+            until(paused.is_set)
+            admin.remove_group_members("job", admin.describe_group("job").members[0].member_id)
+            add(broker, 10)
+            totals(broker)[0].catch_up()
+        finally:
+            resume.set()
+        add(broker, 100)
+        old.catch_up()
+    assert read(broker, "out", "v long")["v"].to_list() == [11, 111]
+
+
+@pytest.mark.parametrize(("outcome", "total"), [("commit", 15), ("abort", 11)])
+def test_restoring_waits_for_an_open_transaction(broker: Broker, outcome: str, total: int) -> None:
+    # https://github.com/faust-streaming/faust/issues/47
+    job, _ = totals(broker)
+    add(broker, 1)
+    job.catch_up()
+    key, value = changelog(broker).select("key", "value").row(-1)
+    with Producer(broker, transactional_id="previous") as previous:
+        previous.init_transactions()
+        previous.begin_transaction()
+        previous.send("job-changelog", value.replace(b'"v":1', b'"v":5'), key=key).result()
+        add(broker, 10)
+        with job.start():
+            until(lambda: job.progress.status != "joining")
+            time.sleep(0.5)
+            assert job.progress.status == "restoring"
+            getattr(previous, f"{outcome}_transaction")()
+            job.catch_up()
+    assert read(broker, "out", "v long")["v"].to_list() == [1, total]
+
+
+def test_a_compacted_changelog_and_expired_offsets(broker: Broker) -> None:
+    # https://github.com/faust-streaming/faust/issues/176, https://github.com/quixio/quix-streams/issues/1017
+    job, result = totals(broker)
+    with job.start():
+        eager = {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 0}
+        Admin(broker).alter_config("job-changelog", eager)
+        for _ in range(5):
+            add(broker, 1)
+            job.catch_up()
+    until(lambda: len(changelog(broker)) <= 7)
+    Admin(broker).delete_groups("job")
+    add(broker, 1)
+    assert job.catch_up().read == 1
+    assert result.state().rows() == [("a", 6)]
+
+
+def test_a_commit_writes_only_what_changed(broker: Broker) -> None:
+    job, _ = totals(broker)
+    add(broker, 1, range(5000))
+    with job.start():
+        assert job.catch_up().state_rows == 5000
+        before = len(changelog(broker))
+        add(broker, 1, [7])
+        job.catch_up()
+    assert changelog(broker)["key"][before:].to_list() == [b"checkpoint", b'agg-1/{"0":"7"}']
+
+
+def test_all_types_survive_a_restart(broker: Broker) -> None:
+    values = {
+        "nan": pl.lit(float("nan")),
+        "fraction": pl.lit(0.1 + 0.2),
+        "bytes": pl.lit(b"\xff\x00"),
+        "money": pl.lit(Decimal("12345678901234567890.12")),
+        "nanoseconds": pl.lit(-123456789).cast(pl.Datetime("ns", "Europe/Berlin")),
+        "duration": pl.lit(timedelta(days=1)),
+        "category": pl.lit("x").cast(pl.Categorical),
+        "unsigned": pl.lit(2**64 - 1, pl.UInt64),
+        "nested": pl.struct(days=pl.concat_list(pl.lit(date(2013, 1, 1))), none=pl.lit(None, pl.Int8)),
+        "null": pl.lit(None),
+    }
+    job = streams.Job("job", broker)
+    stream = job.stream("two", EVENTS).with_columns(**values).key_by("category", "nanoseconds")
+    result = stream.agg(total=streams.sum("money"), **{f"first {name}": streams.first(name) for name in values})
+    for _ in range(2):
+        add(broker, 1, topic="two")
+        job.catch_up()
+    expected = pl.select(**{f"first {name}": value for name, value in values.items()}, total=values["money"] * 2)
+    assert result.state()[expected.columns].equals(expected)
+
+
+def test_a_table_is_read_first_and_follows_updates_and_deletions(broker: Broker) -> None:
+    job = streams.Job("job", broker.bootstrap_servers)
+    names = job.table("two", "id int, name string", key="id")
+    stream = job.stream("one", EVENTS)
+    stream.join_table(names, on="v").to("inner")
+    stream.join_table(names, on="v", how="left").to("left")
+    rows = events(("a", 0, 1), ("a", 0, 2), ("a", 0, 3), ("a", 0, None))
+    send(broker, "one", rows)
+    with Producer(broker) as producer:
+        producer.produce_many("two", ['{"name":"x"}', '{"name":"y"}'], ["1", '{"id":2}'])
+    with job.start():
+        job.catch_up()
+        with Producer(broker) as producer:
+            producer.produce_many("two", ['{"name":"z"}', None, "{}"], ["1", '{"id":2}', "3"])
+        send(broker, "one", rows)
+        job.catch_up()
+    assert sorted(read(broker, "inner", "v long, name string").rows()) == [(1, "x"), (1, "z"), (2, "y"), (3, None)]
+    assert len(read(broker, "left", "v long")) == 8
+    assert names.state().rows() == [(1, "z"), (3, None)]
+
+
+def test_topics_that_are_not_partitioned_alike(broker: Broker) -> None:
+    def joined(topic: str, *, repartition: bool) -> streams.Job:
+        job = streams.Job(f"{topic}-{repartition}", broker)
+        left, right = (job.stream(name, EVENTS, key="k", time="t") for name in ("two", topic))
+        left.join(right.key_by("k") if repartition else right, within="1s").to("out")
+        return job
+
+    create(broker, custom=2)
+    add(broker, 1, "abcdef", "two")
+    for topic in ("one", "custom"):
+        send(broker, topic, events(*((key, 0, 0) for key in "abcdef")), key="k", partition="v")
+        with pytest.raises(MisuseError, match=r"not partitioned alike.*\nhint: call `key_by"):
+            joined(topic, repartition=False).catch_up()
+        progress = joined(topic, repartition=True).catch_up(close_windows=True)
+        assert (progress.written, progress.state_rows) == (6, 0)
+
+
+def test_idle_partitions_close_windows_but_a_backlog_is_not_idle(broker: Broker) -> None:
+    # https://github.com/quixio/quix-streams/issues/790
+    job = streams.Job("job", broker, idle="50ms", batch_size=1)
+    job.stream("two", EVENTS, time="t").key_by("k").window("1s").agg(n=streams.count()).to("out")
+    send(broker, "two", events(*(("a", 100 * n, 0) for n in range(20))), partition="v")
+    with job.start():
+        until(lambda: job.progress.written == 2)
+    send(broker, "two", events(("a", 0, 1)), partition="v")
+    assert job.catch_up().late == 1
+    assert read(broker, "out", "n long")["n"].to_list() == [10, 10]
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "reason"),
+    [
+        ("a", b"\xff{", "JSON"),
+        ("a", b'{"v":1}', "`t` is null"),
+        ("a", b'{"t":99999999999999,"v":1}', "`future`"),
+        (b"\xff", b'{"t":0,"v":1}', "key is missing"),
+        ("a", b'{"k":"b","t":0,"v":1}', "not its `k`"),
+        ("a", b'{"k":"a","t":0,"v":0}', "ZeroDivisionError"),
+    ],
+)
+def test_a_bad_record_stops_the_job_or_is_set_aside(broker: Broker, key: Any, value: bytes, reason: str) -> None:
+    def divide(batch: pl.DataFrame) -> pl.DataFrame:
+        return batch.with_columns(v=pl.Series([6 // v for v in batch["v"]], dtype=pl.Int64))
+
+    def job(**options: Any) -> streams.Job:
+        job = streams.Job("job", broker, **options)
+        stream = job.stream("one", EVENTS, key="k", time="t").key_by("k").map_batches(divide)
+        stream.window("1s").agg(v=streams.sum("v")).to("out")
+        return job
+
+    with Producer(broker) as producer:
+        producer.produce_many("one", ['{"t":0,"v":2}', None, value, '{"t":0,"v":3}'], ["a", "a", key, "a"])
+    with pytest.raises(streams.RecordError, match=f"topic `one`, partition 0, offset 2: .*{reason}"):
+        job().catch_up()
+    assert job(dead_letters="dead").catch_up(close_windows=True).bad == 1
+    assert read(broker, "out", "v long").rows() == [(5,)]
+    (letter,) = pl.DataFrame(headwater.scan("dead", broker)).to_dicts()
+    assert letter["value"] == value
+    assert {"key": "offset", "value": b"2"} in letter["headers"]
+
+
+def test_the_memory_limit_loses_nothing(broker: Broker) -> None:
+    add(broker, 1, range(1000))
+    with pytest.raises(streams.StateError, match="`agg-1`, but `state_bytes_max` is 10,000"):
+        totals(broker, state_bytes_max=10_000)[0].catch_up()
+    assert totals(broker)[0].catch_up().state_rows == 1000
+
+
+def test_a_changed_job_is_rejected_until_it_is_reset(broker: Broker) -> None:
+    add(broker, 2, "aa")
+    totals(broker)[0].catch_up()
+    job = streams.Job("job", broker)
+    result = job.stream("one", EVENTS, key="k").agg(v=streams.max("v"))
+    with pytest.raises(streams.StateError, match=r"(?s)sum\(v\).*max\(v\).*reset"):
+        job.catch_up()
+    job.reset()
+    assert result.state().is_empty()
+    job.catch_up()
+    assert result.state().rows() == [("a", 2)]
+
+
+def test_changes_of_topics_are_reported(broker: Broker) -> None:
+    # https://github.com/quixio/quix-streams/issues/1114, https://github.com/faust-streaming/faust/issues/597
+    (job, _), admin = totals(broker), Admin(broker)
+    job.catch_up()
+    add(broker, 1, "aaa")
+    admin.delete_records({("one", 0): 2})
+    with pytest.raises(headwater.OffsetError, match="offsets 0 to 1 of `one-0`"):
+        job.catch_up()
+    assert totals(broker, on_data_loss="warn")[0].catch_up().read == 1
+    admin.delete_topics("one")
+    create(broker, one=1)
+    add(broker, 1, "aaaa")
+    with pytest.raises(streams.StateError, match="recreated"):
+        job.catch_up()
+    admin.create_partitions("one", 2)
+    with pytest.raises(streams.StateError, match="the input has 2"):
+        job.catch_up()
+
+
+def test_a_deleted_changelog_is_reported(broker: Broker) -> None:
+    job, _ = totals(broker)
+    job.catch_up()
+    Admin(broker).delete_topics("job-changelog")
+    with pytest.raises(streams.StateError, match="does not exist"):
+        job.catch_up()
+
+
+def test_a_job_without_state_follows_new_partitions(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headwater.streams._worker._MAINTENANCE_SECONDS", 0.2)
+    job = streams.Job("job", broker)
+    job.stream("one", EVENTS).to("out")
+    with job.start():
+        Admin(broker).create_partitions("one", 2)
+        send(broker, "one", events(("a", 0, 0), ("b", 0, 1)), key="k", partition="v")
+        until(lambda: job.progress.written == 2)
+    assert sorted(pl.DataFrame(headwater.scan("out", broker))["key"]) == [b"a", b"b"]
+
+
+def test_a_secured_cluster() -> None:
+    with Broker(secure=True, config=QUICK_GROUPS) as broker:
+        create(broker, one=1)
+        add(broker, 1)
+        job, result = totals(broker.bootstrap_servers, config=broker.client_settings())
+        job.catch_up()
+        assert result.state().rows() == [("a", 1)]
+
+
+def test_a_table_of_database_changes(broker: Broker) -> None:
+    def change(op: str, image: str, number: int) -> str:
+        return json.dumps({"before": None, "after": None, image: {"id": number, "name": "x"}, "op": op, "source": {}})
+
+    with Producer(broker) as producer:
+        values = [change("c", "after", 1), change("c", "after", 2), change("d", "before", 2), None]
+        producer.produce_many("one", values, ['{"id":1}', '{"id":2}', '{"id":2}', '{"id":2}'])
+        producer.produce("one", change("c", "after", 3), key='{"schema":{"type":"struct"},"payload":{"id":3}}')
+    table = streams.Job("job", broker).table("one", "id long, name string", key="id", envelope="debezium")
+    assert table.state().select("id", "name").rows() == [(1, "x"), (3, "x")]
+
+
+def test_avro_input(broker: Broker) -> None:
+    send(broker, "one", events(("a", 0, 1), ("a", 0, 2)), key="k", value_format="avro")
+    job = streams.Job("job", broker)
+    result = job.stream("one", "v long", key="k", value_format="avro").agg(v=streams.sum("v"))
+    job.catch_up()
+    assert result.state().rows() == [("a", 3)]
+
+
+def test_a_batch_that_is_larger_than_a_record_can_be_repartitioned(broker: Broker) -> None:
+    texts = pl.Series([random.Random(seed).randbytes(50_000).hex() for seed in range(100)])
+    send(broker, "one", events(*(("a", 0, n) for n in range(100))))
+    job = streams.Job("job", broker)
+    wide = job.stream("one", EVENTS).map_batches(lambda batch: batch.with_columns(text=texts.gather(batch["v"])))
+    result = wide.key_by("k").agg(n=streams.count(), text=streams.last("text"))
+    job.catch_up()
+    assert result.state().rows() == [("a", 100, texts[-1])]
