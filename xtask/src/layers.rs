@@ -11,10 +11,11 @@ use serde_json::Value;
 use crate::module_cycles;
 
 /// The layer of each crate of the workspace.
-const LAYERS: [(&str, u8); 15] = [
+const LAYERS: [(&str, u8); 17] = [
     ("headwater-env", 0),
     ("headwater-record", 0),
     ("headwater-access", 0),
+    ("headwater-schema", 0),
     ("headwater-protocol", 1),
     ("headwater-log", 1),
     ("headwater-security", 1),
@@ -22,18 +23,20 @@ const LAYERS: [(&str, u8); 15] = [
     ("headwater-controller", 2),
     ("headwater-coordinator", 2),
     ("headwater-broker", 3),
-    ("headwater-arrow", 3),
+    ("headwater-registry", 3),
     ("headwater-doctor", 3),
-    ("headwater-http", 4),
-    ("headwater-cli", 5),
-    ("headwater-python", 6),
+    ("headwater-arrow", 4),
+    ("headwater-http", 5),
+    ("headwater-cli", 6),
+    ("headwater-python", 7),
 ];
 
 /// Crates outside the layers, which are not part of the wheel.
 const DEVELOPMENT: [&str; 2] = ["headwater-bench", "xtask"];
 
 /// Prefixes of external crates, and the crates that may import them.
-const OWNERS: [(&str, &[&str]); 9] = [
+const OWNERS: [(&str, &[&str]); 10] = [
+    ("protox", &["headwater-schema"]),
     ("axum", &["headwater-http"]),
     ("hyper", &["headwater-http"]),
     ("openraft", &["headwater-controller"]),

@@ -159,7 +159,8 @@ impl Client {
         &self.inner.config
     }
 
-    pub(crate) fn runtime(&self) -> &Runtime {
+    /// Returns the runtime.
+    pub fn runtime(&self) -> &Runtime {
         &self.inner.runtime
     }
 

@@ -90,7 +90,8 @@ impl Runtime {
         self.0.spawn(name, Box::pin(task));
     }
 
-    pub(crate) fn wall_ms(&self) -> i64 {
+    /// Returns the milliseconds since 1970.
+    pub fn wall_ms(&self) -> i64 {
         self.0.wall_ms()
     }
 
@@ -107,7 +108,7 @@ impl Runtime {
     }
 
     /// Runs `work` outside the threads that serve connections. Returns `None` if the runtime shuts down first.
-    pub(crate) async fn blocking<T: Send + 'static>(
+    pub async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
@@ -123,7 +124,7 @@ impl Runtime {
     }
 
     /// Returns a random number below `bound`, or 0 if `bound` is 0.
-    pub(crate) fn random_below(&self, bound: u64) -> u64 {
+    pub fn random_below(&self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.0.random_u64() % bound }
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the private decoders for the fuzz targets.
 
+use crate::http::{Response, Url};
 use crate::keys::{Password, Passwords, Store};
-use crate::sasl::endpoint::{Response, Url};
 use crate::sasl::{jaas, scram};
 use crate::server::jwt::{Expected, Jwt, parse_keys};
 use crate::server::principal::{MappingRules, distinguished_name};

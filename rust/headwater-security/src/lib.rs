@@ -18,6 +18,7 @@ mod authority;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod host;
+pub mod http;
 mod keys;
 mod sasl;
 mod server;

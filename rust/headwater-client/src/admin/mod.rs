@@ -6,6 +6,7 @@
 //! Not supported yet: delegation tokens.
 
 mod acls;
+mod append;
 mod cluster;
 mod configs;
 mod features;

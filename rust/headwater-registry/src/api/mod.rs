@@ -1,0 +1,110 @@
+//! Confluent's REST API as a pure function: a state and a request give the records to write and the reply.
+
+mod delete;
+mod read;
+mod register;
+mod settings;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::Request;
+use crate::error::{Code, Result};
+use crate::records::Record;
+use crate::state::State;
+
+const SUBJECT_BYTES_MAX: usize = 1024;
+
+/// The reply is valid once the records directly follow the state that it was decided on.
+pub(crate) struct Decision {
+    pub(crate) records: Vec<Record>,
+    pub(crate) reply: Value,
+}
+
+fn reply(value: impl Serialize) -> Result<Decision> {
+    write(Vec::new(), value)
+}
+
+fn write(records: Vec<Record>, reply: impl Serialize) -> Result<Decision> {
+    Ok(Decision { records, reply: json!(reply) })
+}
+
+struct Call<'a> {
+    state: &'a State,
+    request: &'a Request,
+}
+
+pub(crate) fn decide(state: &State, request: &Request) -> Result<Decision> {
+    let mut path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+    if let ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..] = &mut *path {
+        *subject = settings::alias(state, subject).unwrap_or(subject);
+    }
+    let decision = Call { state, request }.route(&path)?;
+    let takes_over = request.method == "PUT" && path == ["mode"] && request.flag("force");
+    if state.is_foreign && !decision.records.is_empty() && !takes_over {
+        return Code::NotPermitted.fail(
+            "another schema registry has written to the topic `_schemas`; use its URL, or stop it and run \
+             `headwater schema mode --set READWRITE --force`",
+        );
+    }
+    Ok(decision)
+}
+
+impl Call<'_> {
+    #[rustfmt::skip]
+    fn route(&self, path: &[&str]) -> Result<Decision> {
+        // The subject of a setting, if any.
+        let scope = path.get(1).copied();
+        match (&*self.request.method, path) {
+            ("GET", ["contexts"]) => self.page(["."]),
+            ("GET", ["schemas"]) => self.schemas(),
+            ("GET", ["schemas", "types"]) => reply(["JSON", "PROTOBUF", "AVRO"]),
+            ("GET", ["schemas", "ids", id]) => self.content(self.by_id(id)?),
+            ("GET", ["schemas", "ids", id, "schema"]) => reply(self.text(self.by_id(id)?)?),
+            ("GET", ["schemas", "ids", id, "subjects"]) => self.subjects_of(id),
+            ("GET", ["schemas", "ids", id, "versions"]) => self.versions_of(id),
+            ("GET", ["schemas", "guids", guid]) => self.content(self.by_guid(guid)?),
+            ("GET", ["schemas", "guids", guid, "ids"]) => reply([json!({"context": ".", "id": self.by_guid(guid)?.id})]),
+            ("GET", ["subjects"]) => self.subjects(),
+            ("POST", ["subjects", subject]) => self.look_up(subject),
+            ("DELETE", ["subjects", subject]) => self.delete_subject(subject),
+            ("GET", ["subjects", subject, "metadata"]) => self.by_metadata(subject),
+            ("GET", ["subjects", subject, "versions"]) => self.versions(subject),
+            ("POST", ["subjects", subject, "versions"]) => self.register(subject),
+            ("GET", ["subjects", subject, "versions", version]) => self.describe(self.version(subject, version)?),
+            ("DELETE", ["subjects", subject, "versions", version]) => self.delete_version(subject, version),
+            ("GET", ["subjects", subject, "versions", version, "schema"]) => reply(self.text(self.version(subject, version)?)?),
+            ("GET", ["subjects", subject, "versions", version, "referencedby"]) => self.referenced_by(subject, version),
+            ("POST", ["compatibility", "subjects", subject, "versions"]) => self.check(subject, None),
+            ("POST", ["compatibility", "subjects", subject, "versions", version]) => self.check(subject, Some(version)),
+            ("GET", ["config"] | ["config", _]) => self.get_config(scope),
+            ("PUT", ["config"] | ["config", _]) => self.set_config(scope),
+            ("DELETE", ["config"] | ["config", _]) => self.delete_config(scope),
+            ("GET", ["mode"] | ["mode", _]) => self.get_mode(scope),
+            ("PUT", ["mode"] | ["mode", _]) => self.set_mode(scope),
+            ("DELETE", ["mode"] | ["mode", _]) => self.delete_mode(scope),
+            _ => Code::UnknownPath.fail("HTTP 404 Not Found"),
+        }
+    }
+}
+
+/// Parses the version in a path. `None` is the latest one.
+fn version_number(text: &str) -> Result<Option<i32>> {
+    match text.trim().parse() {
+        Ok(number @ 1..) => Ok(Some(number)),
+        Ok(-1) => Ok(None),
+        _ if text.trim().eq_ignore_ascii_case("latest") => Ok(None),
+        _ => Code::InvalidVersion.fail(format_args!(
+            "The specified version '{text}' is not a valid version id. Allowed values are between [1, 2^31-1] and \
+             the string \"latest\""
+        )),
+    }
+}
+
+fn check_subject(subject: &str) -> Result<()> {
+    if (1..=SUBJECT_BYTES_MAX).contains(&subject.len()) && !subject.contains(char::is_control) {
+        return Ok(());
+    }
+    Code::InvalidSubject
+        .fail(format_args!("a subject must have 1 to {SUBJECT_BYTES_MAX} bytes, and no control characters"))
+}

@@ -1,0 +1,150 @@
+//! The calls that list and return schemas.
+
+use std::collections::BTreeSet;
+
+use headwater_schema::{Format, Schema};
+use serde::Serialize;
+use serde_json::json;
+
+use super::{Call, Decision, reply, version_number};
+use crate::error::{Code, Result};
+use crate::records::Version;
+
+impl Call<'_> {
+    /// Replies with the part of a list that `offset` and `limit` select.
+    pub(super) fn page<T: Serialize>(&self, items: impl IntoIterator<Item = T>) -> Result<Decision> {
+        let number = |name| match self.request.parameter(name) {
+            "" | "-1" => Ok(None),
+            text => {
+                text.parse().map(Some).or_else(|_| Code::BadRequest.fail(format_args!("invalid `{name}`")))
+            }
+        };
+        let limit = number("limit")?.filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        reply(items.into_iter().skip(number("offset")?.unwrap_or(0)).take(limit).collect::<Vec<_>>())
+    }
+
+    fn wants_only_deleted(&self) -> bool {
+        // confluent-kafka sends the second spelling.
+        self.request.flag("deletedOnly") || self.request.flag("deleted_only")
+    }
+
+    fn wants_deleted(&self) -> bool {
+        self.request.flag("deleted") || self.wants_only_deleted()
+    }
+
+    /// Returns the versions that the parameters select.
+    fn listed(&self) -> impl Iterator<Item = &Version> {
+        // `:*:` selects all contexts.
+        let prefix = self.request.parameter("subjectPrefix").trim_start_matches(":*:");
+        let (deleted, live) = (self.wants_deleted(), !self.wants_only_deleted());
+        self.state
+            .all()
+            .filter(move |one| one.subject.starts_with(prefix) && if one.deleted { deleted } else { live })
+    }
+
+    pub(super) fn schemas(&self) -> Result<Decision> {
+        let is_latest = |one: &Version| {
+            self.state
+                .latest(&one.subject, self.wants_deleted())
+                .is_ok_and(|latest| latest.version == one.version)
+        };
+        self.page(self.listed().filter(|one| !self.request.flag("latestOnly") || is_latest(one)))
+    }
+
+    pub(super) fn subjects(&self) -> Result<Decision> {
+        let mut subjects: BTreeSet<_> = self.listed().map(|one| &one.subject).collect();
+        if self.wants_only_deleted() {
+            subjects.retain(|subject| self.state.latest(subject, false).is_err());
+        }
+        self.page(subjects)
+    }
+
+    pub(super) fn versions(&self, subject: &str) -> Result<Decision> {
+        self.state.latest(subject, self.wants_deleted())?;
+        self.page(self.listed().filter(|one| one.subject == subject).map(|one| one.version))
+    }
+
+    pub(super) fn version(&self, subject: &str, version: &str) -> Result<&Version> {
+        self.state.version(subject, version_number(version)?, self.wants_deleted())
+    }
+
+    pub(super) fn by_id(&self, id: &str) -> Result<&Version> {
+        let number: i32 = id.parse().or_else(|_| Code::UnknownPath.fail("HTTP 404 Not Found"))?;
+        // In the topic of another registry, each context (`:.name:subject`) has its own ids.
+        let rank = |one: &&Version| {
+            (one.subject != self.request.parameter("subject"), one.subject.starts_with(":."))
+        };
+        let found = self.state.all().filter(|one| one.id == number).min_by_key(rank);
+        found.ok_or_else(|| Code::UnknownSchema.error(format_args!("Schema {id} not found")))
+    }
+
+    pub(super) fn by_guid(&self, guid: &str) -> Result<&Version> {
+        let found = self.state.all().find(|one| one.guid.eq_ignore_ascii_case(guid));
+        found.ok_or_else(|| Code::UnknownSchema.error(format_args!("Schema {guid} not found")))
+    }
+
+    pub(super) fn by_metadata(&self, subject: &str) -> Result<Decision> {
+        self.state.latest(subject, self.wants_deleted())?;
+        let pairs = || self.request.parameters("key").zip(self.request.parameters("value"));
+        let matches =
+            |one: &&Version| pairs().all(|(key, value)| one.content.metadata["properties"][key] == value);
+        let found = self.state.of_subject(subject, self.wants_deleted()).rfind(matches);
+        self.describe(found.ok_or_else(|| Code::UnknownSchema.error("Schema not found"))?)
+    }
+
+    pub(super) fn subjects_of(&self, id: &str) -> Result<Decision> {
+        let id = self.by_id(id)?.id;
+        self.page(self.listed().filter(|one| one.id == id).map(|one| &one.subject).collect::<BTreeSet<_>>())
+    }
+
+    pub(super) fn versions_of(&self, id: &str) -> Result<Decision> {
+        let id = self.by_id(id)?.id;
+        self.page(
+            self.listed()
+                .filter(|one| one.id == id)
+                .map(|one| json!({"subject": one.subject, "version": one.version})),
+        )
+    }
+
+    pub(super) fn referenced_by(&self, subject: &str, version: &str) -> Result<Decision> {
+        let target = self.state.version(subject, version_number(version)?, true)?;
+        self.page(
+            self.state
+                .referring_to(target)
+                .filter(|one| !one.deleted)
+                .map(|one| one.id)
+                .collect::<BTreeSet<_>>(),
+        )
+    }
+
+    /// Returns the schema in the `format` of the request.
+    pub(super) fn text(&self, Version { content, .. }: &Version) -> Result<String> {
+        match (self.request.parameter("format"), content.schema_type) {
+            ("serialized", Format::Protobuf)
+                if let Schema::Protobuf(schema) = self.state.parse(content)? =>
+            {
+                Ok(schema.serialized())
+            }
+            ("resolved", Format::Avro) if !content.references.is_empty() => {
+                Code::BadRequest.fail("`format=resolved` is not supported; request each reference")
+            }
+            _ => Ok(content.schema.clone()),
+        }
+    }
+
+    pub(super) fn describe(&self, version: &Version) -> Result<Decision> {
+        let mut answer = json!(version);
+        answer["schema"] = self.text(version)?.into();
+        reply(answer)
+    }
+
+    pub(super) fn content(&self, version: &Version) -> Result<Decision> {
+        let mut answer = json!(version.content);
+        answer["schema"] = self.text(version)?.into();
+        answer["guid"] = json!(version.guid);
+        if self.request.flag("fetchMaxId") {
+            answer["maxId"] = self.state.max_id.into();
+        }
+        reply(answer)
+    }
+}

@@ -1,0 +1,143 @@
+//! Compatibility levels, other settings and modes. Those of a subject override those of the registry.
+
+use serde_json::{Map, Value, json};
+
+use super::{Call, Decision, check_subject, reply, write};
+use crate::error::{Code, Result};
+use crate::records::Key;
+use crate::state::{Settings, State};
+use crate::{LEVELS, MODES, POLICIES};
+
+/// The name of the level everywhere but in a request that sets it.
+pub(super) const LEVEL: &str = "compatibilityLevel";
+
+/// A subject, or `None` for the whole registry.
+type Scope<'a> = Option<&'a str>;
+
+fn own<'a>(settings: &'a Settings, scope: Scope) -> Option<&'a Map<String, Value>> {
+    settings.get(&scope.map(str::to_owned))
+}
+
+pub(super) fn alias<'a>(state: &'a State, subject: &str) -> Option<&'a str> {
+    own(&state.configs, Some(subject))?.get("alias")?.as_str().filter(|alias| !alias.is_empty())
+}
+
+impl Call<'_> {
+    /// Returns the settings that apply.
+    pub(super) fn config(&self, scope: Scope) -> Value {
+        let layers = [None, scope].into_iter().filter_map(|scope| own(&self.state.configs, scope).cloned());
+        [(LEVEL.to_owned(), json!("BACKWARD"))].into_iter().chain(layers.flatten()).collect()
+    }
+
+    pub(super) fn get_config(&self, scope: Scope) -> Result<Decision> {
+        self.check_configured(&self.state.configs, scope, Code::NoConfig, "compatibility")?;
+        reply(self.config(scope))
+    }
+
+    pub(super) fn set_config(&self, scope: Scope) -> Result<Decision> {
+        scope.map(check_subject).transpose()?;
+        let mut stored = Value::Object(own(&self.state.configs, scope).cloned().unwrap_or_default());
+        let mut changes = Map::new();
+        for (name, value) in
+            self.request.body.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null())
+        {
+            let value = checked_setting(name, value)?;
+            stored[if name == "compatibility" { LEVEL } else { name }] = value.clone();
+            changes.insert(name.clone(), value);
+        }
+        if changes.is_empty() {
+            return Code::InvalidLevel.fail("the request has no setting; send `compatibility`");
+        }
+        self.check_writable(scope)?;
+        stored["subject"] = scope.into();
+        write(vec![(Key::Config { subject: scope.map(str::to_owned) }, Some(stored))], changes)
+    }
+
+    pub(super) fn delete_config(&self, scope: Scope) -> Result<Decision> {
+        check_present(&self.state.configs, scope)?;
+        self.check_writable(scope)?;
+        write(vec![(Key::Config { subject: scope.map(str::to_owned) }, None)], self.config(scope))
+    }
+
+    pub(super) fn mode(&self, scope: Scope) -> &str {
+        let mode = |scope| own(&self.state.modes, scope)?.get("mode")?.as_str();
+        mode(None)
+            .filter(|mode| *mode == "READONLY_OVERRIDE")
+            .or(mode(scope))
+            .or(mode(None))
+            .unwrap_or("READWRITE")
+    }
+
+    pub(super) fn check_writable(&self, scope: Scope) -> Result<()> {
+        match (self.mode(scope), scope) {
+            ("READWRITE" | "IMPORT", _) => Ok(()),
+            (_, Some(subject)) => {
+                Code::NotPermitted.fail(format_args!("Subject {subject} is in read-only mode"))
+            }
+            (_, None) => Code::NotPermitted.fail("The registry is in read-only mode"),
+        }
+    }
+
+    pub(super) fn get_mode(&self, scope: Scope) -> Result<Decision> {
+        self.check_configured(&self.state.modes, scope, Code::NoMode, "mode")?;
+        reply(json!({"mode": self.mode(scope)}))
+    }
+
+    pub(super) fn set_mode(&self, scope: Scope) -> Result<Decision> {
+        scope.map(check_subject).transpose()?;
+        let mode = one_of(&self.request.body["mode"], &MODES, Code::InvalidMode, "mode")?;
+        let has_schemas =
+            self.state.all().any(|one| !one.deleted && scope.is_none_or(|own| own == one.subject));
+        if mode == "IMPORT" && mode != self.mode(scope) && has_schemas && !self.request.flag("force") {
+            return Code::NotPermitted
+                .fail("Cannot import since found existing subjects; use `force` to keep them");
+        }
+        let key = Key::Mode { subject: scope.map(str::to_owned) };
+        write(vec![(key, Some(json!({"subject": scope, "mode": mode})))], json!({"mode": mode}))
+    }
+
+    pub(super) fn delete_mode(&self, scope: Scope) -> Result<Decision> {
+        check_present(&self.state.modes, scope)?;
+        write(
+            vec![(Key::Mode { subject: scope.map(str::to_owned) }, None)],
+            json!({"mode": self.mode(scope)}),
+        )
+    }
+
+    fn check_configured(&self, settings: &Settings, scope: Scope, code: Code, what: &str) -> Result<()> {
+        match scope.filter(|_| own(settings, scope).is_none() && !self.request.flag("defaultToGlobal")) {
+            Some(subject) => {
+                code.fail(format_args!("Subject '{subject}' does not have subject-level {what} configured"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+fn check_present(settings: &Settings, scope: Scope) -> Result<()> {
+    match scope.filter(|_| own(settings, scope).is_none()) {
+        Some(subject) => Code::UnknownSubject.fail(format_args!("Subject '{subject}' not found.")),
+        None => Ok(()),
+    }
+}
+
+fn checked_setting(name: &str, value: &Value) -> Result<Value> {
+    match (name, value) {
+        ("compatibility" | LEVEL, _) => one_of(value, &LEVELS, Code::InvalidLevel, "compatibility level"),
+        ("compatibilityPolicy", _) => one_of(value, &POLICIES, Code::InvalidLevel, "compatibility policy"),
+        ("normalize", Value::Bool(_))
+        | ("validateFields" | "validateRules", Value::Bool(false))
+        | ("alias" | "compatibilityGroup", Value::String(_))
+        | ("defaultMetadata" | "overrideMetadata" | "defaultRuleSet" | "overrideRuleSet", Value::Object(_)) => {
+            Ok(value.clone())
+        }
+        _ => Code::InvalidBody.fail(format_args!("unsupported setting `{name}` with the value {value}")),
+    }
+}
+
+fn one_of(value: &Value, names: &[&str], code: Code, what: &str) -> Result<Value> {
+    match names.iter().find(|name| value.as_str().is_some_and(|text| text.eq_ignore_ascii_case(name))) {
+        Some(name) => Ok(json!(name)),
+        None => code.fail(format_args!("Invalid {what}. Valid values are {}", names.join(", "))),
+    }
+}

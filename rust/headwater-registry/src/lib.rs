@@ -1,0 +1,181 @@
+//! A schema registry with Confluent's API, and a client for it and for other registries.
+//!
+//! ```text
+//!  Registry::call ─┬► topic: read `_schemas` ─► state ─► api: records and reply ─► append, unless another was first
+//!                  └► remote: HTTP
+//! ```
+//!
+//! The registry is a library on top of a Kafka client. It has no leader and no tasks, so the HTTP port of each node,
+//! the command line and a scan all use it in the same way.
+//!
+//! Deliberately absent: contexts, exporters, associations, and the execution of rules.
+
+mod api;
+mod error;
+mod imports;
+mod records;
+mod remote;
+mod request;
+mod state;
+mod topic;
+
+use std::fmt;
+use std::sync::Arc;
+
+pub use error::Error;
+use error::{Code, Result};
+use headwater_client::Admin;
+use headwater_env::Env;
+use headwater_schema::{Format, Schema};
+use imports::Imports;
+use records::Content;
+use remote::Remote;
+pub use request::Request;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use state::State;
+pub use topic::Cache;
+use topic::Topic;
+
+/// The topic that holds the schemas.
+pub const TOPIC: &str = "_schemas";
+/// The content type of the API.
+pub const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
+/// The compatibility levels.
+pub const LEVELS: [&str; 7] =
+    ["NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE"];
+/// How JSON schemas are compared.
+pub const POLICIES: [&str; 2] = ["STRICT", "LENIENT"];
+/// The modes.
+pub const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
+
+/// How a record names its schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum SchemaId {
+    /// The id in one registry.
+    Number(i32),
+    /// A hash of the schema.
+    Guid([u8; 16]),
+}
+
+impl fmt::Display for SchemaId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number(id) => id.fmt(formatter),
+            Self::Guid(bytes) => records::guid_text(*bytes).fmt(formatter),
+        }
+    }
+}
+
+/// Access to one registry. Cheap to clone. Each call returns current data, so callers cache what they need often.
+#[derive(Clone)]
+pub struct Registry(Arc<dyn Backend>);
+
+type Answer<'a> = std::pin::Pin<Box<dyn Future<Output = Result<Value>> + Send + 'a>>;
+
+trait Backend: Send + Sync {
+    fn answer(&self, request: Request) -> Answer<'_>;
+}
+
+impl Backend for Topic {
+    fn answer(&self, request: Request) -> Answer<'_> {
+        Box::pin(self.call(request))
+    }
+}
+
+impl Backend for Remote {
+    fn answer(&self, request: Request) -> Answer<'_> {
+        Box::pin(async move { self.call(&request).await })
+    }
+}
+
+impl Backend for State {
+    fn answer(&self, request: Request) -> Answer<'_> {
+        Box::pin(async move {
+            let decision = api::decide(self, &request)?;
+            if decision.records.is_empty() {
+                Ok(decision.reply)
+            } else {
+                Code::NotPermitted.fail("the registry is a copy")
+            }
+        })
+    }
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Registry")
+    }
+}
+
+impl Registry {
+    /// Uses the topic `_schemas` of a cluster. The first change creates it.
+    pub fn in_cluster(admin: Admin) -> Self {
+        Self::with_cache(admin, Arc::default())
+    }
+
+    /// Like [`in_cluster`](Self::in_cluster), for a server with many users.
+    pub fn with_cache(admin: Admin, cache: Arc<Cache>) -> Self {
+        Self(Arc::new(Topic { admin, cache }))
+    }
+
+    /// Uses `http[s]://[user:password@]host[:port][/path]`, or several of them with commas in between.
+    ///
+    /// `settings` are `basic.auth.user.info`, `bearer.auth.token`, and `ssl.*` as for brokers. Reads their files.
+    pub fn at_url<E: Env>(env: &E, url: &str, settings: &[(String, String)]) -> Result<Self> {
+        Ok(Self(Arc::new(Remote::new(env, url, settings)?)))
+    }
+
+    /// Uses the keys and values of `_schemas`, for example from a stopped node. It is read-only, and never waits.
+    pub fn from_records<B: AsRef<[u8]>>(records: impl IntoIterator<Item = (B, Option<B>)>) -> Self {
+        let mut state = State::default();
+        for (key, value) in records {
+            state.replay(None, key.as_ref(), value.as_ref().map(AsRef::as_ref));
+        }
+        Self(Arc::new(state))
+    }
+
+    /// Makes any call of the API, and returns its answer.
+    pub async fn call(&self, request: Request) -> Result<Value> {
+        self.0.answer(request).await
+    }
+
+    /// Returns the schema that a record names.
+    pub async fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
+        let kind = if matches!(id, SchemaId::Number(_)) { "ids" } else { "guids" };
+        self.resolve(&self.call(Request::new("GET", &["schemas", kind, &id.to_string()])).await?).await
+    }
+
+    /// Returns the id and the schema of the newest version of `subject`.
+    pub async fn latest(&self, subject: &str) -> Result<(i32, Arc<Schema>)> {
+        let answer = self.call(Request::new("GET", &["subjects", subject, "versions", "latest"])).await?;
+        Ok((expected(&answer["id"])?, self.resolve(&answer).await?))
+    }
+
+    /// Returns the id of a schema, after adding it to `subject` if it is new there.
+    pub async fn register(&self, subject: &str, format: Format, text: &str) -> Result<i32> {
+        let body = json!(Content { schema: text.into(), schema_type: format, ..Content::default() });
+        expected(
+            &self.call(Request::new("POST", &["subjects", subject, "versions"]).with_body(body)).await?["id"],
+        )
+    }
+
+    async fn resolve(&self, answer: &Value) -> Result<Arc<Schema>> {
+        let content = expected(answer)?;
+        let mut imports = Imports::of(&content);
+        while let Some(reference) = imports.missing() {
+            let request = Request::new(
+                "GET",
+                &["subjects", &reference.subject, "versions", &reference.version.to_string()],
+            );
+            let found = self.call(request.with_flag("deleted", true)).await;
+            imports.add(reference, found.and_then(|answer| expected(&answer)))?;
+        }
+        imports.parse().map(Arc::new)
+    }
+}
+
+fn expected<T: DeserializeOwned>(answer: &Value) -> Result<T> {
+    T::deserialize(answer)
+        .or_else(|error| Code::Store.fail(format_args!("invalid answer from the schema registry: {error}")))
+}

@@ -1,0 +1,110 @@
+//! A registry at a URL.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use headwater_env::Env;
+use headwater_security::SecuritySettings;
+use headwater_security::http::{Api, Response};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use crate::error::{Code, Error, Result};
+use crate::request::decoded;
+use crate::{MEDIA_TYPE, Request};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// The pauses between attempts, for each round through all URLs.
+const PAUSES_MS: [u64; 3] = [0, 200, 1000];
+
+pub(crate) struct Remote {
+    /// Each URL with the headers of its requests.
+    servers: Vec<(Api, String)>,
+    /// The server to ask first.
+    preferred: AtomicUsize,
+}
+
+impl Remote {
+    pub(crate) fn new<E: Env>(env: &E, urls: &str, settings: &[(String, String)]) -> Result<Self> {
+        let (mut tls, mut login) = (SecuritySettings::default(), None);
+        let mut headers = format!("Accept: {MEDIA_TYPE}, application/json\r\nContent-Type: {MEDIA_TYPE}\r\n");
+        for (name, value) in settings {
+            match &**name {
+                _ if name.starts_with("bearer.") && value.contains(char::is_control) => {
+                    return Code::BadRequest.fail(format_args!("`{name}` contains a control character"));
+                }
+                "basic.auth.user.info" => login = Some(basic(value)),
+                "bearer.auth.token" => login = Some(format!("Bearer {value}")),
+                "bearer.auth.logical.cluster" => headers += &format!("Target-Sr-Cluster: {value}\r\n"),
+                "bearer.auth.identity.pool.id" => {
+                    headers += &format!("Confluent-Identity-Pool-Id: {value}\r\n")
+                }
+                "basic.auth.credentials.source" if value == "USER_INFO" || value == "URL" => {}
+                "bearer.auth.credentials.source" if value == "STATIC_TOKEN" => {}
+                _ if tls.set(name, value) => {}
+                _ => {
+                    return Code::BadRequest.fail(format_args!(
+                        "unsupported setting `{name}` for the schema registry; use `basic.auth.user.info`, \
+                         `bearer.auth.token` or `ssl.*`"
+                    ));
+                }
+            }
+        }
+        let servers = urls.split(',').map(|url| {
+            let (scheme, rest) = url.trim().split_once("://").unwrap_or_default();
+            let (login, rest) = match rest.rsplit_once('@') {
+                Some((user, rest)) => (Some(basic(&decoded(user))), rest),
+                None => (login.clone(), rest),
+            };
+            let api = Api::new(env, &format!("{scheme}://{rest}"), &tls)
+                .map_err(|error| Code::BadRequest.error(format_args!("schema registry: {error}")))?;
+            Ok((api, login.map_or(headers.clone(), |login| format!("{headers}Authorization: {login}\r\n"))))
+        });
+        Ok(Self { servers: servers.collect::<Result<_>>()?, preferred: AtomicUsize::new(0) })
+    }
+
+    pub(crate) async fn call(&self, request: &Request) -> Result<Value> {
+        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.servers.len());
+        // All other calls can be repeated safely.
+        let is_repeatable =
+            request.method != "DELETE" || request.path.last().is_none_or(|last| last != "latest");
+        let (attempts, mut attempt) = (if is_repeatable { count * PAUSES_MS.len() } else { 1 }, 0);
+        loop {
+            let index = (first + attempt) % count;
+            let outcome = send(&self.servers[index], request).await;
+            attempt += 1;
+            if attempt == attempts
+                || !outcome.as_ref().is_err_and(|error| matches!(error.status(), 429 | 500..))
+            {
+                self.preferred.store(index, Ordering::Relaxed);
+                return outcome;
+            }
+            sleep(Duration::from_millis(PAUSES_MS[attempt / count])).await;
+        }
+    }
+}
+
+async fn send((api, headers): &(Api, String), request: &Request) -> Result<Value> {
+    let name = format!("the schema registry at {}", api.authority());
+    let body = if request.body.is_null() { String::new() } else { request.body.to_string() };
+    let Response { status, body } =
+        timeout(REQUEST_TIMEOUT, api.send(&request.method, &request.target(), headers, &body))
+            .await
+            .unwrap_or_else(|_| Err(format!("no answer in {REQUEST_TIMEOUT:?}")))
+            .map_err(|why| Code::Store.error(format_args!("cannot reach {name}: {why}")))?;
+    let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let message = match (status, answer["message"].as_str()) {
+        (200..300, _) if !answer.is_null() => return Ok(answer),
+        (401, _) => format!("{name} needs a valid login; set `basic.auth.user.info` to USER:PASSWORD"),
+        (_, Some(message)) if answer["error_code"] != 404 => message.to_owned(),
+        _ => format!("unexpected answer with HTTP status {status} from {name}; check the URL"),
+    };
+    Err(Error { code: u32::deserialize(&answer["error_code"]).unwrap_or(status.into()), message })
+}
+
+fn basic(user_and_password: &str) -> String {
+    format!("Basic {}", BASE64_STANDARD.encode(user_and_password))
+}

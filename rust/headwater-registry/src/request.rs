@@ -1,0 +1,77 @@
+//! A call of the registry's API.
+
+use headwater_security::http::percent_encoded;
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+
+/// A call of Confluent's REST API, whether it travels over HTTP or not.
+#[derive(Clone, Debug, Default)]
+pub struct Request {
+    /// `GET`, `POST`, `PUT` or `DELETE`.
+    pub method: String,
+    /// The segments of the path, without escapes.
+    pub path: Vec<String>,
+    /// The parameters, without escapes.
+    pub query: Vec<(String, String)>,
+    /// The body; null for none.
+    pub body: Value,
+}
+
+impl Request {
+    /// Creates a request without parameters and body.
+    pub fn new(method: &str, path: &[&str]) -> Self {
+        Self { method: method.into(), path: path.iter().map(|&one| one.into()).collect(), ..Self::default() }
+    }
+
+    /// Like [`new`](Self::new), with the path of a URL.
+    pub fn at(method: &str, path: &str) -> Self {
+        Self {
+            method: method.into(),
+            path: path.split('/').skip(1).map(decoded).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the parameter `name=true` if `is_set`.
+    #[must_use]
+    pub fn with_flag(mut self, name: &str, is_set: bool) -> Self {
+        self.query.extend(is_set.then(|| (name.into(), "true".into())));
+        self
+    }
+
+    /// Sets the body.
+    #[must_use]
+    pub fn with_body(self, body: Value) -> Self {
+        Self { body, ..self }
+    }
+
+    pub(crate) fn parameters<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.query.iter().filter(move |(own, _)| own == name).map(|(_, value)| &**value)
+    }
+
+    pub(crate) fn parameter<'a>(&'a self, name: &'a str) -> &'a str {
+        self.parameters(name).next().unwrap_or_default()
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> bool {
+        self.parameter(name).eq_ignore_ascii_case("true")
+    }
+
+    /// Returns the path and the query for a URL.
+    pub(crate) fn target(&self) -> String {
+        let path = self.path.iter().map(|segment| format!("/{}", percent_encoded(segment)));
+        let query = self.query.iter().enumerate().map(|(index, (name, value))| {
+            format!(
+                "{}{}={}",
+                if index == 0 { '?' } else { '&' },
+                percent_encoded(name),
+                percent_encoded(value)
+            )
+        });
+        path.chain(query).collect()
+    }
+}
+
+pub(crate) fn decoded(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}

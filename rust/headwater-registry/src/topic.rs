@@ -1,0 +1,248 @@
+//! The registry in the topic `_schemas`. It has no leader: each call reads the topic to its end, decides, and appends.
+//!
+//! Two writers can decide on the same state, and only one of them may succeed. So all writers use the same producer
+//! id, and continue the sequence number of the last batch that they have read. The partition's leader appends only the
+//! first batch with that number (KIP-98). It rejects the others or takes them for retries, so each writer looks for its
+//! own [`Marker`] afterwards, and decides again if it has lost.
+//!
+//! The alternative, to append all writes and ignore the losers during replay, needs other keys than Confluent's:
+//! compaction would replace the winner with a later loser.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headwater_client::admin::{ConfigResource, ItemResults, NewTopic, OffsetSpec};
+use headwater_client::{Admin, ClientError, ErrorCode, FetchedPartition, IsolationLevel};
+use headwater_env::sync::Mutex;
+use headwater_record::{BatchBuilder, Compression, TopicPartition, Uuid, batches};
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use crate::api::{self, Decision};
+use crate::error::{Code, Result};
+use crate::records::{Key, Marker, Record};
+use crate::state::{STATE_BYTES_MAX, State};
+use crate::{Request, TOPIC};
+
+/// Brokers assign producer ids from zero upwards, and never reach this one.
+const PRODUCER_ID: i64 = i64::from_be_bytes(*b"_schemas");
+const FETCH_BYTES: i32 = 1 << 20;
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause while a new topic, or the batch of another writer, is not visible yet.
+const PAUSE: Duration = Duration::from_millis(20);
+const ISOLATION: IsolationLevel = IsolationLevel::ReadUncommitted;
+
+/// What has been read of one cluster's `_schemas`. Users can share it, because each call still reads with its own login.
+#[derive(Default)]
+pub struct Cache {
+    snapshot: Mutex<Snapshot>,
+    /// Only one call replays the same records.
+    replaying: tokio::sync::Mutex<()>,
+    /// The writers of one process take turns instead of racing.
+    writing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Clone, Default)]
+struct Snapshot {
+    state: State,
+    /// `None` if the topic does not exist.
+    topic_id: Option<Uuid>,
+    end_offset: i64,
+    next_sequence: i32,
+}
+
+impl Snapshot {
+    /// Returns whether all offsets had a record.
+    fn replay(&mut self, fetched: &FetchedPartition) -> Result<bool> {
+        let (mut records, mut count) = (fetched.records(), 0);
+        while let Some(record) = records.next_record()? {
+            self.state.replay(Some(record.offset), record.key.unwrap_or_default(), record.value);
+            count += 1;
+        }
+        if self.state.bytes > 2 * STATE_BYTES_MAX {
+            return Code::Store.fail(format_args!("`{TOPIC}` holds more than {} bytes", 2 * STATE_BYTES_MAX));
+        }
+        let headers = batches(&fetched.bytes).map_while(|batch| Some(*batch.ok()?.header()));
+        if let Some(last) = headers.filter(|header| header.producer_id == PRODUCER_ID).last() {
+            self.next_sequence = last.last_sequence().checked_add(1).unwrap_or(0);
+        }
+        self.end_offset = fetched.end_offset;
+        Ok(count == fetched.end_offset - fetched.start_offset)
+    }
+}
+
+pub(crate) struct Topic {
+    pub(crate) admin: Admin,
+    pub(crate) cache: Arc<Cache>,
+}
+
+impl Topic {
+    pub(crate) async fn call(&self, request: Request) -> Result<Value> {
+        timeout(CALL_TIMEOUT, self.run(Arc::new(request))).await.unwrap_or_else(|_| {
+            Code::Timeout.fail(format_args!(
+                "no result from `{TOPIC}` in {CALL_TIMEOUT:?}; a change may still take effect"
+            ))
+        })
+    }
+
+    async fn run(&self, request: Arc<Request>) -> Result<Value> {
+        let (mut snapshot, mut turn) = (self.read().await?, None);
+        loop {
+            let Decision { records, reply } = self.decide(&snapshot, &request).await?;
+            if records.is_empty() {
+                return Ok(reply);
+            }
+            if turn.is_none() {
+                turn = Some(self.cache.writing.lock().await);
+            }
+            if snapshot.topic_id.is_none() {
+                snapshot = self.create().await?;
+                continue;
+            }
+            let own = self.append(&snapshot, records).await?;
+            snapshot = self.read().await?;
+            match snapshot.state.markers.iter().find(|marker| marker.sequence == own.sequence).copied() {
+                Some(winner) if winner == own => return Ok(reply),
+                _ if snapshot.next_sequence == own.sequence => sleep(PAUSE).await,
+                // Compaction has already removed the marker. A second deletion of `latest` would hit another version.
+                None if request.method == "DELETE" => {
+                    return Code::Timeout
+                        .fail("the deletion may have taken effect; check before you repeat it");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    async fn decide(&self, snapshot: &Snapshot, request: &Arc<Request>) -> Result<Decision> {
+        let (state, request) = (snapshot.state.clone(), Arc::clone(request));
+        let decision = self.admin.client().runtime().blocking(move || api::decide(&state, &request)).await;
+        decision.ok_or(ClientError::Closed)?
+    }
+
+    /// Returns a state with all writes that were acknowledged before this call.
+    async fn read(&self) -> Result<Snapshot> {
+        let topic = match only(self.admin.describe_topics(&[TOPIC]).await?) {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Ok(Snapshot::default());
+            }
+            outcome => outcome?,
+        };
+        if topic.partitions.len() > 1 {
+            return Code::Store.fail(format_args!("the topic `{TOPIC}` must have only one partition"));
+        }
+        let (topic_id, known) = (Some(topic.topic_id), self.cache.snapshot.lock().clone());
+        // Unlike a fetch, this waits until a new leader knows the high watermark (KIP-207).
+        let end = self.offset(OffsetSpec::Latest).await?;
+        // Also without news, so that the broker checks the caller's permission.
+        self.fetch(end).await?;
+        if known.topic_id == topic_id && known.end_offset == end {
+            return Ok(known);
+        }
+        let _turn = self.cache.replaying.lock().await;
+        let (start, mut snapshot) =
+            (self.offset(OffsetSpec::Earliest).await?, self.cache.snapshot.lock().clone());
+        let can_continue =
+            snapshot.topic_id == topic_id && known.end_offset <= end && start <= snapshot.end_offset;
+        // A gap may have held a tombstone for something that the snapshot still has.
+        if !can_continue || !self.replay(&mut snapshot, end).await? {
+            snapshot = Snapshot { topic_id, end_offset: start, ..Snapshot::default() };
+            self.replay(&mut snapshot, end).await?;
+        }
+        *self.cache.snapshot.lock() = snapshot.clone();
+        Ok(snapshot)
+    }
+
+    /// Reads at least up to `end`, and returns whether there was no gap.
+    async fn replay(&self, snapshot: &mut Snapshot, mut end: i64) -> Result<bool> {
+        let mut is_complete = true;
+        while snapshot.end_offset < end {
+            let fetched = self.fetch(snapshot.end_offset).await?;
+            if fetched.bytes.is_empty() {
+                sleep(PAUSE).await;
+            }
+            // Compaction may have replaced a record with one after `end`.
+            end = end.max(fetched.high_watermark);
+            is_complete &= snapshot.replay(&fetched)?;
+        }
+        Ok(is_complete)
+    }
+
+    async fn offset(&self, spec: OffsetSpec) -> Result<i64> {
+        let found = only(self.admin.list_offsets(&BTreeMap::from([(partition(), spec)]), ISOLATION).await?)?;
+        Ok(found.map_or(0, |found| found.offset))
+    }
+
+    async fn fetch(&self, offset: i64) -> Result<FetchedPartition> {
+        Ok(only(self.admin.fetch(&BTreeMap::from([(partition(), offset)]), FETCH_BYTES, ISOLATION).await?)?)
+    }
+
+    async fn create(&self) -> Result<Snapshot> {
+        let configs = [("cleanup.policy", "compact"), ("unclean.leader.election.enable", "false")];
+        let topic = NewTopic {
+            name: TOPIC.into(),
+            partitions: Some(1),
+            replication_factor: (self.admin.client().metadata().nodes.len() >= 3).then_some(3),
+            configs: configs.map(|(name, value)| (name.into(), value.into())).into(),
+            ..NewTopic::default()
+        };
+        match only(self.admin.create_topics(&[topic], false).await?) {
+            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => sleep(PAUSE).await,
+            outcome => drop(outcome?),
+        }
+        self.read().await
+    }
+
+    /// Checks that retention cannot delete schemas from a topic that someone else has created.
+    async fn check_compacted(&self) -> Result<()> {
+        let configs = only(self.admin.describe_configs(&[ConfigResource::Topic(TOPIC.into())]).await?);
+        // The caller may lack the permission to see settings.
+        let policy = configs.into_iter().flatten().find(|entry| entry.name == "cleanup.policy");
+        if policy.and_then(|entry| entry.value).is_some_and(|policy| policy.contains("delete")) {
+            return Code::NotPermitted.fail(format_args!(
+                "the topic `{TOPIC}` would lose schemas; set its `cleanup.policy` to `compact`"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Appends `records`, unless another writer has continued `snapshot` first.
+    async fn append(&self, snapshot: &Snapshot, mut records: Vec<Record>) -> Result<Marker> {
+        if snapshot.state.markers.is_empty() {
+            self.check_compacted().await?;
+        }
+        let runtime = self.admin.client().runtime();
+        // Every JSON parser can read 53 bits.
+        let (sequence, nonce) = (snapshot.next_sequence, runtime.random_below(1 << 53));
+        let marker = Marker { sequence, nonce, max_id: snapshot.state.max_id };
+        records.push((Key::Noop {}, Some(json!(marker))));
+        let has_lost = [ErrorCode::OutOfOrderSequenceNumber, ErrorCode::DuplicateSequenceNumber].map(Some);
+        match self.admin.append(&partition(), &batch(&records, sequence, runtime.wall_ms())?).await {
+            Err(error) if !has_lost.contains(&error.code()) => Err(error.into()),
+            _ => Ok(marker),
+        }
+    }
+}
+
+fn batch(records: &[Record], sequence: i32, now_ms: i64) -> Result<Bytes> {
+    let mut builder = BatchBuilder::new(Compression::None);
+    builder.set_producer(PRODUCER_ID, 0, sequence);
+    let appended = records.iter().try_for_each(|(key, value)| {
+        let value = value.as_ref().map(|value| value.to_string().into_bytes());
+        builder.append(now_ms, Some(&key.encode()), value.as_deref(), &[]).map(drop)
+    });
+    appended.and_then(|()| builder.finish()).map_err(|error| Code::TooLarge.error(error))
+}
+
+fn partition() -> TopicPartition {
+    TopicPartition::new(TOPIC, 0)
+}
+
+fn only<K, T>(outcomes: ItemResults<K, T>) -> std::result::Result<T, ClientError> {
+    outcomes
+        .into_values()
+        .next()
+        .unwrap_or_else(|| Err(ClientError::Misuse("the response has no result".into())))
+}

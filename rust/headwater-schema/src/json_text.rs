@@ -1,0 +1,58 @@
+//! JSON as text. `serde_json::Value` sorts keys and rounds numbers, but a stored schema must keep both.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::InvalidSchema;
+
+/// Parses `text`, which may be nested 128 levels deep.
+pub(crate) fn parse(text: &str) -> Result<Value, InvalidSchema> {
+    serde_json::from_str(text).map_err(|error| InvalidSchema(format!("invalid JSON: {error}")))
+}
+
+/// Returns the members of an object in their order.
+pub(crate) fn members(text: &str) -> Vec<(String, &str)> {
+    let sorted: BTreeMap<String, &RawValue> = serde_json::from_str(text).unwrap_or_default();
+    let mut members: Vec<_> = sorted.into_iter().map(|(key, value)| (key, value.get())).collect();
+    // All values are slices of `text`.
+    members.sort_by_key(|(_, value)| value.as_ptr());
+    members
+}
+
+/// Returns an array with `print` applied to each item.
+pub(crate) fn map_items(text: &str, print: impl Fn(&str) -> String) -> String {
+    let items: Vec<&RawValue> = serde_json::from_str(text).unwrap_or_default();
+    format!("[{}]", items.iter().map(|item| print(item.get())).collect::<Vec<_>>().join(","))
+}
+
+pub(crate) fn object(members: impl IntoIterator<Item = (String, String)>) -> String {
+    let members: Vec<_> =
+        members.into_iter().map(|(key, value)| format!("{}:{value}", quoted(&key))).collect();
+    format!("{{{}}}", members.join(","))
+}
+
+pub(crate) fn quoted(text: &str) -> String {
+    Value::from(text).to_string()
+}
+
+pub(crate) fn unquoted(text: &str) -> String {
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+/// Removes white space and needless escapes from a text that [`parse`] has accepted.
+pub(crate) fn compact(text: &str, sorts_keys: bool) -> String {
+    match text.trim_start().bytes().next() {
+        Some(b'{') => {
+            let mut members = members(text);
+            if sorts_keys {
+                members.sort();
+            }
+            object(members.into_iter().map(|(key, value)| (key, compact(value, sorts_keys))))
+        }
+        Some(b'[') => map_items(text, |item| compact(item, sorts_keys)),
+        Some(b'"') => quoted(&unquoted(text)),
+        _ => text.trim().to_owned(),
+    }
+}
