@@ -25,6 +25,7 @@ pub mod seeds;
 mod settings;
 #[path = "../../rust/headwater-protocol/tests/it/table.rs"]
 mod table;
+mod typed;
 
 pub use arrow::arrow_decode;
 pub use batches::{compression, record_batch};
@@ -34,3 +35,4 @@ pub use log_files::{data_directory, log_recovery};
 pub use messages::{protocol_record, protocol_request, protocol_response};
 pub use metadata::{metadata_log, metadata_records};
 pub use settings::settings;
+pub use typed::typed_values;

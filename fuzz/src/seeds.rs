@@ -58,6 +58,7 @@ pub fn write(corpus: &Path) {
     put("key_store", key_stores());
     put("login", logins());
     let arrow = |bytes: &Vec<u8>| Pack::new().u8(1).u8(1).u16(0).raw(bytes).finish();
+    put("typed_values", crate::typed::seeds());
     put("arrow_decode", batches().iter().map(arrow).collect());
 }
 

@@ -5,14 +5,15 @@ from __future__ import annotations
 import signal
 import sys
 
-from headwater import _headwater
+from headwater import _command, _headwater
 
 
 def main() -> None:
     """Runs the tool with the process's arguments and exits with its exit code."""
     # The tool installs its own handlers. Python's would raise KeyboardInterrupt after a clean shutdown.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
-    sys.exit(_headwater.run_cli(sys.argv[1:]))
+    outcome = _headwater.run_cli(sys.argv[1:])
+    sys.exit(outcome if isinstance(outcome, int) else _command.run(*outcome))
 
 
 if __name__ == "__main__":

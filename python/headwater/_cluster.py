@@ -92,6 +92,11 @@ class Cluster:
         """The path of the administrator's `client.properties`, for the command line and Java; None without `secure`."""
         return self._nodes.secrets.client_config_file(self.bootstrap_servers) if self._nodes.secrets else None
 
+    @property
+    def schema_registry_url(self) -> str:
+        """The URL of the schema registry, which stays valid when nodes fail; see `Broker.schema_registry_url`."""
+        return self.console().schema_registry_url
+
     def console(self, listen: str | None = None, *, insecure: bool = False) -> ConsoleLink:
         """Starts the web console and the REST API, and returns the link to them; see `Broker.console`.
 

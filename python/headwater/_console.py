@@ -35,6 +35,11 @@ class ConsoleLink(str):
             return None
         return f"{_jupyter_base().rstrip('/')}/proxy/{address.port}/#token={self.token}"
 
+    @property
+    def schema_registry_url(self) -> str:
+        """The URL for the clients of a schema registry. If the server needs its token, that is the password."""
+        return self.url.replace("://", f"://token:{self.token}@") if "#token=" in self else self.url
+
     def _repr_html_(self) -> str:
         links = [(str(self), f"at {self.url}")]
         if path := self.proxy_path:

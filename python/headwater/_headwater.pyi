@@ -34,6 +34,7 @@ __all__ = [
     "Admin",
     "ArrowBatch",
     "Broker",
+    "ConsoleServer",
     "Consumer",
     "Delivery",
     "DeliveryNotifier",
@@ -42,10 +43,12 @@ __all__ = [
     "Record",
     "RecordMetadata",
     "Scan",
+    "TableFile",
     "__version__",
     "deliver_at_exit",
     "deliver_on_sigterm",
     "error_codes",
+    "exchange_paths",
     "infer_schema",
     "murmur2",
     "partition_bounds",
@@ -75,6 +78,10 @@ _Target: TypeAlias = "Broker | str | Sequence[str]"
 class _ArrowSchema(Protocol):
     def __arrow_c_schema__(self) -> object: ...
 
+_Format: TypeAlias = Literal["json", "avro", "protobuf", "json-schema", "auto"]
+_Envelope: TypeAlias = Literal["connect", "debezium"]
+_Definition: TypeAlias = str | PathLike[str] | dict[str, Any]
+_Registry: TypeAlias = str | dict[str, Any]
 _ValueSchema: TypeAlias = "str | _ArrowSchema | Mapping[str, str | _ArrowSchema]"
 
 class _ArrowStream(Protocol):
@@ -136,6 +143,16 @@ class Broker:
     @property
     def client_config_file(self) -> str | None:
         """The path of the administrator's `client.properties`, for the command line and Java; None without `secure`."""
+    @property
+    def schema_registry_url(self) -> str:
+        """The URL of the schema registry, for Confluent's serializers. The first use starts the port of `console`.
+
+        If the broker has no Kafka port, the URL contains a password. With `secure=True`, clients also need
+        `basic.auth.user.info` and `ssl.ca.location`.
+
+        Raises:
+            ClosedError: the broker is stopped.
+        """
     def console(self, listen: str | None = None, *, insecure: bool = False) -> ConsoleLink:
         """Starts the web console, the REST API and the metrics, and returns the link to them.
 
@@ -292,7 +309,8 @@ class Producer:
         headers: str | None = None,
         partition: str | None = None,
         timestamp: str | None = None,
-        value_format: Literal["json"] | None = None,
+        value_format: Literal["json", "avro"] | None = None,
+        schema_registry: _Registry | None = None,
     ) -> int:
         """Produces one record per row of a table and returns their number, without creating Python objects per row.
 
@@ -314,7 +332,9 @@ class Producer:
             timestamp: column with timestamps of any unit, or with int64 milliseconds; for null, or without a column,
                 the current time. `retention.ms` of the topic counts from this time: create the topic with
                 `retention.ms=-1` before you send historical data, which is deleted soon otherwise.
-            value_format: "json" encodes strings and bytes as JSON too.
+            value_format: "json" encodes strings and bytes as JSON too. "avro" writes Avro as Confluent's serializers
+                do, and registers its schema under the subject `<topic>-value`; if that fails, it raises `MisuseError`.
+            schema_registry: as in `scan`.
 
         JSON is encoded like Spark's `to_json`: nulls are omitted from objects but kept in lists and maps, bytes are
         base64, decimals are numbers with all their digits, NaN and infinities are strings. Dates and times are
@@ -572,13 +592,17 @@ class Consumer:
         max_records: int | None = None,
         timeout: float | None = None,
         columns: Sequence[str] | None = None,
-        value_format: Literal["json"] | None = None,
-        value_schema: _ValueSchema | None = None,
+        value_format: _Format | None = None,
+        value_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
+        key_format: _Format | None = None,
+        key_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
+        envelope: _Envelope | None = None,
+        schema_registry: _Registry | None = None,
         bad_rows: Literal["fail", "column"] | None = None,
     ) -> ArrowBatch:
         """Like `poll`, but returns Arrow data with at most 65,536 rows. Commits and groups work as with `poll`.
 
-        With `value_format="json"` values become typed columns, as in `scan`. Without a `value_schema`, the schema
+        With a `value_format`, values become typed columns, as in `scan`. Without a `value_schema`, the schema
         grows with the records: a batch can have new columns and wider types than the one before, and each change is
         printed to stderr. A field that was always null so far has Arrow's null type. Pass a schema if your program
         depends on the columns.
@@ -892,8 +916,12 @@ class Admin:
         isolation_level: _Isolation | None = None,
         progress: bool | Callable[[int, int], object] = True,
         columns: Sequence[str] | None = None,
-        value_format: Literal["json"] | None = None,
-        value_schema: _ValueSchema | None = None,
+        value_format: _Format | None = None,
+        value_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
+        key_format: _Format | None = None,
+        key_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
+        envelope: _Envelope | None = None,
+        schema_registry: _Registry | None = None,
         bad_rows: Literal["fail", "column"] | None = None,
         sample: int | None = None,
     ) -> ExportReport:
@@ -954,6 +982,10 @@ class Scan:
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         """The stream. A requested schema can select microseconds for `timestamp`, and the large and view types of
         strings and bytes (`key` and `value` as views avoid a copy). Other requested types are ignored."""
+    def _extent(self) -> tuple[str | None, dict[int, tuple[int, int]]]:
+        """The id of the topic, and the first offset and the end of each partition. Internal, for `headwater.lake`."""
+    def _infer_after(self, earlier: str | None) -> str | None:
+        """Infers the fields, starting from an earlier result of this method. Internal, for `headwater.lake`."""
     def _failure(self) -> Exception | None:
         """The exception for the last failure of a stream. Internal, for `headwater._topic` and the Spark source."""
     def __arrow_c_schema__(self) -> object:
@@ -1003,8 +1035,12 @@ def scan(
     isolation_level: _Isolation | None = None,
     columns: Sequence[str] | None = None,
     batch_size: int = 65536,
-    value_format: Literal["json"] | None = None,
-    value_schema: _ValueSchema | None = None,
+    value_format: _Format | None = None,
+    value_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
+    key_format: _Format | None = None,
+    key_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
+    envelope: _Envelope | None = None,
+    schema_registry: _Registry | None = None,
     bad_rows: Literal["fail", "column"] | None = None,
     sample: int | None = None,
     config: Mapping[str, Any] | None = None,
@@ -1036,11 +1072,21 @@ def scan(
         batch_size: maximum rows per batch, up to 65,536; a batch also ends at 8 MiB of keys, values and headers.
         value_format: "json" decodes each value, which must be a JSON object, into typed columns that replace `value`. A
             field is renamed to `value_<name>` if its name equals (ignoring case) that of a record column or of another
-            field. With `columns`, only the selected fields are decoded; `value` selects all fields.
+            field. With `columns`, only the selected fields are decoded; `value` selects all fields. `a.b` selects a
+            nested field. "avro", "protobuf" and "json-schema" decode each value with the schema that it names, and
+            "auto" accepts all four formats.
         value_schema: the fields: a DDL string such as `"carrier string, delay long"`, a mapping of names to types
             (Arrow or Spark SQL names), or anything with `__arrow_c_schema__`, such as a `pyarrow.Schema`. None infers
             the schema from all records of the scan, as `infer_schema` does, when it is first needed, and prints it to
             stderr. Missing fields are null; fields that are not in a schema of your own are ignored.
+            For Avro or Protobuf without a registry: the path or text of an `.avsc` or `.proto` file (`#Name` after it
+            chooses the message), or a pair of that and the fields.
+        key_format: decodes the column `key`, with the same formats. Bad keys are in `key_error` and `key_raw`.
+        key_schema: an `.avsc` or `.proto` file, the type of the column `key`, or a pair of both.
+        envelope: "connect" reads the payload of Kafka Connect's `{"schema": …, "payload": …}`. "debezium" reads the
+            changed row of a change event, and adds `__op` and `__source_ts_ms`. The default format is then "auto".
+        schema_registry: `https://[user:password@]host`, or a dict with `url` and `basic.auth.user.info`,
+            `bearer.auth.token` or `ssl.*` settings; default: the topic `_schemas` of the cluster.
         bad_rows: what to do with a value that is not a JSON object, or whose selected fields do not fit the schema.
             "fail" ends the scan with an error that names topic, partition and offset. "column" sets the fields that
             cannot be read to null, and adds the columns `value_error` (string, the reason) and `value_raw` (binary, the
@@ -1068,13 +1114,16 @@ def scan(
     Raises:
         MisuseError: an argument has an invalid value.
         OffsetError: on first use: the topic does not hold an offset of `start` or `end`.
+        ConnectionFailedError: the schema registry does not answer, or rejects the login.
     """
 
 def infer_schema(
     topic: str,
     target: _Target | PathLike[str],
     *,
-    value_format: Literal["json"] = "json",
+    value_format: _Format = "json",
+    envelope: _Envelope | None = None,
+    schema_registry: _Registry | None = None,
     sample: int | None = None,
     start: _Bound | None = None,
     end: _Bound | None = None,
@@ -1091,6 +1140,7 @@ def infer_schema(
 
     Args:
         target, sample, start, end, partitions, isolation_level, config: as in `scan`.
+        value_format, envelope, schema_registry: as in `scan`.
 
     Raises:
         CorruptRecordError: the values have more than 4,096 different fields.
@@ -1116,5 +1166,19 @@ def error_codes() -> list[tuple[int, str, bool, str]]:
 def murmur2(data: bytes) -> int:
     """Returns the hash that chooses the partition of a key. Internal, for `headwater.kafka`."""
 
-def run_cli(arguments: Sequence[str]) -> int:
+@final
+class TableFile:
+    """A Parquet file being written. Internal, for `headwater.lake`."""
+    def __new__(cls, path: str | PathLike[str], schema: object, zstd_level: int) -> Self: ...
+    def write(self, rows: object) -> int:
+        """Appends Arrow data, and returns the estimated size of the file in bytes."""
+    def end_row_group(self) -> None:
+        """Ends the row group, which frees its memory."""
+    def finish(self) -> int:
+        """Writes the footer, syncs the file, and returns its size in bytes."""
+
+def exchange_paths(one: str | PathLike[str], other: str | PathLike[str]) -> None:
+    """Exchanges two paths atomically. Internal, for `headwater.lake`."""
+
+def run_cli(arguments: Sequence[str]) -> int | tuple[str, str]:
     """Runs the `headwater` command and returns its exit code."""

@@ -8,7 +8,7 @@ info:
     Timestamps are milliseconds since 1970. A value that is unknown is `null`, and `warnings` says why.
 servers: [{url: .}]
 security: [{}, {password: []}, {oauth: []}, {token: []}, {link: []}]
-tags: [{name: Records}, {name: Topics}, {name: Groups}, {name: Cluster}, {name: Access}, {name: Sessions}, {name: REST Proxy v2}, {name: Monitoring}]
+tags: [{name: Records}, {name: Topics}, {name: Groups}, {name: Cluster}, {name: Access}, {name: Sessions}, {name: REST Proxy v2}, {name: Schema registry}, {name: Monitoring}]
 
 paths:
   /api/v1/topics/{topic}/records:
@@ -49,6 +49,7 @@ paths:
         - {name: limit, in: query, description: The maximum number of records., schema: {type: integer, minimum: 1, maximum: 10000, default: 100}}
         - $ref: "#/components/parameters/search"
         - $ref: "#/components/parameters/search_in"
+        - $ref: "#/components/parameters/decode"
         - $ref: "#/components/parameters/isolation"
       responses:
         "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}}
@@ -76,6 +77,7 @@ paths:
                 limit: {type: [integer, "null"], minimum: 1, maximum: 10000}
                 search: {type: [string, "null"], maxLength: 1000}
                 search_in: {enum: [all, key, value, headers]}
+                decode: {type: boolean}
                 isolation: {enum: [read_committed, read_uncommitted]}
       responses:
         "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}}
@@ -97,6 +99,7 @@ paths:
         - {name: seconds, in: query, description: Ends after this time., schema: {type: integer, minimum: 0, maximum: 600, default: 600}}
         - $ref: "#/components/parameters/search"
         - $ref: "#/components/parameters/search_in"
+        - $ref: "#/components/parameters/decode"
         - $ref: "#/components/parameters/isolation"
       responses:
         "200": {description: Events., content: {text/event-stream: {}}}
@@ -117,6 +120,9 @@ paths:
         - $ref: "#/components/parameters/start"
         - $ref: "#/components/parameters/end"
         - {name: columns, in: query, description: "Names of columns, separated by commas.", schema: {type: string}}
+        - {name: value_format, in: query, description: Decodes the values., schema: {enum: [json, avro, protobuf, json-schema, auto]}}
+        - {name: key_format, in: query, description: Decodes the keys., schema: {enum: [json, avro, protobuf, json-schema, auto]}}
+        - {name: envelope, in: query, description: Reads the row inside each value., schema: {enum: [connect, debezium]}}
         - {name: value_schema, in: query, description: "Turns the fields of JSON values into columns: `infer`, or a schema like `id BIGINT, name STRING`.", schema: {type: string}}
         - {name: encoding, in: query, description: "How CSV and JSON Lines show keys, values and headers. `utf8` fails at bytes that are not text.", schema: {enum: [utf8, base64], default: utf8}}
         - $ref: "#/components/parameters/isolation"
@@ -658,6 +664,238 @@ paths:
               schema: {type: object, required: [beginning_offset, end_offset], properties: {beginning_offset: {type: integer}, end_offset: {type: integer}}}
         default: {$ref: "#/components/responses/Error"}
 
+  /subjects:
+    get:
+      tags: [Schema registry]
+      operationId: listSubjects
+      summary: List subjects
+      parameters: [$ref: "#/components/parameters/schema_subjectPrefix", $ref: "#/components/parameters/schema_deleted", $ref: "#/components/parameters/schema_deletedOnly", $ref: "#/components/parameters/schema_offset", $ref: "#/components/parameters/schema_limit"]
+      responses: &registry-answer {"200": {description: As in Confluent's API., content: {application/vnd.schemaregistry.v1+json: {}, application/json: {}}}, default: {$ref: "#/components/responses/Error"}}
+  /subjects/{subject}:
+    parameters: [$ref: "#/components/parameters/schema_subject"]
+    post:
+      tags: [Schema registry]
+      operationId: lookUpSchema
+      summary: Look up a schema
+      parameters: [$ref: "#/components/parameters/schema_normalize", $ref: "#/components/parameters/schema_deleted", $ref: "#/components/parameters/schema_format"]
+      requestBody: &registry-schema {required: true, content: {application/json: {schema: {type: object, required: [schema], properties: {schema: {type: string, description: The text.}, schemaType: {enum: [AVRO, PROTOBUF, JSON, null], description: The default is Avro.}, references: {description: "A list of `name`, `subject` and `version`."}}}}}}
+      responses: *registry-answer
+    delete:
+      tags: [Schema registry]
+      operationId: deleteSubject
+      summary: Delete a subject
+      parameters: [$ref: "#/components/parameters/schema_permanent"]
+      responses: *registry-answer
+  /subjects/{subject}/metadata:
+    parameters: [$ref: "#/components/parameters/schema_subject"]
+    get:
+      tags: [Schema registry]
+      operationId: findVersionByItsMetadata
+      summary: Find a version by its metadata
+      parameters: [$ref: "#/components/parameters/schema_key", $ref: "#/components/parameters/schema_value", $ref: "#/components/parameters/schema_deleted"]
+      responses: *registry-answer
+  /subjects/{subject}/versions:
+    parameters: [$ref: "#/components/parameters/schema_subject"]
+    get:
+      tags: [Schema registry]
+      operationId: listVersions
+      summary: List versions
+      parameters: [$ref: "#/components/parameters/schema_deleted", $ref: "#/components/parameters/schema_deletedOnly", $ref: "#/components/parameters/schema_offset", $ref: "#/components/parameters/schema_limit"]
+      responses: *registry-answer
+    post:
+      tags: [Schema registry]
+      operationId: registerSchema
+      summary: Register a schema
+      parameters: [$ref: "#/components/parameters/schema_normalize"]
+      requestBody: *registry-schema
+      responses: *registry-answer
+  /subjects/{subject}/versions/{version}:
+    parameters: [$ref: "#/components/parameters/schema_subject", $ref: "#/components/parameters/schema_version"]
+    get:
+      tags: [Schema registry]
+      operationId: getVersion
+      summary: Get a version
+      parameters: [$ref: "#/components/parameters/schema_deleted", $ref: "#/components/parameters/schema_format"]
+      responses: *registry-answer
+    delete:
+      tags: [Schema registry]
+      operationId: deleteVersion
+      summary: Delete a version
+      parameters: [$ref: "#/components/parameters/schema_permanent"]
+      responses: *registry-answer
+  /subjects/{subject}/versions/{version}/schema:
+    parameters: [$ref: "#/components/parameters/schema_subject", $ref: "#/components/parameters/schema_version"]
+    get:
+      tags: [Schema registry]
+      operationId: getTextOfVersion
+      summary: Get the text of a version
+      parameters: [$ref: "#/components/parameters/schema_deleted", $ref: "#/components/parameters/schema_format"]
+      responses: *registry-answer
+  /subjects/{subject}/versions/{version}/referencedby:
+    parameters: [$ref: "#/components/parameters/schema_subject", $ref: "#/components/parameters/schema_version"]
+    get:
+      tags: [Schema registry]
+      operationId: listIdsThatReferToVersion
+      summary: List the ids that refer to a version
+      responses: *registry-answer
+  /schemas:
+    get:
+      tags: [Schema registry]
+      operationId: listSchemas
+      summary: List schemas
+      parameters: [$ref: "#/components/parameters/schema_subjectPrefix", $ref: "#/components/parameters/schema_deleted", $ref: "#/components/parameters/schema_latestOnly", $ref: "#/components/parameters/schema_offset", $ref: "#/components/parameters/schema_limit"]
+      responses: *registry-answer
+  /schemas/types:
+    get:
+      tags: [Schema registry]
+      operationId: listSchemaFormats
+      summary: List schema formats
+      responses: *registry-answer
+  /schemas/ids/{id}:
+    parameters: [$ref: "#/components/parameters/schema_id"]
+    get:
+      tags: [Schema registry]
+      operationId: getSchemaById
+      summary: Get a schema by id
+      parameters: [$ref: "#/components/parameters/schema_format", $ref: "#/components/parameters/schema_fetchMaxId"]
+      responses: *registry-answer
+  /schemas/ids/{id}/schema:
+    parameters: [$ref: "#/components/parameters/schema_id"]
+    get:
+      tags: [Schema registry]
+      operationId: getTextOfSchema
+      summary: Get the text of a schema
+      parameters: [$ref: "#/components/parameters/schema_format"]
+      responses: *registry-answer
+  /schemas/ids/{id}/subjects:
+    parameters: [$ref: "#/components/parameters/schema_id"]
+    get:
+      tags: [Schema registry]
+      operationId: listSubjectsOfSchema
+      summary: List the subjects of a schema
+      parameters: [$ref: "#/components/parameters/schema_deleted"]
+      responses: *registry-answer
+  /schemas/ids/{id}/versions:
+    parameters: [$ref: "#/components/parameters/schema_id"]
+    get:
+      tags: [Schema registry]
+      operationId: listVersionsOfSchema
+      summary: List the versions of a schema
+      parameters: [$ref: "#/components/parameters/schema_deleted"]
+      responses: *registry-answer
+  /schemas/guids/{guid}:
+    parameters: [$ref: "#/components/parameters/schema_guid"]
+    get:
+      tags: [Schema registry]
+      operationId: getSchemaByGuid
+      summary: Get a schema by GUID
+      parameters: [$ref: "#/components/parameters/schema_format"]
+      responses: *registry-answer
+  /schemas/guids/{guid}/ids:
+    parameters: [$ref: "#/components/parameters/schema_guid"]
+    get:
+      tags: [Schema registry]
+      operationId: getIdOfGuid
+      summary: Get the id of a GUID
+      responses: *registry-answer
+  /compatibility/subjects/{subject}/versions:
+    parameters: [$ref: "#/components/parameters/schema_subject"]
+    post:
+      tags: [Schema registry]
+      operationId: checkSchemaAgainstSubject
+      summary: Check a schema against a subject
+      parameters: [$ref: "#/components/parameters/schema_verbose"]
+      requestBody: *registry-schema
+      responses: *registry-answer
+  /compatibility/subjects/{subject}/versions/{version}:
+    parameters: [$ref: "#/components/parameters/schema_subject", $ref: "#/components/parameters/schema_version"]
+    post:
+      tags: [Schema registry]
+      operationId: checkSchemaAgainstVersion
+      summary: Check a schema against a version
+      parameters: [$ref: "#/components/parameters/schema_verbose"]
+      requestBody: *registry-schema
+      responses: *registry-answer
+  /config:
+    get:
+      tags: [Schema registry]
+      operationId: showCompatibilityOfRegistry
+      summary: Show the compatibility of the registry
+      responses: *registry-answer
+    put:
+      tags: [Schema registry]
+      operationId: setCompatibilityOfRegistry
+      summary: Set the compatibility of the registry
+      requestBody: &registry-config {required: true, content: {application/json: {schema: {type: object, properties: {compatibility: {type: [string, "null"], description: "A level, such as `BACKWARD`."}, compatibilityPolicy: {type: [string, "null"], description: "`STRICT` or `LENIENT`."}}}}}}
+      responses: *registry-answer
+    delete:
+      tags: [Schema registry]
+      operationId: resetCompatibilityOfRegistry
+      summary: Reset the compatibility of the registry
+      responses: *registry-answer
+  /config/{subject}:
+    parameters: [$ref: "#/components/parameters/schema_subject"]
+    get:
+      tags: [Schema registry]
+      operationId: showCompatibilityOfSubject
+      summary: Show the compatibility of a subject
+      parameters: [$ref: "#/components/parameters/schema_defaultToGlobal"]
+      responses: *registry-answer
+    put:
+      tags: [Schema registry]
+      operationId: setCompatibilityOfSubject
+      summary: Set the compatibility of a subject
+      requestBody: *registry-config
+      responses: *registry-answer
+    delete:
+      tags: [Schema registry]
+      operationId: resetCompatibilityOfSubject
+      summary: Reset the compatibility of a subject
+      responses: *registry-answer
+  /mode:
+    get:
+      tags: [Schema registry]
+      operationId: showModeOfRegistry
+      summary: Show the mode of the registry
+      responses: *registry-answer
+    put:
+      tags: [Schema registry]
+      operationId: setModeOfRegistry
+      summary: Set the mode of the registry
+      parameters: [$ref: "#/components/parameters/schema_force"]
+      requestBody: &registry-mode {required: true, content: {application/json: {schema: {type: object, required: [mode], properties: {mode: {type: string, description: "`READWRITE`, `READONLY`, `READONLY_OVERRIDE` or `IMPORT`."}}}}}}
+      responses: *registry-answer
+    delete:
+      tags: [Schema registry]
+      operationId: resetModeOfRegistry
+      summary: Reset the mode of the registry
+      responses: *registry-answer
+  /mode/{subject}:
+    parameters: [$ref: "#/components/parameters/schema_subject"]
+    get:
+      tags: [Schema registry]
+      operationId: showModeOfSubject
+      summary: Show the mode of a subject
+      parameters: [$ref: "#/components/parameters/schema_defaultToGlobal"]
+      responses: *registry-answer
+    put:
+      tags: [Schema registry]
+      operationId: setModeOfSubject
+      summary: Set the mode of a subject
+      parameters: [$ref: "#/components/parameters/schema_force"]
+      requestBody: *registry-mode
+      responses: *registry-answer
+    delete:
+      tags: [Schema registry]
+      operationId: resetModeOfSubject
+      summary: Reset the mode of a subject
+      responses: *registry-answer
+  /contexts:
+    get:
+      tags: [Schema registry]
+      operationId: listContexts
+      summary: List contexts
+      responses: *registry-answer
   /metrics:
     get:
       tags: [Monitoring]
@@ -696,8 +934,28 @@ components:
       schema: {type: string}
     end: {name: end, in: query, description: "Like `start`, but exclusive.", schema: {type: string}}
     search: {name: search, in: query, description: "Only records that contain this text, in upper or lower case.", schema: {type: string, maxLength: 1000}}
+    decode: {name: decode, in: query, description: "Adds `decoded` to records that have a schema, and searches it too.", schema: {type: boolean, default: false}}
     search_in: {name: search_in, in: query, description: Where to search., schema: {enum: [all, key, value, headers], default: all}}
     isolation: {name: isolation, in: query, description: Whether to hide open and aborted transactions., schema: {enum: [read_committed, read_uncommitted], default: read_committed}}
+    schema_subject: {name: subject, in: path, required: true, schema: {type: string}, example: "orders-value"}
+    schema_version: {name: version, in: path, required: true, schema: {type: string}, example: "latest"}
+    schema_id: {name: id, in: path, required: true, schema: {type: string}, example: "1"}
+    schema_guid: {name: guid, in: path, required: true, schema: {type: string}, example: "095d71cf-1255-6b9d-5e33-0ad575b3df5d"}
+    schema_subjectPrefix: {name: subjectPrefix, in: query, description: "Only subjects that start with this.", schema: {type: string}}
+    schema_deleted: {name: deleted, in: query, description: "`true` includes deleted versions.", schema: {type: string}}
+    schema_deletedOnly: {name: deletedOnly, in: query, description: "`true` lists only what is deleted.", schema: {type: string}}
+    schema_offset: {name: offset, in: query, description: "How many items to skip.", schema: {type: string}}
+    schema_limit: {name: limit, in: query, description: "How many items to return.", schema: {type: string}}
+    schema_normalize: {name: normalize, in: query, description: "`true` sorts everything whose order has no meaning.", schema: {type: string}}
+    schema_format: {name: format, in: query, description: "`serialized` returns Protobuf as a file descriptor in base64.", schema: {type: string}}
+    schema_permanent: {name: permanent, in: query, description: "`true` removes what is already deleted.", schema: {type: string}}
+    schema_key: {name: key, in: query, description: "The name of a property.", schema: {type: string}}
+    schema_value: {name: value, in: query, description: "Its value.", schema: {type: string}}
+    schema_latestOnly: {name: latestOnly, in: query, description: "`true` lists one version of each subject.", schema: {type: string}}
+    schema_fetchMaxId: {name: fetchMaxId, in: query, description: "`true` adds the highest id.", schema: {type: string}}
+    schema_verbose: {name: verbose, in: query, description: "`true` adds the reasons.", schema: {type: string}}
+    schema_defaultToGlobal: {name: defaultToGlobal, in: query, description: "`true` falls back to the setting of the registry.", schema: {type: string}}
+    schema_force: {name: force, in: query, description: "`true` imports although there are schemas, or takes over the topic of another registry.", schema: {type: string}}
   responses:
     Error: {description: The call has failed., content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}}
   schemas:
@@ -743,6 +1001,7 @@ components:
         key_base64: {type: string}
         value: *text
         value_base64: {type: string}
+        decoded: {type: object, description: "With `decode`: key and value as JSON text. Remove it to send the record again.", properties: {key: *text, value: *text, error: *text}}
         headers: {type: array, items: {$ref: "#/components/schemas/Header"}}
     Page:
       type: object

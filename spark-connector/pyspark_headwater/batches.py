@@ -97,8 +97,13 @@ def _scan(
 ) -> Iterator[pa.RecordBatch]:
     more: dict[str, Any] = {}
     values = layout.value_schema()
-    if values is not None:
-        more = {"value_format": read.value_format, "value_schema": values, "bad_rows": layout.bad_rows}
+    key = (
+        layout.arrow.types[layout.sources.index("key")]
+        if read.decoding.key_format and "key" in layout.sources
+        else None
+    )
+    if values is not None or key is not None:
+        more = {**read.decoding.arguments(read.value_format, values, key), "bad_rows": layout.bad_rows}
     since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
     scan = import_headwater().scan(
         topic,

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from enum import Enum, Flag, auto
 
 from pyspark_headwater.errors import OptionError
+from pyspark_headwater.formats import FORMATS, Decoding, is_definition
 from pyspark_headwater.kafka_settings import PREFIX, consumer_settings, producer_settings
 from pyspark_headwater.offsets import (
     EARLIEST,
@@ -292,8 +293,8 @@ OPTIONS = (
         "valueFormat",
         Use.READ | Use.WRITE,
         "none",
-        "`json`: reads replace the column `value` with one typed column per field; writes without a column `value` "
-        "encode all columns without another role as a JSON object.",
+        "`json`, `avro`, `protobuf`, `json-schema` or `auto`: reads replace the column `value` with one typed column "
+        "per field. Writes (`json` or `avro`) without a column `value` encode all columns without another role.",
         Relation.ADDED,
     ),
     Option(
@@ -302,7 +303,18 @@ OPTIONS = (
         "inferred",
         "The fields of the values, such as `carrier string, delay long`. Without it and without `.schema(…)`, they are "
         "inferred from the records of the topic whenever a DataFrame is created. A value that arrives later and does "
-        "not fit the inferred fields, for example because it has a new one, is bad.",
+        "not fit the inferred fields, for example because it has a new one, is bad. For records without a registry: "
+        "the text of an `.avsc` or `.proto` file, or its path on all machines.",
+        Relation.ADDED,
+    ),
+    Option("keyFormat", Use.READ, "none", "Decodes the column `key`, with the same formats.", Relation.ADDED),
+    Option("keySchema", Use.READ, "none", "An `.avsc` or `.proto` for the keys.", Relation.ADDED),
+    Option("envelope", Use.READ, "none", "`connect` or `debezium`: reads the row inside each value.", Relation.ADDED),
+    Option(
+        "schemaRegistry",
+        Use.READ | Use.WRITE,
+        "that of the cluster",
+        "`https://[USER:PASSWORD@]HOST` of another schema registry.",
         Relation.ADDED,
     ),
     Option(
@@ -347,6 +359,7 @@ class ReadOptions:
     value_schema: str | None
     value_sample: int | None
     bad_rows: str | None
+    decoding: Decoding
 
     @property
     def scan_settings(self) -> dict[str, str]:
@@ -366,6 +379,7 @@ class ReadOptions:
         _check_known(options, use)
         strategy = _one_of(options, "startingOffsetsByTimestampStrategy", ("error", "latest"))
         default_start: Bound = Latest() if Use.STREAM in use else Earliest()
+        definition = options["valueSchema"] if is_definition(options.get("valueSchema", "")) else None
         read = cls(
             bootstrap=_bootstrap(options),
             settings=consumer_settings(options),
@@ -380,10 +394,17 @@ class ReadOptions:
             # 0 means no minimum, as in spark-sql-kafka.
             min_offsets_per_trigger=_count(options, "minOffsetsPerTrigger", minimum=0) or None,
             max_trigger_delay_ms=_duration_ms(options, "maxTriggerDelay", "15m"),
-            value_format=_one_of(options, "valueFormat", ("json",)),
-            value_schema=options.get("valueSchema"),
+            value_format=_one_of(options, "valueFormat", FORMATS),
+            value_schema=None if definition else options.get("valueSchema"),
             value_sample=_count(options, "valueSample"),
             bad_rows=_one_of(options, "badRows", ("fail", "column")),
+            decoding=Decoding(
+                value_definition=definition,
+                key_format=_one_of(options, "keyFormat", FORMATS),
+                key_definition=options.get("keySchema"),
+                envelope=_one_of(options, "envelope", ("connect", "debezium")),
+                registry=options.get("schemaRegistry"),
+            ),
         )
         read._validate(options, use)
         return read
@@ -394,9 +415,9 @@ class ReadOptions:
             raise OptionError(
                 f"option minOffsetsPerTrigger ({minimum}) must not exceed maxOffsetsPerTrigger ({maximum})"
             )
-        for name in ("valueSchema", "valueSample", "badRows"):
+        for name in ("valueSchema", "valueSample", "badRows", "keyFormat", "keySchema", "envelope", "schemaRegistry"):
             if self.value_format is None and name in options:
-                raise OptionError(f"option {name} needs valueFormat=json")
+                raise OptionError(f"option {name} needs valueFormat=json or another format")
         if self.value_schema is not None and self.value_sample is not None:
             raise OptionError("option valueSample has no effect with valueSchema")
         if use == Use.BATCH:
@@ -421,6 +442,7 @@ class WriteOptions:
     settings: Mapping[str, str] = field(repr=False)  # may hold passwords
     topic: str | None
     value_format: str | None
+    registry: str | None = field(repr=False)
 
     @classmethod
     def parse(cls, options: Mapping[str, str]) -> WriteOptions:
@@ -436,7 +458,8 @@ class WriteOptions:
             bootstrap=_bootstrap(options),
             settings=producer_settings(options),
             topic=None if topic is None else topic.strip(),
-            value_format=_one_of(options, "valueFormat", ("json",)),
+            value_format=_one_of(options, "valueFormat", ("json", "avro")),
+            registry=options.get("schemaRegistry"),
         )
 
 

@@ -50,6 +50,7 @@ _RECORD: dict[str, tuple[str, DataType]] = {
 }
 #: The columns that report bad values.
 _BAD_ROWS: dict[str, DataType] = {"value_error": StringType(), "value_raw": BinaryType()}
+_BAD_KEYS: dict[str, DataType] = {"key_error": StringType(), "key_raw": BinaryType()}
 #: Column names of `headwater.scan`. It adds the prefix `value_` to fields of the value with one of these names.
 _RESERVED = {name for name, _ in _RECORD.values()} | _BAD_ROWS.keys()
 #: Key in the metadata of a column, or of a field inside it: its name in the JSON objects, if that does not follow from
@@ -64,12 +65,13 @@ def fixed_schema(*, headers: bool) -> StructType:
     return StructType([StructField(name, kind) for name, (_, kind) in _RECORD.items() if headers or name != "headers"])
 
 
-def typed_schema(values: pa.Schema, fields: Any, read: ReadOptions) -> StructType:
+def typed_schema(values: pa.Schema, fields: Any, read: ReadOptions, keys: pa.Schema) -> StructType:
     """Returns the columns of a read with `valueFormat` and without a schema from the user.
 
     Args:
         values: the columns that `headwater.scan` creates from the values.
         fields: the `headwater.InferredSchema` of the same columns, named as in the JSON objects.
+        keys: the columns that it creates from the keys.
     """
     found = []
     for record_column in fixed_schema(headers=read.include_headers):
@@ -78,9 +80,11 @@ def typed_schema(values: pa.Schema, fields: Any, read: ReadOptions) -> StructTyp
             for column, field in zip(columns, _spark(pa.schema(fields)), strict=True):
                 name = _rename_timestamp_type(column.name, columns.names)
                 found.append(_with_json_names(StructField(name, column.dataType), field, _default_json_name(name)))
+        elif record_column.name == "key":
+            found += _spark(keys).fields
         else:
             found.append(record_column)
-    if read.bad_rows == "column" or (read.bad_rows is None and fields.bad_records):
+    if read.bad_rows == "column" or (read.bad_rows is None and (fields.bad_records or len(keys) > 1)):
         found += [StructField(name, kind) for name, kind in _BAD_ROWS.items()]
     return StructType(found)
 
@@ -162,7 +166,9 @@ class Layout:
         sources: list[str | int] = []
         fields: list[StructField] = []
         for column in schema:
-            if column.name.lower() in _BY_LOWER_NAME:
+            if read.decoding.key_format and column.name.lower() in ("key", *_BAD_KEYS):
+                sources.append(column.name.lower())
+            elif column.name.lower() in _BY_LOWER_NAME:
                 sources.append(_record_column(column))
             elif column.name.lower() in _BAD_ROWS and read.bad_rows != "fail":
                 sources.append(column.name.lower())
@@ -176,6 +182,8 @@ class Layout:
                 "the schema"
             )
         bad_rows = read.bad_rows or ("column" if has_reports else "fail")
+        if bad_rows == "column" and read.decoding.key_format and "key" in sources and "key_error" not in sources:
+            raise OptionError("bad keys need a place too: add `key_error string, key_raw binary` to the schema")
         if known is not None:
             inferred = known if read.value_schema is None else None
             return cls(_arrow(schema), tuple(sources), pa.schema(known), bad_rows, False, inferred)
@@ -214,7 +222,21 @@ class Layout:
 
 
 def _spark(schema: pa.Schema) -> StructType:
-    return from_arrow_schema(schema, prefer_timestamp_ntz=True)
+    return from_arrow_schema(pa.schema(map(_supported, schema)), prefer_timestamp_ntz=True)
+
+
+def _supported(column: pa.Field) -> pa.Field:
+    """Replaces the types that Spark lacks with strings: times of day, and decimals of more than 38 digits."""
+    kind = column.type
+    if pa.types.is_struct(kind):
+        kind = pa.struct(map(_supported, kind))
+    elif pa.types.is_map(kind):
+        kind = pa.map_(kind.key_field, _supported(kind.item_field))
+    elif pa.types.is_list(kind):
+        kind = pa.list_(_supported(kind.value_field))
+    elif pa.types.is_time(kind) or (pa.types.is_decimal(kind) and kind.precision > 38):
+        kind = pa.string()
+    return column.with_type(kind)
 
 
 def _arrow(schema: StructType) -> pa.Schema:

@@ -48,8 +48,8 @@ class DefaultSource(SentToWorkers, DataSource):
             read = ReadOptions.parse(self.options, Use.READ)
             if read.value_format is None:
                 return fixed_schema(headers=read.include_headers)
-            columns, self._fields = _value_columns(read)
-            return typed_schema(columns, self._fields, read)
+            keys, columns, self._fields = _value_columns(read)
+            return typed_schema(columns, self._fields, read, keys)
 
     def reader(self, schema: StructType) -> DataSourceReader:
         """Creates the reader of a batch."""
@@ -95,14 +95,13 @@ class DefaultSource(SentToWorkers, DataSource):
             return new_stream_writer(schema, WriteOptions.parse(self.options))
 
 
-def _value_columns(read: ReadOptions) -> tuple[pa.Schema, Any]:
-    """Returns the typed columns of the values and the fields they come from, as configured or inferred from records."""
+def _value_columns(read: ReadOptions) -> tuple[pa.Schema, pa.Schema, Any]:
+    """Returns the columns of the keys and of the values, and the fields of the latter, as configured or inferred."""
     import pyarrow as pa
 
     headwater = import_headwater()
-    fields: Any = read.value_schema
     topic = "-"
-    if fields is None:
+    if read.value_schema is None or read.decoding.key_format:
         with Cluster(read.bootstrap, read.settings) as cluster:
             topics = sorted({topic for topic, _ in cluster.subscribed(read.subscription)})
         if len(topics) != 1:
@@ -111,12 +110,15 @@ def _value_columns(read: ReadOptions) -> tuple[pa.Schema, Any]:
                 f"the schema can only be inferred from a single topic, got {found}: set the option valueSchema"
             )
         topic = topics[0]
-        fields = headwater.infer_schema(topic, read.bootstrap, sample=read.value_sample, config=read.scan_settings)
-    # Reads no records, since the fields are known; the topic is only a required argument.
-    scan = headwater.scan(
-        topic, read.bootstrap, columns=["value"], value_format="json", value_schema=fields, bad_rows="fail"
-    )
-    return pa.schema(scan), scan.value_schema
+
+    def scan(column: str, fields: Any, **more: Any) -> Any:
+        formats = read.decoding.arguments(read.value_format, fields)
+        return headwater.scan(topic, read.bootstrap, columns=[column], config=read.scan_settings, **formats, **more)
+
+    keys = scan("key", read.value_schema, sample=read.value_sample, bad_rows=read.bad_rows)
+    # The second scan reads no records, since the fields are known.
+    fields = keys.value_schema
+    return pa.schema(keys), pa.schema(scan("value", fields, bad_rows="fail")), fields
 
 
 def _filters_are_pushed() -> bool:

@@ -49,13 +49,13 @@ class Columns:
         Raises:
             OptionError: a column is missing or has a type that cannot be written.
         """
-        json = write.value_format == "json"
+        encodes = write.value_format is not None
         text = (StringType(), BinaryType())
         topic = _column(schema, "topic", (StringType(),))
-        value = None if json and "value" not in schema.names else _column(schema, "value", () if json else text)
+        value = None if encodes and "value" not in schema.names else _column(schema, "value", () if encodes else text)
         if write.topic is None and topic is None:
             raise OptionError("option `topic` is required if there is no `topic` column")
-        if value is None and not json:
+        if value is None and not encodes:
             raise OptionError(
                 "a `value` column is required; to write all columns as a JSON object, set valueFormat=json"
             )
@@ -122,6 +122,7 @@ class _Write(SentToWorkers):
                 headers=columns.headers,
                 partition=columns.partition,
                 value_format=self.write_options.value_format,
+                schema_registry=self.write_options.registry,
             )
         )
 

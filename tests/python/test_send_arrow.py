@@ -366,7 +366,7 @@ def test_rows_name_their_topics(target: Target, broker: headwater.Broker, topic:
         ({"headers": "k"}, r"headers: column `k` has type Binary, expected list<struct<key: string, value: binary>>"),
         ({"partition": "t"}, r"partition: column `t` has type Timestamp.*, expected an integer type"),
         ({"timestamp": "p"}, r"timestamp: column `p` has type Int32, expected a timestamp type, or int64"),
-        ({"value_format": "avro"}, r"value_format expects \"json\" or None, got \"avro\""),
+        ({"value_format": "xml"}, 'value_format expects "json", "avro" or None, got "xml"'),
     ],
 )
 def test_wrong_columns(broker: headwater.Broker, topic: str, columns: dict[str, Any], message: str) -> None:

@@ -58,7 +58,7 @@ READ = {"kafka.bootstrap.servers": "localhost:9092", "subscribe": "t"}
         ),
         ({"maxTriggerDelay": "soon"}, 'option maxTriggerDelay expects a time with a unit, .* got "soon"'),
         ({"failOnDataLoss": "no"}, 'option failOnDataLoss expects true or false, got "no"'),
-        ({"valueFormat": "avro"}, 'option valueFormat expects json, got "avro"'),
+        ({"valueFormat": "xml"}, "option valueFormat expects json"),
         ({"valueSchema": "a long"}, "option valueSchema needs valueFormat=json"),
         ({"badRows": "column"}, "option badRows needs valueFormat=json"),
         ({"kafka.auto.offset.reset": "latest"}, "option kafka.auto.offset.reset is not supported: .* startingOffsets"),

@@ -212,11 +212,20 @@ def test_page_jump_and_search(console):
 
 def test_a_download_and_the_python_code_have_the_selected_range(console):
     console.go("topics/orders?from=time&at=2026-07-01T12:01:55.000Z&partitions=1")
-    table = pyarrow.parquet.read_table(console.download({"Values": "A column per JSON field"}))
+    table = pyarrow.parquet.read_table(console.download({"Values": "A column per field"}))
     assert table["id"].to_pylist() == [115, 117, 119]
     variables = {}
     exec(console.copy_as_python(), variables)
     assert list(variables["records"]["offset"]) == [57, 58, 59]
+
+
+def test_avro_is_decoded(console, broker, topic):
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(topic, pyarrow.table({"id": [7]}), value_format="avro")
+    console.go(f"topics/{topic}")
+    expect(console.column(VALUE)).to_have_text(['{"id":7}'])
+    console.control("Offset 0 of partition 0", "link").click()
+    console.shows("id: 7")
 
 
 def test_produce_a_record(console, broker, topic):

@@ -105,7 +105,7 @@ impl Download {
             Some(projection) => projection,
             None => {
                 let mut inferred = Inferred::default();
-                inferred.add_scan(&plan, sources, table.sample(), &mut |_, _| {})?;
+                inferred.add_scan(table, &plan, sources, table.sample(), &mut |_, _| {})?;
                 warnings.extend(table.warnings(&inferred));
                 sources = open()?;
                 table.inferred(&inferred, table.coverage())?

@@ -46,8 +46,10 @@ pub enum DecodeError {
         source: BatchError,
     },
     /// A value does not fit its schema: fix the schema, or request the `value_error` column.
-    #[error("{topic}-{partition}: the value at offset {offset} is bad: {reason}")]
+    #[error("{topic}-{partition}: the {} at offset {offset} is bad: {reason}", part.name())]
     BadValue {
+        /// The key or the value.
+        part: crate::Part,
         /// The topic.
         topic: Arc<str>,
         /// The partition.
@@ -57,6 +59,9 @@ pub enum DecodeError {
         /// What is wrong with it.
         reason: String,
     },
+    /// The schema registry has failed, so it is unknown whether the records are valid: try again.
+    #[error("{0}")]
+    Registry(String),
     /// The columns could not be assembled. This is a bug in this crate.
     #[error(transparent)]
     Arrow(#[from] ArrowError),

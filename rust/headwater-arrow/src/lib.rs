@@ -44,7 +44,8 @@ pub use decode::{BatchLimits, Decoder, Filled, RawRange, decode_fetched};
 pub use download::{BytesAsText, Download, DownloadError, FileFormat};
 pub use error::{DecodeError, FilePosition, ScanError, SourceError};
 pub use export::{
-    ExportError, ExportOptions, ExportProgress, ExportReport, PARTITION_COLUMN_NOTE, PartitionReport, export,
+    ExportError, ExportOptions, ExportProgress, ExportReport, PARTITION_COLUMN_NOTE, PartitionReport,
+    TableFile, export,
 };
 pub use extent::{Extent, Gap, PartitionExtent};
 pub use import::{ImportedStream, import_array};
@@ -54,4 +55,7 @@ pub use requested_types::{as_requested, cast_batch};
 pub use scan::Scan;
 pub use schema::{BytesLayout, Column, Projection, ProjectionError};
 pub use table::{FieldSource, TableOptions};
-pub use typed::{BadRows, Coverage, DdlError, InferError, Inferred, ValueSchema, ValueSchemaError};
+pub use typed::{
+    BadRows, Coverage, DdlError, Decoding, Definition, Encoding, Envelope, Format, InferError, Inferred,
+    Part, Schemas, TextDecoder, ValueSchema, ValueSchemaError,
+};

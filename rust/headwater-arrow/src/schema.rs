@@ -7,7 +7,10 @@ use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUni
 
 use crate::requested_types::as_requested;
 use crate::retype::map_types;
-use crate::typed::{BadRows, TypedValues, VALUE_ERROR, VALUE_RAW, ValueSchema, output_names, output_type};
+use crate::typed::{
+    BadRows, Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW, ValueSchema,
+    output_names, output_type, width,
+};
 
 /// One column of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -106,16 +109,16 @@ impl BytesLayout {
 }
 
 /// One column of the batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Slot {
     /// A column that every record has.
     Record(Column),
-    /// A decoded field of the value, by index.
-    Field(usize),
+    /// A decoded field by index, and the indexes that lead to a field nested in it.
+    Field(Part, usize, Vec<usize>),
     /// The errors of the fields in the row.
-    ValueError,
-    /// The bytes of a value that has errors.
-    ValueRaw,
+    Error(Part),
+    /// The bytes of a key or value that has errors.
+    Raw(Part),
 }
 
 /// The selected columns, in order.
@@ -124,20 +127,21 @@ pub struct Projection {
     slots: Arc<[Slot]>,
     layout: BytesLayout,
     typed: Option<Arc<TypedValues>>,
+    key: Option<Arc<TypedValues>>,
     schema: SchemaRef,
 }
 
 impl Projection {
     /// Selects all columns.
     pub fn all(layout: BytesLayout) -> Projection {
-        let slots = Column::ALL.map(|column| (Slot::Record(column), column.field(layout)));
-        Projection::build(slots.to_vec(), layout, None)
+        Projection::of_records(&Column::ALL, layout)
     }
 
-    /// Selects only the bytes of the values.
-    pub(crate) fn value() -> Projection {
-        let layout = BytesLayout::Binary;
-        Projection::build(vec![(Slot::Record(Column::Value), Column::Value.field(layout))], layout, None)
+    /// Selects distinct columns.
+    pub(crate) fn of_records(columns: &[Column], layout: BytesLayout) -> Projection {
+        let empty =
+            Projection { slots: [].into(), layout, typed: None, key: None, schema: Schema::empty().into() };
+        empty.with_slots(columns.iter().map(|column| (Slot::Record(*column), column.field(layout))))
     }
 
     /// Selects these columns.
@@ -173,35 +177,45 @@ impl Projection {
         bad_rows: BadRows,
         layout: BytesLayout,
     ) -> Result<Projection, ProjectionError> {
-        let output = output_names(values.fields());
-        let mut slots = Vec::new();
-        for column in Column::ALL {
-            if column != Column::Value {
-                slots.push((Slot::Record(column), column.field(layout)));
-                continue;
-            }
-            for (index, (field, name)) in values.fields().iter().zip(&output).enumerate() {
-                let data_type = output_type(field.data_type());
-                let field = field.as_ref().clone().with_name(name).with_data_type(data_type);
-                slots.push((Slot::Field(index), field));
-            }
-            if bad_rows == BadRows::Column {
-                slots.push((Slot::ValueError, Field::new(VALUE_ERROR, DataType::Utf8, true)));
-                slots.push((Slot::ValueRaw, Field::new(VALUE_RAW, DataType::Binary, true)));
-            }
-        }
-        let typed = TypedValues { fields: values.fields().clone(), bad_rows, guard: values.guard.clone() };
-        let all = Projection::build(slots, layout, Some(typed));
+        Projection::decoded(
+            names,
+            None,
+            Some(TypedValues::new(values, bad_rows, Decoding::default())),
+            layout,
+        )
+    }
+
+    /// Like [`Projection::with_values`], but the keys may be decoded too.
+    pub(crate) fn decoded(
+        names: Option<&[&str]>,
+        key: Option<TypedValues>,
+        values: Option<TypedValues>,
+        layout: BytesLayout,
+    ) -> Result<Projection, ProjectionError> {
+        let slots_of = |column| match (column, &key, &values) {
+            (Column::Key, Some(typed), _) => decoded_slots(Part::Key, typed),
+            (Column::Value, _, Some(typed)) => decoded_slots(Part::Value, typed),
+            _ => vec![(Slot::Record(column), column.field(layout))],
+        };
+        let in_place = slots_of(Column::Value);
+        let all = Projection::all(layout).with_slots(Column::ALL.into_iter().flat_map(slots_of));
+        let all = Projection { key: key.map(Arc::new), typed: values.map(Arc::new), ..all };
         let Some(names) = names else { return Ok(all) };
-        let mut in_place: Vec<&str> = output.iter().map(String::as_str).collect();
-        if bad_rows == BadRows::Column {
-            in_place.extend([VALUE_ERROR, VALUE_RAW]);
-        }
         let chosen = all.choose(names.iter().copied(), |name| match Column::from_name(name) {
-            Some(Column::Value) => in_place.clone(),
+            Some(Column::Value) => in_place.iter().map(|(_, field)| field.name().as_str()).collect(),
             _ => vec![name],
         })?;
         Ok(if names.contains(&Column::Value.name()) { chosen } else { chosen.without_unused_fields() })
+    }
+
+    /// Returns the column with this name, or the nested field with this path, such as `address.city`.
+    fn find(&self, name: &str) -> Option<(Slot, Field)> {
+        let (path, field) = find_nested(self.schema.fields(), name)?;
+        let mut slot = self.slots[path[0]].clone();
+        if let Slot::Field(_, _, nested) = &mut slot {
+            nested.extend(&path[1..]);
+        }
+        Some((slot, field.clone().with_name(name)))
     }
 
     /// Selects columns of this projection by name. `meaning` maps a name to the columns it stands for.
@@ -213,46 +227,40 @@ impl Projection {
         let mut chosen = Vec::new();
         let mut seen = HashSet::new();
         for name in names.into_iter().flat_map(meaning) {
-            let Ok(index) = self.schema.index_of(name) else {
+            let Some(found) = self.find(name) else {
                 let expected: Vec<&str> = self.names().collect();
                 return Err(ProjectionError::Unknown {
                     name: name.to_owned(),
                     expected: expected.join(", "),
                 });
             };
-            if !seen.insert(index) {
+            if !seen.insert(name) {
                 return Err(ProjectionError::Twice { name: name.to_owned() });
             }
-            chosen.push((self.slots[index], self.schema.field(index).clone()));
+            chosen.push(found);
         }
-        let typed = self.typed.as_deref().cloned();
-        Ok(Projection::build(chosen, self.layout, typed))
+        Ok(self.with_slots(chosen))
     }
 
     /// Removes the fields that no column contains, unless only their errors are selected.
     fn without_unused_fields(self) -> Projection {
         let Some(typed) = &self.typed else { return self };
-        let shown = |slot: &Slot| matches!(slot, Slot::Field(_));
-        let has_errors = self.slots.iter().any(|slot| matches!(slot, Slot::ValueError | Slot::ValueRaw));
+        let shown = |slot: &Slot| matches!(slot, Slot::Field(Part::Value, ..));
+        let has_errors =
+            self.slots.iter().any(|slot| matches!(slot, Slot::Error(Part::Value) | Slot::Raw(Part::Value)));
         if !self.slots.iter().any(shown) {
             return if has_errors { self } else { Projection { typed: None, ..self } };
         }
-        let mut fields: Vec<FieldRef> = Vec::new();
-        let slots = self.slots.iter().zip(self.schema.fields()).map(|(slot, field)| {
-            let slot = match slot {
-                Slot::Field(index) => {
-                    fields.push(typed.fields[*index].clone());
-                    Slot::Field(fields.len() - 1)
-                }
-                other => *other,
-            };
-            (slot, field.as_ref().clone())
-        });
-        let slots = slots.collect();
-        let fields = Fields::from(fields);
+        let (mut slots, mut used) = (self.slots.to_vec(), indexmap::IndexSet::new());
+        for slot in &mut slots {
+            if let Slot::Field(Part::Value, index, _) = slot {
+                *index = used.insert_full(*index).0;
+            }
+        }
+        let fields: Fields = used.into_iter().map(|index| typed.fields[index].clone()).collect();
         let guard = typed.guard.as_ref().map(|guard| guard.only(&fields));
-        let typed = TypedValues { fields, bad_rows: typed.bad_rows, guard };
-        Projection::build(slots, self.layout, Some(typed))
+        let typed = TypedValues { fields, guard, ..TypedValues::clone(typed) };
+        Projection { slots: slots.into(), typed: Some(Arc::new(typed)), ..self }
     }
 
     /// Returns this projection with the types of `requested`: views if its `key` or `value` is a `BinaryView`, then the
@@ -271,10 +279,10 @@ impl Projection {
     /// Returns the same columns in another layout.
     fn laid_out(&self, layout: BytesLayout) -> Projection {
         let slots = self.slots.iter().zip(self.schema.fields()).map(|(slot, field)| match slot {
-            Slot::Record(column) => (*slot, column.field(layout)),
-            _ => (*slot, field.as_ref().clone()),
+            Slot::Record(column) => (slot.clone(), column.field(layout)),
+            _ => (slot.clone(), field.as_ref().clone()),
         });
-        Projection::build(slots.collect(), layout, self.typed.as_deref().cloned())
+        Projection { layout, ..self.with_slots(slots) }
     }
 
     /// Returns the columns of an exported file: without `partition`, in the `Binary` layout, and with timestamps in
@@ -290,18 +298,17 @@ impl Projection {
         };
         let all = self.slots.iter().zip(self.schema.fields());
         let kept = all.filter(|(slot, _)| **slot != Slot::Record(Column::Partition));
-        let kept = kept.map(|(slot, column)| (*slot, field(column))).collect();
-        let typed = self
-            .typed
-            .as_deref()
-            .map(|typed| TypedValues { fields: typed.fields.iter().map(field).collect(), ..typed.clone() });
-        Projection::build(kept, self.layout, typed).laid_out(BytesLayout::Binary)
+        let kept = kept.map(|(slot, column)| (slot.clone(), field(column)));
+        let retyped = |typed: &TypedValues| {
+            Arc::new(TypedValues { fields: typed.fields.iter().map(field).collect(), ..typed.clone() })
+        };
+        let (key, typed) = (self.typed(Part::Key).map(retyped), self.typed(Part::Value).map(retyped));
+        Projection { key, typed, ..self.with_slots(kept) }.laid_out(BytesLayout::Binary)
     }
 
-    fn build(slots: Vec<(Slot, Field)>, layout: BytesLayout, typed: Option<TypedValues>) -> Projection {
+    fn with_slots(&self, slots: impl IntoIterator<Item = (Slot, Field)>) -> Projection {
         let (slots, fields): (Vec<Slot>, Vec<Field>) = slots.into_iter().unzip();
-        let schema = Arc::new(Schema::new(fields));
-        Projection { slots: slots.into(), layout, typed: typed.map(Arc::new), schema }
+        Projection { slots: slots.into(), schema: Arc::new(Schema::new(fields)), ..self.clone() }
     }
 
     /// Returns the column names, in order.
@@ -318,16 +325,17 @@ impl Projection {
         self.slots.contains(&Slot::Record(column))
     }
 
-    /// Returns how to decode the values, if a column needs it.
-    pub(crate) fn typed(&self) -> Option<&TypedValues> {
-        self.typed.as_deref()
+    /// Returns how to decode the keys or values, if a column needs it.
+    pub(crate) fn typed(&self, part: Part) -> Option<&TypedValues> {
+        if part == Part::Key { self.key.as_deref() } else { self.typed.as_deref() }
     }
 
     /// Returns the maximum number of rows per batch. Each typed column takes space in every row, even for nulls, so
     /// many columns allow fewer rows.
     pub(crate) fn rows_max(&self) -> usize {
         const CELLS_MAX: usize = 8 << 20;
-        let fields = self.typed().map_or(0, |typed| typed.fields.len());
+        let fields: usize =
+            self.key.iter().chain(&self.typed).flat_map(|typed| &typed.fields).map(width).sum();
         (CELLS_MAX / fields.max(1)).max(1)
     }
 
@@ -340,6 +348,36 @@ impl Projection {
     pub fn schema(&self) -> &SchemaRef {
         &self.schema
     }
+}
+
+/// Returns the columns that replace the bytes of the keys or values.
+fn decoded_slots(part: Part, typed: &TypedValues) -> Vec<(Slot, Field)> {
+    let (names, error, raw) = match part {
+        Part::Key => (vec![part.name().to_owned()], KEY_ERROR, KEY_RAW),
+        Part::Value => (output_names(&typed.fields), VALUE_ERROR, VALUE_RAW),
+    };
+    let mut slots = Vec::new();
+    for (index, (field, name)) in typed.fields.iter().zip(names).enumerate() {
+        let field = Field::clone(field).with_name(name).with_data_type(output_type(field.data_type()));
+        slots.push((Slot::Field(part, index, Vec::new()), field));
+    }
+    if typed.bad_rows == BadRows::Column {
+        slots.push((Slot::Error(part), Field::new(error, DataType::Utf8, true)));
+        slots.push((Slot::Raw(part), Field::new(raw, DataType::Binary, true)));
+    }
+    slots
+}
+
+/// Returns the field at `path` and the indexes that lead to it. A name that contains a dot wins over a nested field.
+fn find_nested<'a>(fields: &'a Fields, path: &str) -> Option<(Vec<usize>, &'a Field)> {
+    if let Some((index, field)) = fields.find(path) {
+        return Some((vec![index], field));
+    }
+    fields.iter().enumerate().find_map(|(index, field)| {
+        let DataType::Struct(inside) = field.data_type() else { return None };
+        let (rest, found) = find_nested(inside, path.strip_prefix(field.name())?.strip_prefix('.')?)?;
+        Some(([vec![index], rest].concat(), found))
+    })
 }
 
 /// Why a selection of columns is invalid.

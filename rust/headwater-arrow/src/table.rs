@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::typed::{VALUE_ERROR, VALUE_RAW};
+use crate::typed::{Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW};
 use crate::{BadRows, BytesLayout, Column, Coverage, Inferred, Projection, ProjectionError, ValueSchema};
 
 /// The columns of a table. The default has all record columns, with the values as bytes.
@@ -10,10 +10,12 @@ use crate::{BadRows, BytesLayout, Column, Coverage, Inferred, Projection, Projec
 pub struct TableOptions {
     /// The names of the columns, in order (default: all).
     pub columns: Option<Vec<String>>,
-    /// The fields of the JSON values (default: the values are not decoded).
+    /// The fields of the values (default: the values are not decoded).
     pub fields: Option<FieldSource>,
     /// How to handle bad values (default: [`BadRows::Column`] if inference has seen one, otherwise [`BadRows::Fail`]).
     pub bad_rows: Option<BadRows>,
+    /// The formats of keys and values.
+    pub decoding: Decoding,
 }
 
 /// Where the fields of the values come from.
@@ -36,19 +38,34 @@ impl TableOptions {
     /// # Errors
     /// [`ProjectionError`].
     pub fn known(&self) -> Result<Option<Projection>, ProjectionError> {
-        let projection = match (&self.fields, self.names()) {
-            (None, None) => Projection::all(BytesLayout::Binary),
-            (None, Some(names)) => Projection::from_names(names, BytesLayout::Binary)?,
-            (Some(FieldSource::Chosen(schema)), _) => {
-                self.typed(schema, self.bad_rows.unwrap_or_default())?
-            }
-            (Some(FieldSource::Inferred(inferred)), _) => self.inferred(inferred, Coverage::Sample)?,
-            (_, Some(names)) if !names.iter().any(|name| is_decoded(name)) => {
-                Projection::from_names(names, BytesLayout::Binary)?
-            }
-            (Some(FieldSource::Records { .. }), _) => return Ok(None),
-        };
-        Ok(Some(projection))
+        if self.selects(Part::Value) && self.infers(Part::Value) || self.infers(Part::Key) {
+            return Ok(None);
+        }
+        self.inferred(&Inferred::default(), Coverage::Sample).map(Some)
+    }
+
+    /// Returns whether the types of this part must come from the records.
+    pub(crate) fn infers(&self, part: Part) -> bool {
+        match part {
+            Part::Value => matches!(self.fields, Some(FieldSource::Records { .. })),
+            Part::Key => self.selects(part) && self.decoding.key_type.is_none(),
+        }
+    }
+
+    /// Returns whether a selected column comes from decoding this part.
+    fn selects(&self, part: Part) -> bool {
+        let is_decoded = if part == Part::Key { self.decoding.key.is_some() } else { self.fields.is_some() };
+        is_decoded
+            && self.names().is_none_or(|names| names.iter().any(|name| self.part_of(name) == Some(part)))
+    }
+
+    fn part_of(&self, name: &str) -> Option<Part> {
+        if self.decoding.key.is_some()
+            && (["key", KEY_ERROR, KEY_RAW].contains(&name) || name.starts_with("key."))
+        {
+            return Some(Part::Key);
+        }
+        Column::from_name(name).is_none_or(|column| column == Column::Value).then_some(Part::Value)
     }
 
     /// Returns the columns for inferred fields.
@@ -56,20 +73,57 @@ impl TableOptions {
     /// # Errors
     /// [`ProjectionError`].
     pub fn inferred(&self, inferred: &Inferred, coverage: Coverage) -> Result<Projection, ProjectionError> {
-        let by_records = if inferred.bad > 0 { BadRows::Column } else { BadRows::Fail };
-        self.typed(&inferred.schema(coverage), self.bad_rows.unwrap_or(by_records))
+        let (values, bad_before) = match &self.fields {
+            None => (None, 0),
+            Some(FieldSource::Chosen(schema)) => (Some(schema.clone()), 0),
+            Some(FieldSource::Inferred(before)) => (Some(before.schema(Coverage::Sample)), before.bad),
+            Some(FieldSource::Records { .. }) => (Some(inferred.schema(coverage)), 0),
+        };
+        let key = self
+            .selects(Part::Key)
+            .then(|| self.decoding.key_type.clone().unwrap_or_else(|| inferred.key_schema(coverage)));
+        let by_records = if inferred.bad + bad_before > 0 { BadRows::Column } else { BadRows::Fail };
+        let (bad_rows, mut names) = (self.bad_rows.unwrap_or(by_records), self.names());
+        // A bad field is null, so a table that has fields must also show which rows are bad.
+        if let Some(names) = names.as_mut().filter(|_| bad_rows == BadRows::Column) {
+            for (part, reports) in
+                [(Part::Value, [VALUE_ERROR, VALUE_RAW]), (Part::Key, [KEY_ERROR, KEY_RAW])]
+            {
+                let shows =
+                    |name: &&str| reports.contains(name) || part == Part::Value && *name == part.name();
+                if self.selects(part) && !names.iter().any(shows) {
+                    names.extend(reports);
+                }
+            }
+        }
+        let typed = |schema| TypedValues::new(&schema, bad_rows, self.decoding.clone());
+        Projection::decoded(names.as_deref(), key.map(typed), values.map(typed), BytesLayout::Binary)
     }
 
     /// Returns what the user must know about a table with inferred fields, as sentences.
     pub fn warnings(&self, inferred: &Inferred) -> Vec<String> {
+        let Decoding { key, envelope, .. } = &self.decoding;
+        let is_plain = !self.decoding.uses_registry() && key.is_none() && envelope.is_none();
         let bad = (inferred.bad > 0 && self.bad_rows.is_none()).then(|| {
+            let what = if is_plain {
+                "values that are not valid JSON objects"
+            } else {
+                "records that cannot be decoded"
+            };
+            let keys = if key.is_some() {
+                format!(" (`{KEY_ERROR}` and `{KEY_RAW}` for keys)")
+            } else {
+                String::new()
+            };
             format!(
-                "values that are not valid JSON objects: {}; the column `{VALUE_ERROR}` has the reason, and \
-                 `{VALUE_RAW}` the value",
-                inferred.bad
+                "{what}: {}; the column `{VALUE_ERROR}` has the reason, and `{VALUE_RAW}` the value{keys}{}",
+                inferred.bad, inferred.first_bad
             )
         });
-        bad.into_iter().chain(inferred.mixed_warning()).collect()
+        let wrapped = (is_plain && inferred.fields.0.keys().eq(["schema", "payload"])).then(|| {
+            "the values look like those of Kafka Connect; the envelope `connect` or `debezium` reads their rows".to_owned()
+        });
+        bad.into_iter().chain(wrapped).chain(inferred.mixed_warning()).collect()
     }
 
     /// Returns the number of records to infer the fields from; `None` for all.
@@ -88,22 +142,4 @@ impl TableOptions {
     fn names(&self) -> Option<Vec<&str>> {
         self.columns.as_ref().map(|columns| columns.iter().map(String::as_str).collect())
     }
-
-    fn typed(&self, schema: &ValueSchema, bad_rows: BadRows) -> Result<Projection, ProjectionError> {
-        let mut names = self.names();
-        // A bad field is null, so a table that has fields must also show which rows are bad.
-        if let Some(names) = &mut names
-            && bad_rows == BadRows::Column
-            && names.iter().any(|name| is_decoded(name))
-            && !names.iter().any(|name| [Column::Value.name(), VALUE_ERROR, VALUE_RAW].contains(name))
-        {
-            names.extend([VALUE_ERROR, VALUE_RAW]);
-        }
-        Projection::with_values(names.as_deref(), schema, bad_rows, BytesLayout::Binary)
-    }
-}
-
-/// Returns whether the column with this name comes from decoding the values.
-fn is_decoded(name: &str) -> bool {
-    Column::from_name(name).is_none_or(|column| column == Column::Value)
 }

@@ -57,6 +57,7 @@ pub(crate) enum Command {
     Start(commands::start::Start),
     #[command(flatten)]
     Tool(ToolCommand),
+    Connect(commands::connect::Pipelines),
 }
 
 /// The commands that need no preparation before the runtime starts.
@@ -65,6 +66,7 @@ pub(crate) enum ToolCommand {
     Console(commands::console::Console),
     Topic(commands::topic::Topic),
     Group(commands::group::Group),
+    Schema(commands::schema::Schema),
     Cluster(commands::cluster::Cluster),
     Doctor(commands::doctor::Doctor),
     Config(commands::config::Config),

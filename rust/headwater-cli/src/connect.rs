@@ -130,6 +130,18 @@ impl Connect {
         self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), &[])
     }
 
+    /// Returns the `target` and the `config` of the clients of a command that runs in Python.
+    pub(crate) fn for_python(&self) -> serde_json::Value {
+        let config: serde_json::Value = self.settings(&[], &AdminConfig::keys(), &[]).into_iter().collect();
+        serde_json::json!({ "target": self.bootstrap(), "config": config })
+    }
+
+    /// Returns an admin client for a command whose settings are those of a consumer.
+    pub(crate) fn side_admin(&self, session: &Session) -> Result<Admin, Failure> {
+        let config = AdminConfig { client: self.consumer_config(&[])?.client, ..AdminConfig::default() };
+        Ok(Admin::new(session.runtime(), self.servers()?, config)?)
+    }
+
     pub(crate) fn producer_config(&self, options: &[(&str, &str)]) -> Result<ProducerConfig, Failure> {
         Ok(ProducerConfig::from_pairs(self.settings(&PRODUCE_TIMEOUTS, &ProducerConfig::keys(), options))?)
     }

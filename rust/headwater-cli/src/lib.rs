@@ -22,6 +22,7 @@ mod http;
 mod input;
 mod logging;
 mod output;
+mod python;
 mod record_text;
 mod secrets;
 mod session;
@@ -34,6 +35,7 @@ use std::ffi::OsString;
 use clap::{CommandFactory, Parser};
 pub use http::{HttpError, HttpOptions, NodeServer};
 pub use logging::log_to_stderr;
+pub use python::{Outcome, PythonCommand};
 pub use secrets::Secrets;
 
 /// Runs the command with `arguments` (without the program's name) and returns its exit code: 0 success, 1 failure,
@@ -44,13 +46,24 @@ pub use secrets::Secrets;
 /// Installs handlers for SIGINT and SIGTERM; existing handlers are still called. A host with its own handler, like
 /// Python's for SIGINT, should restore the default first.
 pub fn run(arguments: Vec<OsString>) -> i32 {
+    match run_or_hand_over(arguments) {
+        Outcome::Exit(code) => code,
+        Outcome::Python(command) => {
+            command.unavailable().print();
+            failure::FAILED
+        }
+    }
+}
+
+/// Like [`run`], but returns a command that is implemented in Python instead of failing.
+pub fn run_or_hand_over(arguments: Vec<OsString>) -> Outcome {
     let arguments = std::iter::once(OsString::from("headwater")).chain(arguments);
     match arguments::Arguments::try_parse_from(arguments) {
         Ok(arguments) => session::run(arguments),
         Err(error) => {
             // clap reports help and version as errors with code 0. Ignore a closed stdout.
             drop(error.print());
-            error.exit_code()
+            Outcome::Exit(error.exit_code())
         }
     }
 }

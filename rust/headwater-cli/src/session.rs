@@ -19,10 +19,11 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::arguments::{Arguments, Command};
-use crate::commands::PreparedCommand;
+use crate::commands::{Prepared, PreparedCommand};
 use crate::failure::{EXIT_SUCCESS, Failure};
 use crate::logging::log_to_stderr;
 use crate::output::Output;
+use crate::python::Outcome;
 
 /// How long shutdown waits for blocking threads. A thread that reads a terminal never ends by itself.
 const SHUTDOWN_WAIT: Duration = Duration::from_millis(200);
@@ -64,20 +65,24 @@ impl Session {
     }
 }
 
-/// Runs one command to its end and returns its exit code.
-pub(crate) fn run(arguments: Arguments) -> i32 {
+/// Runs one command to its end, unless Python must run it.
+pub(crate) fn run(arguments: Arguments) -> Outcome {
     log_to_stderr(&log_filter(&arguments));
-    match prepare_and_run(arguments.command) {
+    let ended = match PreparedCommand::prepare(arguments.command) {
+        Ok(Prepared::Python(command)) => return Outcome::Python(command),
+        Ok(Prepared::Rust(work)) => run_prepared(*work),
+        Err(failure) => Err(failure),
+    };
+    Outcome::Exit(match ended {
         Ok(()) => EXIT_SUCCESS,
         Err(failure) => {
             failure.print();
             failure.exit_code()
         }
-    }
+    })
 }
 
-fn prepare_and_run(command: Command) -> Result<(), Failure> {
-    let work = PreparedCommand::prepare(command)?;
+fn run_prepared(work: PreparedCommand) -> Result<(), Failure> {
     let mut builder = Builder::new_multi_thread();
     if let Some(threads) = work.worker_threads() {
         builder.worker_threads(threads);
@@ -131,7 +136,7 @@ fn listen_to_signals(session: &Session, force: CancellationToken) -> Result<(), 
 fn log_filter(arguments: &Arguments) -> String {
     let filter = arguments.log.as_deref().unwrap_or(match arguments.command {
         Command::Start(_) => "info",
-        Command::Tool(_) => "warn",
+        _ => "warn",
     });
     // openraft logs errors for elections and for nodes that have stopped cleanly. The broker reports its failures.
     if filter.contains("openraft") { filter.to_owned() } else { format!("{filter},openraft=off") }

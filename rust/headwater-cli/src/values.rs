@@ -1,13 +1,17 @@
-//! Options that turn the values of a topic into typed columns.
+//! Options that decode keys and values, and turn them into typed columns.
 
 use clap::{Args, ValueEnum};
-use headwater_arrow::{BadRows, FieldSource, TableOptions, ValueSchema};
+use headwater_arrow::{
+    BadRows, Decoding, Definition, Encoding, FieldSource, Format, Schemas, TableOptions, ValueSchema,
+};
+use headwater_env::real::RealDisk;
+use headwater_registry::Registry;
+use tokio::runtime::Handle;
 
-/// The encoding of the values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum ValueFormat {
-    Json,
-}
+use crate::arguments::key_value;
+use crate::connect::Connect;
+use crate::failure::Failure;
+use crate::session::Session;
 
 /// What to do with values that do not match the schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -18,46 +22,134 @@ pub(crate) enum BadRowsMode {
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Typed values")]
+#[command(group = clap::ArgGroup::new("decoded").multiple(true))]
+pub(crate) struct FormatFlags {
+    /// Decode the values: `json`, `avro`, `protobuf`, `json-schema`, or `auto` for the format of each record's schema
+    #[arg(long, value_name = "FORMAT", group = "decoded")]
+    value_format: Option<Format>,
+    /// An `.avsc` or `.proto` file (`FILE#Message`); for an export also fields and types, such as `carrier string, delay
+    /// long` [default: from the registry and the records]
+    #[arg(long, value_name = "SCHEMA", requires = "decoded")]
+    value_schema: Option<String>,
+    /// Decode the keys, with the same formats
+    #[arg(long, value_name = "FORMAT")]
+    key_format: Option<Format>,
+    /// An `.avsc` or `.proto` file for the keys; for an export also a type
+    #[arg(long, value_name = "SCHEMA", requires = "key_format")]
+    key_schema: Option<String>,
+    /// `connect` reads the payload of Kafka Connect's JSON; `debezium` reads the row of a change event and adds `__op`
+    #[arg(long, value_name = "KIND", group = "decoded", value_parser = ["connect", "debezium"], hide_possible_values = true)]
+    envelope: Option<String>,
+    /// Another schema registry: `https://[USER:PASSWORD@]HOST` [default: that of the cluster]
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
+    /// Setting for that registry, such as `ssl.ca.location=ca.pem`; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value, requires = "schema_registry")]
+    schema_registry_config: Vec<(String, String)>,
+}
+
+impl FormatFlags {
+    /// Returns the options of a table with all columns. Without `connect`, only a given registry is used.
+    pub(crate) fn table(
+        &self,
+        session: &Session,
+        connect: Option<&Connect>,
+    ) -> Result<TableOptions, Failure> {
+        let envelope = self.envelope.as_deref().map(str::parse).transpose().map_err(Failure::usage)?;
+        let (value, fields) =
+            encoding(self.value_format.or(envelope.and(Some(Format::Auto))), &self.value_schema, "")?;
+        let (key, key_type) = encoding(self.key_format, &self.key_schema, "key ")?;
+        let fields = value
+            .is_some()
+            .then(|| fields.map_or(FieldSource::Records { sample: None }, FieldSource::Chosen));
+        let mut decoding =
+            Decoding { value: value.unwrap_or_default(), key, key_type, envelope, registry: None };
+        let registry = match (decoding.uses_registry(), &self.schema_registry, connect) {
+            (false, Some(_), _) => {
+                return Err(Failure::usage("`--schema-registry` needs a format with schemas")
+                    .hint("add `--value-format auto`"));
+            }
+            (true, Some(url), _) => Some(
+                Registry::at_url(&session.env, url, &self.schema_registry_config).map_err(Failure::usage)?,
+            ),
+            (true, None, Some(connect)) => Some(Registry::in_cluster(connect.side_admin(session)?)),
+            _ => None,
+        };
+        decoding.registry = registry.map(|registry| Schemas::new(registry, Handle::current()));
+        Ok(TableOptions { fields, decoding, ..TableOptions::default() })
+    }
+}
+
+/// Reads a schema: a file, or what `prefix` completes to a list of fields.
+fn encoding(
+    format: Option<Format>,
+    schema: &Option<String>,
+    prefix: &str,
+) -> Result<(Option<Encoding>, Option<ValueSchema>), Failure> {
+    let (Some(format), Some(schema)) = (format, schema) else {
+        return Ok((format.map(Encoding::from), None));
+    };
+    let definition = Definition::read(&RealDisk, format, schema).map_err(Failure::usage)?;
+    let fields = definition.is_none().then(|| ValueSchema::parse(&format!("{prefix}{schema}")));
+    Ok((Some(Encoding { format, definition }), fields.transpose().map_err(Failure::usage)?))
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Typed values")]
 pub(crate) struct ValueFlags {
-    /// Parse each value as a JSON object, and write a column per field instead of `value`
-    #[arg(long, value_name = "FORMAT", hide_possible_values = true)]
-    value_format: Option<ValueFormat>,
-    /// Fields and types, for example `carrier string, delay long` [default: inferred from the records]
-    #[arg(long, value_name = "FIELDS", requires = "value_format", value_parser = schema)]
-    value_schema: Option<ValueSchema>,
+    #[command(flatten)]
+    formats: FormatFlags,
     /// What to do with a value that does not fit the schema: `fail`, or `column` to set its bad fields to null and keep
     /// it in the column `value_raw`, with the reason in `value_error` [default: `column` if inference finds such
     /// values, otherwise `fail`]
-    #[arg(long, value_name = "HOW", hide_possible_values = true, requires = "value_format")]
+    #[arg(long, value_name = "HOW", hide_possible_values = true, requires = "decoded")]
     bad_rows: Option<BadRowsMode>,
     /// Infer the fields from only this many records; a later value that does not fit is bad [default: all records]
     #[arg(
         long,
         value_name = "COUNT",
         value_parser = clap::value_parser!(u32).range(1..),
-        requires = "value_format",
+        requires = "decoded",
         conflicts_with = "value_schema"
     )]
     sample: Option<u32>,
 }
 
-fn schema(text: &str) -> Result<ValueSchema, String> {
-    ValueSchema::parse(text).map_err(|error| error.to_string())
-}
-
 impl ValueFlags {
+    /// Returns the keyword arguments of `headwater.scan`.
+    pub(crate) fn for_python(&self) -> serde_json::Value {
+        let formats = &self.formats;
+        let registry: Option<serde_json::Value> = formats.schema_registry.clone().map(|url| {
+            formats.schema_registry_config.iter().cloned().chain([("url".to_owned(), url)]).collect()
+        });
+        serde_json::json!({
+            "value_format": formats.value_format.map(Format::name),
+            "value_schema": formats.value_schema,
+            "key_format": formats.key_format.map(Format::name),
+            "key_schema": formats.key_schema,
+            "envelope": formats.envelope,
+            "schema_registry": registry,
+            "bad_rows": self.bad_rows.map(|mode| if mode == BadRowsMode::Fail { "fail" } else { "column" }),
+            "sample": self.sample,
+        })
+    }
+
     /// Returns the options of a table with these `columns`, or with all if there are none.
-    pub(crate) fn table(&self, columns: &[String]) -> TableOptions {
-        let inferred = FieldSource::Records { sample: self.sample.map(|count| count as usize) };
-        TableOptions {
-            columns: (!columns.is_empty()).then(|| columns.to_vec()),
-            fields: self
-                .value_format
-                .map(|_| self.value_schema.clone().map_or(inferred, FieldSource::Chosen)),
-            bad_rows: self.bad_rows.map(|mode| match mode {
-                BadRowsMode::Fail => BadRows::Fail,
-                BadRowsMode::Column => BadRows::Column,
-            }),
+    pub(crate) fn table(
+        &self,
+        columns: &[String],
+        session: &Session,
+        connect: Option<&Connect>,
+    ) -> Result<TableOptions, Failure> {
+        let mut table = self.formats.table(session, connect)?;
+        if let Some(FieldSource::Records { sample }) = &mut table.fields {
+            *sample = self.sample.map(|count| count as usize);
         }
+        table.columns = (!columns.is_empty()).then(|| columns.to_vec());
+        table.bad_rows = self.bad_rows.map(|mode| match mode {
+            BadRowsMode::Fail => BadRows::Fail,
+            BadRowsMode::Column => BadRows::Column,
+        });
+        Ok(table)
     }
 }

@@ -15,11 +15,13 @@ import { Failure, State, Toast } from "./components/status.js";
 import { sampleNodes } from "./components/traffic.js";
 import { AccessPage } from "./pages/access.js";
 import { ClusterPage } from "./pages/cluster.js";
+import { ConnectPage } from "./pages/connect.js";
 import { DoctorPage } from "./pages/doctor.js";
 import { GroupPage } from "./pages/group.js";
 import { GroupsPage } from "./pages/groups.js";
 import { RequireLogin, logOut } from "./pages/login.js";
 import { NodePage } from "./pages/node.js";
+import { SchemasPage, SubjectPage } from "./pages/schemas.js";
 import { TopicPage } from "./pages/topic.js";
 import { TopicsPage } from "./pages/topics.js";
 import { TransactionsPage } from "./pages/transactions.js";
@@ -32,7 +34,9 @@ const SECTIONS = [
   { id: "cluster", title: "Cluster", list: ClusterPage, item: NodePage },
   { id: "topics", title: "Topics", list: TopicsPage, item: TopicPage },
   { id: "groups", title: "Groups", list: GroupsPage, item: GroupPage },
+  { id: "schemas", title: "Schemas", list: SchemasPage, item: SubjectPage },
   { id: "transactions", title: "Transactions", list: TransactionsPage },
+  { id: "connect", title: "Connect", list: ConnectPage },
   { id: "access", title: "Access", list: AccessPage, item: AccessPage },
   { id: "doctor", title: "Doctor", list: DoctorPage },
 ];

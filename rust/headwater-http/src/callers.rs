@@ -14,6 +14,7 @@ use headwater_env::Env;
 use headwater_env::real::RealEnv;
 use headwater_env::sync::Mutex;
 use headwater_record::TopicPartition;
+use headwater_registry::{Cache, Registry};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{Error, Result, Warnings, only};
@@ -79,6 +80,7 @@ pub(crate) struct Callers {
     env: RealEnv,
     login: Login,
     logins: Slots,
+    schemas: Arc<Cache>,
     state: Mutex<State>,
 }
 
@@ -101,7 +103,7 @@ impl Callers {
     pub(crate) fn new(app: &App, backend: Backend) -> Arc<Self> {
         let (env, login, logins) =
             (app.env.clone(), app.config.login.clone(), Slots::new(LOGINS_MAX, "logins"));
-        Arc::new(Self { backend, env, login, logins, state: Mutex::default() })
+        Arc::new(Self { backend, env, login, logins, schemas: Arc::default(), state: Mutex::default() })
     }
 
     /// Returns the caller with these credentials, after a login if the last one is not recent.
@@ -183,7 +185,8 @@ impl Callers {
             }
             let (credentials, runtime) = (credentials.clone(), self.backend.runtime.clone());
             let (writer, timestamps) = Default::default();
-            let caller = Caller { credentials, admin, runtime, bootstrap, writer, timestamps };
+            let schemas = Arc::clone(&self.schemas);
+            let caller = Caller { credentials, admin, runtime, bootstrap, writer, timestamps, schemas };
             if error.is_none() {
                 self.state.lock().brokers = Some(caller.brokers());
             }
@@ -214,9 +217,15 @@ pub(crate) struct Caller {
     bootstrap: Bootstrap,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) timestamps: Mutex<Timestamps>,
+    schemas: Arc<Cache>,
 }
 
 impl Caller {
+    /// Returns the schema registry, with the permissions of this caller.
+    pub(crate) fn registry(&self) -> Registry {
+        Registry::with_cache(self.admin.clone(), Arc::clone(&self.schemas))
+    }
+
     /// Returns the bootstrap servers and the known brokers, for a new producer or consumer.
     pub(crate) fn brokers(&self) -> Bootstrap {
         let Bootstrap::Servers(seeds) = &self.bootstrap else { return self.bootstrap.clone() };

@@ -23,6 +23,7 @@ mod metrics;
 mod origin;
 mod proxy_v2;
 mod records;
+mod registry;
 mod request;
 mod routes;
 

@@ -68,6 +68,12 @@ impl Tokens {
         self.grants.lock().get(token).filter(|grant| grant.is_valid(env.now())).cloned()
     }
 
+    /// Accepts the owner's token as a password, because the clients of a schema registry cannot add a header.
+    fn in_password(&self, headers: &HeaderMap) -> Option<Credentials> {
+        let Credentials::Password { password, .. } = authorization(headers)? else { return None };
+        self.grants.lock().get(&*password)?.expires_at.is_none().then_some(Credentials::OfServer)
+    }
+
     fn issue(&self, env: &RealEnv, credentials: Credentials, expires_at: Instant) -> Result<String> {
         let (mut grants, now) = (self.grants.lock(), env.now());
         grants.retain(|_, grant| grant.is_valid(now));
@@ -101,7 +107,7 @@ impl App {
         let of_token = self.tokens.find(&self.env, headers).map(|grant| grant.credentials);
         match &self.config.login {
             Login::Anonymous => Ok(Credentials::OfServer),
-            Login::Token => of_token.ok_or_else(|| {
+            Login::Token => of_token.or_else(|| self.tokens.in_password(headers)).ok_or_else(|| {
                 missing("TOKEN_REQUIRED", "this server needs its token").hint(
                     "open the link that it has printed, or send the token in the header `Headwater-Token`",
                 )

@@ -16,7 +16,7 @@ use crate::connection::Peer;
 use crate::error::{Error, Result};
 
 pub(crate) const RECORDS_BODY_BYTES_MAX: usize = 8 << 20;
-const OTHER_BODY_BYTES_MAX: usize = 2 << 20;
+pub(crate) const OTHER_BODY_BYTES_MAX: usize = 2 << 20;
 const ALL_BODIES_BYTES_MAX: usize = 64 << 20;
 /// This much of each body does not count, so that large uploads cannot block small ones.
 const FREE_BODY_BYTES: usize = 64 << 10;

@@ -17,7 +17,7 @@ use crate::connection::Peer;
 use crate::error::{Error, Result};
 use crate::login::TOKEN_HEADER;
 use crate::records::{download, page, produce, tail};
-use crate::{App, Login, console, login, metrics, origin, proxy_v2};
+use crate::{App, Login, console, login, metrics, origin, proxy_v2, registry};
 
 /// The headers of every response that does not set them. A browser neither runs nor embeds such a response.
 const DEFAULT_HEADERS: [(HeaderName, &str); 5] = [
@@ -60,6 +60,28 @@ fn routes() -> Router {
         .route("/topics/{topic}/partitions", get(proxy_v2::partitions))
         .route("/topics/{topic}/partitions/{partition}", get(proxy_v2::partition).post(proxy_v2::produce))
         .route("/topics/{topic}/partitions/{partition}/offsets", get(proxy_v2::offsets))
+        .route("/subjects", get(registry::serve))
+        .route("/subjects/{subject}", post(registry::serve).delete(registry::serve))
+        .route("/subjects/{subject}/metadata", get(registry::serve))
+        .route("/subjects/{subject}/versions", get(registry::serve).post(registry::serve))
+        .route("/subjects/{subject}/versions/{version}", get(registry::serve).delete(registry::serve))
+        .route("/subjects/{subject}/versions/{version}/schema", get(registry::serve))
+        .route("/subjects/{subject}/versions/{version}/referencedby", get(registry::serve))
+        .route("/schemas", get(registry::serve))
+        .route("/schemas/types", get(registry::serve))
+        .route("/schemas/ids/{id}", get(registry::serve))
+        .route("/schemas/ids/{id}/schema", get(registry::serve))
+        .route("/schemas/ids/{id}/subjects", get(registry::serve))
+        .route("/schemas/ids/{id}/versions", get(registry::serve))
+        .route("/schemas/guids/{guid}", get(registry::serve))
+        .route("/schemas/guids/{guid}/ids", get(registry::serve))
+        .route("/compatibility/subjects/{subject}/versions", post(registry::serve))
+        .route("/compatibility/subjects/{subject}/versions/{version}", post(registry::serve))
+        .route("/config", get(registry::serve).put(registry::serve).delete(registry::serve))
+        .route("/config/{subject}", get(registry::serve).put(registry::serve).delete(registry::serve))
+        .route("/mode", get(registry::serve).put(registry::serve).delete(registry::serve))
+        .route("/mode/{subject}", get(registry::serve).put(registry::serve).delete(registry::serve))
+        .route("/contexts", get(registry::serve))
         .route("/metrics", get(metrics::scrape))
         .route("/health/live", get(cluster::live))
         .route("/health/ready", get(cluster::ready))

@@ -22,11 +22,12 @@ use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
 use crate::offset_spec::{read_isolation, read_offset_spec};
 use crate::runtime::{OwnerProcess, env};
+use crate::schema_registry::LastRegistry;
 use crate::settings::{config_value, read_changes};
 use crate::sources::ReadConfig;
 use crate::target;
 use crate::tuples::{self, by_partition, make, read_partition, read_partitions};
-use crate::values::table_options;
+use crate::values::TableArguments;
 use crate::wait::{seconds, wait};
 use crate::{access, export, selection};
 
@@ -470,11 +471,13 @@ impl Admin {
         signature = (
             topic, to, *, overwrite=false, widen_earlier=false, partitions=None, start=None, end=None,
             on_data_loss="fail", isolation_level=None, progress=None, columns=None, value_format=None,
-            value_schema=None, bad_rows=None, sample=None
+            value_schema=None, bad_rows=None, sample=None,
+            key_format=None, key_schema=None, envelope=None, schema_registry=None
         ),
         text_signature = "(self, topic, to, *, overwrite=False, widen_earlier=False, partitions=None, start=None, \
             end=None, on_data_loss='fail', isolation_level=None, progress=True, columns=None, value_format=None, \
-            value_schema=None, bad_rows=None, sample=None)"
+            value_schema=None, bad_rows=None, sample=None, \
+            key_format=None, key_schema=None, envelope=None, schema_registry=None)"
     )]
     #[expect(clippy::too_many_arguments, reason = "the options of an export")]
     fn export<'py>(
@@ -495,9 +498,16 @@ impl Admin {
         value_schema: Option<&Bound<'py, PyAny>>,
         bad_rows: Option<&str>,
         sample: Option<usize>,
+        key_format: Option<&str>,
+        key_schema: Option<&Bound<'_, PyAny>>,
+        envelope: Option<&str>,
+        schema_registry: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.owner.check("Admin")?;
-        let table = table_options(py, columns, value_format, value_schema, bad_rows, sample)?;
+        let (key, value) = ((key_format, key_schema), (value_format, value_schema));
+        let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample };
+        let table =
+            table.read(py, |given| LastRegistry::default().get(given, self.inner.client()).map(Some))?;
         let request = export::Request {
             topic,
             to: &to,

@@ -232,6 +232,11 @@ impl Broker {
         })
     }
 
+    #[getter]
+    fn schema_registry_url<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        self.console(py, None, false)?.getattr("schema_registry_url")
+    }
+
     fn stop(&self, py: Python<'_>) -> PyResult<()> {
         self.inner.owner.check("Broker")?;
         self.release();

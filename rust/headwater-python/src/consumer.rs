@@ -21,7 +21,6 @@ use pyo3::types::{PyDict, PyString};
 use pyo3::{PyTraverseError, PyVisit};
 
 use crate::client_settings::{ClientSettings, warn};
-use crate::config::take_callable;
 use crate::errors::{IntoPyErr, misuse};
 use crate::listener::Listener;
 use crate::offset_spec::read_timestamp;
@@ -29,9 +28,11 @@ use crate::poll_arrow::{ArrowBatch, poll_arrow};
 use crate::poll_warning::{CHECK_INTERVAL, PollWarning};
 use crate::record::{Deserializers, Record, decode};
 use crate::runtime::{OwnerProcess, env, runtime};
+use crate::schema_registry::LastRegistry;
+use crate::serializer::Serializer;
 use crate::target;
 use crate::tuples::{self, by_partition, read_offsets, read_partition, read_partitions};
-use crate::values::table_options;
+use crate::values::TableArguments;
 use crate::wait::{seconds, wait};
 
 /// Default number of records per poll, as in Kafka's `max.poll.records`.
@@ -51,6 +52,7 @@ pub(crate) struct Consumer {
     pub(crate) ahead: ReadAhead<Record>,
     deserializers: Deserializers,
     state: Mutex<State>,
+    registry: LastRegistry,
     warning: PollWarning,
     closed: AtomicBool,
     owner: OwnerProcess,
@@ -76,8 +78,8 @@ impl Consumer {
     ) -> PyResult<Self> {
         let py = target.py();
         let deserializers = Deserializers {
-            key: take_callable(config, "key_deserializer")?,
-            value: take_callable(config, "value_deserializer")?,
+            key: Serializer::take(config, "key_deserializer")?,
+            value: Serializer::take(config, "value_deserializer")?,
         };
         let mut given = ClientSettings::read(target, config, &ConsumerConfig::keys())?;
         given.of_file.extend(group.map(|group| ("group.id".to_owned(), group)));
@@ -96,6 +98,7 @@ impl Consumer {
             inner,
             deserializers,
             state: Mutex::default(),
+            registry: LastRegistry::default(),
             warning: PollWarning::default(),
             closed: AtomicBool::new(false),
             owner: OwnerProcess::current(),
@@ -179,7 +182,8 @@ impl Consumer {
 
     #[pyo3(signature = (
         *, max_records=None, timeout=None, columns=None,
-        value_format=None, value_schema=None, bad_rows=None
+        value_format=None, value_schema=None, bad_rows=None,
+        key_format=None, key_schema=None, envelope=None, schema_registry=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "the options of a poll")]
     fn poll_arrow(
@@ -191,9 +195,15 @@ impl Consumer {
         value_format: Option<&str>,
         value_schema: Option<&Bound<'_, PyAny>>,
         bad_rows: Option<&str>,
+        key_format: Option<&str>,
+        key_schema: Option<&Bound<'_, PyAny>>,
+        envelope: Option<&str>,
+        schema_registry: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<ArrowBatch> {
         self.check_open(py)?;
-        let table = table_options(py, columns, value_format, value_schema, bad_rows, None)?;
+        let (key, value) = ((key_format, key_schema), (value_format, value_schema));
+        let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample: None };
+        let table = table.read(py, |given| self.registry.get(given, self.inner.client()).map(Some))?;
         poll_arrow(self, py, max_records, timeout, &table)
     }
 
@@ -428,8 +438,8 @@ impl Consumer {
 
     /// Lets Python collect a consumer that its callbacks, its deserializers or a traceback refer to.
     fn __traverse__(&self, visit: PyVisit<'_>) -> Result<(), PyTraverseError> {
-        visit.call(&self.deserializers.key)?;
-        visit.call(&self.deserializers.value)?;
+        visit.call(self.deserializers.key.as_ref().map(|one| &one.function))?;
+        visit.call(self.deserializers.value.as_ref().map(|one| &one.function))?;
         // A consumer whose lock is held is in use, so it is not garbage.
         if let Some(state) = self.state.try_lock() {
             state.listener.traverse(&visit)?;

@@ -73,7 +73,10 @@ impl IntoPyErr for ExportError {
         match self {
             Self::Scan(error) => error.into_py_err(py),
             Self::Exists { .. } => {
-                let hint = format!("{message}; pass overwrite=True to replace it");
+                let hint = format!(
+                    "{message}; pass overwrite=True to replace it, or use headwater.lake.export for a table that \
+                     later exports continue"
+                );
                 pyo3::exceptions::PyFileExistsError::new_err(hint)
             }
             Self::Infer(error) => error.into_py_err(py),

@@ -37,12 +37,15 @@ mod progress;
 mod record;
 mod runtime;
 mod scan;
+mod schema_registry;
 mod secure;
 mod selection;
 mod send_arrow;
+mod serializer;
 mod settings;
 mod signals;
 mod sources;
+mod table_file;
 mod target;
 mod temporary;
 mod tuples;
@@ -82,6 +85,8 @@ mod _headwater {
     use super::scan::{Scan, infer_schema, scan};
     #[pymodule_export]
     use super::secure::{prepare_secrets, write_client_file};
+    #[pymodule_export]
+    use super::table_file::{TableFile, exchange_paths};
     #[pymodule_export]
     use super::values::InferredSchema;
     use super::*;

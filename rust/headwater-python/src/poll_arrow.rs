@@ -143,8 +143,9 @@ fn infer(
     fetched: &[FetchedPartition],
     table: &TableOptions,
 ) -> PyResult<Projection> {
-    let before = consumer.inferred();
+    let mut before = consumer.inferred();
     let Some(first) = fetched.first() else {
+        before.add_fetched(table, fetched.iter().cloned()).map_err(|error| error.into_py_err(py))?;
         // Selected fields may only be unknown because no record has arrived yet.
         let all = TableOptions { columns: None, ..table.clone() };
         let projection =
@@ -152,7 +153,8 @@ fn infer(
         return projection.map_err(|error| error.into_py_err(py));
     };
     let mut after = before.clone();
-    without_gil(py, || after.add_fetched(fetched.iter().cloned())).map_err(|error| error.into_py_err(py))?;
+    without_gil(py, || after.add_fetched(table, fetched.iter().cloned()))
+        .map_err(|error| error.into_py_err(py))?;
     let projection = table.inferred(&after, Coverage::SoFar).map_err(|error| error.into_py_err(py))?;
     if after.schema(Coverage::SoFar).fields() != before.schema(Coverage::SoFar).fields() {
         values::print_schema(py, &first.topic, &after, Coverage::SoFar)?;

@@ -11,11 +11,10 @@ use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig,
 use headwater_env::sync::Mutex;
 use headwater_record::RecordHeader;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyString};
+use pyo3::types::{PyDict, PyList, PyString};
 
 use crate::bytes_like::{OwnedHeaders, bytes_like, check_serialized, headers};
 use crate::client_settings::{ClientSettings, warn};
-use crate::config::take_callable;
 use crate::consumer::Consumer;
 use crate::delivery::{Delivery, Reports};
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
@@ -23,7 +22,9 @@ use crate::hints;
 use crate::offset_spec::read_timestamp;
 use crate::open_producers;
 use crate::runtime::{OwnerProcess, env, runtime};
+use crate::schema_registry::LastRegistry;
 use crate::send_arrow;
+use crate::serializer::Serializer;
 use crate::target;
 use crate::tuples::{read_group_metadata, read_offsets};
 use crate::wait::{seconds, wait};
@@ -37,8 +38,9 @@ pub(crate) struct Producer {
     inner: Arc<headwater_client::Producer>,
     reports: Arc<Reports>,
     topics: Mutex<Topics>,
-    key_serializer: Option<Py<PyAny>>,
-    value_serializer: Option<Py<PyAny>>,
+    key_serializer: Option<Serializer>,
+    value_serializer: Option<Serializer>,
+    registry: LastRegistry,
     closed: AtomicBool,
     owner: OwnerProcess,
 }
@@ -65,8 +67,8 @@ impl Producer {
     #[pyo3(signature = (target, **config))]
     fn new(target: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyDict>>) -> PyResult<Self> {
         let py = target.py();
-        let key_serializer = take_callable(config, "key_serializer")?;
-        let value_serializer = take_callable(config, "value_serializer")?;
+        let key_serializer = Serializer::take(config, "key_serializer")?;
+        let value_serializer = Serializer::take(config, "value_serializer")?;
         let settings = ClientSettings::read(target, config, &ProducerConfig::keys())?.parse(py, &[])?;
         let reports = Arc::new(Reports::default());
         let bootstrap = target::bootstrap(target)?;
@@ -83,6 +85,7 @@ impl Producer {
             topics: Mutex::default(),
             key_serializer,
             value_serializer,
+            registry: LastRegistry::default(),
             closed: AtomicBool::new(false),
             owner: OwnerProcess::current(),
         })
@@ -102,10 +105,11 @@ impl Producer {
         on_delivery: Option<Py<PyAny>>,
     ) -> PyResult<()> {
         self.check_open(py)?;
-        let topic = self.topic(topic)?;
-        let (key, value) = self.serialized(py, key, value)?;
+        let (name, topic) = (topic, self.topic(topic)?);
+        let [key, value, headers] = self.serialized(name, [key, value, headers.cloned()])?;
         let timestamp = timestamp.map(|at| read_timestamp("timestamp", at)).transpose()?;
-        let parts = RecordArguments::new(key.as_ref(), value.as_ref(), headers, partition, timestamp)?;
+        let parts =
+            RecordArguments::new(key.as_ref(), value.as_ref(), headers.as_ref(), partition, timestamp)?;
         self.append(py, &topic, &parts, on_delivery)?;
         self.reports.run_while_sending(py)
     }
@@ -123,10 +127,11 @@ impl Producer {
         timestamp: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Delivery> {
         self.check_open(py)?;
-        let topic = self.topic(topic)?;
-        let (key, value) = self.serialized(py, key, value)?;
+        let (name, topic) = (topic, self.topic(topic)?);
+        let [key, value, headers] = self.serialized(name, [key, value, headers.cloned()])?;
         let timestamp = timestamp.map(|at| read_timestamp("timestamp", at)).transpose()?;
-        let parts = RecordArguments::new(key.as_ref(), value.as_ref(), headers, partition, timestamp)?;
+        let parts =
+            RecordArguments::new(key.as_ref(), value.as_ref(), headers.as_ref(), partition, timestamp)?;
         let borrowed = parts.borrow_headers();
         let record = parts.record(&borrowed, None);
         let handle = self.retried(py, &topic, &record, || self.inner.produce_tracked(&topic, &record))?;
@@ -144,7 +149,7 @@ impl Producer {
         timestamps: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<usize> {
         self.check_open(py)?;
-        let topic = self.topic(topic)?;
+        let (name, topic) = (topic, self.topic(topic)?);
         let mut keys = keys.map(|keys| keys.try_iter()).transpose()?;
         let mut timestamps = timestamps.map(|timestamps| timestamps.try_iter()).transpose()?;
         let mut count = 0;
@@ -154,8 +159,9 @@ impl Producer {
                 Some(timestamp) if !timestamp.is_none() => Some(read_timestamp("timestamps", &timestamp)?),
                 _ => None,
             };
-            let (key, value) = self.serialized(py, key, Some(value?))?;
-            let parts = RecordArguments::new(key.as_ref(), value.as_ref(), None, partition, timestamp)?;
+            let [key, value, headers] = self.serialized(name, [key, Some(value?), None])?;
+            let parts =
+                RecordArguments::new(key.as_ref(), value.as_ref(), headers.as_ref(), partition, timestamp)?;
             self.append(py, &topic, &parts, None)?;
             count += 1;
         }
@@ -163,7 +169,8 @@ impl Producer {
     }
 
     #[pyo3(signature = (
-        topic, data, *, key=None, value=None, headers=None, partition=None, timestamp=None, value_format=None
+        topic, data, *, key=None, value=None, headers=None, partition=None, timestamp=None, value_format=None,
+        schema_registry=None
     ))]
     #[expect(clippy::too_many_arguments, reason = "one argument per column role")]
     fn send_arrow(
@@ -177,9 +184,12 @@ impl Producer {
         partition: Option<String>,
         timestamp: Option<String>,
         value_format: Option<&str>,
+        schema_registry: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<u64> {
         self.check_open(py)?;
-        let value_format = send_arrow::value_format(py, value_format)?;
+        let value_format = send_arrow::value_format(py, value_format, schema_registry.is_some(), || {
+            self.registry.get(schema_registry, self.inner.client())
+        })?;
         let columns = SendColumns { topic, key, value, value_format, headers, partition, timestamp };
         let sent = send_arrow::run(&self.inner, &self.reports, data, &columns)?;
         self.reports.run_while_sending(py)?;
@@ -341,25 +351,29 @@ impl Producer {
         Ok(handle)
     }
 
-    #[expect(clippy::type_complexity, reason = "key and value are both optional")]
+    /// Applies the serializers to key and value. They may add to a copy of the headers.
     fn serialized<'py>(
         &self,
-        py: Python<'py>,
-        key: Option<Bound<'py, PyAny>>,
-        value: Option<Bound<'py, PyAny>>,
-    ) -> PyResult<(Option<Bound<'py, PyAny>>, Option<Bound<'py, PyAny>>)> {
-        let apply = |with: &Option<Py<PyAny>>, part: Option<Bound<'py, PyAny>>, what| match (with, part) {
+        topic: &Bound<'py, PyString>,
+        [key, value, mut given]: [Option<Bound<'py, PyAny>>; 3],
+    ) -> PyResult<[Option<Bound<'py, PyAny>>; 3]> {
+        let mut apply = |with: &Option<Serializer>, part, what| match (with, part) {
             (Some(with), Some(part)) => {
-                let made = with.bind(py).call1((part,))?;
+                let made = with.call(part, topic, || {
+                    let copy = PyList::new(topic.py(), headers(given.as_ref())?)?;
+                    given = Some(copy.clone().into_any());
+                    Ok(copy)
+                })?;
                 check_serialized(&made, what)?;
                 Ok::<_, PyErr>(Some(made))
             }
             (_, part) => Ok(part),
         };
-        Ok((
+        Ok([
             apply(&self.key_serializer, key, "key_serializer")?,
             apply(&self.value_serializer, value, "value_serializer")?,
-        ))
+            given,
+        ])
     }
 
     fn append(

@@ -14,6 +14,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList, PyString, PyTuple, PyType};
 
 use crate::errors::IntoPyErr;
+use crate::serializer::Serializer;
 use crate::{bytes_like, display};
 
 /// The bytes of a field in its batch.
@@ -265,23 +266,26 @@ impl RecordFormat for Record {
 /// The optional deserializers of a consumer. Without one, keys and values stay bytes.
 #[derive(Default)]
 pub(crate) struct Deserializers {
-    pub(crate) key: Option<Py<PyAny>>,
-    pub(crate) value: Option<Py<PyAny>>,
+    pub(crate) key: Option<Serializer>,
+    pub(crate) value: Option<Serializer>,
 }
 
 /// Returns the field at `span`: deserialized, unless it is null or there is no deserializer.
 fn field(
     py: Python<'_>,
-    deserializer: Option<&Py<PyAny>>,
-    batch: &Batch,
+    deserializer: Option<&Serializer>,
+    record: &Record,
     span: Span,
-    part_and_offset: (&str, i64),
+    part: &str,
 ) -> PyResult<Field> {
+    let batch = &record.batch;
     let Some((deserializer, bytes)) = deserializer.and_then(|one| Some((one, batch.bytes(py, span)?))) else {
         return Ok(Field::Raw(span));
     };
-    let object = deserializer.call1(py, (bytes,));
-    object.map(Field::Deserialized).map_err(|error| add_note(py, error, batch, part_and_offset))
+    let object = deserializer.call(bytes.into_any(), batch.topic.bind(py), || record.headers(py));
+    Ok(Field::Deserialized(
+        object.map_err(|error| add_note(py, error, batch, (part, record.offset)))?.unbind(),
+    ))
 }
 
 /// Adds a note that names the record to the exception of a deserializer.
@@ -379,13 +383,16 @@ impl RecordLayout {
             at.map_or(NULL, |at| Span { start: (at.start - block) as u32, length: at.len() as u32 })
         };
         let header = |(name, value): (Address, Address)| Header { name: span(name), value: span(value) };
-        Ok(Record {
+        let mut record = Record {
             offset: self.offset,
             timestamp: self.timestamp,
-            key: field(py, deserializers.key.as_ref(), &batch, span(self.key), ("key", self.offset))?,
-            value: field(py, deserializers.value.as_ref(), &batch, span(self.value), ("value", self.offset))?,
+            key: Field::Raw(NULL),
+            value: Field::Raw(NULL),
             headers: (!self.headers.is_empty()).then(|| self.headers.into_iter().map(header).collect()),
             batch,
-        })
+        };
+        record.key = field(py, deserializers.key.as_ref(), &record, span(self.key), "key")?;
+        record.value = field(py, deserializers.value.as_ref(), &record, span(self.value), "value")?;
+        Ok(record)
     }
 }

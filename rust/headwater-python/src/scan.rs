@@ -17,7 +17,7 @@ use pyo3::types::PyCapsule;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::runtime::OwnerProcess;
 use crate::sources::{self, ReadConfig};
-use crate::values::{self, InferredSchema};
+use crate::values::{self, InferredSchema, TableArguments};
 use crate::wait::without_gil;
 use crate::{capsule, hints, selection, signals};
 
@@ -37,6 +37,8 @@ pub(crate) struct Scan {
     plan: ScanPlan,
     table: TableOptions,
     config: ReadConfig,
+    /// What earlier scans have inferred, if this one continues them.
+    earlier: OnceLock<Inferred>,
     // These are set when they are first needed.
     extent: OnceLock<Arc<Extent>>,
     inferred: OnceLock<Arc<Inferred>>,
@@ -45,6 +47,9 @@ pub(crate) struct Scan {
     owner: OwnerProcess,
 }
 
+/// The first offset and the end of each partition.
+type Ranges = BTreeMap<i32, (i64, i64)>;
+
 /// Why a stream has failed.
 type Failure = Arc<Mutex<Option<ScanError>>>;
 
@@ -52,7 +57,8 @@ type Failure = Arc<Mutex<Option<ScanError>>>;
 #[pyfunction]
 #[pyo3(signature = (
     topic, target, *, start=None, end=None, partitions=None, on_data_loss="fail", isolation_level=None, columns=None,
-    batch_size=65_536, value_format=None, value_schema=None, bad_rows=None, sample=None, config=None
+    batch_size=65_536, value_format=None, value_schema=None, bad_rows=None, sample=None, config=None,
+    key_format=None, key_schema=None, envelope=None, schema_registry=None
 ))]
 #[expect(clippy::too_many_arguments, reason = "the options of a scan")]
 pub(crate) fn scan(
@@ -71,14 +77,20 @@ pub(crate) fn scan(
     bad_rows: Option<&str>,
     sample: Option<usize>,
     config: Option<&Bound<'_, PyAny>>,
+    key_format: Option<&str>,
+    key_schema: Option<&Bound<'_, PyAny>>,
+    envelope: Option<&str>,
+    schema_registry: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<Scan> {
     if batch_size == 0 || batch_size > ROWS {
         return Err(misuse(py, &format!("batch_size expects a number from 1 to {ROWS}, got {batch_size}")));
     }
     let limits = BatchLimits { rows: batch_size, bytes: BATCH_BYTES, ..BatchLimits::default() };
     let plan = ScanPlan { limits, ..selection::plan(py, &topic, start, end, partitions, on_data_loss)? };
-    let table = values::table_options(py, columns, value_format, value_schema, bad_rows, sample)?;
+    let (key, value) = ((key_format, key_schema), (value_format, value_schema));
+    let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample };
     let config = ReadConfig::read(target.bind(py), config, isolation_level)?;
+    let table = table.read(py, |given| sources::registry(given, target.bind(py), &config))?;
     Scan::new(py, topic, target, plan, table, config)
 }
 
@@ -86,7 +98,7 @@ pub(crate) fn scan(
 #[pyfunction]
 #[pyo3(signature = (
     topic, target, *, value_format="json", sample=None, start=None, end=None, partitions=None, isolation_level=None,
-    config=None
+    config=None, envelope=None, schema_registry=None
 ))]
 #[expect(clippy::too_many_arguments, reason = "the options of a scan")]
 pub(crate) fn infer_schema(
@@ -100,10 +112,19 @@ pub(crate) fn infer_schema(
     partitions: Option<Vec<i32>>,
     isolation_level: Option<&str>,
     config: Option<&Bound<'_, PyAny>>,
+    envelope: Option<&str>,
+    schema_registry: Option<&Bound<'_, PyAny>>,
 ) -> PyResult<InferredSchema> {
     let plan = selection::plan(py, &topic, start, end, partitions, "fail")?;
-    let table = values::table_options(py, None, Some(value_format), None, None, sample)?;
+    let table = TableArguments {
+        value: (Some(value_format), None),
+        envelope,
+        schema_registry,
+        sample,
+        ..Default::default()
+    };
     let config = ReadConfig::read(target.bind(py), config, isolation_level)?;
+    let table = table.read(py, |given| sources::registry(given, target.bind(py), &config))?;
     let scan = Scan::new(py, topic, target, plan, table, config)?;
     Ok(scan.inferred(py)?.clone().into())
 }
@@ -119,9 +140,9 @@ impl Scan {
     ) -> PyResult<Scan> {
         let known = table.known().map_err(|error| error.into_py_err(py))?;
         let projection = known.map(OnceLock::from).unwrap_or_default();
-        let (extent, inferred, failure) = Default::default();
+        let (earlier, extent, inferred, failure) = Default::default();
         let owner = OwnerProcess::current();
-        Ok(Scan { topic, target, plan, table, config, extent, inferred, projection, failure, owner })
+        Ok(Scan { topic, target, plan, table, config, earlier, extent, inferred, projection, failure, owner })
     }
 
     /// Opens the sources for one pass over the records, and returns the plan with their extent.
@@ -148,9 +169,10 @@ impl Scan {
         if let Some(known) = self.inferred.get() {
             return Ok(known);
         }
-        let mut inferred = Inferred::default();
+        let mut inferred = self.earlier.get().cloned().unwrap_or_default();
         let add = |inferred: &mut Inferred, plan: &ScanPlan, sources, sample| {
-            let added = without_gil(py, || inferred.add_scan(plan, sources, sample, &mut |_, _| {}));
+            let added =
+                without_gil(py, || inferred.add_scan(&self.table, plan, sources, sample, &mut |_, _| {}));
             added.map_err(|error| error.into_py_err(py))
         };
         let (plan, sources) = self.open(py, BytesLayout::Binary)?;
@@ -168,7 +190,9 @@ impl Scan {
         }
         let (inferred, coverage) = (self.inferred(py)?, self.table.coverage());
         let projection = self.table.inferred(inferred, coverage).map_err(|error| error.into_py_err(py))?;
-        values::print_schema(py, &self.topic, inferred, coverage)?;
+        if self.earlier.get().is_none() {
+            values::print_schema(py, &self.topic, inferred, coverage)?;
+        }
         values::warn(py, &self.table.warnings(inferred))?;
         Ok(self.projection.get_or_init(|| projection))
     }
@@ -202,6 +226,28 @@ impl Scan {
             self.open(py, BytesLayout::Binary)?;
         }
         Ok(self.extent.get().map(|extent| extent.end_offsets()).unwrap_or_default())
+    }
+
+    /// Fixes the records without issuing warnings, and returns the id of the topic and the offsets.
+    fn _extent(&self, py: Python<'_>) -> PyResult<(Option<String>, Ranges)> {
+        let (target, interrupt) = (self.target.bind(py), &self.plan.interrupt);
+        let mut sources = sources::open(target, &self.topic, BytesLayout::Binary, &self.config, interrupt)?;
+        let extent = without_gil(py, || Extent::of(&self.plan, &mut sources));
+        let extent = extent.map_err(|error| error.into_py_err(py))?;
+        let extent = self.extent.get_or_init(|| Arc::new(extent));
+        let id = (extent.topic_id != headwater_record::Uuid::ZERO).then(|| extent.topic_id.to_string());
+        let ranges = extent.partitions.iter().map(|at| (at.partition, (at.range.start, at.range.end)));
+        Ok((id, ranges.collect()))
+    }
+
+    /// Infers the fields, starting from an `earlier` result of this method; `None` if the scan infers nothing.
+    fn _infer_after(&self, py: Python<'_>, earlier: Option<&str>) -> PyResult<Option<String>> {
+        let earlier = earlier.map_or_else(|| Some(Inferred::default()), Inferred::from_json);
+        let earlier =
+            earlier.ok_or_else(|| misuse(py, "the stored schema is damaged, or of a newer version"))?;
+        self.earlier.get_or_init(|| earlier);
+        self.projection(py)?;
+        Ok(self.inferred.get().map(|inferred| inferred.to_json()))
     }
 
     /// Returns the exception for the last failure of a stream. Libraries that read the stream only get its message.
@@ -284,6 +330,8 @@ impl IntoPyErr for ScanError {
             error @ ScanError::Recreated { .. } => {
                 ExceptionClass::Offset.error(py, &error.to_string(), None, false, false)
             }
+            ScanError::Decode(DecodeError::Registry(reason)) => signals::take_raised()
+                .unwrap_or_else(|| ExceptionClass::ConnectionFailed.error(py, &reason, None, true, false)),
             error @ ScanError::Decode(_) => ExceptionClass::CorruptRecord.error(
                 py,
                 &message(&error),

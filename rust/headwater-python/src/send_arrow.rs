@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use arrow_schema::ArrowError;
+use headwater_arrow::Schemas;
 use headwater_arrow::send::{RecordSink, SendColumns, SendError, ValueFormat, rows_before, send};
 use headwater_client::{ProduceError, ProduceRecord, Producer, TopicHandle};
 use headwater_env::Env;
@@ -21,11 +22,20 @@ use crate::wait::{wait, without_gil};
 const ATTACH_EVERY: Duration = Duration::from_millis(50);
 
 /// Parses the `value_format` argument.
-pub(crate) fn value_format(py: Python<'_>, name: Option<&str>) -> PyResult<ValueFormat> {
+pub(crate) fn value_format(
+    py: Python<'_>,
+    name: Option<&str>,
+    has_registry: bool,
+    registry: impl FnOnce() -> PyResult<Schemas>,
+) -> PyResult<ValueFormat> {
     match name {
+        Some("avro") => registry().map(ValueFormat::Avro),
+        _ if has_registry => Err(misuse(py, "schema_registry needs value_format=\"avro\"")),
         None => Ok(ValueFormat::ByType),
         Some("json") => Ok(ValueFormat::Json),
-        Some(other) => Err(misuse(py, &format!("value_format expects \"json\" or None, got \"{other}\""))),
+        Some(other) => {
+            Err(misuse(py, &format!("value_format expects \"json\", \"avro\" or None, got \"{other}\"")))
+        }
     }
 }
 
@@ -45,7 +55,9 @@ pub(crate) fn run(
     sent.map_err(|error| {
         let message = error.to_string();
         match error {
-            SendError::Plan(_) | SendError::Row { .. } => misuse(py, &message),
+            SendError::Plan(_) | SendError::Row { .. } => {
+                signals::take_raised().unwrap_or_else(|| misuse(py, &message))
+            }
             SendError::Data { row, source } => match python_error(&source) {
                 Some(raised) => {
                     in_context(py, raised.clone_ref(py), &format!("row {row}"), &rows_before(row))

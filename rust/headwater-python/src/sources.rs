@@ -7,7 +7,7 @@ use headwater_arrow::source::{
     ClusterSources, Isolation, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources,
     StoppedDirError,
 };
-use headwater_arrow::{BytesLayout, Interrupt};
+use headwater_arrow::{BytesLayout, Interrupt, Schemas};
 use headwater_client::{AdminConfig, Client, ConsumerConfig, Runtime};
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
@@ -19,8 +19,8 @@ use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints;
 use crate::offset_spec::read_isolation;
 use crate::runtime::{env, runtime};
-use crate::target;
 use crate::wait::without_gil;
+use crate::{schema_registry, target};
 
 /// The arguments `config` and `isolation_level` of a scan.
 #[derive(Clone, Debug)]
@@ -91,7 +91,7 @@ pub(crate) fn open(
         };
         return Ok(logs.into_iter().map(source).collect());
     }
-    if !target.is_instance_of::<PyString>() && target.hasattr("__fspath__")? {
+    if is_directory(target)? {
         let directory: PathBuf = target.extract()?;
         let env = env()?;
         let opened = without_gil(py, || {
@@ -101,6 +101,35 @@ pub(crate) fn open(
         return opened.map_err(|error| error.into_py_err(py));
     }
     of_cluster(target, topic, config, interrupt)
+}
+
+fn is_directory(target: &Bound<'_, PyAny>) -> PyResult<bool> {
+    Ok(!target.is_instance_of::<PyString>() && target.hasattr("__fspath__")?)
+}
+
+/// Returns the given schema registry, or that of `target`.
+pub(crate) fn registry(
+    given: Option<&Bound<'_, PyAny>>,
+    target: &Bound<'_, PyAny>,
+    config: &ReadConfig,
+) -> PyResult<Option<Schemas>> {
+    if given.is_some() {
+        return given.map(schema_registry::at_url).transpose();
+    }
+    if is_directory(target)? {
+        let (py, directory) = (target.py(), target.extract::<PathBuf>()?);
+        let all = ReadOnlySources::open(env()?, &directory);
+        let sources =
+            match all.and_then(|all| all.of_topic("_schemas", Isolation::default(), BytesLayout::Binary)) {
+                Err(StoppedDirError::UnknownTopic { .. }) => return Ok(None),
+                found => found.map_err(|error| error.into_py_err(py))?,
+            };
+        return Schemas::stored(sources, runtime()?.handle().clone())
+            .map(Some)
+            .map_err(|error| error.into_py_err(py));
+    }
+    let client = Client::new(Runtime::new(env()?), target::bootstrap(target)?, config.0.client.clone());
+    schema_registry::in_cluster(client.map_err(|error| error.into_py_err(target.py()))?).map(Some)
 }
 
 fn of_cluster(

@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use arrow_schema::Field;
 use headwater_arrow::{
-    BadRows, Coverage, FieldSource, InferError, Inferred, ProjectionError, TableOptions, ValueSchema,
-    ValueSchemaError,
+    BadRows, Coverage, Decoding, Definition, Encoding, FieldSource, Format, InferError, Inferred, Part,
+    ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
 };
+use headwater_env::Env;
 use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString, PyType};
@@ -17,44 +18,109 @@ use pyo3::types::{PyCapsule, PyString, PyType};
 use crate::capsule;
 use crate::display::html;
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::runtime::env;
 
-/// Reads `columns`, `value_format`, `value_schema`, `bad_rows` and `sample`.
-pub(crate) fn table_options(
-    py: Python<'_>,
-    columns: Option<Vec<String>>,
-    format: Option<&str>,
-    schema: Option<&Bound<'_, PyAny>>,
-    bad_rows: Option<&str>,
-    sample: Option<usize>,
-) -> PyResult<TableOptions> {
-    let bad_rows = match bad_rows {
-        None => None,
-        Some("fail") => Some(BadRows::Fail),
-        Some("column") => Some(BadRows::Column),
-        Some(other) => {
-            return Err(misuse(py, &format!("bad_rows expects \"fail\" or \"column\", got {other:?}")));
+type Object<'a, 'py> = Option<&'a Bound<'py, PyAny>>;
+
+/// The arguments that choose the columns. See `scan` in the stub.
+#[derive(Default)]
+pub(crate) struct TableArguments<'a, 'py> {
+    pub(crate) columns: Option<Vec<String>>,
+    /// `value_format` and `value_schema`.
+    pub(crate) value: (Option<&'a str>, Object<'a, 'py>),
+    pub(crate) key: (Option<&'a str>, Object<'a, 'py>),
+    pub(crate) envelope: Option<&'a str>,
+    pub(crate) schema_registry: Object<'a, 'py>,
+    pub(crate) bad_rows: Option<&'a str>,
+    pub(crate) sample: Option<usize>,
+}
+
+impl<'a, 'py> TableArguments<'a, 'py> {
+    /// Checks the arguments. Calls `registry` with `schema_registry` if a format needs one.
+    pub(crate) fn read(
+        self,
+        py: Python<'py>,
+        registry: impl FnOnce(Object<'a, 'py>) -> PyResult<Option<Schemas>>,
+    ) -> PyResult<TableOptions> {
+        let bad_rows = match self.bad_rows {
+            None => None,
+            Some("fail") => Some(BadRows::Fail),
+            Some("column") => Some(BadRows::Column),
+            Some(other) => {
+                return Err(misuse(py, &format!("bad_rows expects \"fail\" or \"column\", got {other:?}")));
+            }
+        };
+        let envelope = self
+            .envelope
+            .map(str::parse)
+            .transpose()
+            .map_err(|reason| misuse(py, &format!("envelope {reason}")))?;
+        let value_format = self.value.0.or(envelope.and(Some(Format::Auto.name())));
+        let (value, fields) = encoding(py, Part::Value, (value_format, self.value.1))?;
+        let (key, key_type) = encoding(py, Part::Key, self.key)?;
+        let fields = match (&value, fields, self.sample) {
+            (_, _, Some(0)) => return Err(misuse(py, "sample expects a number of records ≥ 1, got 0")),
+            (None, _, Some(_)) => return Err(needs_format(py, "sample", Part::Value)),
+            (None, ..) if bad_rows == Some(BadRows::Column) && key.is_none() => {
+                return Err(needs_format(py, "bad_rows", Part::Value));
+            }
+            (None, ..) => None,
+            (_, None, sample) => Some(FieldSource::Records { sample }),
+            (_, Some(_), Some(_)) => return Err(misuse(py, "sample has no effect with a value_schema")),
+            (_, Some(schema), None) => Some(match schema.cast::<InferredSchema>() {
+                Ok(known) => known.get().source(),
+                Err(_) => FieldSource::Chosen(value_schema(&schema)?),
+            }),
+        };
+        let key_type = key_type.map(|given| {
+            ValueSchema::new(&vec![field("key", &given)?].into()).map_err(|error| error.into_py_err(py))
+        });
+        let mut decoding = Decoding {
+            value: value.unwrap_or_default(),
+            key,
+            key_type: key_type.transpose()?,
+            envelope,
+            registry: None,
+        };
+        if decoding.uses_registry() {
+            decoding.registry = registry(self.schema_registry)?;
+        } else if self.schema_registry.is_some() {
+            return Err(misuse(
+                py,
+                "schema_registry needs a format with schemas, such as value_format=\"auto\"",
+            ));
         }
+        Ok(TableOptions { columns: self.columns, fields, bad_rows, decoding })
+    }
+}
+
+fn needs_format(py: Python<'_>, argument: &str, part: Part) -> PyErr {
+    misuse(py, &format!("{argument} needs {}_format=\"json\" or another format", part.name()))
+}
+
+/// Reads a format and a schema: an `.avsc` or `.proto`, column types, or a pair of both. Returns the types unread.
+fn encoding<'py>(
+    py: Python<'py>,
+    part: Part,
+    (format, schema): (Option<&str>, Object<'_, 'py>),
+) -> PyResult<(Option<Encoding>, Option<Bound<'py, PyAny>>)> {
+    let name = part.name();
+    let Some(format) = format else {
+        return schema.map_or(Ok((None, None)), |_| Err(needs_format(py, &format!("{name}_schema"), part)));
     };
-    let needs_format = |argument| Err(misuse(py, &format!("{argument} needs value_format=\"json\"")));
-    let fields = match (format, schema, sample) {
-        (_, _, Some(0)) => return Err(misuse(py, "sample expects a number of records ≥ 1, got 0")),
-        (None, Some(_), _) => return needs_format("value_schema"),
-        (None, _, Some(_)) => return needs_format("sample"),
-        (None, ..) if bad_rows == Some(BadRows::Column) => return needs_format("bad_rows"),
-        (None, ..) => None,
-        (Some("json"), None, sample) => Some(FieldSource::Records { sample }),
-        (Some("json"), Some(_), Some(_)) => {
-            return Err(misuse(py, "sample has no effect with a value_schema"));
-        }
-        (Some("json"), Some(schema), None) => Some(match schema.cast::<InferredSchema>() {
-            Ok(known) => known.get().source(),
-            Err(_) => FieldSource::Chosen(value_schema(schema)?),
-        }),
-        (Some(other), ..) => {
-            return Err(misuse(py, &format!("value_format expects \"json\" or None, got {other:?}")));
-        }
+    let format: Format = format.parse().map_err(|reason| misuse(py, &format!("{name}_format {reason}")))?;
+    let Some(schema) = schema else { return Ok((Some(format.into()), None)) };
+    let (mut source, types) = schema.extract().unwrap_or_else(|_| (schema.clone(), None));
+    if source.get_item("type").is_ok_and(|kind| kind.eq("record").unwrap_or(false)) {
+        source = py.import("json")?.call_method1("dumps", (source,))?;
+    }
+    let definition = match source.extract::<std::path::PathBuf>() {
+        Ok(text) => Definition::read(env()?.disk(), format, &text.to_string_lossy())
+            .map_err(|reason| misuse(py, &format!("{name}_schema: {reason}")))?,
+        Err(_) => None,
     };
-    Ok(TableOptions { columns, fields, bad_rows })
+    let types = if definition.is_some() { types } else { Some(schema.clone()) };
+    Ok((Some(Encoding { format, definition }), types))
 }
 
 /// Writes a line to Python's stderr. Notebooks do not show the stderr of the process.
@@ -161,7 +227,7 @@ impl InferredSchema {
         self.inferred.as_ref().map_or(0, |inferred| inferred.records)
     }
 
-    /// The number of these whose value is not a valid JSON object.
+    /// The number of these that cannot be decoded.
     #[getter]
     fn bad_records(&self) -> u64 {
         self.inferred.as_ref().map_or(0, |inferred| inferred.bad)

@@ -17,7 +17,7 @@ use headwater_record::RecordView;
 
 use crate::requested_types::cast_column;
 use crate::schema::Slot;
-use crate::typed::{BadValue, Decoded, ValueDecoder};
+use crate::typed::{Decoded, Part, Undecodable, ValueDecoder};
 use crate::{BytesLayout, Column, DecodeError, Projection};
 
 /// The buffer that contains a record's bytes, for columns that point into it.
@@ -37,6 +37,7 @@ pub(crate) struct Columns {
     key: Option<BinaryColumn>,
     value: Option<BinaryColumn>,
     typed: Option<ValueDecoder>,
+    typed_key: Option<ValueDecoder>,
     // Also collected when values are decoded, for the error message of a bad value.
     offsets: Option<Vec<i64>>,
     timestamps: Option<Vec<i64>>,
@@ -50,16 +51,22 @@ impl Columns {
     pub(crate) fn new(projection: Projection) -> Columns {
         let layout = projection.layout();
         let is_selected = |column| projection.contains(column);
-        let typed = projection.typed().map(ValueDecoder::new);
+        let parts = [Part::Key, Part::Value];
+        let [typed_key, typed] = parts.map(|part| Some(ValueDecoder::new(projection.typed(part)?, part)));
+        let has_ids = parts
+            .iter()
+            .filter_map(|part| projection.typed(*part))
+            .any(|typed| typed.decoding.uses_registry());
         Columns {
             rows: 0,
             bytes: 0,
-            key: is_selected(Column::Key).then(|| BinaryColumn::new(layout)),
+            key: (is_selected(Column::Key) || typed_key.is_some()).then(|| BinaryColumn::new(layout)),
             value: (is_selected(Column::Value) || typed.is_some()).then(|| BinaryColumn::new(layout)),
-            offsets: (is_selected(Column::Offset) || typed.is_some()).then(Vec::new),
+            offsets: (is_selected(Column::Offset) || typed.is_some() || typed_key.is_some()).then(Vec::new),
             typed,
+            typed_key,
             timestamps: is_selected(Column::Timestamp).then(Vec::new),
-            headers: is_selected(Column::Headers).then(HeadersColumn::default),
+            headers: (is_selected(Column::Headers) || has_ids).then(HeadersColumn::default),
             runs: Vec::new(),
             blocks: Vec::new(),
             constants: Constants::default(),
@@ -173,7 +180,11 @@ impl Columns {
         let runs = std::mem::take(&mut self.runs);
         let blocks: Arc<[Buffer]> = std::mem::take(&mut self.blocks).into();
         let offsets = Int64Array::from(take_numbers(&mut self.offsets));
-        let decoded = self.decode_values(&blocks, &runs, &offsets)?;
+        let headers = self.headers.as_mut().map(HeadersColumn::finish).transpose()?;
+        let keys = self.decode(Part::Key, &blocks, headers.as_ref(), &runs, &offsets)?;
+        let values = self.decode(Part::Value, &blocks, headers.as_ref(), &runs, &offsets)?;
+        let decoded =
+            |part: &Part| if *part == Part::Key { &keys } else { &values }.as_ref().ok_or_else(absent);
         let slots: Arc<[Slot]> = self.projection.slots().into();
         let mut arrays: Vec<ArrayRef> = Vec::with_capacity(slots.len());
         for slot in &*slots {
@@ -187,17 +198,14 @@ impl Columns {
                 Slot::Record(Column::Timestamp) => Arc::new(
                     TimestampMillisecondArray::from(take_numbers(&mut self.timestamps)).with_timezone("UTC"),
                 ),
-                Slot::Record(Column::Headers) => {
-                    self.headers.as_mut().map(HeadersColumn::finish).transpose()?.ok_or_else(absent)?
+                Slot::Record(Column::Headers) => headers.clone().ok_or_else(absent)?,
+                Slot::Field(part, index, nested) => {
+                    // The fields of a null struct are null themselves.
+                    let column = &decoded(part)?.columns[*index];
+                    nested.iter().fold(column, |column, index| column.as_struct().column(*index)).clone()
                 }
-                Slot::Field(index) => {
-                    let column = decoded.as_ref().and_then(|decoded| decoded.columns.get(*index));
-                    column.cloned().ok_or_else(absent)?
-                }
-                Slot::ValueError => {
-                    decoded.as_ref().map(|decoded| decoded.errors.clone()).ok_or_else(absent)?
-                }
-                Slot::ValueRaw => decoded.as_ref().map(|decoded| decoded.raw.clone()).ok_or_else(absent)?,
+                Slot::Error(part) => decoded(part)?.errors.clone(),
+                Slot::Raw(part) => decoded(part)?.raw.clone(),
             });
         }
         for (array, field) in arrays.iter_mut().zip(self.projection.schema().fields()) {
@@ -208,22 +216,31 @@ impl Columns {
     }
 
     /// Decodes the typed columns, if any are selected.
-    fn decode_values(
+    fn decode(
         &mut self,
+        part: Part,
         blocks: &Arc<[Buffer]>,
+        headers: Option<&ArrayRef>,
         runs: &[Run],
         offsets: &Int64Array,
     ) -> Result<Option<Decoded>, DecodeError> {
-        let Some(typed) = &mut self.typed else { return Ok(None) };
-        let values = finish_binary(&mut self.value, blocks)?;
-        let decoded = match values.as_binary_opt::<i32>() {
-            Some(values) => typed.decode(values),
-            None => typed.decode(values.as_binary_view()),
+        let (typed, column) = match part {
+            Part::Key => (&mut self.typed_key, &mut self.key),
+            Part::Value => (&mut self.typed, &mut self.value),
         };
-        decoded.map(Some).map_err(|BadValue { row, reason }| {
-            let (topic, partition) = topic_partition_of(runs, row);
-            let offset = offsets.values().get(row).copied().unwrap_or(-1);
-            DecodeError::BadValue { topic, partition, offset, reason }
+        let Some(typed) = typed else { return Ok(None) };
+        let (values, headers) = (finish_binary(column, blocks)?, headers.map(|headers| headers.as_list()));
+        let decoded = match values.as_binary_opt::<i32>() {
+            Some(values) => typed.decode(values, headers),
+            None => typed.decode(values.as_binary_view(), headers),
+        };
+        decoded.map(Some).map_err(|error| match error {
+            Undecodable::Registry(reason) => DecodeError::Registry(reason),
+            Undecodable::Row { row, reason } => {
+                let (topic, partition) = topic_partition_of(runs, row);
+                let offset = offsets.values().get(row).copied().unwrap_or(-1);
+                DecodeError::BadValue { part, topic, partition, offset, reason }
+            }
         })
     }
 }

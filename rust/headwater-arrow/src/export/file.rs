@@ -39,6 +39,15 @@ impl<D: Disk> PartitionFile<D> {
         self.writer.write(batch).map_err(|error| failed(&self.path, error))
     }
 
+    /// Returns the bytes that were written, and an estimate for those of the open row group.
+    pub(super) fn estimated_size(&self) -> usize {
+        self.writer.bytes_written() + self.writer.in_progress_size()
+    }
+
+    pub(super) fn end_row_group(&mut self) -> Result<(), ExportError> {
+        self.writer.flush().map_err(|error| failed(&self.path, error))
+    }
+
     /// Writes the footer and syncs the file. Returns the file's size in bytes.
     pub(super) fn finish(self) -> Result<u64, ExportError> {
         let PartitionFile { path, writer } = self;

@@ -19,6 +19,7 @@ mod layout;
 mod properties;
 mod publish;
 mod staging;
+mod table_file;
 mod widen;
 
 use std::path::{Path, PathBuf};
@@ -32,6 +33,7 @@ use layout::{FILE_NAME, STAGED_FILE_NAME, key_of, partition_folder};
 pub(crate) use properties::encodings;
 use properties::{Inference, Origin, writer_properties};
 use staging::Staging;
+pub use table_file::TableFile;
 use widen::Target;
 
 use crate::partition::PartitionScan;
@@ -237,6 +239,7 @@ impl<D: Disk> Job<'_, D> {
             self.plan.whole_topic().filter(|_| earlier.is_none() && (sample.is_none() || to_write == 0));
         let mut inferred = earlier.unwrap_or_default();
         inferred.add_scan(
+            &self.options.table,
             whole.as_ref().unwrap_or(&self.plan),
             (self.open)()?,
             sample,

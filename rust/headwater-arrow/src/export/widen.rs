@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::{Array, ArrayRef, ListArray, RecordBatch, StructArray, new_null_array};
+use arrow_array::{Array, ArrayRef, ListArray, MapArray, RecordBatch, StructArray, new_null_array};
 use arrow_cast::{CastOptions, cast, cast_with_options};
 use arrow_schema::{DataType, Field, Fields, Schema};
 
@@ -29,6 +29,13 @@ impl Target<'_> {
         let (old_names, new_names) = (output_names(&old.fields(&DataType::Utf8)), output_names(&new_fields));
         let mut columns: Vec<(Field, ArrayRef)> = Vec::new();
         for (field, array) in batch.schema_ref().fields().iter().zip(batch.columns()) {
+            let key = |inference: &Inference| inference.inferred.key.0.get(field.name()).cloned();
+            if let (Some(from), Some(to), Ok(new)) =
+                (key(from), key(self.inference), self.projection.schema().field_with_name(field.name()))
+            {
+                columns.push((new.clone(), widen(array, &from, &to, new.data_type()).ok_or("key")?));
+                continue;
+            }
             let index = old_names.iter().position(|name| name == field.name());
             let Some((name, from)) = index.and_then(|index| old.0.get_index(index)) else {
                 columns.push((field.as_ref().clone(), array.clone()));
@@ -68,6 +75,26 @@ fn widen(array: &ArrayRef, from: &Shape, to: &Shape, data_type: &DataType) -> Op
             widen_struct(array, from, to, fields)
         }
         _ if array.data_type() == data_type => Some(array.clone()),
+        (Shape::Map(from), Shape::Map(to), DataType::Map(field, _)) => {
+            let (maps, DataType::Struct(pair)) = (array.as_map_opt()?, field.data_type()) else {
+                return None;
+            };
+            let columns = vec![maps.keys().clone(), widen(maps.values(), from, to, pair[1].data_type())?];
+            let entries = StructArray::try_new(pair.clone(), columns, None).ok()?;
+            Some(Arc::new(
+                MapArray::try_new(
+                    field.clone(),
+                    maps.offsets().clone(),
+                    entries,
+                    maps.nulls().cloned(),
+                    false,
+                )
+                .ok()?,
+            ))
+        }
+        (Shape::Declared(_) | Shape::Number(_), Shape::Declared(_), _) => {
+            cast_with_options(array, data_type, &CastOptions { safe: false, ..CastOptions::default() }).ok()
+        }
         // The shape is only a `double` or a `decimal` if that type holds all digits of the earlier numbers.
         (Shape::Number(_), Shape::Number(_), DataType::Float64 | DataType::Decimal128(..)) => {
             // Through text, because a direct cast can change the last digits.

@@ -47,6 +47,9 @@ pub enum PlanError {
         /// The available columns.
         present: Vec<String>,
     },
+    /// Cast or rename the column that the reason names.
+    #[error("value: cannot be written as Avro: {0}")]
+    NoAvro(String),
     /// Cast the column, or leave it out.
     #[error("value: column `{column}` cannot be written as JSON: {reason}")]
     NoJson {
@@ -86,6 +89,14 @@ pub enum RowProblem {
     HeaderWithoutKey {
         /// The column.
         column: String,
+    },
+    /// The registry has rejected the schema, or has failed.
+    #[error("cannot register the schema under `{subject}`: {reason}")]
+    NotRegistered {
+        /// The subject.
+        subject: String,
+        /// The registry's error.
+        reason: String,
     },
     /// The value cannot be represented in JSON.
     #[error("{reason}")]

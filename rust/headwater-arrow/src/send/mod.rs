@@ -13,6 +13,7 @@
 //! Deliberately absent: waiting, delivery reports and partitioners (see [`RecordSink`]), and casts of keys and values:
 //! the bytes in the topic must be exactly those of the data.
 
+mod avro;
 mod bytes;
 mod error;
 mod headers;
@@ -105,7 +106,7 @@ fn send_batch<S: RecordSink>(
             partition: readers.partition(row).map_err(wrong)?,
             timestamp: readers.timestamp(row).map_err(wrong)?,
             key: readers.key(row),
-            value: value.of(row).map_err(wrong)?,
+            value: value.of(row, readers.topic(row).unwrap_or(plan.only_topic.as_bytes())).map_err(wrong)?,
             headers: &headers,
             token: None,
         };

@@ -2,24 +2,28 @@
 
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, RecordBatch, StructArray};
+use arrow_array::{ArrayRef, RecordBatch, StructArray, new_empty_array};
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
 use headwater_client::RecordHeader;
 
+use super::avro::AvroRows;
 use super::bytes::{BytesColumn, is_bytes, is_text};
 use super::error::{PlanError, RowProblem};
 use super::headers::{HeadersColumn, is_headers};
 use super::json::{Json, JsonColumn, JsonRows};
 use super::numbers::{PartitionColumn, TimestampColumn, is_partition, is_timestamp};
+use crate::Schemas;
 
 /// How a value is encoded.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub enum ValueFormat {
     /// Bytes and strings unchanged, all other types as JSON.
     #[default]
     ByType,
     /// Always JSON, so strings are quoted.
     Json,
+    /// Avro, whose schema is registered here.
+    Avro(Schemas),
 }
 
 /// Which columns are used for what. `None` means that there is none, except for `topic` and `value`.
@@ -51,7 +55,7 @@ struct SourceColumn {
 
 enum ValuePlan {
     Bytes(SourceColumn),
-    Json(SourceColumn, FieldRef),
+    Column(SourceColumn, FieldRef),
     Object(Vec<usize>, FieldRef),
 }
 
@@ -64,6 +68,9 @@ pub(super) struct Plan {
     partition: Option<SourceColumn>,
     timestamp: Option<SourceColumn>,
     json: Json,
+    format: ValueFormat,
+    /// The topic of all rows; empty if a column names it.
+    pub(super) only_topic: String,
 }
 
 const BYTES: &str = "a string or binary type";
@@ -93,7 +100,13 @@ impl Plan {
             .collect();
         let json = Json::default();
         let value = value_plan(schema, columns, &used, &json)?;
-        Ok(Self { topic, key, value, headers, partition, timestamp, json })
+        if let (ValueFormat::Avro(registry), ValuePlan::Column(_, field) | ValuePlan::Object(_, field)) =
+            (&columns.value_format, &value)
+        {
+            AvroRows::new(registry, &new_empty_array(field.data_type())).map_err(PlanError::NoAvro)?;
+        }
+        let (format, only_topic) = (columns.value_format.clone(), columns.topic.clone().unwrap_or_default());
+        Ok(Self { topic, key, value, headers, partition, timestamp, json, format, only_topic })
     }
 
     /// Returns the column readers for one batch.
@@ -117,18 +130,20 @@ impl Plan {
     }
 
     fn value_column<'a>(&'a self, batch: &RecordBatch) -> Result<ValueColumn<'a>, ArrowError> {
+        let encoded = |field, array| match &self.format {
+            ValueFormat::Avro(registry) => ValueColumn::Avro(registry, array),
+            _ => ValueColumn::Json(self.json.column(field, array)),
+        };
         Ok(match &self.value {
             ValuePlan::Bytes(at) => ValueColumn::Bytes(BytesColumn::new(batch.column(at.index))?),
-            ValuePlan::Json(at, field) => {
-                ValueColumn::Json(self.json.column(field, Arc::clone(batch.column(at.index))))
-            }
+            ValuePlan::Column(at, field) => encoded(field, Arc::clone(batch.column(at.index))),
             ValuePlan::Object(indices, field) => {
                 let DataType::Struct(fields) = field.data_type() else {
                     return Err(ArrowError::SchemaError("the value is not a struct".into()));
                 };
                 let columns = indices.iter().map(|index| Arc::clone(batch.column(*index))).collect();
                 let rows = StructArray::try_new_with_length(fields.clone(), columns, None, batch.num_rows())?;
-                ValueColumn::Json(self.json.column(field, Arc::new(rows)))
+                encoded(field, Arc::new(rows))
             }
         })
     }
@@ -141,16 +156,19 @@ fn value_plan(
     json: &Json,
 ) -> Result<ValuePlan, PlanError> {
     let check = |field: &FieldRef| {
+        if matches!(columns.value_format, ValueFormat::Avro(_)) {
+            return Ok(());
+        }
         json.check(field).map_err(|reason| PlanError::NoJson { column: field.name().clone(), reason })
     };
     if let Some(name) = &columns.value {
         let at = find_column(schema, "value", name, |_| true, "")?;
         let field = &schema.fields()[at.index];
-        if columns.value_format == ValueFormat::ByType && is_bytes(field.data_type()) {
+        if matches!(columns.value_format, ValueFormat::ByType) && is_bytes(field.data_type()) {
             return Ok(ValuePlan::Bytes(at));
         }
         check(field)?;
-        return Ok(ValuePlan::Json(at, Arc::clone(field)));
+        return Ok(ValuePlan::Column(at, Arc::clone(field)));
     }
     let is_sent = |index: &usize| !used.contains(index) && !is_unnamed_index(schema, schema.field(*index));
     let indices: Vec<usize> = (0..schema.fields().len()).filter(is_sent).collect();
@@ -199,6 +217,7 @@ fn names(schema: &Schema) -> Vec<String> {
 enum ValueColumn<'a> {
     Bytes(BytesColumn),
     Json(JsonColumn<'a>),
+    Avro(&'a Schemas, ArrayRef),
 }
 
 /// The columns of one batch, read row by row.
@@ -246,6 +265,9 @@ impl Readers<'_> {
         Ok(match &self.value {
             ValueColumn::Bytes(column) => ValueRows::Bytes(column),
             ValueColumn::Json(column) => ValueRows::Json(column.rows()?),
+            ValueColumn::Avro(registry, array) => {
+                ValueRows::Avro(AvroRows::new(registry, array).map_err(ArrowError::CastError)?)
+            }
         })
     }
 }
@@ -254,15 +276,17 @@ impl Readers<'_> {
 pub(super) enum ValueRows<'a> {
     Bytes(&'a BytesColumn),
     Json(JsonRows<'a>),
+    Avro(AvroRows<'a>),
 }
 
 impl ValueRows<'_> {
     /// Returns the value of a row; null is a tombstone.
     #[inline]
-    pub(super) fn of(&mut self, row: usize) -> Result<Option<&[u8]>, RowProblem> {
+    pub(super) fn of(&mut self, row: usize, topic: &[u8]) -> Result<Option<&[u8]>, RowProblem> {
         match self {
             Self::Bytes(column) => Ok(column.get(row)),
             Self::Json(rows) => rows.of(row),
+            Self::Avro(rows) => rows.of(row, topic),
         }
     }
 }

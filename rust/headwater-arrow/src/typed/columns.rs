@@ -1,4 +1,4 @@
-//! Columns under construction, filled from JSON values.
+//! Columns under construction, filled from JSON text or from decoded values.
 
 use std::ops::Range;
 
@@ -6,6 +6,7 @@ use arrow_array::{ArrayRef, OffsetSizeTrait};
 use arrow_buffer::{NullBuffer, NullBufferBuilder, OffsetBuffer, ScalarBuffer};
 use arrow_schema::{ArrowError, DataType, Field};
 
+use super::formats::Datum;
 use super::json::{Json, Value};
 use super::nested::{Lists, Maps, Structs};
 use super::primitives::leaf;
@@ -22,6 +23,9 @@ pub(super) trait Column: Send {
     /// The value as a whole is invalid. Part of it may have been appended, and the position of the reader is undefined:
     /// the caller must truncate the column and reset the reader.
     fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String>;
+
+    /// Appends a decoded value, which may be null. Fails like [`Column::read`].
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String>;
 
     /// Appends a null.
     fn null(&mut self);
@@ -49,6 +53,19 @@ pub(super) trait Column: Send {
 pub(super) trait Values: Send {
     fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String>;
 
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        self.convert(datum, problems)
+    }
+
+    /// Appends a value of another type through its JSON text, so that all formats convert alike.
+    #[cold]
+    fn convert(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        match datum.invalid() {
+            Some(reason) => Err(reason.to_owned()),
+            None => self.read(&mut Json::new(&datum.to_json()), problems),
+        }
+    }
+
     /// Appends a placeholder.
     fn skip(&mut self);
 
@@ -72,6 +89,16 @@ impl<V: Values> Column for Nullable<V> {
     fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
         self.values.read(json, problems)?;
         self.nulls.append_non_null();
+        Ok(())
+    }
+
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        if datum.is_null() {
+            self.null();
+        } else {
+            self.values.put(datum, problems)?;
+            self.nulls.append_non_null();
+        }
         Ok(())
     }
 

@@ -281,7 +281,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Returns a map type with the field names that Arrow and Spark use.
-fn map_of(key: DataType, value: Field) -> DataType {
+pub(super) fn map_of(key: DataType, value: Field) -> DataType {
     let pair = vec![Field::new("key", key, false), value];
     DataType::Map(Arc::new(Field::new("entries", DataType::Struct(pair.into()), false)), false)
 }
@@ -307,6 +307,7 @@ fn simple(word: &str) -> Option<DataType> {
         "large_binary" => DataType::LargeBinary,
         "binary_view" => DataType::BinaryView,
         "date" | "date32" => DataType::Date32,
+        "time" => DataType::Time64(TimeUnit::Microsecond),
         "timestamp" | "timestamp_ltz" => DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
         "timestamp_ntz" => DataType::Timestamp(TimeUnit::Microsecond, None),
         _ => return None,

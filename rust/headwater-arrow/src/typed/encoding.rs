@@ -29,7 +29,7 @@ const DAY: i128 = 86_400 * SECOND;
 /// lies in it in none.
 const UNAMBIGUOUS: Range<i128> = 315_532_800 * SECOND..7_258_118_400 * SECOND;
 /// The years 1 to 9999, in days since 1970.
-const DAYS: RangeInclusive<i128> = -719_162..=2_932_896;
+pub(super) const DAYS: RangeInclusive<i128> = -719_162..=2_932_896;
 
 /// Returns the encoding that a field declares.
 pub(super) fn of(field: &Field) -> Option<&str> {
@@ -88,10 +88,14 @@ pub(super) fn date(number: &[u8]) -> Option<i32> {
 
 /// Returns a [`BASE64`] decimal as the text of a number.
 pub(super) fn decimal(encoded: &str, scale: i64) -> Option<String> {
-    let bytes = STANDARD.decode(encoded).ok()?;
+    Some(format!("{}e{}", unscaled(&STANDARD.decode(encoded).ok()?)?, scale.checked_neg()?))
+}
+
+/// Reads an integer in big-endian two's complement.
+pub(super) fn unscaled(bytes: &[u8]) -> Option<i256> {
     let mut wide = [if *bytes.first()? < 0x80 { 0 } else { 0xff }; 32];
-    wide[32usize.checked_sub(bytes.len())?..].copy_from_slice(&bytes);
-    Some(format!("{}e{}", i256::from_be_bytes(wide), scale.checked_neg()?))
+    wide[32usize.checked_sub(bytes.len())?..].copy_from_slice(bytes);
+    Some(i256::from_be_bytes(wide))
 }
 
 /// Returns Debezium's decimal of variable scale, `{"scale": 2, "value": "BNI="}`, as the text of a number.

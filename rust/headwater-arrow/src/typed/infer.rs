@@ -1,19 +1,26 @@
 //! Infers a value schema from records. [`super::shape`] has the rules for the types.
 
+use std::sync::Arc;
+
 use arrow_array::RecordBatch;
 use arrow_array::cast::AsArray;
 use arrow_schema::DataType;
 use serde::{Deserialize, Serialize};
 
 use super::ValueSchema;
+use super::decode::schema_header;
+use super::formats::{Content, Part, Reader, Writer, framing_hint};
 use super::json::Json;
 use super::shape::{Comparison, Guard, Objects};
 use crate::extent::listed;
 use crate::source::Sources;
-use crate::{BatchLimits, Projection, RawRange, Scan, ScanError, ScanPlan, decode_fetched};
+use crate::{
+    BatchLimits, Column, DecodeError, Projection, RawRange, Scan, ScanError, ScanPlan, TableOptions,
+    decode_fetched,
+};
 
 /// The maximum number of fields, including nested ones: more indicate objects that are used as maps.
-const FIELDS_MAX: usize = 4096;
+pub(super) const FIELDS_MAX: usize = 4096;
 /// Maximum size of the values that are examined between two checks of the interrupt.
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -23,8 +30,14 @@ pub struct Inferred {
     pub(crate) fields: Objects,
     /// Number of records seen.
     pub records: u64,
-    /// Number of these whose value is not a valid JSON object; tombstones do not count.
+    /// Number of these whose value or key cannot be decoded; tombstones do not count.
     pub bad: u64,
+    /// The one field `key`, if keys are decoded.
+    #[serde(default)]
+    pub(crate) key: Objects,
+    /// What the warning about bad records adds about the first one.
+    #[serde(default)]
+    pub(crate) first_bad: String,
 }
 
 /// How the records that a schema was inferred from relate to those that it will decode.
@@ -53,6 +66,17 @@ pub enum InferError {
     TooMany,
 }
 
+/// Reads the keys or the values for inference.
+struct Examiner {
+    part: Part,
+    reader: Reader,
+    /// The latest writers whose fields were added, at most [`WRITERS_MAX`].
+    writers: Vec<Arc<Writer>>,
+    comparison: Comparison,
+}
+
+const WRITERS_MAX: usize = 64;
+
 impl Inferred {
     /// Adds the records that `plan` reads from `sources`, or only the first `sample` of them, and calls `progress` with
     /// the offsets done and their total. Records that retention deletes meanwhile are passed over. Blocking.
@@ -61,22 +85,23 @@ impl Inferred {
     /// [`InferError`].
     pub fn add_scan(
         &mut self,
+        table: &TableOptions,
         plan: &ScanPlan,
         sources: Sources,
         sample: Option<usize>,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(), InferError> {
+        let (projection, mut parts) = self.begin(table)?;
         let mut left = sample.unwrap_or(usize::MAX);
         let defaults = BatchLimits::default();
         let limits = BatchLimits { rows: left.min(defaults.rows), bytes: BATCH_BYTES, ..defaults };
-        let mut scan =
-            Scan::new(ScanPlan { projection: Projection::value(), limits, ..plan.clone() }, sources)?;
+        let mut scan = Scan::new(ScanPlan { projection, limits, ..plan.clone() }, sources)?;
         scan.skip_deleted();
         while left > 0
             && let Some(batch) = scan.next_batch()?
         {
             let rows = batch.num_rows().min(left);
-            self.add_batch(&batch.slice(0, rows))?;
+            self.add_batch(&batch.slice(0, rows), &mut parts)?;
             left -= rows;
             progress(scan.offsets_done(), scan.extent().offsets());
         }
@@ -89,36 +114,115 @@ impl Inferred {
     /// [`InferError`].
     pub fn add_fetched(
         &mut self,
+        table: &TableOptions,
         fetched: impl IntoIterator<Item: Into<RawRange>>,
     ) -> Result<(), InferError> {
-        let batches = decode_fetched(&Projection::value(), BatchLimits::default(), fetched);
-        batches.map_err(ScanError::from)?.iter().try_for_each(|batch| self.add_batch(batch))
+        let (projection, mut parts) = self.begin(table)?;
+        let batches = decode_fetched(&projection, BatchLimits::default(), fetched);
+        batches.map_err(ScanError::from)?.iter().try_for_each(|batch| self.add_batch(batch, &mut parts))
     }
 
-    fn add_batch(&mut self, batch: &RecordBatch) -> Result<(), InferError> {
-        self.records += batch.num_rows() as u64;
-        let mut comparison = Comparison::default();
-        for value in batch.column(0).as_binary::<i32>().iter().flatten() {
-            self.fields.compare_value(value, true, &mut comparison);
-            if !comparison.is_new {
-                continue;
-            }
-            let (mut json, mut is_bad) = (Json::new(value), false);
-            match Objects::read(&mut json, 0, &mut is_bad).and_then(|fields| json.end().map(|()| fields)) {
-                Ok(fields) => self.fields.merge(fields),
-                Err(_) => is_bad = true,
-            }
-            self.bad += u64::from(is_bad);
-            if self.fields.count() > FIELDS_MAX {
-                return Err(InferError::TooMany);
+    /// Adds the fields of given schemas. Returns the columns to read, which begin with one for each part.
+    fn begin(&mut self, table: &TableOptions) -> Result<(Projection, Vec<Examiner>), InferError> {
+        let (mut columns, mut parts) = (Vec::new(), Vec::new());
+        for (part, column) in [(Part::Value, Column::Value), (Part::Key, Column::Key)] {
+            if table.infers(part) {
+                let reader = Reader::new(&table.decoding, part, true);
+                reader.given().map(|writer| self.declare(part, writer)).transpose()?;
+                parts.push(Examiner { part, reader, writers: Vec::new(), comparison: Comparison::default() });
+                columns.push(column);
             }
         }
+        columns.extend(table.decoding.uses_registry().then_some(Column::Headers));
+        Ok((Projection::of_records(&columns, Default::default()), parts))
+    }
+
+    fn add_batch(&mut self, batch: &RecordBatch, parts: &mut [Examiner]) -> Result<(), InferError> {
+        self.records += batch.num_rows() as u64;
+        let headers = batch.columns().get(parts.len()).map(|headers| headers.as_list());
+        let mut is_bad = vec![false; batch.num_rows()];
+        for (examiner, column) in parts.iter_mut().zip(batch.columns()) {
+            for (row, bytes) in column.as_binary::<i32>().iter().enumerate() {
+                let header = headers.and_then(|headers| schema_header(headers, row, examiner.part));
+                if let Some(bytes) = bytes
+                    && let Some(note) = self.add(examiner, bytes, header)?
+                {
+                    is_bad[row] = true;
+                    if self.first_bad.is_empty() {
+                        self.first_bad = note.replace('\0', "");
+                    }
+                }
+            }
+        }
+        self.bad += is_bad.into_iter().map(u64::from).sum::<u64>();
         Ok(())
+    }
+
+    /// Adds a key or value. If it is bad, returns a note for [`Inferred::first_bad`].
+    fn add(
+        &mut self,
+        examiner: &mut Examiner,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+    ) -> Result<Option<String>, InferError> {
+        let Examiner { part, reader, writers, comparison } = examiner;
+        let note = |reason: &str| format!("; the first bad {}: {reason}", part.name());
+        reader.prepare(bytes, header).map_err(|reason| ScanError::from(DecodeError::Registry(reason)))?;
+        let (content, writer) = match reader.read(bytes, header) {
+            Ok(found) => found,
+            Err(reason) => return Ok(Some(note(&reason))),
+        };
+        let bad = match &content {
+            Content::Json(text) => (!self.add_json(*part, text, comparison)?).then(|| framing_hint(text)),
+            Content::Datum { datum, has_invalid: true } => datum.invalid().map(note),
+            Content::Datum { .. } => None,
+        };
+        if let Some(writer) = writer.filter(|writer| !writers.iter().any(|known| Arc::ptr_eq(known, writer)))
+        {
+            self.declare(*part, writer)?;
+            writers.insert(0, writer.clone());
+            writers.truncate(WRITERS_MAX);
+        }
+        Ok(bad)
+    }
+
+    /// Returns whether the text is a valid object.
+    fn add_json(&mut self, part: Part, text: &[u8], comparison: &mut Comparison) -> Result<bool, InferError> {
+        self.of(part).compare_value(text, true, comparison);
+        if !comparison.is_new {
+            return Ok(true);
+        }
+        let (mut json, mut is_bad) = (Json::new(text), false);
+        match Objects::read(&mut json, 0, &mut is_bad).and_then(|fields| json.end().map(|()| fields)) {
+            Ok(fields) => self.merge(part, fields).map(|()| !is_bad),
+            Err(_) => Ok(false),
+        }
+    }
+
+    fn declare(&mut self, part: Part, writer: &Writer) -> Result<(), InferError> {
+        self.merge(part, writer.fields.clone().ok_or(InferError::TooMany)?)
+    }
+
+    fn merge(&mut self, part: Part, fields: Objects) -> Result<(), InferError> {
+        self.of(part).merge(fields);
+        if self.of(part).count() > FIELDS_MAX { Err(InferError::TooMany) } else { Ok(()) }
+    }
+
+    fn of(&mut self, part: Part) -> &mut Objects {
+        if part == Part::Key { &mut self.key } else { &mut self.fields }
+    }
+
+    /// Returns the schema of the keys, whose one field is `key`.
+    pub(crate) fn key_schema(&self, coverage: Coverage) -> ValueSchema {
+        let mut fields = self.key.clone();
+        fields.0.entry(Part::Key.name().to_owned()).or_insert(super::Shape::Null);
+        Inferred { fields, bad: self.bad, ..Inferred::default() }.schema(coverage)
     }
 
     /// Adds the fields of `other`, but not its counts.
     pub(crate) fn add_fields(&mut self, other: &Inferred) {
         self.fields.merge(other.fields.clone());
+        self.key.merge(other.key.clone());
     }
 
     /// Returns the schema, which has no fields if no value had any.
@@ -140,6 +244,7 @@ impl Inferred {
     pub(crate) fn mixed_warning(&self) -> Option<String> {
         let mut paths = Vec::new();
         self.fields.find_mixed("", &mut paths);
+        self.key.find_mixed("", &mut paths);
         let fields = listed(&paths, ", ");
         (!paths.is_empty()).then(|| format!("no type holds all values of {fields}, so they are read as text"))
     }

@@ -1,4 +1,4 @@
-//! Decodes JSON objects into typed columns, one Arrow column per field.
+//! Decodes keys and values into typed columns, one Arrow column per field.
 //!
 //! ```text
 //!  "carrier string, delay long" ──┐
@@ -12,12 +12,15 @@
 //! [`primitives`] lists what each type accepts. `arrow-json` is not used for reading: it stops at the first invalid
 //! value of a batch, and supports neither `NaN` nor unpaired surrogates, which other writers produce.
 //!
-//! Deliberately absent: schema registries, Avro, Protobuf, and writing (see [`crate::send`]).
+//! Avro, Protobuf and envelopes fill the same columns through [`formats`].
+//!
+//! Deliberately absent: writing (see [`crate::send`]).
 
 mod columns;
 mod ddl;
 mod decode;
 mod encoding;
+mod formats;
 mod infer;
 mod json;
 mod names;
@@ -32,9 +35,10 @@ mod type_names;
 
 use arrow_schema::Fields;
 pub use ddl::DdlError;
-pub(crate) use decode::{BadValue, Decoded, ValueDecoder};
+pub(crate) use decode::{Decoded, Undecodable, ValueDecoder};
+pub use formats::{Decoding, Definition, Encoding, Envelope, Format, Part, Schemas, TextDecoder};
 pub use infer::{Coverage, InferError, Inferred};
-pub(crate) use names::{VALUE_ERROR, VALUE_RAW, output_names, output_type};
+pub(crate) use names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, output_names, output_type};
 pub use schema::{ValueSchema, ValueSchemaError};
 pub(crate) use shape::{Guard, Objects, Shape};
 
@@ -49,11 +53,26 @@ pub enum BadRows {
     Column,
 }
 
-/// The fields of the values to decode.
+/// The fields of the values to decode, or the one field of the keys.
 #[derive(Clone, Debug)]
 pub(crate) struct TypedValues {
     /// The fields, named as in the JSON objects.
     pub(crate) fields: Fields,
     pub(crate) bad_rows: BadRows,
     pub(crate) guard: Option<Guard>,
+    pub(crate) decoding: Decoding,
+}
+
+impl TypedValues {
+    pub(crate) fn new(schema: &ValueSchema, bad_rows: BadRows, decoding: Decoding) -> TypedValues {
+        TypedValues { fields: schema.fields().clone(), bad_rows, guard: schema.guard.clone(), decoding }
+    }
+}
+
+/// Returns the number of arrays that a null in this field takes space in.
+pub(crate) fn width(field: &arrow_schema::FieldRef) -> usize {
+    match field.data_type() {
+        arrow_schema::DataType::Struct(fields) => 1 + fields.iter().map(width).sum::<usize>(),
+        _ => 1,
+    }
 }

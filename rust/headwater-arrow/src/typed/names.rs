@@ -14,6 +14,9 @@ use crate::retype::map_types;
 pub(crate) const VALUE_ERROR: &str = "value_error";
 /// The column with the bytes of each value that has errors.
 pub(crate) const VALUE_RAW: &str = "value_raw";
+/// The same two columns for decoded keys.
+pub(crate) const KEY_ERROR: &str = "key_error";
+pub(crate) const KEY_RAW: &str = "key_raw";
 
 /// Returns one column name per field: the field's own name, with the prefix `value_` if a record column or an earlier
 /// field has the same name.

@@ -8,24 +8,49 @@ use arrow_buffer::NullBuffer;
 use arrow_schema::{ArrowError, DataType, FieldRef, Fields};
 
 use super::columns::{Column, Offsets, Values, column_of, mismatch};
+use super::formats::Datum;
 use super::json::Json;
 use super::primitives::Strings;
 use super::row::{Problems, Row};
+use super::width;
+
+/// The most values in the lists or maps of a column. A null of one byte takes space in every field of a struct.
+const CELLS_MAX: usize = 128 << 20;
+
+fn check_room(elements: usize, width: usize) -> Result<(), String> {
+    if elements.saturating_mul(width) > CELLS_MAX {
+        return Err("too many elements for one batch; read smaller batches".to_owned());
+    }
+    Ok(())
+}
 
 /// A column of lists. An invalid element makes the whole list null, as in Spark: omitting it would move the others.
 pub(super) struct Lists<O> {
     item: FieldRef,
+    width: usize,
     elements: Box<dyn Column>,
     offsets: Offsets<O>,
 }
 
 impl<O: OffsetSizeTrait> Lists<O> {
     pub(super) fn new(item: &FieldRef) -> Result<Lists<O>, ArrowError> {
-        Ok(Lists { item: item.clone(), elements: column_of(item)?, offsets: Offsets::new() })
+        Ok(Lists {
+            item: item.clone(),
+            width: width(item),
+            elements: column_of(item)?,
+            offsets: Offsets::new(),
+        })
     }
 }
 
 impl<O: OffsetSizeTrait> Values for Lists<O> {
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        let Datum::List(items) = datum else { return self.convert(datum, problems) };
+        check_room(self.elements.len() + items.len(), self.width)?;
+        items.iter().try_for_each(|item| self.elements.put(item, problems))?;
+        self.offsets.add(self.elements.len())
+    }
+
     fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
         let Some(mut more) = json.open_array() else { return Err(mismatch("an array", &json.value()?)) };
         while more {
@@ -63,6 +88,12 @@ impl Structs {
 }
 
 impl Values for Structs {
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        let Datum::Record(names, fields) = datum else { return self.convert(datum, problems) };
+        self.row.put(names, fields, problems);
+        Ok(())
+    }
+
     fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
         if !json.at_object() {
             return Err(mismatch("an object", &json.value()?));
@@ -88,6 +119,7 @@ impl Values for Structs {
 pub(super) struct Maps {
     entries: FieldRef,
     pair: Fields,
+    width: usize,
     keys: Strings,
     values: Box<dyn Column>,
     offsets: Offsets<i32>,
@@ -100,6 +132,7 @@ impl Maps {
         Ok(Maps {
             entries: entries.clone(),
             pair: pair.clone(),
+            width: width(value),
             keys: Strings::new(key.data_type()),
             values: column_of(value)?,
             offsets: Offsets::new(),
@@ -112,6 +145,16 @@ fn no_pair() -> ArrowError {
 }
 
 impl Values for Maps {
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        let Datum::Map(entries) = datum else { return self.convert(datum, problems) };
+        check_room(self.keys.len() + entries.len(), self.width)?;
+        for (key, value) in entries {
+            self.keys.push_str(key)?;
+            self.values.put(value, problems)?;
+        }
+        self.offsets.add(self.keys.len())
+    }
+
     fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
         let Some(mut more) = json.open_object() else { return Err(mismatch("an object", &json.value()?)) };
         let start = self.keys.len();

@@ -10,14 +10,15 @@
 //! | `binary` | base64 strings, like Spark |
 //! | `timestamp` | ISO-8601 strings, also without seconds; without a time zone, in the column's; with one, only if the column has one, like Spark; numbers, see [`encoding`] |
 //! | `date` | `YYYY-MM-DD`; days since 1970 |
+//! | `time` | `HH:MM:SS` with an optional fraction |
 
 use std::sync::Arc;
 
 use arrow_array::types::{
     ArrowPrimitiveType, ArrowTimestampType, Date32Type, Decimal32Type, Decimal64Type, Decimal128Type,
     Decimal256Type, DecimalType, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
-    TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
-    UInt8Type, UInt16Type, UInt32Type, UInt64Type,
+    Time64MicrosecondType, TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType,
+    TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use arrow_array::{ArrayRef, BinaryArray, BooleanArray, NullArray, PrimitiveArray, StringArray};
 use arrow_buffer::{BooleanBufferBuilder, Buffer, NullBuffer, ScalarBuffer};
@@ -28,6 +29,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::columns::{Column, Offsets, Values, mismatch, nullable, shown};
+use super::formats::Datum;
 use super::json::{Json, Text, Value};
 use super::numbers::{integer, is_number, is_whole, not_finite};
 use super::row::Problems;
@@ -59,6 +61,7 @@ pub(super) fn reads(data_type: &DataType) -> bool {
         | DataType::LargeBinary
         | DataType::BinaryView
         | DataType::Date32
+        | DataType::Time64(TimeUnit::Microsecond)
         | DataType::Timestamp(_, None) => true,
         DataType::Timestamp(_, Some(zone)) => Zone::parse(Some(zone)).is_ok(),
         DataType::Decimal32(_, scale)
@@ -98,6 +101,12 @@ pub(super) fn leaf(field: &Field) -> Result<Box<dyn Column>, ArrowError> {
             Value::Word(word) => encoding::date(word),
             Value::Nested(_) => None,
         }),
+        DataType::Time64(_) => primitive::<Time64MicrosecondType>(data_type, |value| match value {
+            Value::Text(text) => {
+                Time64MicrosecondType::parse(&text.resolve().ok().filter(|text| text.contains(':'))?)
+            }
+            _ => None,
+        }),
         DataType::Timestamp(unit, zone) => {
             let zone = Zone::parse(zone.as_deref())?;
             match unit {
@@ -136,7 +145,7 @@ fn whole<P: ArrowPrimitiveType<Native: TryFrom<i128>>>(data_type: &DataType) -> 
     })
 }
 
-fn float<T: std::str::FromStr>(value: &Value<'_>, narrowed: fn(f64) -> T) -> Option<T> {
+pub(super) fn float<T: std::str::FromStr>(value: &Value<'_>, narrowed: fn(f64) -> T) -> Option<T> {
     match value {
         Value::Word(word) if is_number(word) => std::str::from_utf8(word).ok()?.parse().ok(),
         Value::Word(word) => not_finite(word).map(narrowed),
@@ -199,6 +208,25 @@ fn time<P: ArrowTimestampType>(field: &Field, zone: Zone) -> Box<dyn Column> {
     nullable(Primitive::<P, _> { data_type: field.data_type().clone(), read, advice, values: Vec::new() })
 }
 
+/// Returns a decoded value if it has exactly the type of the column.
+#[inline]
+fn native<P: ArrowPrimitiveType>(datum: &Datum<'_>, data_type: &DataType) -> Option<P::Native> {
+    let same = |value: &dyn std::any::Any| value.downcast_ref().copied();
+    match (datum, data_type) {
+        (Datum::Integer(value), DataType::Int64) | (Datum::Time(value), DataType::Time64(_)) => same(value),
+        (Datum::Integer(value), DataType::Int32) => same(&i32::try_from(*value).ok()?),
+        (Datum::Float(value), DataType::Float32) => same(value),
+        (Datum::Float(value), DataType::Float64) => same(&f64::from(*value)),
+        (Datum::Double(value), DataType::Float64) => same(value),
+        (Datum::Date(value), DataType::Date32) => same(value),
+        (Datum::Timestamp { count, nanos, utc }, DataType::Timestamp(unit, zone)) => {
+            let own = if *nanos { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
+            same(count).filter(|_| own == *unit && *utc == zone.is_some())
+        }
+        _ => None,
+    }
+}
+
 fn is_date(text: &str) -> bool {
     let bytes = text.as_bytes();
     bytes.len() == 10 && bytes[4] == b'-' && bytes[7] == b'-'
@@ -209,6 +237,12 @@ where
     P: ArrowPrimitiveType,
     F: Fn(&Value<'_>) -> Option<P::Native> + Send,
 {
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        let Some(value) = native::<P>(datum, &self.data_type) else { return self.convert(datum, problems) };
+        self.values.push(value);
+        Ok(())
+    }
+
     fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
         let value = json.value()?;
         match (self.read)(&value) {
@@ -266,6 +300,12 @@ impl Values for Nulls {
 struct Booleans(BooleanBufferBuilder);
 
 impl Values for Booleans {
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        let Datum::Boolean(value) = datum else { return self.convert(datum, problems) };
+        self.0.append(*value);
+        Ok(())
+    }
+
     fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
         let value = json.value()?;
         match value {
@@ -306,6 +346,11 @@ impl Strings {
         self.offsets.add(self.text.len())
     }
 
+    pub(super) fn push_str(&mut self, text: &str) -> Result<(), String> {
+        self.text.push_str(text);
+        self.offsets.add(self.text.len())
+    }
+
     pub(super) fn len(&self) -> usize {
         self.offsets.len()
     }
@@ -317,6 +362,13 @@ impl Strings {
 }
 
 impl Values for Strings {
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        match datum {
+            Datum::Text(text) => self.push_str(text),
+            _ => self.convert(datum, problems),
+        }
+    }
+
     fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
         if !json.at_text() {
             json.copy_to(&mut self.text)?;
@@ -358,6 +410,15 @@ impl Bytes {
 }
 
 impl Values for Bytes {
+    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+        match datum {
+            Datum::Bytes(bytes) => self.bytes.extend_from_slice(bytes),
+            Datum::Text(text) => self.bytes.extend_from_slice(text.as_bytes()),
+            _ => return self.convert(datum, problems),
+        }
+        self.offsets.add(self.bytes.len())
+    }
+
     fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
         let value = json.value()?;
         let Value::Text(text) = value else { return Err(mismatch("binary", &value)) };

@@ -1,12 +1,14 @@
-//! Reads JSON objects as rows of several columns.
+//! Reads JSON objects and decoded records as rows of several columns.
 
 use std::collections::HashMap;
 use std::fmt;
+use std::sync::Arc;
 
 use arrow_array::ArrayRef;
 use arrow_schema::{ArrowError, Fields};
 
 use super::columns::{Column, column_of};
+use super::formats::{self, Datum};
 use super::json::{Json, Malformed, Text};
 
 /// Maximum number of problems stored per row: a list may have a million elements with one problem each.
@@ -71,12 +73,14 @@ pub(super) struct Row {
     names: Names,
     columns: Vec<Box<dyn Column>>,
     rows: usize,
+    /// The field names of the last decoded record, and the index of each column's field among them.
+    sources: (formats::Names, Vec<Option<usize>>),
 }
 
 impl Row {
     pub(super) fn new(fields: &Fields) -> Result<Row, ArrowError> {
         let columns = fields.iter().map(|field| column_of(field)).collect::<Result<_, _>>()?;
-        Ok(Row { names: Names::new(fields), columns, rows: 0 })
+        Ok(Row { names: Names::new(fields), columns, rows: 0, sources: Default::default() })
     }
 
     pub(super) fn rows(&self) -> usize {
@@ -91,6 +95,33 @@ impl Row {
             Err(_) => self.truncate(self.rows),
         }
         result
+    }
+
+    /// Adds a decoded record. An invalid field becomes null and is added to `problems`.
+    pub(super) fn put(&mut self, names: &formats::Names, fields: &[Datum<'_>], problems: &mut Problems) {
+        if !Arc::ptr_eq(names, &self.sources.0) {
+            self.sources = (names.clone(), vec![None; self.columns.len()]);
+            for (field, name) in names.iter().enumerate() {
+                if let Some(column) = self.names.index.get(name) {
+                    self.sources.1[*column] = Some(field);
+                }
+            }
+        }
+        for ((column, source), name) in self.columns.iter_mut().zip(&self.sources.1).zip(&self.names.ordered)
+        {
+            let known = problems.len();
+            match column.put(source.map_or(&Datum::Null, |index| &fields[index]), problems) {
+                Ok(()) if problems.len() == known => {}
+                Ok(()) => problems.add_parent(known, name),
+                Err(reason) => {
+                    column.truncate(self.rows);
+                    column.null();
+                    problems.found.truncate(known);
+                    problems.add(name, format!(": {reason}"));
+                }
+            }
+        }
+        self.rows += 1;
     }
 
     fn read_fields(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), Malformed> {

@@ -18,13 +18,15 @@ use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 
 use super::columns::mismatch;
+use super::ddl::map_of;
+use super::formats::Scalar;
 use super::json::{Json, Malformed, Text, Value};
 use super::numbers::{Numbers, not_finite};
 use super::row::Problems;
 use super::type_names;
 
 /// Values nested more deeply than this stay JSON text.
-const DEPTH_MAX: usize = 32;
+pub(super) const DEPTH_MAX: usize = 32;
 
 /// The type of the values seen for a field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +42,9 @@ pub(crate) enum Shape {
     Mixed,
     List(Box<Shape>),
     Object(Objects),
+    /// Only schemas declare this and maps.
+    Declared(Scalar),
+    Map(Box<Shape>),
 }
 
 /// The fields of objects, in the order in which they first appear.
@@ -210,7 +215,7 @@ impl Shape {
         })
     }
 
-    fn merge(self, other: Shape) -> Shape {
+    pub(super) fn merge(self, other: Shape) -> Shape {
         match (self, other) {
             (Shape::Null, shape) | (shape, Shape::Null) => shape,
             (Shape::Boolean, Shape::Boolean) => Shape::Boolean,
@@ -225,7 +230,31 @@ impl Shape {
                 one.merge(other);
                 Shape::Object(one)
             }
+            (Shape::Map(one), Shape::Map(other)) => Shape::Map(Box::new(one.merge(*other))),
+            (Shape::Map(value), Shape::Object(fields)) | (Shape::Object(fields), Shape::Map(value)) => {
+                Shape::Map(Box::new(fields.0.into_values().fold(*value, Shape::merge)))
+            }
+            (Shape::Declared(scalar), other) | (other, Shape::Declared(scalar)) => other
+                .beside(scalar)
+                .and_then(|other| scalar.merge(other))
+                .map_or(Shape::Mixed, Shape::Declared),
             _ => Shape::Mixed,
+        }
+    }
+
+    /// Returns the type of these values in a field that a schema has `declared`.
+    fn beside(&self, declared: Scalar) -> Option<Scalar> {
+        match (self, declared) {
+            (Shape::Declared(scalar), _) => Some(*scalar),
+            (Shape::Text, Scalar::Date | Scalar::Time | Scalar::Timestamp { .. })
+            | (Shape::NotFinite, Scalar::Float | Scalar::Double) => Some(declared),
+            (Shape::Text | Shape::NotFinite, Scalar::Text) => Some(Scalar::Text),
+            (Shape::Number(numbers), _) => match numbers.data_type() {
+                DataType::Int64 => Some(Scalar::Long),
+                DataType::Float64 => Some(Scalar::Double),
+                _ => None,
+            },
+            _ => None,
         }
     }
 
@@ -238,6 +267,15 @@ impl Shape {
             }
             Shape::Object(fields) if json.at_object() => {
                 return fields.compare(json, false, result).map(|()| None);
+            }
+            Shape::Map(value) if let Some(mut more) = json.open_object() => {
+                let mut misfit = None;
+                while more {
+                    json.name()?;
+                    misfit = misfit.or(value.compare(json, result)?);
+                    more = json.more_fields()?;
+                }
+                return Ok(misfit);
             }
             Shape::List(item) if let Some(mut more) = json.open_array() => {
                 let mut misfit = None;
@@ -271,7 +309,7 @@ impl Shape {
     /// Returns the shape itself, or that of the innermost elements of lists.
     fn element(&self) -> &Shape {
         match self {
-            Shape::List(item) => item.element(),
+            Shape::List(item) | Shape::Map(item) => item.element(),
             other => other,
         }
     }
@@ -287,6 +325,8 @@ impl Shape {
         match self {
             Shape::Null => null.clone(),
             Shape::Boolean => DataType::Boolean,
+            Shape::Declared(scalar) => scalar.data_type(),
+            Shape::Map(value) => map_of(DataType::Utf8, Field::new("value", value.data_type(null), true)),
             Shape::Number(numbers) => numbers.data_type(),
             Shape::List(item) => DataType::List(Arc::new(Field::new("element", item.data_type(null), true))),
             Shape::Object(fields) if !fields.0.is_empty() => DataType::Struct(fields.fields(null)),
@@ -313,6 +353,25 @@ impl Guard {
         let mut fields = Objects::clone(&self.fields);
         fields.0.retain(|name, _| selected.find(name).is_some());
         Guard { fields: Arc::new(fields), is_partial: true }
+    }
+
+    /// Returns the indexes of the fields of a schema that the inferred types cannot hold, with the reasons.
+    pub(super) fn misfits(&self, declared: &Objects) -> Vec<(usize, String)> {
+        let reason = |(name, shape): (&String, &Shape)| {
+            let Some(known) = self.fields.0.get(name) else {
+                return (!self.is_partial).then(|| " is not in the inferred schema".to_owned());
+            };
+            let [own, inferred, both] = [shape, known, &known.clone().merge(shape.clone())]
+                .map(|shape| type_names::data_type(&shape.data_type(&DataType::Null)));
+            (inferred != both).then(|| format!(": expected {inferred}, got {own}"))
+        };
+        declared
+            .0
+            .iter()
+            .map(reason)
+            .enumerate()
+            .filter_map(|(index, reason)| Some((index, reason?)))
+            .collect()
     }
 
     pub(super) fn compare(&self, value: &[u8], result: &mut Comparison) {

@@ -60,6 +60,7 @@ pub(super) fn data_type(data_type: &DataType) -> String {
         DataType::Binary => "binary".to_owned(),
         DataType::LargeBinary => "large_binary".to_owned(),
         DataType::BinaryView => "binary_view".to_owned(),
+        DataType::Time64(TimeUnit::Microsecond) => "time".to_owned(),
         DataType::Date32 => "date".to_owned(),
         DataType::Timestamp(TimeUnit::Microsecond, Some(zone)) if &**zone == "UTC" => "timestamp".to_owned(),
         DataType::Timestamp(TimeUnit::Microsecond, None) => "timestamp_ntz".to_owned(),

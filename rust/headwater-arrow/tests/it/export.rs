@@ -61,7 +61,10 @@ fn run<D: Disk>(disk: &D, value: &str, target: &Path, overwrite: bool) -> Result
 
 fn with_columns(columns: &[&str], fields: Option<FieldSource>) -> ExportOptions {
     let columns = Some(columns.iter().map(ToString::to_string).collect());
-    ExportOptions { table: TableOptions { columns, fields, bad_rows: None }, ..ExportOptions::default() }
+    ExportOptions {
+        table: TableOptions { columns, fields, ..TableOptions::default() },
+        ..ExportOptions::default()
+    }
 }
 
 fn names(directory: &Path) -> Vec<String> {

@@ -32,7 +32,7 @@ fn encoded(objects: &[Value]) -> Vec<Option<Vec<u8>>> {
 
 fn only_values(bad_rows: Option<BadRows>) -> TableOptions {
     let fields = Some(FieldSource::Records { sample: None });
-    TableOptions { columns: Some(vec!["value".into()]), fields, bad_rows }
+    TableOptions { columns: Some(vec!["value".into()]), fields, bad_rows, ..TableOptions::default() }
 }
 
 /// Returns whether a cell has the value. A string may be its JSON text.

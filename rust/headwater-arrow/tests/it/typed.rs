@@ -58,6 +58,7 @@ pub(crate) fn read(
 pub(crate) fn infer(values: &[Option<Vec<u8>>], sample: usize) -> Result<Inferred, InferError> {
     let mut inferred = Inferred::default();
     inferred.add_scan(
+        &TableOptions { fields: Some(FieldSource::Records { sample: None }), ..TableOptions::default() },
         &ScanPlan::default(),
         sources_of(values, Compression::Zstd),
         Some(sample),

@@ -3,16 +3,20 @@
 //! The exporter runs on a blocking thread. A signal sets its cancel flag, and the command waits until it has cleaned
 //! up.
 
+mod lake;
+
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
-use headwater_arrow::source::{ClusterSources, Isolation, ReadOnlySources, SCAN_SETTINGS, Sources};
+use headwater_arrow::source::{
+    ClusterSources, Isolation, ReadOnlySources, SCAN_SETTINGS, Sources, StoppedDirError,
+};
 use headwater_arrow::{
     BytesLayout, CancelFlag, Coverage, DecodeError, ExportError, ExportOptions, ExportProgress, ExportReport,
-    Interruption, OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError, export,
+    Interruption, OnDataLoss, ScanBound, ScanError, ScanPlan, Schemas, SourceError, export,
 };
 use headwater_client::{Bootstrap, ClientError, Consumer, ConsumerConfig, Runtime};
 use headwater_env::Env;
@@ -28,7 +32,7 @@ use crate::session::Session;
 use crate::table::{self, counted};
 use crate::values::ValueFlags;
 
-/// Write a topic to Parquet files
+/// Write a topic to Parquet files, an Iceberg table or a Delta table
 ///
 /// Writes one directory per partition (`partition=0/`, `partition=1/`, …) with columns for key, value, topic, offset,
 /// timestamp, timestamp type and headers, compressed with zstd. DuckDB, Polars, Spark and pyarrow read the whole
@@ -41,6 +45,10 @@ use crate::values::ValueFlags;
 ///
 /// Inferred columns match those of the topic's other exports in the same parent directory. If the directories are named
 /// like `day=1` and `day=2`, earlier exports are rewritten when a field is new or needs a wider type.
+///
+/// With `--follow`, `--format` or another option for tables, or with an `s3://` target, the target is a table that stores
+/// its offsets and options. Every later export to it continues where the last one ended, and adds each record exactly
+/// once, also after a crash. This needs `pip install 'headwater[lake]'`, or the extras `iceberg`, `delta` and `s3`.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater export flights --to flights.parquet",
@@ -48,11 +56,13 @@ use crate::values::ValueFlags;
     "headwater export flights --to flights/run=2 --start 0:1200,1:1180",
     "headwater export flights --to flights.parquet --value-format json --value-schema 'carrier string, delay long'",
     "headwater export flights --to flights.parquet --data ./data --overwrite",
+    "headwater export flights --to lake/flights --follow --value-format json --partition-by timestamp",
+    "headwater export flights --to s3://lake/flights --format iceberg --merge",
 ))]
 pub(crate) struct Export {
     /// Name of the topic
     topic: String,
-    /// Directory to write
+    /// Directory to write, or `s3://BUCKET/PREFIX`
     #[arg(short = 'o', long = "to", value_name = "DIR")]
     target: PathBuf,
     /// Replace an existing export
@@ -103,6 +113,8 @@ pub(crate) struct Export {
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
+    lake: lake::LakeFlags,
+    #[command(flatten)]
     values: ValueFlags,
     #[command(flatten)]
     connect: Connect,
@@ -137,7 +149,8 @@ struct PartitionRow {
 
 impl Export {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let table = self.values.table(&self.columns);
+        let table =
+            self.values.table(&self.columns, session, self.data.is_none().then_some(&self.connect))?;
         table.known().map_err(Failure::usage)?;
         let cancel = CancelFlag::new();
         let job = Job {
@@ -291,7 +304,24 @@ struct Job {
 }
 
 impl Job {
-    fn run(self) -> Result<ExportReport, Failure> {
+    fn run(mut self) -> Result<ExportReport, Failure> {
+        let decoding = &mut self.options.table.decoding;
+        decoding.registry =
+            decoding.registry.take().map(|registry| registry.with_interrupt(self.plan.interrupt.clone()));
+        if let Origin::Directory(directory, isolation) = &self.origin
+            && decoding.uses_registry()
+            && decoding.registry.is_none()
+        {
+            let all = ReadOnlySources::open(self.env.clone(), directory);
+            decoding.registry = match all
+                .and_then(|all| all.of_topic("_schemas", *isolation, BytesLayout::Binary))
+            {
+                Err(StoppedDirError::UnknownTopic { .. }) => None,
+                found => Some(
+                    Schemas::stored(found.map_err(Failure::new)?, Handle::current()).map_err(Failure::new)?,
+                ),
+            };
+        }
         let bar = &self.progress;
         let mut show = |progress: ExportProgress| {
             bar.set_length(progress.offsets_total);
@@ -340,7 +370,9 @@ fn export_failure(error: ExportError) -> Failure {
         }
         ExportError::Scan(ScanError::Interrupted(Interruption::Cancelled)) => return Failure::Interrupted,
         ExportError::Scan(ScanError::Reversed) | ExportError::Columns(_) => return Failure::usage(error),
-        ExportError::Exists { .. } => "`--overwrite` replaces it",
+        ExportError::Exists { .. } => {
+            "`--overwrite` replaces it; a new target with `--format parquet` is a table that later exports continue"
+        }
         ExportError::Scan(ScanError::UnknownPartitions { .. }) => {
             "`headwater topic describe` shows the partitions"
         }

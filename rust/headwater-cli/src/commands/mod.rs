@@ -3,6 +3,7 @@
 pub(crate) mod acl;
 pub(crate) mod cluster;
 pub(crate) mod config;
+pub(crate) mod connect;
 pub(crate) mod console;
 pub(crate) mod consume;
 pub(crate) mod doctor;
@@ -11,6 +12,7 @@ pub(crate) mod group;
 pub(crate) mod produce;
 pub(crate) mod quota;
 pub(crate) mod repair;
+pub(crate) mod schema;
 pub(crate) mod secure;
 pub(crate) mod start;
 pub(crate) mod topic;
@@ -26,10 +28,17 @@ use headwater_env::Env;
 use crate::arguments::{Command, ToolCommand};
 use crate::connect::explain_outage;
 use crate::failure::{Failure, print_to_stderr};
+use crate::python::PythonCommand;
 use crate::session::Session;
 
 /// A command that fails after this time has probably waited for the cluster.
 const SLOW_FAILURE: Duration = Duration::from_secs(2);
+
+/// Who runs a command.
+pub(crate) enum Prepared {
+    Rust(Box<PreparedCommand>),
+    Python(PythonCommand),
+}
 
 /// A command after the checks that need no runtime.
 pub(crate) enum PreparedCommand {
@@ -38,10 +47,14 @@ pub(crate) enum PreparedCommand {
 }
 
 impl PreparedCommand {
-    pub(crate) fn prepare(command: Command) -> Result<Self, Failure> {
+    pub(crate) fn prepare(command: Command) -> Result<Prepared, Failure> {
         match command {
-            Command::Start(start) => start.prepare().map(Self::Serve),
-            Command::Tool(command) => Ok(Self::Tool(command)),
+            Command::Start(start) => Ok(Prepared::Rust(Box::new(Self::Serve(start.prepare()?)))),
+            Command::Connect(pipelines) => Ok(Prepared::Python(pipelines.for_python())),
+            Command::Tool(ToolCommand::Export(export)) if export.is_to_table() => {
+                export.for_python().map(Prepared::Python)
+            }
+            Command::Tool(command) => Ok(Prepared::Rust(Box::new(Self::Tool(command)))),
         }
     }
 
@@ -78,6 +91,7 @@ async fn run_tool(command: ToolCommand, session: &Session) -> Result<(), Failure
         ToolCommand::Console(console) => console.run(session).await,
         ToolCommand::Topic(topic) => session.unless_interrupted(topic.run(session)).await,
         ToolCommand::Group(group) => session.unless_interrupted(group.run(session)).await,
+        ToolCommand::Schema(schema) => session.unless_interrupted(schema.run(session)).await,
         ToolCommand::Cluster(cluster) => session.unless_interrupted(cluster.run(session)).await,
         ToolCommand::Doctor(doctor) => session.unless_interrupted(doctor.run(session)).await,
         ToolCommand::Config(config) => session.unless_interrupted(config.run(session)).await,

@@ -69,3 +69,9 @@ fn one_process_can_run_many_commands() {
         assert_eq!(both.map(|thread| thread.join().unwrap()), [1, 1]);
     });
 }
+
+#[test]
+fn commands_in_python_need_the_wheel() {
+    let done = run(&["export", "t", "--to", "table", "--follow"]);
+    assert!(done.stderr.starts_with("error: `headwater export --follow` needs the Python"), "{done:?}");
+}

@@ -4,7 +4,7 @@ import { path } from "../api.js";
 import { Dialog } from "../components/dialog.js";
 import { Choice, Copy } from "../components/form.js";
 import { Card, Empty, Figures } from "../components/layout.js";
-import { Loaded, Toast } from "../components/status.js";
+import { Loaded, Notice, Toast } from "../components/status.js";
 import { counted, localTime, number, shortened } from "../format.js";
 import { useResource } from "../resource.js";
 import { queryString, replaceQuery } from "../router.js";
@@ -46,7 +46,7 @@ function Content({ title, text, binary }) {
 
 function Record({ topic, record }) {
   const [limit, setLimit] = useState(HEADERS_STEP);
-  const { headers } = record;
+  const { headers, decoded } = record;
   return html`
     <div class="row">
       <${Figures} small values=${{ "Local time": localTime(record.timestamp), Headers: number(headers.length) }} />
@@ -55,6 +55,9 @@ function Record({ topic, record }) {
         <${Produce} topic=${topic} record=${record} label="Send again" />
       </div>
     </div>
+    ${decoded?.error && html`<${Notice} tone="warn" title="Not decoded"><p>${decoded.error}</p><//>`}
+    ${decoded?.key && html`<${Content} title="Decoded key" text=${decoded.key} />`}
+    ${decoded?.value && html`<${Content} title="Decoded value" text=${decoded.value} />`}
     <${Content} title="Key" ...${content(record, "key")} />
     <${Content} title="Value" ...${content(record, "value")} />
     ${headers.slice(0, limit).map((header) => html`
@@ -66,7 +69,7 @@ function Record({ topic, record }) {
 /** `id` is `partition:offset`. The drawer reads the record itself, so that its URL works as a link. */
 export function RecordDrawer({ topic, id, isolation }) {
   const [partition, offset] = id.split(":").map(Number);
-  const range = { partitions: partition, start: offset, limit: 1, isolation };
+  const range = { partitions: partition, start: offset, limit: 1, isolation, decode: true };
   const resource = useResource(path("topics", topic, "records") + queryString(range), { seconds: 0 });
   const show = ({ records: [record] }) => record?.offset === offset
     ? html`<${Record} topic=${topic} record=${record} />`

@@ -7,7 +7,7 @@ import { Notice } from "../components/status.js";
 import { html, useState } from "../view.js";
 
 const FORMATS = { parquet: "Parquet", csv: "CSV", jsonl: "JSON Lines", arrow: "Arrow stream" };
-const VALUES = { "": "One column", infer: "A column per JSON field" };
+const VALUES = { "": "One column", auto: "A column per field" };
 const ENCODINGS = { utf8: "Text", base64: "Base64, for binary data" };
 
 function DownloadForm({ topic, selection: { partitions, start, isolation, search }, close }) {
@@ -28,7 +28,7 @@ function DownloadForm({ topic, selection: { partitions, start, isolation, search
       ${search && html`<${Notice} tone="info">The search text does not apply to the file.<//>`}
       <div class="fields">
         <${Select} label="Format" options=${FORMATS} onChange=${(event) => setFormat(event.target.value)} />
-        <${Select} label="Values" name="value_schema" options=${VALUES} />
+        <${Select} label="Values" name="value_format" options=${VALUES} />
         ${["csv", "jsonl"].includes(format) && html`<${Select} label="Bytes" name="encoding" options=${ENCODINGS} />`}
       </div>
       ${warning && html`<${Notice} tone="warn" title="The download has started with a warning"><p>${warning}</p><//>`}

@@ -21,7 +21,8 @@ export function preview({ text, binary }) {
   return html`<${Badge}>binary<//> ${shortened(digits, PREVIEW_LENGTH)}`;
 }
 
-const showValue = (record) => preview(content(record, "value"));
+const readable = (record, name) => (record.decoded?.[name] ? { text: record.decoded[name] } : content(record, name));
+const showValue = (record) => preview(readable(record, "value"));
 const showOffset = (record) => html`
   <a class="row-link" href=${linkWith({ record: recordId(record) })}
     aria-label="Offset ${record.offset} of partition ${record.partition}">${record.offset}</a>`;
@@ -30,14 +31,14 @@ const COLUMNS = [
   { title: "Local time", kind: "time", show: ({ timestamp }) => localTime(timestamp) },
   { title: "Partition", kind: "number", value: "partition" },
   { title: "Offset", kind: "number", show: showOffset },
-  { title: "Key", kind: "data", show: (record) => preview(content(record, "key")) },
+  { title: "Key", kind: "data", show: (record) => preview(readable(record, "key")) },
 ];
 
 /** Values that the columns cannot show completely also appear whole, in a last column. */
 function fieldColumns(records) {
   const [names, fields, partial] = [new Set(), new Map(), new Set()];
   for (const record of records) {
-    const json = asJson(record.value);
+    const json = asJson(record.decoded?.value ?? record.value);
     const entries = json?.startsWith("{") ? entriesOf(json) : [];
     for (const [name] of entries) if (names.size < FIELDS_MAX) names.add(name);
     fields.set(record, new Map(entries.filter(([name]) => names.has(name))));

@@ -52,7 +52,7 @@ function Headers({ headers, onChange }) {
     </div>`;
 }
 
-function ProduceForm({ topic, record: { partition, offset, timestamp, ...initial }, close }) {
+function ProduceForm({ topic, record: { partition, offset, timestamp, decoded, ...initial }, close }) {
   const [draft, setDraft] = useState(initial);
   async function send(fields) {
     const records = [{ ...draft, partition: optionalNumber(fields.partition) }];

@@ -20,7 +20,7 @@ const isTemporary = ({ status }) => status === 503 || status === 504;
 async function extend(page, topic, selection, signal) {
   const bound = page.next && { [selection.order === "newest" ? "end" : "start"]: page.next };
   const body = { ...selection, ...bound, limit: PAGE_RECORDS - page.records.length };
-  const part = await call("POST", path("topics", topic, "search"), body, { signal });
+  const part = await call("POST", path("topics", topic, "search"), { ...body, decode: true }, { signal });
   const records = [...page.records, ...part.records];
   const length = JSON.stringify(records).length;
   return {

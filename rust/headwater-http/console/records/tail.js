@@ -98,7 +98,7 @@ export function Tail({ topic, selection, asColumns }) {
   const running = useVisible() && !paused;
   useTask(async (signal) => {
     if (!running) return;
-    follower.follow(path("topics", topic, "tail") + queryString(selection), signal);
+    follower.follow(path("topics", topic, "tail") + queryString({ ...selection, decode: true }), signal);
     while (!signal.aborted) {
       setSnapshot((previous) => follower.snapshot(previous));
       await sleep(DRAW_SECONDS);

@@ -11,8 +11,9 @@ use axum::response::{AppendHeaders, IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use headwater_arrow::source::ClusterSources;
 use headwater_arrow::{
-    BatchLimits, BytesAsText, DecodeError, Download, DownloadError, FieldSource, FileFormat, InferError,
-    Interruption, OffsetBound, ScanBound, ScanError, ScanPlan, SourceError, TableOptions, ValueSchema,
+    BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, FieldSource, FileFormat,
+    Format, InferError, Interruption, OffsetBound, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
+    ValueSchema,
 };
 use headwater_client::ErrorCode;
 use headwater_env::Env;
@@ -37,20 +38,36 @@ pub(crate) struct Parameters {
     end: Option<Place>,
     columns: Option<String>,
     value_schema: Option<String>,
+    value_format: Option<String>,
+    key_format: Option<String>,
+    envelope: Option<String>,
     encoding: BytesAsText,
     isolation: Isolation,
 }
 
+fn parsed<T: std::str::FromStr<Err = String>>(name: &str, text: &Option<String>) -> Result<Option<T>> {
+    text.as_deref().map(str::parse).transpose().map_err(|reason| Error::invalid(format!("`{name}` {reason}")))
+}
+
 impl Parameters {
-    fn table(&self) -> Result<TableOptions> {
+    fn table(&self, call: &Call) -> Result<TableOptions> {
+        let envelope = parsed("envelope", &self.envelope)?;
+        let format = parsed("value_format", &self.value_format)?.or(envelope.and(Some(Format::Auto)));
+        let decoding = Decoding {
+            value: format.unwrap_or_default().into(),
+            key: parsed::<Format>("key_format", &self.key_format)?.map(Into::into),
+            key_type: None,
+            envelope,
+            registry: Some(super::decoders::schemas(call)),
+        };
         let fields = match self.value_schema.as_deref() {
-            None => None,
-            Some("infer") => Some(FieldSource::Records { sample: None }),
+            None if format.is_none() => None,
+            None | Some("infer") => Some(FieldSource::Records { sample: None }),
             Some(schema) => Some(FieldSource::Chosen(ValueSchema::parse(schema).map_err(Error::invalid)?)),
         };
         let columns =
             self.columns.as_ref().map(|names| names.split(',').map(|name| name.trim().to_owned()).collect());
-        Ok(TableOptions { columns, fields, bad_rows: None })
+        Ok(TableOptions { columns, fields, bad_rows: None, decoding })
     }
 
     /// Converts `start` or `end`. `unbounded` is the place that it has by default.
@@ -101,7 +118,7 @@ pub(crate) async fn download(
         return Err(Error::invalid("with HTTP/1.0, a download that fails would look complete")
             .hint("use HTTP/1.1; for nginx, set `proxy_http_version 1.1`"));
     }
-    let table = parameters.table()?;
+    let table = parameters.table(&call)?;
     call.topic(&topic).await?;
     let slot = call.app.limits.downloads.take().await?;
     let (env, (sender, pieces)) = (call.app.env.clone(), mpsc::channel(1));
@@ -192,6 +209,7 @@ impl From<ScanError> for Error {
             ScanError::Decode(DecodeError::BadValue { .. }) => {
                 Self::unprocessable(error).hint("correct `value_schema`, or set it to `infer`")
             }
+ScanError::Decode(DecodeError::Registry(_)) => Self::unprocessable(error).hint("check that you may read the schemas, or download the values as bytes"),
             ScanError::Decode(_) => Self::kafka(ErrorCode::CorruptMessage, error)
                 .hint("`headwater export` reads batches that expand to over 32 MiB; otherwise see the log of the broker"),
             ScanError::UnknownPartitions { .. } => {

@@ -1,5 +1,6 @@
 //! Writes and reads records: as pages, as a live tail, and as tables.
 
+mod decoders;
 pub(crate) mod download;
 pub(crate) mod page;
 pub(crate) mod produce;
@@ -10,12 +11,13 @@ use std::io;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use decoders::{Decoded, Decoders};
 use headwater_client::json::LocatedRecord;
 use headwater_client::{ConsumerConfig, FetchedPartition, IsolationLevel};
 use headwater_env::Env;
 use headwater_record::RecordView;
 use regex::bytes::{Regex, RegexBuilder};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::App;
@@ -57,10 +59,11 @@ enum SearchIn {
 struct Search {
     text: Option<Regex>,
     place: SearchIn,
+    decoders: Option<Decoders>,
 }
 
 impl Search {
-    fn new(text: Option<&str>, place: SearchIn) -> Result<Self> {
+    fn new(text: Option<&str>, place: SearchIn, decoders: Option<Decoders>) -> Result<Self> {
         if text.is_some_and(|text| text.chars().count() > SEARCH_CHARACTERS_MAX) {
             return Err(Error::invalid(format!("`search` has more than {SEARCH_CHARACTERS_MAX} characters")));
         }
@@ -68,7 +71,24 @@ impl Search {
         Ok(Self {
             text: text.filter(|text| !text.is_empty()).map(build).transpose().map_err(Error::invalid)?,
             place,
+            decoders,
         })
+    }
+
+    /// Returns the JSON of a record if its bytes or its decoded form match. Blocking.
+    fn select(
+        &mut self,
+        fetched: &FetchedPartition,
+        record: RecordView<'_>,
+    ) -> Option<Result<Box<RawValue>>> {
+        let decoded = self.decoders.as_mut().and_then(|decoders| decoders.decode(&record));
+        let as_text = decoded.as_ref().map(|Decoded { key, value, .. }| RecordView {
+            key: key.as_deref().map(str::as_bytes),
+            value: value.as_deref().map(str::as_bytes),
+            ..record
+        });
+        let is_match = self.matches(&record) || as_text.is_some_and(|record| self.matches(&record));
+        is_match.then(|| to_json(fetched, record, decoded))
     }
 
     fn matches(&self, record: &RecordView<'_>) -> bool {
@@ -83,17 +103,31 @@ impl Search {
     }
 }
 
+#[derive(Serialize)]
+struct Shown<'a> {
+    #[serde(flatten)]
+    located: LocatedRecord<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<Decoded>,
+}
+
 /// Returns a record in the format of `headwater consume --json`.
-fn to_json(fetched: &FetchedPartition, record: RecordView<'_>) -> Result<Box<RawValue>> {
+fn to_json(
+    fetched: &FetchedPartition,
+    record: RecordView<'_>,
+    decoded: Option<Decoded>,
+) -> Result<Box<RawValue>> {
     let (offset, mut json) = (record.offset, Limited(Vec::new()));
     let located = LocatedRecord { topic: &fetched.topic, partition: fetched.partition, record };
-    serde_json::to_writer(&mut json, &located).and_then(|()| serde_json::from_slice(&json.0)).map_err(|_| {
-        let name = fetched.topic_partition();
-        let message =
-            format!("the record at offset {offset} of {name} has over {JSON_BYTES_MAX} bytes as JSON");
-        Error::new(StatusCode::UNPROCESSABLE_ENTITY, "RECORD_TOO_LARGE", message)
-            .hint("read it with a Kafka client, and choose a range without it")
-    })
+    serde_json::to_writer(&mut json, &Shown { located, decoded })
+        .and_then(|()| serde_json::from_slice(&json.0))
+        .map_err(|_| {
+            let name = fetched.topic_partition();
+            let message =
+                format!("the record at offset {offset} of {name} has over {JSON_BYTES_MAX} bytes as JSON");
+            Error::new(StatusCode::UNPROCESSABLE_ENTITY, "RECORD_TOO_LARGE", message)
+                .hint("read it with a Kafka client, and choose a range without it")
+        })
 }
 
 /// A buffer of at most [`JSON_BYTES_MAX`].

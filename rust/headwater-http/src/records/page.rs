@@ -23,7 +23,7 @@ use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::range::{Partitions, Place, Selection, cursor};
-use super::{Isolation, Search, SearchIn, decode, to_json};
+use super::{Decoders, Isolation, Search, SearchIn, decode};
 use crate::error::{Error, Result, Warnings};
 use crate::login::Call;
 use crate::request::JsonBody;
@@ -49,6 +49,7 @@ pub(crate) struct Parameters {
     limit: Option<usize>,
     search: Option<String>,
     search_in: SearchIn,
+    decode: bool,
     isolation: Isolation,
 }
 
@@ -95,13 +96,14 @@ pub(crate) async fn read(
     Path(topic): Path<String>,
     Query(parameters): Query<Parameters>,
 ) -> Result<Response> {
-    let Parameters { partitions, start, end, group, order, limit, search, search_in, isolation } = parameters;
+    let Parameters { partitions, start, end, group, order, limit, search, search_in, decode, isolation } =
+        parameters;
     let limit = limit.unwrap_or(RECORDS_DEFAULT);
     if !(1..=RECORDS_MAX).contains(&limit) {
         return Err(Error::invalid(format!("`limit` must be from 1 to {RECORDS_MAX}")));
     }
     let slot = call.app.limits.pages.take().await?;
-    let search = Search::new(search.as_deref(), search_in)?;
+    let search = Search::new(search.as_deref(), search_in, decode.then(|| Decoders::new(&call)))?;
     let start = match (start, group) {
         (Some(_), Some(_)) => return Err(Error::invalid("`start` and `group` cannot both be set")),
         (None, Some(group)) => committed(&call, &group, &topic).await?,
@@ -267,9 +269,9 @@ impl Page {
         while let Some(record) = records.next_record()? {
             self.scanned += 1;
             self.partition(index).unread.start = record.offset + 1;
-            if self.search.matches(&record) {
+            if let Some(json) = self.search.select(fetched, record) {
                 let (offset, timestamp) = (record.offset, record.timestamp);
-                self.offer(index, Match { offset, timestamp, json: to_json(fetched, record) });
+                self.offer(index, Match { offset, timestamp, json });
             }
             if self.partition(index).is_stopped || is_late() {
                 return Ok(());
@@ -288,12 +290,8 @@ impl Page {
                 return Ok(());
             }
             self.scanned += 1;
-            if self.search.matches(&record) {
-                let found = Match {
-                    offset: record.offset,
-                    timestamp: record.timestamp,
-                    json: to_json(fetched, record),
-                };
+            if let Some(json) = self.search.select(fetched, record) {
+                let found = Match { offset: record.offset, timestamp: record.timestamp, json };
                 bytes += found.size();
                 last.push_back(found);
             }

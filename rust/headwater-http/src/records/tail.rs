@@ -20,7 +20,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::range::{Partitions, Place, Selection, cursor};
-use super::{Isolation, Search, SearchIn, consumer_config, decode, to_json};
+use super::{Decoders, Isolation, Search, SearchIn, consumer_config, decode};
 use crate::error::{Error, Result};
 use crate::login::Call;
 use crate::request::header;
@@ -42,6 +42,7 @@ pub(crate) struct Parameters {
     seconds: Option<u64>,
     search: Option<String>,
     search_in: SearchIn,
+    decode: bool,
     isolation: Isolation,
 }
 
@@ -84,13 +85,14 @@ pub(crate) async fn follow(
 
 impl Tail {
     async fn open(call: Call, topic: &str, parameters: Parameters, headers: HeaderMap) -> Result<Self> {
-        let Parameters { partitions, start, limit, seconds, search, search_in, isolation } = parameters;
+        let Parameters { partitions, start, limit, seconds, search, search_in, decode, isolation } =
+            parameters;
         let (start, seconds) = (start.unwrap_or(Place::Latest), seconds.unwrap_or(SECONDS_MAX));
         if seconds > SECONDS_MAX {
             return Err(Error::invalid(format!("`seconds` must be at most {SECONDS_MAX}")));
         }
         let _slot = call.app.limits.tails.take().await?;
-        let search = Search::new(search.as_deref(), search_in)?;
+        let search = Search::new(search.as_deref(), search_in, decode.then(|| Decoders::new(&call)))?;
         let selection =
             Selection::find(&call, topic, partitions.as_ref(), (&start, &Place::Latest), isolation.into())
                 .await?;
@@ -217,8 +219,8 @@ impl Tail {
                     next = record.offset;
                     break;
                 }
-                if self.search.matches(&record) {
-                    let json = to_json(&fetched, record)?;
+                if let Some(json) = self.search.select(&fetched, record) {
+                    let json = json?;
                     self.positions.insert(fetched.partition, record.offset + 1);
                     self.records_left -= 1;
                     let id = if has_each_id {

@@ -4,6 +4,7 @@
 //! offsets are committed only after their records have been written to stdout, so records lost in a broken pipe are
 //! read again.
 
+mod decoders;
 mod poll_loop;
 mod start;
 
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use decoders::Decoders;
 use headwater_client::{Consumer, ConsumerConfig};
 use headwater_record::TopicPartition;
 use poll_loop::Reading;
@@ -23,6 +25,7 @@ use crate::failure::Failure;
 use crate::output::Output;
 use crate::record_text::{Format, LocatedRecord, PLACEHOLDERS, write_json};
 use crate::session::Session;
+use crate::values::FormatFlags;
 
 /// Time allowed after an interruption for flushing output, committing and leaving the group.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,6 +36,7 @@ const EXAMPLES: &str = examples!(
     "headwater consume flights --from -5 --format '%p/%o %k: %v\\n'",
     "headwater consume flights --from 2013-07-04 -n 100 --json",
     "headwater consume flights --follow --group dashboard",
+    "headwater consume orders --value-format avro",
 );
 
 /// Print the records of a topic
@@ -42,7 +46,7 @@ const EXAMPLES: &str = examples!(
 /// other members, starts at the committed offsets, and commits offsets after their records have been printed.
 ///
 /// By default each value is followed by a newline. `--format '%v'` prints only the raw bytes of the values. On a
-/// terminal, control characters in records are escaped.
+/// terminal, control characters in records are escaped. With `--value-format`, Avro and Protobuf are printed as JSON.
 #[derive(Debug, Args)]
 #[command(
     after_help = EXAMPLES,
@@ -83,6 +87,8 @@ pub(crate) struct Consume {
     /// Print one JSON object per line
     #[arg(short, long, conflicts_with_all = ["format", "null"])]
     json: bool,
+    #[command(flatten)]
+    formats: FormatFlags,
     #[command(flatten)]
     connect: Connect,
 }
@@ -132,23 +138,24 @@ impl Consume {
     }
 
     async fn read(&self, session: &Session, consumer: &Consumer, output: &mut Output) -> Result<(), Failure> {
-        let reading = session.unless_interrupted(self.begin(consumer)).await?;
+        let decoders = Decoders::new(&self.formats.table(session, Some(&self.connect))?)?;
+        let reading = session.unless_interrupted(self.begin(consumer, decoders)).await?;
         reading.run(session, output).await
     }
 
-    async fn begin<'a>(&'a self, consumer: &'a Consumer) -> Result<Reading<'a>, Failure> {
+    async fn begin<'a>(&'a self, consumer: &'a Consumer, decoders: Decoders) -> Result<Reading<'a>, Failure> {
         let partitions = self.partitions(consumer).await?;
         let ends = consumer.end_offsets(&partitions).await?;
         if self.group.is_some() {
             consumer.subscribe(&[&self.topic])?;
-            return Ok(Reading::new(self, consumer, ends, BTreeMap::new()));
+            return Ok(Reading::new(self, consumer, decoders, ends, BTreeMap::new()));
         }
         let starts = self.from.offsets(consumer, &partitions, &ends).await?;
         consumer.assign(&partitions)?;
         for (partition, offset) in &starts {
             consumer.seek(partition, *offset)?;
         }
-        Ok(Reading::new(self, consumer, ends, starts))
+        Ok(Reading::new(self, consumer, decoders, ends, starts))
     }
 
     async fn partitions(&self, consumer: &Consumer) -> Result<Vec<TopicPartition>, Failure> {

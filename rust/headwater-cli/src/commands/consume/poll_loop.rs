@@ -11,7 +11,7 @@ use headwater_env::Env;
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
-use super::Consume;
+use super::{Consume, Decoders};
 use crate::failure::Failure;
 use crate::output::Output;
 use crate::record_text::LocatedRecord;
@@ -28,6 +28,7 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Reading<'a> {
     command: &'a Consume,
     consumer: &'a Consumer,
+    decoders: Decoders,
     /// The end offsets of all partitions of the topic when the command started.
     ends: BTreeMap<TopicPartition, i64>,
     /// Assigned partitions whose end is not reached yet, with the next offset to read.
@@ -47,12 +48,14 @@ impl<'a> Reading<'a> {
     pub(super) fn new(
         command: &'a Consume,
         consumer: &'a Consumer,
+        decoders: Decoders,
         ends: BTreeMap<TopicPartition, i64>,
         starts: BTreeMap<TopicPartition, i64>,
     ) -> Self {
         let mut reading = Self {
             command,
             consumer,
+            decoders,
             ends,
             open: BTreeMap::new(),
             to_terminal: std::io::stdout().is_terminal(),
@@ -135,7 +138,10 @@ impl<'a> Reading<'a> {
                 break;
             }
             self.left -= 1;
-            let located = LocatedRecord { topic: &fetched.topic, partition: fetched.partition, record };
+            let mut located = LocatedRecord { topic: &fetched.topic, partition: fetched.partition, record };
+            let [key, value] = self.decoders.decode(&located).await?;
+            located.record.key = key.as_deref().or(located.record.key);
+            located.record.value = value.as_deref().or(located.record.value);
             self.command.print(output.buffer(), &located, self.to_terminal);
             output.write_if_full().await?;
         }

@@ -1,0 +1,47 @@
+"""Runs the commands of `headwater` that are implemented in Python. The Rust tool has parsed their arguments."""
+
+from __future__ import annotations
+
+import importlib
+import json
+import signal
+import sys
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from headwater.errors import ConfigError, HeadwaterError, MisuseError
+
+FAILED, USAGE, INTERRUPTED = 1, 2, 130
+_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+
+
+def run(module: str, arguments: str) -> int:
+    """Calls `main` of `module` with the JSON `arguments`, prints errors like the tool, and returns the exit code."""
+    for number in _SIGNALS:
+        signal.signal(number, signal.default_int_handler)
+    warnings.showwarning = lambda message, *_, **__: print(f"warning: {message}", file=sys.stderr)
+    try:
+        return int(importlib.import_module(module).main(json.loads(arguments)))
+    except KeyboardInterrupt:
+        return INTERRUPTED
+    except (HeadwaterError, OSError, ImportError) as error:
+        print(f"error: {error}", file=sys.stderr)
+        return USAGE if isinstance(error, ConfigError | MisuseError) else FAILED
+
+
+@contextmanager
+def stop_on_signal(stop: Callable[[], object]) -> Iterator[None]:
+    """Calls `stop` at the first SIGINT or SIGTERM. The second one ends the process."""
+
+    def first(*_: object) -> None:
+        for number in _SIGNALS:
+            signal.signal(number, signal.SIG_DFL)
+        stop()
+
+    earlier = {number: signal.signal(number, first) for number in _SIGNALS}
+    try:
+        yield
+    finally:
+        for number, handler in earlier.items():
+            signal.signal(number, handler)

@@ -1,0 +1,164 @@
+//! A decoded value of any format, and its JSON text.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::fmt::Display;
+use std::io::Write;
+use std::sync::Arc;
+
+use arrow_array::temporal_conversions::{date32_to_datetime, time64us_to_time};
+use base64::display::Base64Display;
+use base64::engine::general_purpose::STANDARD;
+use chrono::DateTime;
+
+/// The names of a record's fields. Columns recognize them by their address.
+pub(crate) type Names = Arc<Vec<String>>;
+
+/// A value that borrows from the record and from its schema.
+#[derive(Clone, Debug, Default)]
+#[repr(u64)] // A separate tag is faster to match than one that is packed into a capacity.
+pub(crate) enum Datum<'a> {
+    #[default]
+    Null,
+    Boolean(bool),
+    Integer(i64),
+    Float(f32),
+    Double(f64),
+    /// The digits, with a decimal point and without an exponent.
+    Decimal(String),
+    Text(Cow<'a, str>),
+    Bytes(Cow<'a, [u8]>),
+    /// Days since 1970.
+    Date(i32),
+    /// Microseconds since midnight.
+    Time(i64),
+    /// Microseconds or nanoseconds since 1970.
+    Timestamp {
+        count: i64,
+        nanos: bool,
+        utc: bool,
+    },
+    List(Vec<Datum<'a>>),
+    Map(Vec<(Cow<'a, str>, Datum<'a>)>),
+    Record(&'a Names, Box<[Datum<'a>]>),
+    /// Why the value is not valid for its type. The rest of the record is readable.
+    Invalid(String),
+}
+
+impl<'a> Datum<'a> {
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self, Datum::Null)
+    }
+
+    /// Replaces the value. Unlike an assignment, this does not call the destructor of a null.
+    #[inline(always)]
+    pub(super) fn fill(&mut self, value: Datum<'a>) {
+        if !self.is_null() {
+            *self = Datum::Null;
+        }
+        std::mem::forget(std::mem::replace(self, value));
+    }
+
+    /// Returns a map whose keys are text. Of equal keys, the last one counts.
+    pub(super) fn map(entries: Vec<(Datum<'a>, Datum<'a>)>) -> Datum<'a> {
+        let mut seen = HashSet::new();
+        let entries = entries.into_iter().rev().map(|(key, value)| match key {
+            Datum::Text(key) => (key, value),
+            other => (String::from_utf8_lossy(&other.to_json()).trim_matches('"').to_owned().into(), value),
+        });
+        let mut entries: Vec<_> = entries.filter(|(key, _)| seen.insert(key.clone())).collect();
+        entries.reverse();
+        Datum::Map(entries)
+    }
+
+    /// Takes a field out of a record; null if there is none.
+    pub(super) fn take(&mut self, name: &str) -> Datum<'a> {
+        let Datum::Record(names, fields) = self else { return Datum::Null };
+        let index = names.iter().position(|known| known == name);
+        index.map(|index| std::mem::take(&mut fields[index])).unwrap_or_default()
+    }
+
+    /// Returns the reason of the first invalid value inside.
+    pub(crate) fn invalid(&self) -> Option<&str> {
+        match self {
+            Datum::Invalid(reason) => Some(reason),
+            Datum::List(items) => items.iter().find_map(Datum::invalid),
+            Datum::Record(_, fields) => fields.iter().find_map(Datum::invalid),
+            Datum::Map(entries) => entries.iter().find_map(|(_, value)| value.invalid()),
+            _ => None,
+        }
+    }
+
+    /// Returns the value in the JSON forms that columns read.
+    pub(crate) fn to_json(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.write(&mut out);
+        out
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Datum::Null | Datum::Invalid(_) => word(out, "null"),
+            Datum::Boolean(value) => word(out, value),
+            Datum::Integer(value) => word(out, value),
+            Datum::Decimal(digits) => word(out, digits),
+            Datum::Float(value) if value.is_finite() => word(out, format_args!("{value:?}")),
+            Datum::Float(value) => Datum::Double(f64::from(*value)).write(out),
+            Datum::Double(value) if value.is_finite() => word(out, format_args!("{value:?}")),
+            Datum::Double(value) => text(out, &value.to_string().replace("inf", "Infinity")),
+            Datum::Text(value) => text(out, value),
+            Datum::Bytes(bytes) => word(out, format_args!("\"{}\"", Base64Display::new(bytes, &STANDARD))),
+            Datum::Date(days) => moment(out, date32_to_datetime(*days).map(|time| time.date()), "", days),
+            Datum::Time(micros) => moment(out, time64us_to_time(*micros), "", micros),
+            &Datum::Timestamp { count, nanos, utc } => {
+                let time = match nanos {
+                    true => Some(DateTime::from_timestamp_nanos(count)),
+                    false => DateTime::from_timestamp_micros(count),
+                };
+                moment(out, time.map(|time| time.naive_utc()), if utc { "Z" } else { "" }, count);
+            }
+            Datum::List(items) => nested(out, b"[]", items.iter().map(|item| (None, item))),
+            Datum::Map(entries) => {
+                nested(out, b"{}", entries.iter().map(|(key, value)| (Some(&**key), value)))
+            }
+            Datum::Record(names, fields) => {
+                nested(out, b"{}", names.iter().map(|name| Some(&**name)).zip(fields))
+            }
+        }
+    }
+}
+
+fn word(out: &mut Vec<u8>, word: impl Display) {
+    let _ = write!(out, "{word}");
+}
+
+fn text(out: &mut Vec<u8>, text: &str) {
+    let _ = serde_json::to_writer(out, text);
+}
+
+/// Writes a time as ISO 8601, or its number if it lies outside the calendar.
+fn moment(out: &mut Vec<u8>, time: Option<impl std::fmt::Debug>, zone: &str, number: impl Display) {
+    match time {
+        Some(time) => word(out, format_args!("\"{time:?}{zone}\"")),
+        None => word(out, number),
+    }
+}
+
+fn nested<'a>(
+    out: &mut Vec<u8>,
+    brackets: &[u8; 2],
+    items: impl Iterator<Item = (Option<&'a str>, &'a Datum<'a>)>,
+) {
+    out.push(brackets[0]);
+    for (index, (name, value)) in items.enumerate() {
+        if index > 0 {
+            out.push(b',');
+        }
+        if let Some(name) = name {
+            text(out, name);
+            out.push(b':');
+        }
+        value.write(out);
+    }
+    out.push(brackets[1]);
+}

@@ -1,0 +1,246 @@
+//! The types that schemas declare, and the logical types that give a number or a record another meaning.
+
+use arrow_array::types::Date32Type;
+use arrow_cast::parse::string_to_datetime;
+use arrow_schema::{DataType, TimeUnit};
+use chrono::{NaiveDate, Utc};
+use serde::{Deserialize, Serialize};
+
+use super::Datum;
+use crate::typed::encoding::{DAYS, unscaled};
+
+const DAY_MICROS: i64 = 86_400_000_000;
+/// The most digits of Arrow's `decimal256`.
+const PRECISION_MAX: u8 = 76;
+/// The largest scale of a decimal that becomes text.
+const SCALE_MAX: u64 = 255;
+
+/// A declared type without nested fields. Exports store it in their files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Scalar {
+    Int,
+    Long,
+    Float,
+    Double,
+    /// Precision and scale.
+    Decimal(u8, u8),
+    Text,
+    Bytes,
+    Date,
+    Time,
+    Timestamp {
+        nanos: bool,
+        utc: bool,
+    },
+}
+
+impl Scalar {
+    /// Returns the type that holds the values of both.
+    pub(crate) fn merge(self, other: Scalar) -> Option<Scalar> {
+        use Scalar::{Bytes, Decimal, Double, Float, Int, Long, Text, Timestamp};
+        match (self.min(other), self.max(other)) {
+            _ if self == other => Some(self),
+            (Int, wider @ Long) | (Text, wider @ Bytes) => Some(wider),
+            (Int | Long | Float, Float | Double) => Some(Double),
+            (Int | Long, decimal @ Decimal(..)) => decimal.merge(Decimal(19, 0)),
+            (Decimal(digits, scale), Decimal(other_digits, other_scale)) => {
+                let whole = digits.saturating_sub(scale).max(other_digits.saturating_sub(other_scale));
+                let scale = scale.max(other_scale);
+                let digits = whole.saturating_add(scale);
+                (digits <= PRECISION_MAX).then_some(Decimal(digits, scale))
+            }
+            (Timestamp { utc: one, .. }, finer @ Timestamp { utc, .. }) if one == utc => Some(finer),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn data_type(self) -> DataType {
+        match self {
+            Scalar::Int => DataType::Int32,
+            Scalar::Long => DataType::Int64,
+            Scalar::Float => DataType::Float32,
+            Scalar::Double => DataType::Float64,
+            Scalar::Decimal(digits @ ..=38, scale) => DataType::Decimal128(digits, scale as i8),
+            Scalar::Decimal(digits, scale) => DataType::Decimal256(digits, scale as i8),
+            Scalar::Text => DataType::Utf8,
+            Scalar::Bytes => DataType::Binary,
+            Scalar::Date => DataType::Date32,
+            Scalar::Time => DataType::Time64(TimeUnit::Microsecond),
+            Scalar::Timestamp { nanos, utc } => {
+                let unit = if nanos { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
+                DataType::Timestamp(unit, utc.then(|| "UTC".into()))
+            }
+        }
+    }
+}
+
+/// The meaning of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Logical {
+    Date,
+    Time(TimeUnit),
+    /// With `true`, an instant; otherwise a local time.
+    Timestamp(TimeUnit, bool),
+    Decimal {
+        precision: u64,
+        scale: i64,
+    },
+    /// A record of `scale` and `value`. No decimal type holds all such numbers, so they become text.
+    VariableDecimal,
+    Uuid,
+    /// A record that stands for its one field.
+    Wrapper,
+    /// Protobuf's `Struct`, `Value` and `ListValue`.
+    Json,
+    /// A list of records with a key and a value.
+    Entries,
+}
+
+impl Logical {
+    /// Returns the meaning of a type name of Avro, Protobuf, Kafka Connect or Debezium, except decimals with parameters.
+    pub(super) fn named(name: &str) -> Option<Logical> {
+        use TimeUnit::{Microsecond, Millisecond, Nanosecond};
+        Some(match name {
+            "date" | "google.type.Date" | "org.apache.kafka.connect.data.Date" | "io.debezium.time.Date" => {
+                Logical::Date
+            }
+            "time-millis" | "org.apache.kafka.connect.data.Time" | "io.debezium.time.Time" => {
+                Logical::Time(Millisecond)
+            }
+            "time-micros" | "io.debezium.time.MicroTime" => Logical::Time(Microsecond),
+            "google.type.TimeOfDay" | "io.debezium.time.NanoTime" => Logical::Time(Nanosecond),
+            "timestamp-millis" | "org.apache.kafka.connect.data.Timestamp" => {
+                Logical::Timestamp(Millisecond, true)
+            }
+            "timestamp-micros" | "google.protobuf.Timestamp" | "io.debezium.time.ZonedTimestamp" => {
+                Logical::Timestamp(Microsecond, true)
+            }
+            "timestamp-nanos" => Logical::Timestamp(Nanosecond, true),
+            "local-timestamp-millis" | "io.debezium.time.Timestamp" => Logical::Timestamp(Millisecond, false),
+            "local-timestamp-micros" | "io.debezium.time.MicroTimestamp" => {
+                Logical::Timestamp(Microsecond, false)
+            }
+            "local-timestamp-nanos" | "io.debezium.time.NanoTimestamp" => {
+                Logical::Timestamp(Nanosecond, false)
+            }
+            "confluent.type.Decimal" | "io.debezium.data.VariableScaleDecimal" => Logical::VariableDecimal,
+            "google.protobuf.Struct" | "google.protobuf.Value" | "google.protobuf.ListValue" => Logical::Json,
+            "uuid" => Logical::Uuid,
+            _ => return None,
+        })
+    }
+
+    /// Returns the type of the column; `None` if it depends on the fields.
+    pub(super) fn scalar(self) -> Option<Scalar> {
+        Some(match self {
+            Logical::Date => Scalar::Date,
+            Logical::Time(_) => Scalar::Time,
+            Logical::Timestamp(unit, utc) => Scalar::Timestamp { nanos: unit == TimeUnit::Nanosecond, utc },
+            Logical::Decimal { precision, scale } => match (u8::try_from(precision), u8::try_from(scale)) {
+                (Ok(digits @ 1..=PRECISION_MAX), Ok(scale)) if scale <= digits => {
+                    Scalar::Decimal(digits, scale)
+                }
+                _ => Scalar::Text,
+            },
+            Logical::VariableDecimal | Logical::Uuid | Logical::Json => Scalar::Text,
+            Logical::Wrapper | Logical::Entries => return None,
+        })
+    }
+
+    /// Returns what `datum` means, and may take it apart for that; `None` if it is not valid.
+    pub(super) fn apply<'a>(self, datum: &mut Datum<'a>) -> Option<Datum<'a>> {
+        Some(match (self, datum) {
+            (Logical::Date, &mut Datum::Integer(days)) if DAYS.contains(&days.into()) => {
+                Datum::Date(days as i32)
+            }
+            (Logical::Time(unit), Datum::Integer(count)) => {
+                Datum::Time(micros(*count, unit).filter(|micros| (0..DAY_MICROS).contains(micros))?)
+            }
+            (Logical::Timestamp(unit, utc), &mut Datum::Integer(count)) => {
+                // Python cannot show other years. Debezium uses them for infinity.
+                let micros =
+                    micros(count, unit).filter(|time| DAYS.contains(&time.div_euclid(DAY_MICROS).into()))?;
+                let nanos = unit == TimeUnit::Nanosecond;
+                Datum::Timestamp { count: if nanos { count } else { micros }, nanos, utc }
+            }
+            (Logical::Timestamp(_, utc), Datum::Text(text)) => Datum::Timestamp {
+                count: string_to_datetime(&Utc, text).ok()?.timestamp_micros(),
+                nanos: false,
+                utc,
+            },
+            (Logical::Decimal { precision, scale }, Datum::Bytes(bytes)) => decimal(bytes, precision, scale)?,
+            (Logical::Uuid, Datum::Bytes(bytes)) => {
+                let mut text = format!("{:032x}", u128::from_be_bytes((**bytes).try_into().ok()?));
+                [20, 16, 12, 8].into_iter().for_each(|at| text.insert(at, '-'));
+                Datum::Text(text.into())
+            }
+            (Logical::Entries, Datum::List(entries)) => {
+                Datum::map(entries.iter_mut().map(|entry| (entry.take("key"), entry.take("value"))).collect())
+            }
+            (Logical::Wrapper | Logical::Json, Datum::Record(names, fields)) => {
+                let set =
+                    names.iter().zip(fields).find(|(name, field)| !field.is_null() && *name != "null_value");
+                set.map(|(_, field)| std::mem::take(field)).unwrap_or_default()
+            }
+            (_, Datum::Record(_, fields)) => self.of_fields(fields)?,
+            (Logical::Uuid, same @ Datum::Text(_))
+            | (_, same @ (Datum::Null | Datum::Invalid(_) | Datum::Decimal(_))) => std::mem::take(same),
+            _ => return None,
+        })
+    }
+
+    fn of_fields(self, fields: &[Datum<'_>]) -> Option<Datum<'static>> {
+        use Datum::{Bytes, Integer};
+        let count = match (self, fields) {
+            (
+                Logical::VariableDecimal,
+                [Integer(scale), Bytes(bytes)] | [Bytes(bytes), _, Integer(scale)],
+            ) => {
+                return decimal(bytes, u64::MAX, *scale);
+            }
+            (Logical::Date, &[Integer(year), Integer(month), Integer(day)]) => {
+                let date = NaiveDate::from_ymd_opt(
+                    year.try_into().ok()?,
+                    month.try_into().ok()?,
+                    day.try_into().ok()?,
+                )?;
+                Date32Type::from_naive_date(date).into()
+            }
+            (
+                Logical::Time(_),
+                &[Integer(hours @ 0..24), Integer(minutes @ 0..60), Integer(seconds @ 0..60), Integer(nanos)],
+            ) => (((hours * 60 + minutes) * 60 + seconds) * 1_000_000_000).checked_add(nanos)?,
+            (Logical::Timestamp(..), &[Integer(seconds), Integer(nanos)]) => {
+                micros(seconds, TimeUnit::Second)?.checked_add(nanos / 1000)?
+            }
+            _ => return None,
+        };
+        self.apply(&mut Integer(count))
+    }
+}
+
+fn micros(count: i64, unit: TimeUnit) -> Option<i64> {
+    match unit {
+        TimeUnit::Second => count.checked_mul(1_000_000),
+        TimeUnit::Millisecond => count.checked_mul(1000),
+        TimeUnit::Microsecond => Some(count),
+        TimeUnit::Nanosecond => Some(count.div_euclid(1000)),
+    }
+}
+
+fn decimal(bytes: &[u8], precision: u64, scale: i64) -> Option<Datum<'static>> {
+    let number = if bytes.is_empty() { "0".to_owned() } else { unscaled(bytes)?.to_string() };
+    let (sign, digits) = number.split_at(usize::from(number.starts_with('-')));
+    if digits.len() as u64 > precision || scale.unsigned_abs() > SCALE_MAX {
+        return None;
+    }
+    let places = scale.unsigned_abs() as usize;
+    if scale <= 0 {
+        let zeros = if digits == "0" { 0 } else { places };
+        return Some(Datum::Decimal(number + &"0".repeat(zeros)));
+    }
+    let mut text = format!("{sign}{digits:0>width$}", width = places + 1);
+    text.insert(text.len() - places, '.');
+    Some(Datum::Decimal(text))
+}

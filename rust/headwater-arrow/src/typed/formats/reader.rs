@@ -1,0 +1,253 @@
+//! Finds the schema of each key or value.
+//!
+//! Confluent's serializers write a *frame* before the bytes or into a header: 0 and an id of 4 bytes, or 1 and a GUID of
+//! 16. For Protobuf, the indexes of the message in its file follow.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use headwater_registry::SchemaId;
+use headwater_schema::Schema;
+
+use super::model::Input;
+use super::schemas::CACHED_MAX;
+use super::writer::{Content, Output, Writer};
+use super::{Datum, Decoding, Encoding, Envelope, Format, Part, Schemas, connect};
+
+/// The most unknown ids that a reader asks a registry for. Bytes of another format can name billions.
+const UNKNOWN_MAX: usize = 1000;
+/// The deepest nesting of a Protobuf message in its file.
+const INDEXES_MAX: i64 = 100;
+/// The most bytes of schema text whose writers are kept.
+const CACHED_BYTES_MAX: usize = 16 << 20;
+/// What each field of a writer adds to that: a short text can describe thousands.
+const FIELD_BYTES: usize = 128;
+
+/// Decodes the keys or the values of records.
+pub(crate) struct Reader {
+    encoding: Encoding,
+    registry: Option<Schemas>,
+    output: Output,
+    opens_connect: bool,
+    /// The writer of [`Encoding::definition`].
+    given: Option<Compiled>,
+    /// The registry's answers: a schema, or why there is none.
+    schemas: BTreeMap<SchemaId, Result<Arc<Schema>, String>>,
+    unknown: usize,
+    writers: Writers,
+}
+
+type Compiled = Result<Arc<Writer>, String>;
+/// A decoded key or value, and its writer if it has a schema.
+type Found<'a> = (Content<'a>, Option<&'a Arc<Writer>>);
+
+/// Writers by frame, or by the text of a Kafka Connect schema.
+#[derive(Default)]
+struct Writers {
+    all: Vec<(Vec<u8>, Compiled)>,
+    index: HashMap<Vec<u8>, usize>,
+    last: usize,
+    bytes: usize,
+}
+
+impl Writers {
+    fn get(
+        &mut self,
+        key: &[u8],
+        bytes: usize,
+        compile: impl FnOnce() -> Result<Writer, String>,
+    ) -> &Compiled {
+        if self.all.get(self.last).is_none_or(|(last, _)| last != key) {
+            if self.all.len() > CACHED_MAX || self.bytes > CACHED_BYTES_MAX {
+                *self = Writers::default();
+            }
+            self.last = *self.index.entry(key.to_vec()).or_insert(self.all.len());
+            if self.last == self.all.len() {
+                let writer = compile().map(Arc::new);
+                let fields = writer.iter().flat_map(|writer| &writer.fields).map(|fields| fields.count());
+                self.bytes += bytes + FIELD_BYTES * fields.sum::<usize>();
+                self.all.push((key.to_vec(), writer));
+            }
+        }
+        &self.all[self.last].1
+    }
+}
+
+impl Reader {
+    /// Creates a reader. With `is_row`, every content has fields.
+    pub(crate) fn new(decoding: &Decoding, part: Part, is_row: bool) -> Reader {
+        let encoding =
+            if part == Part::Key { decoding.key.clone().unwrap_or_default() } else { decoding.value.clone() };
+        let flattens = part == Part::Value && decoding.envelope == Some(Envelope::Debezium);
+        let output = Output { part, flattens, is_row };
+        let given = encoding.definition.as_ref().map(|given| {
+            let message = given.message.clone().or_else(|| message(&given.schema, &[]));
+            Writer::of_schema(&given.schema, message, "the given schema".to_owned(), output).map(Arc::new)
+        });
+        let opens_connect = decoding.envelope.is_some() || encoding.format == Format::Auto;
+        let (schemas, unknown, writers) = Default::default();
+        Reader {
+            encoding,
+            registry: decoding.registry.clone(),
+            output,
+            opens_connect,
+            given,
+            schemas,
+            unknown,
+            writers,
+        }
+    }
+
+    pub(crate) fn given(&self) -> Option<&Arc<Writer>> {
+        self.given.as_ref()?.as_ref().ok()
+    }
+
+    /// Returns the schema id of a record, and what follows it.
+    #[inline]
+    fn frame<'a>(&self, bytes: &'a [u8], header: Option<&'a [u8]>) -> Option<(SchemaId, &'a [u8])> {
+        if self.encoding.format == Format::Json {
+            return None;
+        }
+        // Avro without a frame can begin like one, so the given schema is tried first.
+        let is_framed = || header.is_some() || self.given().is_none_or(|given| given.decode(bytes).is_err());
+        schema_id(header.unwrap_or(bytes)).filter(|_| is_framed())
+    }
+
+    /// Returns the id that must be looked up before the record is read.
+    #[inline]
+    pub(super) fn missing(&self, bytes: &[u8], header: Option<&[u8]>) -> Option<SchemaId> {
+        self.frame(bytes, header).map(|(id, _)| id).filter(|id| !self.schemas.contains_key(id))
+    }
+
+    /// Asks the registry. An unknown id makes records bad; any other failure says nothing about them, and is an error.
+    pub(super) async fn look_up(&mut self, id: SchemaId) -> Result<(), String> {
+        let Some(registry) = &self.registry else { return Ok(()) };
+        if self.unknown >= UNKNOWN_MAX {
+            return Err(format!(
+                "the records name more than {UNKNOWN_MAX} unknown schema ids; check the format and the registry"
+            ));
+        }
+        let answer = match registry.get(id).await {
+            Ok(schema) => Ok(schema),
+            Err(error) if error.is_not_found() => Err(format!(
+                "unknown schema id {id}; if the topic uses another schema registry, give its URL"
+            )),
+            Err(error) if error.is_invalid_schema() => Err(format!("schema {id} is invalid: {error}")),
+            Err(error) => return Err(format!("cannot get schema {id} from the registry: {error}")),
+        };
+        self.unknown += usize::from(answer.is_err());
+        if self.schemas.len() >= CACHED_MAX + UNKNOWN_MAX {
+            self.schemas.retain(|_, answer| answer.is_err());
+        }
+        self.schemas.insert(id, answer);
+        Ok(())
+    }
+
+    /// Looks up the schema of a record if necessary. Blocking.
+    #[inline]
+    pub(crate) fn prepare(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<(), String> {
+        match (self.missing(bytes, header), &self.registry) {
+            (Some(id), Some(registry)) => registry.clone().wait(self.look_up(id)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Decodes a record that is prepared. The error says why it is bad.
+    pub(crate) fn read<'a>(
+        &'a mut self,
+        bytes: &'a [u8],
+        header: Option<&'a [u8]>,
+    ) -> Result<Found<'a>, String> {
+        let Some((id, rest)) = self.frame(bytes, header) else { return self.read_unframed(bytes) };
+        let (schema, stands_in) = match (self.schemas.get(&id), &self.encoding.definition) {
+            (Some(Ok(schema)), _) => (schema, ""),
+            (_, Some(given)) => (&given.schema, "the given schema in place of "),
+            (Some(Err(reason)), None) => return Err(reason.clone()),
+            (None, None) => return Err(format!("unknown schema id {id}; give the URL of a schema registry")),
+        };
+        let (format, expected) = (Format::of(schema), self.encoding.format);
+        if format != expected && expected != Format::Auto {
+            return Err(format!("schema {id} has the format `{}`, not `{}`", format.name(), expected.name()));
+        }
+        let (mut rest, mut indexes) = (Input(rest), Vec::new());
+        if format == Format::Protobuf && !rest.0.is_empty() {
+            indexes =
+                message_indexes(&mut rest).ok_or("the message indexes after the schema id are invalid")?;
+        }
+        let frame = header.unwrap_or(bytes);
+        let writer = self.writers.get(&frame[..frame.len() - rest.0.len()], schema.text().len(), || {
+            Writer::of_schema(
+                schema,
+                message(schema, &indexes),
+                format!("{stands_in}schema {id}"),
+                self.output,
+            )
+        });
+        decode(writer, if header.is_some() { bytes } else { rest.0 })
+    }
+
+    fn read_unframed<'a>(&'a mut self, mut bytes: &'a [u8]) -> Result<Found<'a>, String> {
+        let (format, output) = (self.encoding.format, self.output);
+        if let Some(given) = &self.given {
+            return decode(given, bytes);
+        }
+        if matches!(format, Format::Avro | Format::Protobuf) {
+            return Err("no schema id; give an `.avsc` or `.proto` file as the schema, or use the format `auto` if the topic also has JSON".to_owned());
+        }
+        let is_key = output.part == Part::Key;
+        match self.opens_connect.then(|| connect::split(bytes)).flatten() {
+            Some((Some(schema), payload)) => {
+                return decode(
+                    self.writers.get(schema, schema.len(), || Writer::of_connect(schema, output)),
+                    payload,
+                );
+            }
+            Some((None, b"null")) => {
+                return Ok((Content::Datum { datum: Datum::Null, has_invalid: false }, None));
+            }
+            Some((None, payload)) => bytes = payload,
+            None if is_key && format == Format::Auto && output.is_row && !bytes.starts_with(b"{") => {
+                let text = str::from_utf8(bytes).map_err(|_| "no schema id, and not UTF-8")?;
+                return Ok((
+                    Content::Json(serde_json::json!({"key": text}).to_string().into_bytes().into()),
+                    None,
+                ));
+            }
+            None => {}
+        }
+        Ok((output.json(bytes, is_key).map_err(|reason| reason + &framing_hint(bytes))?, None))
+    }
+}
+
+#[inline]
+fn decode<'a>(writer: &'a Compiled, bytes: &'a [u8]) -> Result<Found<'a>, String> {
+    let writer = writer.as_ref()?;
+    Ok((writer.decode(bytes)?, Some(writer)))
+}
+
+#[inline]
+fn schema_id(frame: &[u8]) -> Option<(SchemaId, &[u8])> {
+    match frame {
+        [0, rest @ ..] => {
+            rest.split_first_chunk().map(|(id, rest)| (SchemaId::Number(i32::from_be_bytes(*id)), rest))
+        }
+        [1, rest @ ..] => rest.split_first_chunk().map(|(guid, rest)| (SchemaId::Guid(*guid), rest)),
+        _ => None,
+    }
+}
+
+fn message_indexes(input: &mut Input<'_>) -> Option<Vec<i32>> {
+    let count = input.zigzag().ok().filter(|count| (0..=INDEXES_MAX).contains(count))?;
+    (0..count).map(|_| input.zigzag().ok()?.try_into().ok()).collect()
+}
+
+fn message(schema: &Schema, indexes: &[i32]) -> Option<headwater_schema::prost_reflect::MessageDescriptor> {
+    if let Schema::Protobuf(schema) = schema { schema.message(indexes) } else { None }
+}
+
+/// Returns what to add to the error about bytes that were read as plain JSON; nothing unless they have a frame.
+pub(crate) fn framing_hint(bytes: &[u8]) -> String {
+    let hint =
+        |(id, _)| format!("; it begins with the schema id {id} of a registry, so use the format `auto`");
+    schema_id(bytes).map(hint).unwrap_or_default()
+}

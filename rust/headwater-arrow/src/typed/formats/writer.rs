@@ -1,0 +1,139 @@
+//! A schema that has written records, prepared for decoding them.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use headwater_schema::Schema;
+use headwater_schema::prost_reflect::MessageDescriptor;
+
+use super::model::{Model, Progress};
+use super::{Datum, Names, Part, avro, connect, debezium, json_schema, protobuf};
+use crate::typed::json::Json;
+use crate::typed::shape::{Objects, Shape};
+
+/// A decoded key or value.
+pub(crate) enum Content<'a> {
+    /// Text that is not checked yet.
+    Json(Cow<'a, [u8]>),
+    Datum {
+        datum: Datum<'a>,
+        has_invalid: bool,
+    },
+}
+
+/// The form in which a reader wants its contents.
+#[derive(Clone, Copy)]
+pub(super) struct Output {
+    pub(super) part: Part,
+    /// Whether change events are flattened.
+    pub(super) flattens: bool,
+    /// Whether contents must have fields. A key, or a value that is not a record, then becomes one field.
+    pub(super) is_row: bool,
+}
+
+impl Output {
+    pub(super) fn json(self, text: &[u8], wraps: bool) -> Result<Content<'_>, String> {
+        Ok(Content::Json(if self.flattens {
+            debezium::flat_json(text).ok_or(debezium::NO_EVENT)?.into()
+        } else if wraps && self.is_row {
+            let mut json = Json::new(text);
+            json.value().and_then(|_| json.end()).map_err(|malformed| format!("not JSON: {malformed}"))?;
+            [b"{\"", self.part.name().as_bytes(), b"\":", text, b"}"].concat().into()
+        } else {
+            text.into()
+        }))
+    }
+}
+
+enum Codec {
+    Avro,
+    Protobuf(protobuf::Layout),
+    Connect,
+    Json,
+}
+
+pub(crate) struct Writer {
+    /// The fields of its rows; `None` if there are too many.
+    pub(crate) fields: Option<Objects>,
+    /// Names the schema in messages.
+    label: String,
+    codec: Codec,
+    model: Model,
+    output: Output,
+    /// The names of the row if it is flattened or wrapped.
+    names: Option<Names>,
+}
+
+impl Writer {
+    pub(super) fn of_schema(
+        schema: &Schema,
+        message: Option<MessageDescriptor>,
+        label: String,
+        output: Output,
+    ) -> Result<Writer, String> {
+        let (codec, model) = match schema {
+            Schema::Avro(schema) => (Codec::Avro, avro::model(schema)),
+            Schema::Protobuf(_) => {
+                let (model, layout) =
+                    protobuf::model(&message.ok_or_else(|| format!("{label} has no such message"))?);
+                (Codec::Protobuf(layout), model)
+            }
+            Schema::Json(schema) => {
+                return Writer::new(
+                    Codec::Json,
+                    Some(json_schema::shape(schema)),
+                    Model::default(),
+                    label,
+                    output,
+                );
+            }
+        };
+        Writer::new(codec, model.shape(), model, label, output)
+    }
+
+    pub(super) fn of_connect(schema: &[u8], output: Output) -> Result<Writer, String> {
+        let model = connect::model(schema).ok_or("the field `schema` is not a schema of Kafka Connect")?;
+        Writer::new(Codec::Connect, model.shape(), model, "its Kafka Connect schema".to_owned(), output)
+    }
+
+    fn new(
+        codec: Codec,
+        mut shape: Option<Shape>,
+        model: Model,
+        label: String,
+        output: Output,
+    ) -> Result<Writer, String> {
+        let (mut names, is_json, name) = (None, matches!(codec, Codec::Json), output.part.name().to_owned());
+        if output.flattens {
+            shape = shape.map(debezium::flat_shape);
+            names = if is_json { None } else { Some(debezium::names(&model).ok_or(debezium::NO_EVENT)?) };
+        }
+        let fields = match (output.part, shape) {
+            (Part::Value, Some(Shape::Object(fields))) => Some(fields),
+            (Part::Value, Some(Shape::Null)) => Some(Objects::default()),
+            (Part::Value, None) => None,
+            (_, shape) => {
+                names = output.is_row.then(|| Arc::new(vec![name.clone()]));
+                shape.map(|shape| vec![(name, shape)].into())
+            }
+        };
+        Ok(Writer { fields, label, codec, model, output, names })
+    }
+
+    pub(super) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Content<'a>, String> {
+        let mut progress = Progress::new(&self.model, bytes);
+        let datum = match &self.codec {
+            Codec::Avro => avro::decode(&self.model, bytes, &mut progress),
+            Codec::Protobuf(layout) => protobuf::decode(&self.model, layout, bytes, &mut progress),
+            Codec::Connect => connect::decode(&self.model, bytes, &mut progress),
+            Codec::Json => return self.output.json(bytes, self.names.is_some()),
+        };
+        let datum = datum.map_err(|reason| format!("cannot be decoded with {}: {reason}", self.label))?;
+        let datum = match &self.names {
+            None => datum,
+            Some(names) if self.output.flattens => debezium::flat_datum(datum, names),
+            Some(names) => Datum::Record(names, [datum].into()),
+        };
+        Ok(Content::Datum { has_invalid: progress.has_invalid && datum.invalid().is_some(), datum })
+    }
+}

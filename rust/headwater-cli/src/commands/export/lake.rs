@@ -1,0 +1,96 @@
+//! The options of `headwater export` for a table that later runs continue. `headwater.lake` does the work.
+
+use clap::Args;
+use headwater_arrow::{CancelFlag, OffsetBound};
+use headwater_env::Disk;
+use headwater_env::real::RealDisk;
+use serde_json::json;
+
+use super::{DataLossMode, Export};
+use crate::failure::Failure;
+use crate::python::PythonCommand;
+
+/// A directory with this file holds a table; see `headwater/lake/_formats.py`.
+const TABLE_MARKER: &str = "_headwater/format";
+
+#[derive(Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "Tables that follow the topic")]
+pub(super) struct LakeFlags {
+    /// Keep the table up to date until Ctrl-C
+    #[arg(short, long)]
+    follow: bool,
+    /// `parquet`, `iceberg` or `delta` [default: that of the existing table, or `parquet`]
+    #[arg(long, value_name = "FORMAT", value_parser = ["parquet", "iceberg", "delta"], hide_possible_values = true)]
+    format: Option<String>,
+    /// Iceberg catalog from `.pyiceberg.yaml`; `--to` is then `NAMESPACE.TABLE`
+    #[arg(long, value_name = "NAME")]
+    catalog: Option<String>,
+    /// Partition by the day (UTC) of this column; `timestamp` is the time of the record
+    #[arg(long, value_name = "COLUMN")]
+    partition_by: Option<String>,
+    /// Time between two commits while following [default: 60]
+    #[arg(long, value_name = "SECONDS", requires = "follow")]
+    commit_interval: Option<f64>,
+    /// Maximum number of records in one commit [default: 2000000]
+    #[arg(long, value_name = "COUNT")]
+    commit_records: Option<u64>,
+    /// Merge small files into large ones
+    #[arg(long)]
+    merge: bool,
+}
+
+impl Export {
+    /// Returns whether the target is a table, and not a single export.
+    pub(crate) fn is_to_table(&self) -> bool {
+        self.lake != LakeFlags::default()
+            || self.target.to_string_lossy().starts_with("s3://")
+            || RealDisk.exists(&self.target.join(TABLE_MARKER)).unwrap_or(false)
+    }
+
+    pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
+        let single_only = [
+            ("--overwrite", self.overwrite),
+            ("--widen-earlier", self.widen_earlier),
+            ("--end", !self.end.is_empty()),
+        ];
+        if let Some((flag, _)) = single_only.iter().find(|(_, is_given)| *is_given) {
+            return Err(Failure::usage(format!("`{flag}` does not apply to a table that follows the topic")));
+        }
+        if self.lake.follow && self.data.is_some() {
+            return Err(Failure::usage(
+                "`--follow` needs a running server, but `--data` reads a stopped one",
+            ));
+        }
+        let plan = self.plan(&CancelFlag::new())?;
+        let offsets = plan.start.offsets.map(|offsets| match offsets {
+            OffsetBound::All(offset) => json!(offset),
+            OffsetBound::Each(offsets) => json!(offsets),
+        });
+        let arguments = json!({
+            "topic": self.topic,
+            "to": self.target.to_string_lossy(),
+            "data": self.data.as_ref().map(|data| data.to_string_lossy()),
+            "connection": self.connect.for_python(),
+            "start": [offsets, plan.start.time_ms.map(|time_ms| format!("@{time_ms}"))],
+            "follow": self.lake.follow,
+            "json": self.json,
+            "quiet": self.quiet,
+            "values": self.values.for_python(),
+            "options": {
+                "format": self.lake.format,
+                "catalog": self.lake.catalog,
+                "partition_by": self.lake.partition_by,
+                "commit_interval": self.lake.commit_interval,
+                "commit_records": self.lake.commit_records,
+                "merge": self.lake.merge,
+                "partitions": plan.partitions,
+                "columns": (!self.columns.is_empty()).then_some(&self.columns),
+                "on_data_loss": matches!(self.on_data_loss, DataLossMode::Warn).then_some("warn"),
+                "isolation_level": self.isolation_level,
+                "zstd_level": self.zstd_level,
+            },
+        });
+        let name = if self.lake.follow { "headwater export --follow" } else { "headwater export --format" };
+        Ok(PythonCommand::new(name, "headwater.lake._cli", &arguments))
+    }
+}

@@ -1,0 +1,41 @@
+//! Commands that are implemented in the Python package.
+//!
+//! clap parses their arguments and prints their help, like those of all other commands. The wheel then calls
+//! `main(arguments)` of a Python module. No runtime or signal handler is started, so Python handles signals itself.
+
+use crate::failure::Failure;
+
+/// What is left to do after [`crate::run_or_hand_over`].
+#[derive(Debug)]
+pub enum Outcome {
+    /// Nothing: the command has ended with this exit code.
+    Exit(i32),
+    /// The caller must run the command in Python.
+    Python(PythonCommand),
+}
+
+/// A parsed command for the Python package.
+#[derive(Debug)]
+pub struct PythonCommand {
+    name: &'static str,
+    /// The module whose `main` runs the command.
+    pub module: &'static str,
+    /// The argument of `main`, as JSON.
+    pub arguments: String,
+}
+
+impl PythonCommand {
+    /// `name` is the command as the user types it.
+    pub(crate) fn new(name: &'static str, module: &'static str, arguments: &serde_json::Value) -> Self {
+        Self { name, module, arguments: arguments.to_string() }
+    }
+
+    /// Returns the failure of a program that has no Python.
+    pub(crate) fn unavailable(&self) -> Failure {
+        Failure::new(format!(
+            "`{}` needs the Python package, and this program was built without it",
+            self.name
+        ))
+        .hint("use the `headwater` command that `pip install headwater` installs")
+    }
+}

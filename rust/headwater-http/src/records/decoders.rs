@@ -1,0 +1,61 @@
+//! Decodes the keys and values that name a schema, for pages and tails with `decode=true`.
+
+use headwater_arrow::{Decoding, Format, Part, Schemas, TextDecoder};
+use headwater_record::RecordView;
+use serde::Serialize;
+use tokio::runtime::Handle;
+
+use crate::callers::Caller;
+
+/// The longest JSON of a decoded key or value.
+const TEXT_BYTES_MAX: usize = 2 << 20;
+
+/// Key and value as JSON text, or why they cannot be decoded.
+#[derive(Default, PartialEq, Serialize)]
+pub(super) struct Decoded {
+    pub(super) key: Option<String>,
+    pub(super) value: Option<String>,
+    error: Option<String>,
+}
+
+pub(super) struct Decoders {
+    parts: [TextDecoder; 2],
+    /// Why the registry has failed. It is not asked again for each record.
+    failure: Option<String>,
+}
+
+/// Returns the registry, with the permissions of the caller.
+pub(super) fn schemas(caller: &Caller) -> Schemas {
+    Schemas::new(caller.registry(), Handle::current())
+}
+
+impl Decoders {
+    pub(super) fn new(caller: &Caller) -> Self {
+        let (value, key) = (Format::Auto.into(), Some(Format::Auto.into()));
+        let decoding = Decoding { value, key, registry: Some(schemas(caller)), ..Decoding::default() };
+        Self { parts: [Part::Key, Part::Value].map(|part| TextDecoder::new(&decoding, part)), failure: None }
+    }
+
+    /// Returns `None` if the record has no schema. Blocking.
+    pub(super) fn decode(&mut self, record: &RecordView<'_>) -> Option<Decoded> {
+        let mut decoded = Decoded::default();
+        for (decoder, (name, text)) in
+            self.parts.iter_mut().zip([("key", &mut decoded.key), ("value", &mut decoded.value)])
+        {
+            let result =
+                self.failure.clone().map_or_else(|| Handle::current().block_on(decoder.decode(record)), Err);
+            match result {
+                Ok(None) => {}
+                Ok(Some(Ok(json))) if json.len() <= TEXT_BYTES_MAX => {
+                    *text = Some(String::from_utf8_lossy(&json).into_owned())
+                }
+                Ok(Some(Ok(_))) => {
+                    decoded.error = Some(format!("{name}: over {TEXT_BYTES_MAX} bytes as JSON"))
+                }
+                Ok(Some(Err(reason))) => decoded.error = Some(format!("{name}: {reason}")),
+                Err(failure) => decoded.error = Some(self.failure.insert(failure).clone()),
+            }
+        }
+        Some(decoded).filter(|decoded| *decoded != Decoded::default())
+    }
+}
