@@ -53,7 +53,7 @@ test-setup: | $(PY)
 	@$(MAKE) --no-print-directory .venv/dev.stamp
 python-setup: downloads
 	@$(MAKE) --no-print-directory .venv/dev.stamp
-downloads: .venv/spark.stamp go-clients programs .cache/axe.min.js kafka-jars spark-jars
+downloads: .venv/spark.stamp go-clients programs .cache/axe.min.js .cache/s3-server kafka-jars spark-jars
 build-rust-tests: | $(PY)
 	@$(STEP) "build of the rust tests" scripts/quietly cargo test --workspace --locked --no-run
 
@@ -154,6 +154,15 @@ release-check: .venv/release-tools.stamp licenses ## build the sdist and a porta
 .PHONY: bench
 bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, as ratios
 	@$(PY) benches/compare_python_clients.py $(BENCH_ARGS)
+	@$(PY) benches/follow_export.py
+	@$(PY) benches/decoding.py
+	@scripts/need-packages initdb
+	@$(PY) benches/connectors.py
+	@$(MAKE) --no-print-directory bench-streams BENCH_ARGS=
+
+.PHONY: bench-streams
+bench-streams: .venv/release.stamp .cache/quix.stamp ## compare a windowed aggregation with Quix Streams, and measure its latency
+	@$(PY) benches/streams.py $(BENCH_ARGS)
 
 .PHONY: bench-kafka
 bench-kafka: .venv/tools.stamp kafka-jars ## compare servers and clusters with Apache Kafka, using Kafka's tools, for docs/performance.md
@@ -211,7 +220,7 @@ spark-versions: .venv/pip.stamp
 	@$(STEP) "other Spark versions" tests/spark/spark.sh versions
 go-clients: .cache/go-clients
 programs:
-	@scripts/need-packages kcat curl chromium prometheus promtool
+	@scripts/need-packages kcat curl chromium prometheus promtool initdb mosquitto
 crates: | $(PY)
 	@$(STEP) "rust crates" cargo fetch --quiet --locked --target host-tuple
 licenses: | $(PY)
@@ -272,6 +281,16 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 .cache/go-clients: $(wildcard tests/interop/go/*)
 	@scripts/need go
 	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/interop/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o $(CURDIR)/$@
+	@touch $@
+
+.cache/s3-server: $(wildcard tests/lake/s3/*)
+	@scripts/need go
+	@$(STEP) "S3 server" scripts/quietly env CGO_ENABLED=0 go build -C tests/lake/s3 -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o $(CURDIR)/$@
+	@touch $@
+
+.cache/quix.stamp: pyproject.toml .venv/pip.stamp
+	@$(PY) -m venv --without-pip .cache/quix
+	@$(STEP) "quix streams" scripts/quietly $(VENV)/bin/pip --python .cache/quix/bin/python install --group quix
 	@touch $@
 
 # Checks the accessibility of the console.

@@ -1,0 +1,211 @@
+"""A Delta table. deltalake reads its log and computes checkpoints; the entries of the log are written here.
+
+A commit through deltalake could not change files, columns and table properties together, and it would not wait for a
+local disk. An entry is a few lines of JSON, and creating its file is the commit.
+
+The offsets are `txn` actions, which survive checkpoints and `OPTIMIZE`. The rest of the state is a table property. It
+rarely changes, which matters because such a change aborts the transactions of all other writers.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+import uuid
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from datetime import datetime, timedelta
+from typing import IO, Any
+from urllib.parse import unquote
+
+import pyarrow as pa
+
+from headwater._extras import require
+from headwater._headwater import __version__
+from headwater.errors import StorageError
+from headwater.lake._store import LocalStore, S3Store, Store, scratch_directory
+from headwater.lake._table import STATE_PROPERTY, DataFile, NewFile, State, Table
+
+deltalake = require("deltalake", "delta")
+
+LOG = "_delta_log"
+CHECKPOINT_COMMITS = 100
+# The features of the protocol that ask nothing more of this writer.
+WRITER_FEATURES = {"appendOnly", "invariants", "timestampNtz"}
+# The columns that have bounds in every file. The table must name them: deltalake skips a file that lacks the bounds of
+# a column for which it expects them.
+STATISTICS_COLUMNS = ("offset", "timestamp")
+
+Action = dict[str, Any]
+
+
+def _entry(version: int) -> str:
+    return f"{LOG}/{version:020}.json"
+
+
+def _application(state: State, partition: int) -> str:
+    return f"headwater:{state.topic}:{state.topic_id}:{partition}"
+
+
+def _schema(state: State) -> str:
+    return str(deltalake.Schema.from_arrow(state.table_schema).to_json())
+
+
+class DeltaTable(Table):
+    format = "delta"
+
+    def __init__(self, store: Store) -> None:
+        self.name, self.scratch, self._store = store.location, store.scratch, store
+        self._version = -1
+        self._metadata: Action = {}
+
+    @contextmanager
+    def _loaded(self, version: int | None) -> Iterator[Any]:
+        is_remote = isinstance(self._store, S3Store)
+        options = {}
+        if isinstance(self._store, S3Store) and self._store.endpoint.startswith("http://"):
+            options = {"AWS_ALLOW_HTTP": "true", "AWS_ENDPOINT_URL": self._store.endpoint}
+        try:
+            yield deltalake.DeltaTable(self.name, version=version, storage_options=options)
+        except (deltalake.exceptions.DeltaError, OSError) as error:
+            is_outage = is_remote and isinstance(error, OSError)
+            raise StorageError(f"cannot read the Delta table `{self.name}`: {error}", retriable=is_outage) from None
+
+    def refresh(self) -> None:
+        read = self._store.read
+        if self.state and read(_entry(self._version)) and not read(_entry(self._version + 1)):
+            return
+        if not self._store.names(LOG, "0"):
+            self.state, self._version, self._metadata = None, -1, {}
+            return
+        with self._loaded(None) as table:
+            metadata = table.metadata()
+            state = self._read_state(table)
+            self.state, self._version = state, table.version()
+        self._metadata = {
+            "id": metadata.id,
+            "name": metadata.name,
+            "description": metadata.description,
+            "createdTime": metadata.created_time,
+            "configuration": metadata.configuration,
+        }
+
+    def _read_state(self, table: Any) -> State:
+        protocol, stored = table.protocol(), table.metadata().configuration.get(STATE_PROPERTY)
+        if stored is None:
+            raise self.unsupported(f"it lacks the property `{STATE_PROPERTY}`")
+        if protocol.min_writer_version not in (2, 7) or not WRITER_FEATURES.issuperset(protocol.writer_features or ()):
+            raise self.unsupported(f"another program has enabled features that the exporter lacks ({protocol})")
+        state = State.from_json(stored)
+        if table.schema().to_json() != _schema(state):
+            raise self.unsupported("another program has changed its columns")
+        offsets = {partition: table.transaction_version(_application(state, partition)) for partition in state.offsets}
+        if None in offsets.values():
+            raise self.unsupported("its offsets have been removed")
+        return replace(state, offsets=offsets)
+
+    def recover(self) -> None:
+        """A commit is a single write."""
+
+    def files(self) -> list[DataFile]:
+        if self.state is None:
+            return []
+        with self._loaded(self._version) as table:
+            added = pa.table(table.get_add_actions(flatten=True))
+        day = f"partition.{self.state.day_column}"
+        added = added.select(
+            [name for name in added.column_names if name in ("path", day, "num_records", "size_bytes")]
+        )
+        return [
+            DataFile(row["path"], row.get(day), row["num_records"] or 0, row["size_bytes"]) for row in added.to_pylist()
+        ]
+
+    def open(self, file: DataFile) -> IO[bytes]:
+        return self._store.open(unquote(file.path))
+
+    def begin(self, state: State) -> pa.Schema:
+        return state.schema
+
+    def commit(self, state: State, files: Sequence[NewFile]) -> None:
+        self._store.claim(self.format)
+        now_ms, is_merge = time.time_ns() // 1_000_000, state == self.state
+        operation = "OPTIMIZE" if is_merge else "STREAMING UPDATE"
+        about = {"timestamp": now_ms, "operation": operation, "engineInfo": f"headwater/{__version__}"}
+        actions: list[Action] = [{"commitInfo": about | {"operationParameters": {}}}]
+        metadata = self._metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "configuration": {}}
+        stored = replace(state, offsets=dict.fromkeys(state.offsets, 0)).to_json()
+        if metadata["configuration"].get(STATE_PROPERTY) != stored:
+            columns = ",".join(name for name in STATISTICS_COLUMNS if name in state.schema.names)
+            skipping = (
+                {"delta.dataSkippingStatsColumns": columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
+            )
+            metadata = metadata | {"configuration": skipping | metadata["configuration"] | {STATE_PROPERTY: stored}}
+            actions += _definition(state, metadata)
+        actions += [{"txn": {"appId": _application(state, at), "version": end}} for at, end in state.offsets.items()]
+        for file in files:
+            path = state.folder(file.day) + file.name
+            day = {state.day_column: file.day and file.day.isoformat()} if state.day_column else {}
+            both = {"partitionValues": day, "dataChange": not is_merge}
+            added = {"path": path, "size": file.size, "stats": _statistics(file, state.schema)}
+            actions.append({"add": {**both, **added, "modificationTime": now_ms}})
+            for old in file.replaces:
+                actions.append({"remove": {**both, "path": old.path, "size": old.size, "deletionTimestamp": now_ms}})
+            self._store.upload(file.local, path)
+        lines = "".join(f"{json.dumps(action)}\n" for action in actions)
+        self._store.write_if(_entry(self._version + 1), lines.encode(), None)
+        self.state, self._version, self._metadata = state, self._version + 1, metadata
+        if self._version and self._version % CHECKPOINT_COMMITS == 0:
+            self._checkpoint()
+
+    def _checkpoint(self) -> None:
+        if not isinstance(self._store, LocalStore):
+            with self._loaded(self._version) as table:
+                table.create_checkpoint()
+            return
+        # In a copy of the log, because a checkpoint that a power failure has cut off makes the table unreadable.
+        names = self._store.names(LOG, "0")
+        first = max((name for name in names if name.endswith(".checkpoint.parquet")), default="")
+        names = [name for name in names if name >= first]
+        with scratch_directory(self.scratch) as copy:
+            (copy / LOG).mkdir()
+            for name in names:
+                os.link(self._store.root / LOG / name, copy / LOG / name)
+            deltalake.DeltaTable(copy).create_checkpoint()
+            # `_last_checkpoint` sorts after the file that it names.
+            for file in sorted((copy / LOG).iterdir()):
+                if file.name not in names:
+                    self._store.write(f"{LOG}/{file.name}", file.read_bytes())
+
+
+def _definition(state: State, metadata: Action) -> list[Action]:
+    """Returns the actions that set the columns and the properties."""
+    schema = _schema(state)
+    protocol: Action = {"minReaderVersion": 1, "minWriterVersion": 2}
+    if '"timestamp_ntz"' in schema:
+        features = {"readerFeatures": ["timestampNtz"], "writerFeatures": sorted(WRITER_FEATURES)}
+        protocol = {"minReaderVersion": 3, "minWriterVersion": 7, **features}
+    columns = {"schemaString": schema, "partitionColumns": [state.day_column] if state.day_column else []}
+    return [
+        {"protocol": protocol},
+        {"metaData": metadata | columns | {"format": {"provider": "parquet", "options": {}}}},
+    ]
+
+
+def _statistics(file: NewFile, schema: pa.Schema) -> str:
+    lows, highs, nulls = {}, {}, {}
+    for field, low, high, null_count in file.bounds(schema):
+        if field.name in STATISTICS_COLUMNS:
+            lows[field.name], highs[field.name] = _bound(low, field.type), _bound(high, field.type)
+            nulls[field.name] = null_count
+    return json.dumps({"numRecords": file.rows, "minValues": lows, "maxValues": highs, "nullCount": nulls})
+
+
+def _bound(raw: int, type: pa.DataType) -> int | str:
+    if not pa.types.is_timestamp(type):
+        return raw
+    # The text form only has the years 1 to 9999.
+    epoch = datetime(1970, 1, 1)
+    moment = epoch + min(max(timedelta(microseconds=raw), datetime.min - epoch), datetime.max - epoch)
+    return moment.isoformat(timespec="milliseconds") + "Z"

@@ -1,0 +1,82 @@
+"""Finds the table at a location."""
+
+from __future__ import annotations
+
+import os
+from typing import Any, NamedTuple, get_args
+
+from headwater._extras import require
+from headwater.errors import MisuseError
+from headwater.lake._directory import ParquetDirectory
+from headwater.lake._store import FORMAT_FILE, OWN_FOLDER, Store, store_at
+from headwater.lake._table import Format, State, Table
+
+Location = str | os.PathLike[str]
+
+
+class TableDescription(NamedTuple):
+    """What a table holds. `offsets` has the next offset of each partition, and `size` is in bytes."""
+
+    topic: str
+    format: Format
+    offsets: dict[int, int]
+    records: int
+    files: int
+    size: int
+    columns: list[str]
+
+
+def describe(table: Location, *, catalog: Any = None) -> TableDescription | None:
+    """Returns what a table holds, or None if it does not exist. Needs no broker.
+
+    Args:
+        table, catalog: as `to` and `catalog` of `Exporter`.
+    """
+    opened = open_table(table, None, catalog)
+    if (state := opened.state) is None:
+        return None
+    files = opened.files()
+    totals = sum(file.rows for file in files), len(files), sum(file.size for file in files)
+    return TableDescription(state.topic, opened.format, state.offsets, *totals, state.table_schema.names)
+
+
+def open_existing(location: Location, catalog: Any) -> tuple[Table, State]:
+    table = open_table(location, None, catalog)
+    if table.state is None:
+        raise MisuseError(f"there is no table at `{table.name}`; `headwater.lake.export` creates it")
+    return table, table.state
+
+
+def open_table(location: Location, format: Format | None, catalog: Any) -> Table:
+    """Returns the loaded table, which may not exist yet."""
+    name = os.fspath(location)
+    if format not in (None, *get_args(Format)):
+        raise MisuseError(f'format expects "parquet", "iceberg" or "delta", got {format!r}')
+    if catalog is not None and (format not in (None, "iceberg") or "." not in name or "/" in name):
+        raise MisuseError(f"a catalog needs the format iceberg and a name like `NAMESPACE.TABLE`, got `{name}`")
+    table = _in_store(store_at(name), format) if catalog is None else _iceberg(name, catalog)
+    table.refresh()
+    return table
+
+
+def _in_store(store: Store, format: Format | None) -> Table:
+    # In this order, because another exporter may be creating the table: it writes the format first.
+    others = sorted(set(store.names("")) - {OWN_FOLDER, "lost+found"})
+    found = (store.read(FORMAT_FILE) or b"").decode()
+    if others and not found:
+        what = "a single export, which cannot be continued" if others[0].startswith("partition=") else f"`{others[0]}`"
+        raise MisuseError(f"`{store.location}` contains {what}; choose a new or empty directory for the table")
+    if found and format and found != format:
+        raise MisuseError(f"the table `{store.location}` has the format {found}, not {format}")
+    if (found or format) == "delta":
+        from headwater.lake._delta import DeltaTable
+
+        return DeltaTable(store)
+    return _iceberg(store.location, store) if (found or format) == "iceberg" else ParquetDirectory(store)
+
+
+def _iceberg(name: str, catalog: Any) -> Table:
+    require("pyiceberg", "iceberg")
+    from headwater.lake._iceberg import IcebergTable
+
+    return IcebergTable(name, catalog)

@@ -1,0 +1,222 @@
+"""An Iceberg table, in a catalog or in its own directory.
+
+The state is a table property, because snapshots expire. Each snapshot also has its offsets, so an export continues
+correctly after a rollback. A commit requires that the current snapshot is still the one that was loaded.
+"""
+
+from __future__ import annotations
+
+import copy
+import json
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from datetime import date, timedelta
+from typing import IO, Any, cast
+
+import pyarrow as pa
+import requests
+from pyiceberg import exceptions, manifest
+from pyiceberg.catalog import Catalog, load_catalog
+from pyiceberg.conversions import to_bytes
+from pyiceberg.partitioning import PartitionField, PartitionSpec
+from pyiceberg.schema import assign_fresh_schema_ids
+from pyiceberg.table import Table as PyIcebergTable
+from pyiceberg.table import Transaction
+from pyiceberg.table.snapshots import ancestors_of
+from pyiceberg.transforms import IdentityTransform
+from pyiceberg.typedef import Record
+
+from headwater.errors import ConfigError, HeadwaterError, StorageError
+from headwater.lake._columns import retyped
+from headwater.lake._iceberg_catalog import DirectoryCatalog, SyncedFileIO
+from headwater.lake._store import Store
+from headwater.lake._table import STATE_PROPERTY, ConflictError, DataFile, NewFile, State, Table
+
+POSITION_PROPERTY = "headwater.position"
+EPOCH = date(1970, 1, 1)
+OUTAGES = (
+    exceptions.CommitStateUnknownException,
+    exceptions.ServerError,
+    exceptions.ServiceUnavailableError,
+    requests.ConnectionError,
+    requests.Timeout,
+)
+
+
+class IcebergTable(Table):
+    format = "iceberg"
+
+    def __init__(self, name: str, catalog: Store | Catalog | str) -> None:
+        self.name = name
+        self._table: PyIcebergTable | None = None
+        self._transaction: Transaction
+        self._files: dict[str, manifest.DataFile] = {}
+        if isinstance(catalog, Store):
+            self.scratch = catalog.scratch
+        self._catalog = DirectoryCatalog(catalog) if isinstance(catalog, Store) else _with_synced_files(catalog)
+
+    @contextmanager
+    def _errors(self) -> Iterator[None]:
+        try:
+            yield
+        except HeadwaterError:
+            raise
+        except (exceptions.CommitFailedException, exceptions.TableAlreadyExistsError):
+            raise ConflictError from None
+        except (*OUTAGES, exceptions.RESTError, OSError) as error:
+            # pyarrow reports the errors of S3 only as text.
+            is_outage = isinstance(error, OUTAGES) or "NETWORK_CONNECTION" in str(error)
+            raise StorageError(f"cannot access the table `{self.name}`: {error}", retriable=is_outage) from None
+
+    def refresh(self) -> None:
+        catalog = self._catalog
+        with self._errors():
+            try:
+                table = catalog.load() if isinstance(catalog, DirectoryCatalog) else catalog.load_table(self.name)
+            except (exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
+                table = None
+        self._table, self.state = table, self._read_state(table) if table else None
+
+    def _read_state(self, table: PyIcebergTable) -> State:
+        if STATE_PROPERTY not in table.properties:
+            raise self.unsupported("another program has created it")
+        history = ancestors_of(table.current_snapshot(), table.metadata)
+        positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in history if snapshot.summary)
+        position = json.loads(next(filter(None, positions), table.properties[POSITION_PROPERTY]))
+        if position.pop("layout") != [table.metadata.current_schema_id, table.metadata.default_spec_id]:
+            raise self.unsupported("another program has changed its columns or its partitioning")
+        return State.from_json(table.properties[STATE_PROPERTY], **position)
+
+    def recover(self) -> None:
+        if isinstance(self._catalog, DirectoryCatalog):
+            self._catalog.update_hint()
+
+    def files(self) -> list[DataFile]:
+        with self._errors():
+            tasks = list(self._table.scan().plan_files()) if self._table else []
+        if any(task.delete_files for task in tasks):
+            raise StorageError(f"the table `{self.name}` has delete files; apply them with `rewrite_data_files` first")
+        self._files = {task.file.file_path: task.file for task in tasks}
+        files = []
+        for path, file in self._files.items():
+            days = file.partition[0] if len(file.partition) else None
+            day = None if days is None else EPOCH + timedelta(days)
+            files.append(DataFile(path, day, file.record_count, file.file_size_in_bytes))
+        return files
+
+    def open(self, file: DataFile) -> IO[bytes]:
+        assert self._table is not None
+        with self._errors():
+            return cast("IO[bytes]", self._table.io.new_input(file.path).open())
+
+    def begin(self, state: State) -> pa.Schema:
+        with self._errors():
+            self._transaction = self._change(self._table, state) if self._table else self._create(state)
+        columns = self._transaction.table_metadata.schema().as_struct()
+        return pa.schema(_with_ids(pa.struct(state.table_schema), columns))
+
+    def _create(self, state: State) -> Transaction:
+        schema = assign_fresh_schema_ids(Catalog._convert_schema_if_needed(state.table_schema))
+        spec = PartitionSpec()
+        if day := state.day_column:
+            spec = PartitionSpec(PartitionField(schema.find_field(day).field_id, 1000, IdentityTransform(), day))
+        properties = {"commit.manifest-merge.enabled": "true"}
+        if isinstance(self._catalog, DirectoryCatalog):
+            return self._catalog.stage(schema=schema, partition_spec=spec, properties=properties).transaction()
+        self._catalog.create_namespace_if_not_exists(Catalog.namespace_from(self.name))
+        return self._catalog.create_table_transaction(self.name, schema, partition_spec=spec, properties=properties)
+
+    def _change(self, table: PyIcebergTable, state: State) -> Transaction:
+        assert self.state is not None
+        # pyiceberg would repeat a rejected commit on top of the other one, and so add the same records twice.
+        properties = table.properties | {"commit.retry.num-retries": "0"}
+        table.metadata = table.metadata.model_copy(update={"properties": properties})
+        transaction = table.transaction()
+        if state.schema != self.state.schema:
+            # Iceberg cannot change `long` to `double`, so the rewritten files get a new column with the old name.
+            with transaction.update_schema() as update:
+                for name in retyped(self.state.schema, state.schema):
+                    update.delete_column((name,))
+            with transaction.update_schema() as update:
+                update.union_by_name(state.table_schema)
+            with transaction.update_schema() as update:
+                for name in reversed(state.table_schema.names):
+                    update.move_first((name,))
+        return transaction
+
+    def commit(self, state: State, files: Sequence[NewFile]) -> None:
+        if isinstance(self._catalog, DirectoryCatalog):
+            self._catalog.store.claim(self.format)
+        transaction, metadata = self._transaction, self._transaction.table_metadata
+        layout = [metadata.current_schema_id, metadata.default_spec_id]
+        position = json.dumps({"topic_id": state.topic_id, "offsets": state.offsets, "layout": layout})
+        replaced = [self._files[old.path] for file in files for old in file.replaces]
+        with self._errors():
+            update = transaction.update_snapshot({POSITION_PROPERTY: position})
+            with update.overwrite() if replaced else update.merge_append() as snapshot:
+                for old in replaced:
+                    snapshot.delete_data_file(old)
+                for file in files:
+                    path = f"data/{state.folder(file.day)}{file.name}"
+                    snapshot.append_data_file(_entry(file, f"{metadata.location}/{path}", state, metadata))
+                    self._upload(file, metadata.location, path)
+            transaction.set_properties({STATE_PROPERTY: state.to_json(), POSITION_PROPERTY: position})
+            transaction.commit_transaction()
+
+    def _upload(self, file: NewFile, location: str, path: str) -> None:
+        if isinstance(self._catalog, DirectoryCatalog):
+            self._catalog.store.upload(file.local, path)
+            return
+        # With the credentials that the catalog has for this table.
+        output = self._transaction._table.io.new_output(f"{location}/{path}")
+        with file.local.open("rb") as source, output.create() as target:
+            shutil.copyfileobj(source, target)
+
+
+def _with_synced_files(catalog: Catalog | str) -> Catalog:
+    try:
+        own = load_catalog(catalog) if isinstance(catalog, str) else copy.copy(catalog)
+    except (ValueError, exceptions.NotInstalledError) as error:
+        raise ConfigError(f"cannot load the Iceberg catalog `{catalog}`: {error}") from None
+    if own.properties.get("warehouse", "").startswith(("file:", "/", ".")):
+        own.properties = own.properties | {"py-io-impl": f"{SyncedFileIO.__module__}.{SyncedFileIO.__name__}"}
+    return own
+
+
+def _with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
+    """Adds the ids by which Iceberg's readers find the fields in a file."""
+
+    def marked(field: pa.Field, known: Any) -> pa.Field:
+        field = field.with_type(_with_ids(field.type, known.field_type))
+        return field.with_metadata({"PARQUET:field_id": str(known.field_id)})
+
+    if pa.types.is_struct(type):
+        known = {field.name: field for field in iceberg.fields}
+        return pa.struct(marked(field, known[field.name]) for field in type)
+    if pa.types.is_map(type):
+        return pa.map_(marked(type.key_field, iceberg.key_field), marked(type.item_field, iceberg.value_field))
+    return pa.list_(marked(type.value_field, iceberg.element_field)) if pa.types.is_list(type) else type
+
+
+def _entry(file: NewFile, path: str, state: State, metadata: Any) -> manifest.DataFile:
+    """Returns the entry of a file in a manifest."""
+    lows, highs, nulls = {}, {}, {}
+    for field, low, high, null_count in file.bounds(state.table_schema):
+        column = metadata.schema().find_field(field.name)
+        lows[column.field_id] = to_bytes(column.field_type, low)
+        highs[column.field_id] = to_bytes(column.field_type, high)
+        nulls[column.field_id] = null_count
+    return manifest.DataFile.from_args(
+        content=manifest.DataFileContent.DATA,
+        file_path=path,
+        file_format=manifest.FileFormat.PARQUET,
+        partition=Record(file.day and (file.day - EPOCH).days) if state.day_column else Record(),
+        record_count=file.rows,
+        file_size_in_bytes=file.size,
+        value_counts=dict.fromkeys(nulls, file.rows),
+        null_value_counts=nulls,
+        lower_bounds=lows,
+        upper_bounds=highs,
+        spec_id=metadata.default_spec_id,
+    )

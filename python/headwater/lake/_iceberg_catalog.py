@@ -1,0 +1,119 @@
+"""What pyiceberg lacks for a table that is only a directory: a catalog, and local writes that are durable.
+
+The layout is that of Iceberg's Hadoop tables, which Spark, DuckDB and pyiceberg open by their path. Creating
+`metadata/vN.metadata.json` is the commit, and `metadata/version-hint.text` tells readers the newest N.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+from pathlib import Path
+from typing import Any
+
+from pyiceberg.catalog.noop import NoopCatalog
+from pyiceberg.io.pyarrow import PyArrowFile, PyArrowFileIO
+from pyiceberg.table import CommitTableResponse, Table
+from pyiceberg.table.metadata import TableMetadata, TableMetadataUtil, new_table_metadata
+from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
+from pyiceberg.table.update import RemoveSnapshotsUpdate, TableRequirement, TableUpdate, update_table_metadata
+
+from headwater.errors import MisuseError
+from headwater.lake._store import S3Store, Store, make_directory, sync
+from headwater.lake._table import ConflictError
+
+HINT = "metadata/version-hint.text"
+# Every version lists all snapshots, so an unlimited history would make each commit slower than the last.
+SNAPSHOTS_MAX = 100
+
+
+class _SyncedWriter(io.BufferedWriter):
+    def close(self) -> None:
+        if not self.closed:
+            super().close()
+            sync(Path(self.name))
+            sync(Path(self.name).parent)
+
+
+class _SyncedFile(PyArrowFile):
+    def create(self, overwrite: bool = False) -> Any:
+        make_directory(Path(self._path).parent)
+        return _SyncedWriter(io.FileIO(self._path, "w" if overwrite else "x"))
+
+
+class SyncedFileIO(PyArrowFileIO):
+    """Syncs a local file when it is closed, so that a commit never names a file that a power failure can lose."""
+
+    def new_output(self, location: str) -> PyArrowFile:
+        scheme, host, path = self.parse_location(location, self.properties)
+        if scheme != "file":
+            return super().new_output(location)
+        return _SyncedFile(location, path, self.fs_by_scheme(scheme, host))
+
+
+class DirectoryCatalog(NoopCatalog):
+    """The catalog of the one table in a store."""
+
+    def __init__(self, store: Store) -> None:
+        super().__init__("directory")
+        self.store = store
+        self._io = SyncedFileIO()
+        if isinstance(store, S3Store) and not store.endpoint.endswith(".amazonaws.com"):
+            self._io = SyncedFileIO({"s3.endpoint": store.endpoint, "s3.region": store.region})
+        # The version that the next commit follows.
+        self._version = 0
+        self._metadata: TableMetadata
+
+    def _newest(self) -> int:
+        matches = (re.fullmatch(r"v(\d+)\.metadata\.json", name) for name in self.store.names("metadata", "v"))
+        return max((int(match[1]) for match in matches if match), default=0)
+
+    def _location(self) -> str:
+        return f"{self.store.location}/{_file(self._version)}"
+
+    def _table(self) -> Table:
+        return Table(("directory", "table"), self._metadata, self._location(), self._io, self)
+
+    def load(self) -> Table | None:
+        self._version = self._newest()
+        if not self._version:
+            return None
+        with self.store.open(_file(self._version)) as file:
+            self._metadata = TableMetadataUtil.parse_raw(file.read().decode())
+        if self._metadata.location != self.store.location:
+            raise MisuseError(f"an Iceberg table has absolute paths; move this one back to `{self._metadata.location}`")
+        return self._table()
+
+    def stage(self, **definition: Any) -> Table:
+        """Returns a table that its first commit creates."""
+        self._metadata = new_table_metadata(sort_order=UNSORTED_SORT_ORDER, location=self.store.location, **definition)
+        return self._table()
+
+    def commit_table(
+        self, table: Table, requirements: tuple[TableRequirement, ...], updates: tuple[TableUpdate, ...]
+    ) -> CommitTableResponse:
+        named = {reference.snapshot_id for reference in self._metadata.refs.values()}
+        if expired := {snapshot.snapshot_id for snapshot in self._metadata.snapshots[: 1 - SNAPSHOTS_MAX]} - named:
+            updates += (RemoveSnapshotsUpdate.model_validate({"snapshot-ids": sorted(expired)}),)
+        previous = self._location() if self._version else None
+        metadata = update_table_metadata(self._metadata, updates, metadata_location=previous)
+        # This condition is stricter than the `requirements`.
+        self.store.write_if(_file(self._version + 1), metadata.model_dump_json().encode(), None)
+        if self._newest() > self._version + SNAPSHOTS_MAX:
+            # The name was only free because that version is long deleted.
+            self.store.delete(_file(self._version + 1))
+            raise ConflictError
+        self._version, self._metadata = self._version + 1, metadata
+        self.update_hint()
+        if self._version > SNAPSHOTS_MAX + 1:
+            self.store.delete(_file(self._version - SNAPSHOTS_MAX - 1))
+        return CommitTableResponse.model_validate({"metadata": metadata, "metadata-location": self._location()})
+
+    def update_hint(self) -> None:
+        # Looks again after writing, in case it has overwritten the hint of a newer commit.
+        while (newest := self._newest()) and self.store.read(HINT) != b"%d" % newest:
+            self.store.write(HINT, b"%d" % newest)
+
+
+def _file(version: int) -> str:
+    return f"metadata/v{version}.metadata.json"

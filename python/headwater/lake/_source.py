@@ -1,0 +1,127 @@
+"""The topic of a table: the options that it is read with, the offsets that the table lacks, and gaps."""
+
+from __future__ import annotations
+
+import json
+import warnings
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any, Literal
+
+import pyarrow as pa
+
+from headwater._headwater import Scan, scan
+from headwater.errors import MisuseError, OffsetError
+from headwater.lake._columns import widen
+from headwater.lake._table import State
+
+OnDataLoss = Literal["fail", "warn"]
+
+# Options that may hold secrets, or that do not affect the table.
+NOT_STORED = ("config", "schema_registry", "batch_size")
+# Options that a later export may change. Any other change would mix two meanings in one table.
+CHANGEABLE = ("value_schema", "key_schema", "bad_rows", "sample", "columns")
+# Stands for an option that has no JSON form, which every export must therefore pass.
+REQUIRED = {"required": True}
+GAPS_SHOWN_MAX = 8
+
+
+class Source:
+    def __init__(self, topic: str, target: Any, on_data_loss: OnDataLoss, options: dict[str, Any]) -> None:
+        if on_data_loss not in ("fail", "warn"):
+            raise MisuseError(f'on_data_loss expects "fail" or "warn", got {on_data_loss!r}')
+        for name in options.keys() & {"start", "end"}:
+            raise MisuseError(f"`{name}` does not apply here: the table decides which records are read")
+        self.topic, self.on_data_loss, self._target = topic, on_data_loss, target
+        self._given = {name: value for name, value in options.items() if value is not None}
+        self._stored = {name: _storable(value) for name, value in self._given.items() if name not in NOT_STORED}
+
+    def _scan(self, stored: dict[str, Any], **bounds: Any) -> Scan:
+        return scan(self.topic, self._target, **(stored | self._given), **bounds)
+
+    def first_state(self, start: Any, partition_by: str | None) -> State:
+        """Returns the state of a new table."""
+        topic_id, ranges = self._scan({}, start=start, on_data_loss=self.on_data_loss)._extent()
+        if self.on_data_loss == "warn":
+            # Issues the warnings about `start`.
+            _ = self._scan({}, start=start, on_data_loss="warn").end_offsets
+        offsets = {partition: first for partition, (first, _) in ranges.items()}
+        return State(self.topic, topic_id, offsets, partition_by, self._stored, pa.schema([]), None)
+
+    def _options(self, state: State) -> dict[str, Any]:
+        if state.topic != self.topic:
+            raise MisuseError(f"the table follows the topic `{state.topic}`, not `{self.topic}`")
+        for name, value in (state.options | self._stored).items():
+            if value == REQUIRED and name not in self._given:
+                raise MisuseError(f"the table was exported with a {name} that it cannot store; pass it again")
+            if name not in CHANGEABLE:
+                check_unchanged(name, state.options.get(name), value)
+        return state.options | self._stored
+
+    def compare(self, state: State) -> tuple[State, dict[int, int]]:
+        """Returns the state to continue from, after any gap that the user accepts, and the ends of the partitions."""
+        options = self._options(state)
+        topic_id, ranges = self._scan(options)._extent()
+        ends = {partition: end for partition, (_, end) in ranges.items()}
+        is_shorter = any(offset > ends.get(partition, -1) for partition, offset in state.offsets.items())
+        is_recreated = topic_id != state.topic_id if topic_id and state.topic_id else is_shorter
+        gaps, offsets = [], {}
+        if is_recreated:
+            stood = ",".join(f"{partition}:{offset}" for partition, offset in state.offsets.items())
+            gaps.append(
+                f"the topic `{self.topic}` was recreated or is in another cluster (id {topic_id}, was "
+                f"{state.topic_id}), so any records of the old one from the offsets {stood} on are missing"
+            )
+        for partition, (first, end) in ranges.items():
+            offset, name = 0 if is_recreated else state.offsets.get(partition, 0), f"{self.topic}-{partition}"
+            if offset < first:
+                gaps.append(f"{name}: offsets {offset} to {first - 1} were deleted before they were exported")
+            elif offset > end:
+                gaps.append(f"{name}: the log has lost offsets {end} to {offset - 1}, which the table has")
+            offsets[partition] = min(max(offset, first), end)
+        if gaps:
+            self._report(gaps)
+        if not is_recreated and state.offsets.keys() - offsets.keys():
+            raise OffsetError(f"the broker does not list all partitions of `{self.topic}` yet", retriable=True)
+        return replace(state, topic_id=topic_id, offsets=offsets, options=options), ends
+
+    def _report(self, gaps: list[str]) -> None:
+        more = [f"and {len(gaps) - GAPS_SHOWN_MAX} more"] if len(gaps) > GAPS_SHOWN_MAX else []
+        message = "; ".join(gaps[:GAPS_SHOWN_MAX] + more)
+        if self.on_data_loss == "fail":
+            raise OffsetError(f'{message}; on_data_loss="warn" accepts the gap', "OFFSET_OUT_OF_RANGE")
+        warnings.warn(f"{message}; continuing with the records that exist", RuntimeWarning, stacklevel=1)
+
+    def read(self, state: State, ends: dict[int, int]) -> tuple[Scan, State]:
+        """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
+        records = self._scan(state.options, start=state.offsets, end=ends)
+        topic_id, ranges = records._extent()
+        if topic_id != state.topic_id:
+            raise OffsetError(f"the topic `{self.topic}` was recreated while it was read")
+        if inference := records._infer_after(state.inference):
+            # Without the growing count, the text only changes when the fields do.
+            inference = json.dumps(json.loads(inference) | {"records": 1})
+        offsets = state.offsets | {partition: end for partition, (_, end) in ranges.items()}
+        schema = widen(state.schema, pa.schema(records))
+        return records, replace(state, offsets=offsets, schema=schema, inference=inference or state.inference)
+
+
+def check_unchanged(name: str, stored: object, given: object) -> None:
+    if given is not None and given != stored:
+        raise MisuseError(f"the table was created with {name} {stored!r}, not {given!r}; export to a new table")
+
+
+def _storable(value: object) -> object:
+    try:
+        return json.loads(json.dumps(value))
+    except TypeError:
+        return REQUIRED
+
+
+def batches(records: Scan) -> Iterator[pa.RecordBatch]:
+    """Yields the batches of a scan, and raises our exceptions instead of those of pyarrow."""
+    try:
+        with pa.RecordBatchReader.from_stream(records) as reader:
+            yield from filter(len, reader)
+    except (pa.ArrowException, OSError) as error:
+        raise records._failure() or error from None

@@ -1,0 +1,52 @@
+"""A test that uses `local` runs for each format, and one that uses `anywhere` also on S3."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import headwater
+import pytest
+from lakes import FORMATS, Lake, s3_server
+from server import QUICK_GROUPS
+
+_numbers = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def broker() -> Iterator[headwater.Broker]:
+    with headwater.Broker(config=QUICK_GROUPS) as broker:
+        yield broker
+
+
+@pytest.fixture(scope="module")
+def s3() -> Iterator[str]:
+    with s3_server() as variables, pytest.MonkeyPatch.context() as patch:
+        for name, value in variables.items():
+            patch.setenv(name, value)
+        yield "s3://lake"
+
+
+@pytest.fixture
+def new_lake(request: pytest.FixtureRequest, broker: headwater.Broker, tmp_path: Path) -> Callable[..., Lake]:
+    def create(format: str = "parquet", store: str = "disk") -> Lake:
+        topic, parent = f"topic-{next(_numbers)}", request.getfixturevalue("s3") if store == "s3" else tmp_path
+        return Lake(broker.bootstrap_servers, topic, f"{parent}/{topic}", format).create_topic()
+
+    return create
+
+
+@pytest.fixture
+def directory(new_lake: Callable[..., Lake]) -> Lake:
+    return new_lake()
+
+
+@pytest.fixture(params=FORMATS)
+def local(request: pytest.FixtureRequest, new_lake: Callable[..., Lake]) -> Lake:
+    return new_lake(request.param)
+
+
+@pytest.fixture(params=list(itertools.product(FORMATS, ["disk", "s3"])), ids="-".join)
+def anywhere(request: pytest.FixtureRequest, new_lake: Callable[..., Lake]) -> Lake:
+    return new_lake(*request.param)

@@ -1,0 +1,187 @@
+"""Exporters are killed and lose power: at each step of a commit, and at random as real processes."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import random
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+from botocore.client import BaseClient
+from headwater import StorageError, lake
+from headwater.lake._files import Commit
+from lakes import FORMATS, Lake
+
+Image = frozenset[tuple[Path, bytes]]
+
+
+class Disk:
+    """Records what a crash before each fsync could leave of a directory: a file has only its synced content, and
+    directories have either their current names or only the synced ones."""
+
+    def __init__(self, root: Path, descriptors: ExitStack) -> None:
+        self.root, self.descriptors = root, descriptors
+        self.synced: dict[int, bytes | dict[str, int]] = {}
+        self.images: dict[Image, None] = {}
+        for path in (root, *root.rglob("*")):
+            self.sync(path)
+
+    def sync(self, path: Path) -> None:
+        # An open file keeps its inode number from being reused.
+        self.descriptors.callback(os.close, os.open(path, os.O_RDONLY))
+        names = {child.name: child.stat().st_ino for child in path.iterdir()} if path.is_dir() else None
+        self.synced[path.stat().st_ino] = path.read_bytes() if names is None else names
+
+    def durable(self, path: Path, inode: int) -> list[tuple[Path, bytes]]:
+        content = self.synced.get(inode, {})
+        if isinstance(content, bytes):
+            return [(path, content)]
+        return [file for name, child in content.items() for file in self.durable(path / name, child)]
+
+    def crash(self) -> Image:
+        named = [(path, self.synced.get(path.stat().st_ino, b"")) for path in self.root.rglob("*") if path.is_file()]
+        for files in (named, self.durable(self.root, self.root.stat().st_ino)):
+            image = frozenset(file for file in files if "headwater-unfinished" not in str(file[0]))
+            self.images[image] = None
+        return image
+
+    def watch(self, patch: pytest.MonkeyPatch) -> None:
+        finish = Commit._finish
+
+        def fsync(descriptor: int) -> None:
+            self.crash()
+            self.sync(Path(f"/proc/self/fd/{descriptor}").resolve())
+
+        def finish_and_sync(commit: Commit, *arguments: Any) -> None:
+            finish(commit, *arguments)
+            # Rust has synced it.
+            self.sync(commit.files[-1].local)
+
+        patch.setattr(os, "fsync", fsync)
+        patch.setattr(Commit, "_finish", finish_and_sync)
+
+    def restore(self, image: Image) -> None:
+        shutil.rmtree(self.root)
+        for path, content in image:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(content)
+
+
+def check_after_crash(table: Lake, earlier: list[int]) -> list[int]:
+    """Readers see no record twice, and all that they saw before. Together with the log, nothing is missing."""
+    numbers = table.column()
+    assert numbers == sorted({*numbers, *earlier})
+    assert table.scan()["n"].to_pylist() == list(range(table.sent))
+    return numbers
+
+
+def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
+    local.send([{"amount": 1}] * 2)
+    local.export()
+    local.send([{"amount": 0.5}] * 2)
+    with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
+        patch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
+        disk = Disk(tmp_path, descriptors)
+        disk.watch(patch)
+        local.export(merge=True)
+    disk.restore(disk.crash())
+    local.check_complete()
+    assert len(disk.images) > 5
+    for image in disk.images:
+        disk.restore(image)
+        check_after_crash(local, [0, 1])
+        local.export()
+        assert local.column("amount") == [1, 1, 0.5, 0.5]
+
+
+class Killed(BaseException):
+    pass
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("format", FORMATS)
+def test_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: str) -> None:
+    table, call = new_lake(format, "s3"), BaseClient._make_api_call
+    table.send(2)
+    exporter = table.exporter(partition_by="timestamp")
+    exporter.run()
+
+    def call_and_die(client: BaseClient, operation: str, arguments: object) -> object:
+        nonlocal writes_left
+        response = call(client, operation, arguments)
+        if not operation.startswith(("Get", "List")) and (writes_left := writes_left - 1) == 0:
+            raise Killed
+        return response
+
+    for step in itertools.count(1):
+        earlier, writes_left = list(range(table.sent)), step
+        table.send(2, days=[0, 1])
+        with pytest.MonkeyPatch.context() as patch, suppress(Killed):
+            patch.setattr(BaseClient, "_make_api_call", call_and_die)
+            exporter.run()
+            break
+        check_after_crash(table, earlier)
+        exporter.run()
+    assert step > 3
+    table.check_complete()
+
+
+@pytest.mark.parametrize("ignored", ["IfMatch", "IfNoneMatch"])
+def test_a_server_without_conditional_writes_is_refused(
+    new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch, ignored: str
+) -> None:
+    call = BaseClient._make_api_call
+
+    def unconditional(client: BaseClient, operation: str, arguments: dict[str, object]) -> object:
+        return call(client, operation, {name: value for name, value in arguments.items() if name != ignored})
+
+    monkeypatch.setattr(BaseClient, "_make_api_call", unconditional)
+    with pytest.raises(StorageError, match="ignores conditional writes"):
+        new_lake("parquet", "s3").export()
+
+
+def kill_two_exporters(table: Lake, rounds: int) -> None:
+    chance, seen = random.Random(table.format), []
+    command = [sys.executable, "-m", "headwater", "export", table.topic, "-b", table.target, "--to", table.to]
+    command += ["--follow", "--commit-interval", "0.01", "--commit-records", "20"]
+    # S3 cannot replace several plain files at once.
+    command += ["--merge"] if table.is_local or table.format != "parquet" else []
+    table.send(2)
+    table.export(partition_by="timestamp")
+    for _ in range(rounds):
+        table.send(150, days=[0, 1])
+        with ExitStack() as stack:
+            reader, writer = os.pipe()
+            log = stack.enter_context(os.fdopen(reader))
+            exporters = [stack.enter_context(subprocess.Popen(command, stderr=writer)) for _ in range(2)]
+            os.close(writer)
+            for exporter in exporters:
+                stack.callback(exporter.kill)
+            assert any("exported" in line for line in log)
+            for exporter in exporters:
+                time.sleep(chance.uniform(0, 0.2))
+                exporter.kill()
+            assert [exporter.wait() for exporter in exporters] == [-9, -9], log.read()
+        seen = check_after_crash(table, seen)
+    table.send(2)
+    table.export(merge=True)
+    table.check_complete()
+    assert lake.describe(table.to).files == 2
+    assert not list(Path(table.to).glob("_headwater/*/*"))
+
+
+def test_random_kills(directory: Lake) -> None:
+    kill_two_exporters(directory, rounds=2)
+
+
+@pytest.mark.slow
+def test_random_kills_everywhere(anywhere: Lake) -> None:
+    kill_two_exporters(anywhere, rounds=3)

@@ -1,0 +1,138 @@
+"""Each committed record is in the table once: with two exporters, gaps, transactions and outages."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import headwater
+import pytest
+from apache_kafka import Kafka
+from cluster import until
+from headwater import OffsetError, lake
+from lakes import FORMATS, Lake
+from pyiceberg.catalog.sql import SqlCatalog
+from server import Server
+
+
+def before_the_commit(action: Callable[[], object]) -> Callable[[lake.Progress], object]:
+    """Returns a progress function that runs `action` once, while the exporter writes its files."""
+    waiting = [action]
+    return lambda progress: progress.uncommitted and waiting and waiting.pop()()
+
+
+def test_the_slower_of_two_exporters_adds_nothing(anywhere: Lake, caplog: pytest.LogCaptureFixture) -> None:
+    # First both create the table, then both add to it.
+    for _ in range(2):
+        anywhere.send(4)
+        assert anywhere.export(progress=before_the_commit(anywhere.export)).records == 0
+    anywhere.send(4)
+    assert anywhere.export(progress=before_the_commit(lambda: lake.merge(anywhere.to))).records == 4
+    assert caplog.text.count("another writer") == 3
+    anywhere.check_complete()
+
+
+def test_an_exporter_that_is_older_than_all_iceberg_versions(
+    new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("headwater.lake._iceberg_catalog.SNAPSHOTS_MAX", 2)
+    iceberg = new_lake("iceberg")
+    iceberg.send(6)
+    overtake = before_the_commit(lambda: iceberg.export(commit_records=1))
+    assert iceberg.export(commit_records=2, progress=overtake).records == 0
+    iceberg.check_complete()
+
+
+def test_an_iceberg_catalog(directory: Lake, tmp_path: Path) -> None:
+    catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
+    iceberg = Lake(directory.target, directory.topic, "shop.orders", "iceberg")
+    options = {"catalog": catalog, "partition_by": "timestamp"}
+    for amount in (1, 0.5, 2):
+        iceberg.send([{"amount": amount}])
+        assert iceberg.export(**options, progress=before_the_commit(lambda: iceberg.export(**options))).records == 0
+    table = catalog.load_table("shop.orders")
+    table.manage_snapshots().rollback_to_snapshot(table.snapshots()[1].snapshot_id).commit()
+    assert iceberg.export(**options, merge=True).records == 1
+    assert table.refresh().scan().to_arrow().sort_by("n")["amount"].to_pylist() == [1, 0.5, 2]
+    table.update_schema().rename_column("amount", "total").commit()
+    with pytest.raises(headwater.MisuseError, match="another program has changed its columns"):
+        iceberg.export(**options)
+
+
+def test_deleted_records_are_a_gap(directory: Lake) -> None:
+    directory.send(4)
+    directory.export()
+    directory.send(6)
+    headwater.Admin(directory.target).delete_records({(directory.topic, 0): 4})
+    gap = f"{directory.topic}-0: offsets 2 to 3 were deleted"
+    for read in (directory.export, directory.scan, lambda: directory.exporter().run(follow=True)):
+        with pytest.raises(OffsetError, match=gap):
+            read()
+    with pytest.warns(RuntimeWarning, match=gap):
+        directory.export(on_data_loss="warn")
+    assert directory.export().commits == 0
+    assert directory.column() == [0, 1, 2, 3, 5, 7, 8, 9]
+
+
+@pytest.mark.parametrize("count", [2, 8])
+def test_a_recreated_topic_is_a_gap(local: Lake, count: int) -> None:
+    local.send(4)
+    local.export()
+    headwater.Admin(local.target).delete_topics(local.topic)
+    local.create_topic().send(count)
+    with pytest.raises(OffsetError, match=r"was recreated.* 0:2,1:2"):
+        local.export()
+    with pytest.warns(RuntimeWarning, match="was recreated"):
+        local.export(on_data_loss="warn", commit_records=5)
+    assert local.export().commits == 0
+    local.check_complete()
+
+
+def check_transactions_and_new_partitions(table: Lake) -> None:
+    table.send(2)
+    with headwater.Producer(table.target, transactional_id=table.topic) as producer:
+        producer.init_transactions()
+        producer.begin_transaction()
+        producer.send(table.topic, '{"n": -1}', partition=0).result()
+        table.send(2)
+        assert table.export().records == 3
+        producer.abort_transaction()
+    headwater.Admin(table.target).create_partitions(table.topic, 3)
+    until(lambda: len(table.export().offsets) == 3, "the new partition is missing")
+    with headwater.Producer(table.target) as producer:
+        producer.produce(table.topic, '{"n": 4}', partition=2)
+    until(lambda: table.export().offsets == {0: 4, 1: 2, 2: 1}, "records are missing")
+    assert table.column() == table.scan()["n"].to_pylist() == [0, 1, 2, 3, 4]
+
+
+def test_transactions_and_new_partitions(local: Lake) -> None:
+    check_transactions_and_new_partitions(local)
+
+
+def test_following_outlasts_the_server(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with Server(tmp_path / "data") as server:
+        table = Lake(server.bootstrap, "numbers", str(tmp_path / "table"), "parquet").create_topic()
+        with table.exporter(commit_interval=0.05, config={"default.api.timeout.ms": 3000}) as exporter:
+            table.send(4)
+            server.kill()
+            until(lambda: "retrying" in caplog.text, "the exporter does not retry")
+            server.start()
+            table.send(4)
+            until(lambda: exporter.progress.records == 8, "the exporter does not continue")
+    table.check_complete()
+
+
+@pytest.mark.slow
+def test_apache_kafka_as_the_source(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    kafka = Kafka(tmp_path / "kafka", 1)
+    request.addfinalizer(lambda: kafka.run("stop"))
+    bootstrap = kafka.start()
+    for format in FORMATS:
+        table = Lake(bootstrap, format, str(tmp_path / format), format).create_topic()
+        check_transactions_and_new_partitions(table)
+    admin = headwater.Admin(bootstrap)
+    admin.delete_topics(table.topic)
+    until(lambda: table.topic not in admin.list_topics(), "the topic still exists")
+    table.create_topic().send(20)
+    with pytest.raises(OffsetError, match=r"was recreated .*\(id \S{22}, was \S{22}\)"):
+        table.export()

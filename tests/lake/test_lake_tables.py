@@ -1,0 +1,226 @@
+"""What a table holds: continued runs, columns that change, days, merged files, and the union with the log."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import date, datetime, timezone
+from decimal import Decimal
+from pathlib import Path
+
+import deltalake
+import duckdb
+import headwater
+import polars as pl
+import pyarrow as pa
+import pyarrow.compute as pc
+import pytest
+from headwater import MisuseError, lake
+from lakes import Lake
+
+pytestmark = pytest.mark.filterwarnings("ignore:Iceberg scan planning")
+
+
+def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
+    assert lake.describe(anywhere.to) is None
+    assert anywhere.export().records == 0
+    anywhere.send([{"amount": 20}] * 5)
+    assert anywhere.export(commit_records=3)[:2] == (5, 2)
+    assert anywhere.export().commits == 0
+    anywhere.send([{"amount": 19.99}])
+    assert anywhere.scan()["amount"].to_pylist() == [20] * 5 + [19.99]
+    # The table knows its format and its options.
+    done = lake.export(anywhere.topic, anywhere.target, anywhere.to)
+    assert (done.records, done.lag, done.offsets) == (1, 0, {0: 3, 1: 3})
+    assert lake.merge(anywhere.to) == 3
+    assert lake.describe(anywhere.to)[:5] == (anywhere.topic, anywhere.format, {0: 3, 1: 3}, 6, 1)
+    assert anywhere.column("amount") == [20] * 5 + [19.99]
+
+
+def test_fields_appear_and_types_widen(local: Lake) -> None:
+    first = {"later": None, "empty": {}, "user": {"id": 1}, "items": [{"price": 1}], "big": 2**62 + 1, "round": 2**62}
+    second = {"user": {"id": 2, "name": "Ada"}, "items": [{"price": 2, "unit": "kg"}], "first name": "x"}
+    third = {"later": 7, "empty": {"a": True}, "items": [{"price": 0.5}, None], "big": 0.25, "round": 0.5}
+    for value in (first, second, third):
+        local.send([value])
+        before = local.scan() if local.sent > 1 else None
+        local.export()
+        assert before in (None, local.scan())
+        assert local.polars().collect().height == local.sent
+    expected = {
+        "later": [None, None, 7],
+        "empty": [{"a": None}, None, {"a": True}],
+        "user": [{"id": 1, "name": None}, {"id": 2, "name": "Ada"}, None],
+        "items": [[{"price": 1, "unit": None}], [{"price": 2, "unit": "kg"}], [{"price": 0.5, "unit": None}, None]],
+        "big": [2**62 + 1, None, Decimal("0.25")],
+        "round": [2**62, None, 0.5],
+        "first name": [None, "x", None],
+    }
+    for rows in (local.read(), local.scan(), local.polars().sort("n").collect().to_arrow()):
+        assert rows.select(list(expected)).to_pydict() == expected
+
+
+def test_types_that_not_every_format_has(local: Lake) -> None:
+    schema = "n tinyint, at timestamp[ns], price decimal(9,2), tags map<string, smallint>, on date"
+    local.send([{"at": "2026-03-01T10:00:00.123456789", "price": 1.25, "tags": {"a": 1}, "on": "2026-03-02"}, {}])
+    with pytest.warns(RuntimeWarning, match="`at` loses its nanoseconds"):
+        local.export(value_schema=schema)
+    local.send([{"tags": {"b": 0.5}}])
+    local.export(value_schema=schema.replace("smallint", "double"))
+    assert local.column("at")[0] == datetime(2026, 3, 1, 10, 0, 0, 123456)
+    assert local.column("price")[0] == Decimal("1.25")
+    assert local.scan()["tags"].to_pylist() == [[("a", 1)], None, [("b", 0.5)]]
+    assert local.polars().filter(pl.col("on") == date(2026, 3, 2)).collect().height == 1
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+def test_a_type_that_cannot_widen_has_a_remedy(directory: Lake) -> None:
+    directory.send([{"amount": 1, "zip": "007"}])
+    directory.export()
+    directory.send([{"amount": "n/a"}])
+    with pytest.raises(MisuseError, match="`amount` cannot change from int64 to string"):
+        directory.export()
+    with pytest.raises(MisuseError, match="`zip` cannot change from string to int64"):
+        directory.export(value_schema="n long, zip long")
+    with pytest.raises(headwater.CorruptRecordError, match="offset 0"):
+        directory.export(value_schema="n long, amount long")
+    directory.export(value_schema="n long, amount long", bad_rows="column")
+    assert directory.column("value_raw") == [None, b'{"n": 1, "amount": "n/a"}']
+
+
+def test_late_records_join_their_day(local: Lake) -> None:
+    local.send(6, days=[0, 1, 2])
+    local.export(partition_by="timestamp")
+    local.send(2, days=[3, 0])
+    local.export(merge=True)
+    assert local.column("timestamp_day") == [date(2026, 3, day) for day in (1, 2, 3, 1, 2, 3, 4, 1)]
+    assert lake.describe(local.to).files == 4
+    midnight = datetime(2026, 3, 1, tzinfo=timezone.utc)
+    for condition in (pl.col("timestamp_day") == midnight.date(), pl.col("timestamp") == midnight):
+        assert sorted(local.polars().filter(condition).collect()["n"]) == [0, 3, 7]
+
+
+def test_the_day_of_a_field(local: Lake) -> None:
+    local.export(partition_by="paid at")
+    texts = ["2026-03-01T23:30:00-02:00", "1969-12-31 23:59:59", None, "../soon", "2026-03-02"]
+    local.send({"paid at": text} for text in texts)
+    with pytest.warns(RuntimeWarning, match="not valid times"):
+        local.export(partition_by="paid at", commit_records=3, merge=True)
+    assert local.column("paid_at_day") == [date(2026, 3, 2), date(1969, 12, 31), None, None, date(2026, 3, 2)]
+    assert local.scan()["paid at"].to_pylist() == texts
+
+
+@pytest.mark.parametrize("limit", ["OPEN_FILES_MAX", "FILE_BYTES_MAX"])
+def test_limits_start_new_files(directory: Lake, monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    monkeypatch.setattr("headwater.lake._files.SORT_BYTES_MAX", 1)
+    monkeypatch.setattr(f"headwater.lake._files.{limit}", 2)
+    directory.send(30, days=range(5))
+    assert directory.export(partition_by="timestamp").files > 5
+    directory.check_complete()
+
+
+def test_following_merges_only_similar_files(directory: Lake) -> None:
+    directory.send(1000)
+    directory.export()
+    (large,) = Path(directory.to).rglob("*.parquet")
+    with directory.exporter(merge=True, commit_records=1):
+        directory.send(10)
+    assert large.exists()
+    assert lake.describe(directory.to).files == 2
+    directory.check_complete()
+
+
+def test_history_and_tail_are_one_table(local: Lake) -> None:
+    local.send(6)
+    offsets = local.export().offsets
+    headwater.Admin(local.target).delete_records({(local.topic, 0): offsets[0]})
+    local.send([{"new": 1}] * 4)
+    union = lake.scan(local.topic, local.target, local.to, columns=["n", "topic", "new"])
+    local.send(1)
+    local.export()
+    expected = [(n, local.topic, 1 if n >= 6 else None) for n in range(10)]
+    assert duckdb.sql('FROM "union" ORDER BY n').fetchall() == sorted(pl.DataFrame(union).rows()) == expected
+    assert (union.count(), union.table_offsets, union.end_offsets) == (10, {0: 3, 1: 3}, {0: 5, 1: 5})
+    assert pa.table(lake.scan(local.topic, local.target, local.to, columns=["topic"])).num_rows == 11
+
+
+def test_bytes_a_start_and_selected_partitions(directory: Lake) -> None:
+    directory.send(6, days=range(6))
+    directory.export(value_format=None, start=date(2026, 3, 3), partitions=[1])
+    rows = pa.table(lake.scan(directory.topic, directory.target, directory.to))
+    assert rows["value"].to_pylist() == [b'{"n": 3}', b'{"n": 5}']
+    assert rows["headers"][0].as_py() == [{"key": "h", "value": b"v"}]
+
+
+def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
+    directory.send(1)
+    with pytest.raises(MisuseError, match="cannot partition by `n`"):
+        directory.export(partition_by="n")
+    directory.export(value_schema=pa.schema({"n": pa.int64()}), config={"client.id": "secret"})
+    assert "secret" not in Path(directory.to, "_headwater/table.json").read_text()
+    for options, message in [
+        ({"format": "delta"}, "has the format parquet"),
+        ({"partition_by": "timestamp"}, "created with partition_by None"),
+        ({"partitions": [0], "value_schema": "n long"}, "created with partitions"),
+        ({}, "pass it again"),
+        ({"end": 1}, "does not apply"),
+    ]:
+        with pytest.raises(MisuseError, match=message):
+            directory.export(**options)
+    with pytest.raises(MisuseError, match="follows the topic"):
+        lake.export("other", directory.target, directory.to)
+    with pytest.raises(MisuseError, match="new or empty directory"):
+        lake.export(directory.topic, directory.target, tmp_path)
+    directory.check_complete()
+
+
+@pytest.mark.parametrize("store", ["disk", "s3"])
+def test_delta_offsets_survive_maintenance(
+    new_lake: Callable[..., Lake], store: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
+    delta = new_lake("delta", store)
+    delta.send([{"city": "Oslo"}] * 5)
+    delta.export(commit_records=1)
+    table = deltalake.DeltaTable(delta.to, storage_options={"AWS_ALLOW_HTTP": "true"})
+    wanted = (pc.field("city") == "Oslo") & (pc.field("n") > 1) & (pc.field("offset") > 0)
+    assert table.to_pyarrow_dataset().to_table(filter=wanted).num_rows == 3
+    table.optimize.compact()
+    table.vacuum(retention_hours=0, enforce_retention_duration=False, dry_run=False, full=True)
+    if store == "disk":
+        for version in range(4):
+            Path(delta.to, "_delta_log", f"{version:020}.json").unlink()
+    delta.send(1)
+    assert delta.export(merge=True).records == 1
+    delta.check_complete()
+
+
+def test_iceberg_keeps_a_bounded_history(new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headwater.lake._iceberg_catalog.SNAPSHOTS_MAX", 3)
+    iceberg = new_lake("iceberg")
+    iceberg.send(7)
+    iceberg.export(commit_records=1)
+    assert len(iceberg.iceberg().snapshots()) == 3
+    assert len(list(Path(iceberg.to).rglob("*.metadata.json"))) == 4
+    iceberg.check_complete()
+
+
+def test_avro_with_two_schema_versions(local: Lake) -> None:
+    noon = datetime(2026, 3, 1, 12, tzinfo=timezone.utc)
+    first = pa.table({"n": pa.array([0], pa.int32()), "at": [noon]})
+    second = pa.table({"n": [2**40], "at": [noon], "price": [Decimal("1.25")]})
+    for rows in (first, second):
+        with headwater.Producer(local.target) as producer:
+            producer.send_arrow(local.topic, rows, value_format="avro")
+        local.export(value_format="avro", partition_by="at")
+    for rows in (local.read(), local.scan()):
+        assert rows.select(["n", "price"]).to_pydict() == {"n": [0, 2**40], "price": [None, Decimal("1.25")]}
+
+
+def test_duckdb_reads_the_files_that_a_table_lists(new_lake: Callable[..., Lake]) -> None:
+    iceberg, delta = new_lake("iceberg"), new_lake("delta")
+    for table in (iceberg, delta):
+        table.send([{"amount": 1}, {"amount": 0.5}])
+        table.export(commit_records=1)
+    planned = [task.file.file_path for task in iceberg.iceberg().scan().plan_files()]
+    for files in (planned, deltalake.DeltaTable(delta.to).file_uris()):
+        assert duckdb.read_parquet(files).select("n, amount").order("n").fetchall() == [(0, 1), (1, 0.5)]
