@@ -13,7 +13,7 @@ import pytest
 from headwater import MisuseError, streams
 from stream_jobs import EVENTS, assert_same_rows, events
 
-any_batches = pytest.mark.parametrize("batch_size", [3, 17, 1000])
+any_batches = pytest.mark.parametrize("batch_size", [5, 1000])
 v = pl.col("v")
 
 

@@ -101,7 +101,7 @@ class Source(Node):
     def _keys(self, raw: pl.Series, name: str) -> pl.Series:
         """Reads keys that are text, or JSON objects with the single field `name`. Invalid ones become null."""
         try:
-            text: pl.Series = raw.cast(pl.String)
+            text = raw.cast(pl.String)
         except pl.exceptions.PolarsError:
             text = pl.Series([_utf8(each) for each in raw], dtype=pl.String)
         if text.str.starts_with("{").any():
@@ -111,7 +111,7 @@ class Source(Node):
             is_single = text.str.contains(r'^\{\s*"[^"]*"\s*:\s*("([^"\\]|\\.)*"|[^,"]*)\s*\}$')
             field = pl.when(is_single).then(text.str.json_path_match(f"$['{name}']"))
             text = pl.select(pl.coalesce(field, text)).to_series()
-        return text.cast(self.schema[name], strict=False)
+        return pl.Series(text.cast(self.schema[name], strict=False))
 
 
 class TableSource(Source):

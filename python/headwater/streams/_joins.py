@@ -13,12 +13,11 @@ from headwater.streams._node import Node, Step
 from headwater.streams._rows import CLOCK, ORIGIN, TIME, identity
 from headwater.streams._store import BUCKET, ID, UNTIL
 
-How = Literal["inner", "left"]
 _UNMATCHED, _RIGHT_TIME = "@unmatched", "@right time"
 
 
 class _Join(Node):
-    def __init__(self, left: Node, right: Node, on: Sequence[str], how: How, suffix: str) -> None:
+    def __init__(self, left: Node, right: Node, on: Sequence[str], how: Literal["inner", "left"], suffix: str) -> None:
         if how not in ("inner", "left"):
             raise MisuseError(f"`how` expects `inner` or `left`, got {how!r}")
         ours, theirs = [left.schema[name] for name in on], [right.schema[name] for name in right.key]
@@ -63,7 +62,7 @@ class WindowJoin(_Join):
         left: Node,
         right: Node,
         *,
-        how: How,
+        how: Literal["inner", "left"],
         suffix: str,
         within_ms: tuple[int, int],
         grace_ms: int,

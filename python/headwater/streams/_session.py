@@ -160,6 +160,7 @@ class Session:
             for task in tasks
             for node in task.inputs
         }
+        positions |= {(self._settings.tasks, task.partition): OffsetAndMetadata(0) for task in tasks}
         with self._producer.transaction():
             for topic, records in output.records:
                 if len(records):

@@ -48,6 +48,11 @@ class Settings:
     def changelog(self) -> str:
         return f"{self.name}-changelog"
 
+    @property
+    def tasks(self) -> str:
+        """An empty topic whose partitions the group assigns. The changelog would count towards the group's lag."""
+        return f"{self.name}-task-assignment"
+
     def admin(self) -> Admin:
         return Admin(self.target, **self.config)
 
@@ -90,7 +95,7 @@ def create_topics(admin: Admin, settings: Settings, plan: Plan) -> None:
             f"the group `{settings.name}` has offsets, but the topic `{settings.changelog}` does not exist: it was "
             f"deleted, or the group belongs to another program\n{RESET_HINT}"
         )
-    outputs = [settings.dead_letters, *(topic for node in plan.nodes for topic in node.topics)]
+    outputs = [settings.tasks, settings.dead_letters, *(topic for node in plan.nodes for topic in node.topics)]
     configs: dict[str, dict[str, Any]] = {topic: {} for topic in outputs if topic}
     for node in plan.repartitions:
         configs[node.topic] = {**_INTERNAL, "cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1}
@@ -101,6 +106,10 @@ def create_topics(admin: Admin, settings: Settings, plan: Plan) -> None:
             admin.create_topic(topic, partitions=plan.count, replication_factor=replicas, config=configs[topic])
     if settings.changelog in existing:
         _check_changelog(admin, settings.changelog, plan)
+    for topic in sorted(existing & {settings.changelog, settings.tasks}):
+        if len(admin.describe_topic(topic).partitions) < plan.count:
+            with _ignoring("INVALID_PARTITIONS"):
+                admin.create_partitions(topic, plan.count)
 
 
 def _check_changelog(admin: Admin, topic: str, plan: Plan) -> None:
@@ -109,9 +118,6 @@ def _check_changelog(admin: Admin, topic: str, plan: Plan) -> None:
     count = len(admin.describe_topic(topic).partitions)
     if count != plan.count and (plan.stores or plan.repartitions):
         raise StateError(f"the state has {count} partitions, but the input has {plan.count}\n{RESET_HINT}")
-    if count < plan.count:
-        with _ignoring("INVALID_PARTITIONS"):
-            admin.create_partitions(topic, plan.count)
 
 
 def delete_state(settings: Settings) -> None:
@@ -126,7 +132,7 @@ def delete_state(settings: Settings) -> None:
             raise MisuseError(
                 f"the job `{settings.name}` is running\nhint: stop all instances; a killed one counts until `timeout`"
             ) from None
-        internal = re.compile(rf"{re.escape(settings.name)}-(repartition-\d+|changelog)")
+        internal = re.compile(rf"{re.escape(settings.name)}-(repartition-\d+|task-assignment|changelog)")
         # The changelog goes last: its topic ids reveal a reset that was interrupted.
         for topic in sorted(filter(internal.fullmatch, admin.list_topics()), reverse=True):
             admin.delete_topics(topic)

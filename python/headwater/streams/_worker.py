@@ -109,7 +109,7 @@ class Worker(threading.Thread):
         self.ended.wait(seconds)
 
     def _join(self) -> Consumer:
-        """Joins the group with a consumer that reads nothing. Its partitions of the changelog are the tasks."""
+        """Joins the group with a consumer that reads nothing. Its partitions are the tasks."""
         group = self._settings.consumer(
             group=self._settings.name,
             enable_auto_commit=False,
@@ -131,7 +131,7 @@ class Worker(threading.Thread):
 
         self._partitions, self._has_joined = set(), False
         # Not an input topic: instances with different definitions must never own the same task.
-        group.subscribe(self._settings.changelog, on_assign=assigned, on_revoke=revoked)
+        group.subscribe(self._settings.tasks, on_assign=assigned, on_revoke=revoked)
         return group
 
     def _recover_and_work(self, group: Consumer) -> None:
