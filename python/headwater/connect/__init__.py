@@ -1,0 +1,48 @@
+"""Moves data between topics and databases, files, MQTT brokers and lake tables.
+
+A pipeline is a connector with a name, under which its position is stored:
+
+    from headwater import connect
+
+    orders = connect.SqlSource(url="sqlite:///shop.db", table="orders", increasing="id", topic="orders")
+    connect.run("localhost:9092", {"orders": orders})
+"""
+
+from headwater.connect._config import load
+from headwater.connect._connector import BadRecordError, Batch, Connector, Context, Message, PipelineError, Sink, Source
+from headwater.connect._files import FileSource
+from headwater.connect._lake import LakeSink
+from headwater.connect._log_file import LogSource
+from headwater.connect._mqtt import MqttSource
+from headwater.connect._postgres import PostgresSource
+from headwater.connect._runner import Runner, check, reset, run, start
+from headwater.connect._sql_sink import SqlSink
+from headwater.connect._sql_source import SqlSource
+from headwater.connect._status import Status, Statuses, status
+
+__all__ = [
+    "BadRecordError",
+    "Batch",
+    "Connector",
+    "Context",
+    "FileSource",
+    "LakeSink",
+    "LogSource",
+    "Message",
+    "MqttSource",
+    "PipelineError",
+    "PostgresSource",
+    "Runner",
+    "Sink",
+    "Source",
+    "SqlSink",
+    "SqlSource",
+    "Status",
+    "Statuses",
+    "check",
+    "load",
+    "reset",
+    "run",
+    "start",
+    "status",
+]

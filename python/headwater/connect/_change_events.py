@@ -1,0 +1,151 @@
+"""Writes the rows and changes of a PostgreSQL table as Debezium's events, in the JSON of Kafka Connect."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Sequence
+from typing import Any
+
+from headwater._headwater import __version__
+from headwater.connect._connector import Context, Message
+from headwater.connect._database import Postgres, Row, marks, quote, quote_table
+from headwater.connect._json import dumps
+from headwater.connect._pgoutput import Relation, Values
+from headwater.connect._postgres_types import logical, look_up, member
+
+_SNAPSHOT = {"allowed": "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental"}
+_SOURCE = [
+    *(member(name, "string") for name in ("version", "connector", "name")),
+    member("ts_ms", "int64"),
+    member("snapshot", logical("string", "data.Enum", parameters=_SNAPSHOT, default="false"), optional=True),
+    member("db", "string"),
+    member("sequence", "string", optional=True),
+    *(member(name, "int64", optional=True) for name in ("ts_us", "ts_ns")),
+    *(member(name, "string") for name in ("schema", "table")),
+    *(member(name, "int64", optional=True) for name in ("txId", "lsn", "xmin")),
+    member("origin", "string", optional=True),
+    member("origin_lsn", "int64", optional=True),
+]
+_BLOCK = [member("id", "string"), member("total_order", "int64"), member("data_collection_order", "int64")]
+_ENVELOPE = [
+    member("source", logical("struct", "connector.postgresql.Source", fields=_SOURCE)),
+    member("transaction", {"type": "struct", "fields": _BLOCK, "name": "event.block", "version": 1}, optional=True),
+    member("op", "string"),
+    *(member(name, "int64", optional=True) for name in ("ts_ms", "ts_us", "ts_ns")),
+]
+
+
+def transaction_fields(micros: int, transaction: int, commit_lsn: int) -> str:
+    """Returns the JSON that the events of a transaction share. It ends inside `sequence`, before an event's LSN."""
+    times = f'"ts_ms":{micros // 1000},"ts_us":{micros},"ts_ns":{micros * 1000}'
+    return f'{times},"txId":{transaction},"sequence":"[\\"{commit_lsn}\\",'
+
+
+def topic_name(prefix: str, table: str) -> str:
+    return re.sub(r"[^A-Za-z0-9._-]", "_", f"{prefix}.{table}")
+
+
+class Events:
+    """Encodes the events of one version of a table. The JSON that they all share is encoded once."""
+
+    def __init__(self, database: Postgres, context: Context, prefix: str, schemas: bool, relation: Relation) -> None:
+        self._database, self._warn = database, context.warn
+        self.table = f"{relation.schema}.{relation.name}"
+        self._topic = topic_name(prefix, self.table)
+        self._types = {name: look_up(database, oid, modifier) for name, oid, modifier in relation.columns}
+        self._converters = [(name, kind.convert) for name, kind in self._types.items()]
+        # The catalog has the order of the key, but it may be newer than the relation.
+        key = database.index_columns(self.table, "indisreplident") or database.primary_key(self.table)
+        is_current = set(key) == set(relation.identity or key) and set(key) <= self._types.keys()
+        self._key = key if is_current else relation.identity
+        source = {"version": f"headwater-{__version__}", "connector": "postgresql", "name": prefix}
+        source |= {"db": database.connection.info.dbname, "schema": relation.schema, "table": relation.name}
+        self._source = dumps(source | dict.fromkeys(("xmin", "origin", "origin_lsn")))[:-1]
+        self._key_start = self._value_start = self._end = ""
+        if schemas:
+            self._key_start, self._value_start = (f'{{"schema":{dumps(each)},"payload":' for each in self._schemas())
+            self._end = "}"
+
+    def _schemas(self) -> tuple[dict[str, Any], dict[str, Any]]:
+        def struct(name: str, fields: list[dict[str, Any]]) -> dict[str, Any]:
+            return {"type": "struct", "fields": fields, "optional": False, "name": f"{self._topic}.{name}"}
+
+        fields = {name: member(name, kind.schema, optional=name not in self._key) for name, kind in self._types.items()}
+        rows = [member(name, struct("Value", list(fields.values())), optional=True) for name in ("before", "after")]
+        return struct("Key", [fields[name] for name in self._key]), struct("Envelope", rows + _ENVELOPE) | {
+            "version": 2
+        }
+
+    def select(self, names: Sequence[str] = ()) -> str:
+        """Returns a query for the same text as in the replication stream, which a cast to `text` does not give."""
+        texts = (
+            f"case when num_nulls({name}) = 0 then concat({name}) end" for name in map(quote, names or self._types)
+        )
+        return f"select {', '.join(texts)} from"
+
+    def read(self, values: Values, transaction: str, lsn: int, snapshot: str) -> Message:
+        """Returns the event for a row of the snapshot."""
+        row = self._row(values)
+        return self._event("r", None, row, _origin(transaction, lsn, snapshot))
+
+    def changed(self, op: str, old: Values | None, new: Values | None, transaction: str, lsn: int) -> list[Message]:
+        """Returns the events for a change. A tombstone follows a delete, and a new key is a delete and a create."""
+        origin = _origin(transaction, lsn, "false")
+        before = None if old is None else self._row(old)
+        if new is None:
+            deleted = self._event("d", before, None, origin)
+            return [deleted, deleted._replace(value=None)] if self._key else [deleted]
+        after = self._row(self._complete(old, new) if ... in new else new)
+        if before is None or (old_key := self._key_of(before)) == (new_key := self._key_of(after)):
+            return [self._event(op, before, after, origin)]
+        deleted = self._event("d", before, None, origin)._replace(headers=[("__debezium.newkey", new_key)])
+        created = self._event("c", None, after, origin)._replace(headers=[("__debezium.oldkey", old_key)])
+        return [deleted, deleted._replace(value=None), created]
+
+    def _complete(self, old: Values | None, new: Values) -> Values:
+        """Fills in unchanged TOAST values from the old row, or from the table where a placeholder would lose them.
+
+        That is the case under a new key. The table may have a newer value, which a later event then repeats.
+        """
+        before = dict(zip(self._types, old or (), strict=False))
+        row = {
+            name: (before.get(name) or ...) if text is ... else text
+            for name, text in zip(self._types, new, strict=True)
+        }
+        key = [row[name] for name in self._key]
+        has_moved = bool(before) and key != [before[name] for name in self._key]
+        names = [name for name in row if row[name] is ... and (has_moved or self._types[name].placeholder() is None)]
+        if names and key and {*names, *self._key} <= self._database.columns(self.table).keys():
+            sql = f"{self.select(names)} {quote_table(self.table)} where ({quote(*self._key)}) = ({marks(len(key))})"
+            row.update(zip(names, self._database.execute(sql, *key).fetchone() or (), strict=False))
+        return list(row.values())
+
+    def _row(self, values: Values) -> Row:
+        row: Row = {}
+        for (name, convert), text in zip(self._converters, values, strict=True):
+            if text is None:
+                row[name] = None
+                continue
+            value = row[name] = self._types[name].placeholder() if text is ... else convert(text)
+            if value is None:
+                what = "an unchanged large value" if text is ... else text
+                self._warn(f"{what} in `{self.table}.{name}` was sent as null, because the format cannot express it")
+        return row
+
+    def _key_of(self, row: Row) -> str:
+        return dumps({name: row[name] for name in self._key})
+
+    def _event(self, op: str, before: Row | None, after: Row | None, origin: str) -> Message:
+        now = str(time.time_ns())
+        value = (
+            f'{self._value_start}{{"before":{dumps(before) if before else "null"},"after":{dumps(after)},'
+            f'"source":{self._source},{origin}}},"transaction":null,"op":"{op}",'
+            f'"ts_ms":{now[:-6]},"ts_us":{now[:-3]},"ts_ns":{now}}}{self._end}'
+        )
+        key = f"{self._key_start}{self._key_of(after or before or {})}{self._end}".encode() if self._key else None
+        return Message(self._topic, value.encode(), key)
+
+
+def _origin(transaction: str, lsn: int, snapshot: str) -> str:
+    return f'{transaction}\\"{lsn}\\"]","lsn":{lsn},"snapshot":"{snapshot}"'

@@ -1,0 +1,113 @@
+"""Reads pipelines from a TOML file. Errors name settings but never their values, which may be secret."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import pkgutil
+import re
+import sys
+from pathlib import Path
+from types import UnionType
+from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+
+from headwater._extras import require
+from headwater.connect._connector import Connector
+from headwater.connect._secrets import Expanded
+from headwater.errors import ConfigError
+
+_TYPES = {
+    "postgres-source": "PostgresSource",
+    "sql-source": "SqlSource",
+    "file-source": "FileSource",
+    "log-source": "LogSource",
+    "mqtt-source": "MqttSource",
+    "sql-sink": "SqlSink",
+    "lake-sink": "LakeSink",
+}
+_VARIABLE = re.compile(r"\$\{(\w+)\}")
+
+
+def load(path: str | os.PathLike[str], *names: str) -> dict[str, Connector]:
+    """Returns the pipelines of a TOML file, or those with these names.
+
+    Each table is a pipeline, with a `type` such as `sql-sink` or `my_module:MyClass`, and the settings of that
+    connector. `${NAME}` in a text is replaced with the environment variable.
+
+    Raises:
+        ConfigError: the file is invalid, a setting is unknown or missing, or a variable is not set.
+    """
+    toml = require("tomllib" if sys.version_info >= (3, 11) else "tomli", "connect")
+    try:
+        tables = toml.loads(Path(path).read_text("utf-8"))
+    except ValueError as error:
+        raise ConfigError(f"{path} is not valid TOML: {error}") from None
+    pipelines = {}
+    for name in names or tables:
+        try:
+            if not isinstance(tables.get(name), dict):
+                raise ConfigError(f"expected a table `[{name}]`")
+            pipelines[name] = _connector(_expand(tables[name]))
+        except ConfigError as error:
+            raise ConfigError(f"pipeline `{name}` in {path}: {error}") from None
+    return pipelines
+
+
+def _expand(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _expand(item) for name, item in value.items()}
+    if isinstance(value, list):
+        return [_expand(item) for item in value]
+    if not isinstance(value, str) or not (names := _VARIABLE.findall(value)):
+        return value
+    if missing := [name for name in names if name not in os.environ]:
+        raise ConfigError(f"the environment variable `{missing[0]}` is not set")
+    expanded = Expanded(_VARIABLE.sub(lambda found: os.environ[found[1]], value))
+    expanded.inserted = tuple(os.environ[name] for name in names)
+    return expanded
+
+
+def _connector(settings: dict[str, Any]) -> Connector:
+    kind = str(settings.pop("type", ""))
+    if kind not in _TYPES and ":" not in kind:
+        raise ConfigError(f"`type` must be one of {', '.join(_TYPES)}, or `module:Class`")
+    try:
+        found = pkgutil.resolve_name(f"headwater.connect:{_TYPES[kind]}" if kind in _TYPES else kind)
+    except (ImportError, AttributeError, ValueError) as error:
+        raise ConfigError(f"cannot import the connector: {error}") from None
+    if not (isinstance(found, type) and issubclass(found, Connector)):
+        raise ConfigError("`type` must name a subclass of `Source` or `Sink`")
+    fields = {field.name: field for field in dataclasses.fields(found)}
+    if unknown := [name for name in settings if name not in fields]:
+        raise ConfigError(f"unknown setting `{unknown[0]}`\nhint: the settings are {', '.join(sorted(fields))}")
+    for name, field in fields.items():
+        if name not in settings and field.default is field.default_factory is dataclasses.MISSING:
+            raise ConfigError(f"the setting `{name}` is missing")
+    connector = found(**settings)
+    validate(connector)
+    return connector
+
+
+def validate(connector: Connector) -> None:
+    """Checks the settings of a connector against their annotations."""
+    try:
+        hints = get_type_hints(type(connector))
+    except NameError:
+        # The annotations of a user's class may name types that only a type checker imports.
+        return
+    for field in dataclasses.fields(connector):
+        if field.init and not _fits(getattr(connector, field.name, None), hints[field.name]):
+            raise ConfigError(f"the setting `{field.name}` must be of type `{field.type}`")
+
+
+def _fits(value: Any, hint: Any) -> bool:
+    origin, arguments = get_origin(hint) or hint, get_args(hint)
+    if origin in (Union, UnionType):
+        return any(_fits(value, argument) for argument in arguments)
+    if origin is Literal:
+        return value in arguments
+    if origin in (list, dict) and arguments and isinstance(value, origin):
+        return all(_fits(item, arguments[-1]) for item in (value.values() if origin is dict else value))
+    if origin is float:
+        return isinstance(value, int | float)
+    return origin not in (str, int, bool, list, dict, os.PathLike, type(None)) or isinstance(value, origin)

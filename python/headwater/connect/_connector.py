@@ -1,0 +1,156 @@
+"""What a connector implements, and what the runner gives it."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Generator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, ClassVar, NamedTuple
+
+from headwater._headwater import Record
+from headwater.errors import HeadwaterError, TransactionError
+
+BATCH_RECORDS_MAX = 5000
+BATCH_BYTES_MAX = 8 << 20
+START_AGAIN = "hint: `headwater connect reset` makes the pipeline start from the beginning"
+
+
+class PipelineError(HeadwaterError):
+    """A pipeline cannot continue, and retrying does not help."""
+
+
+class BadRecordError(PipelineError):
+    """A sink cannot store a record. It goes to the dead-letter topic, or else stops the pipeline."""
+
+
+class Message(NamedTuple):
+    """A record that a source wants to write.
+
+    Bytes and text are sent unchanged, None as null, and other keys and values as JSON. `timestamp` is in milliseconds.
+    A message with an `error` goes to the dead-letter topic, or else stops the pipeline.
+    """
+
+    topic: str
+    value: Any
+    key: Any = None
+    headers: Sequence[tuple[str, str | bytes | None]] | None = None
+    timestamp: int | None = None
+    error: str | None = None
+
+
+class Batch(NamedTuple):
+    """Messages and the position after them, which are committed in one transaction.
+
+    Attributes:
+        position: the entries of the position that change, with JSON values; None removes an entry.
+        caught_up: everything that existed at the previous such batch has been read. The runner then waits `interval`.
+        lag: how much is left to read, in the `lag_unit` of the source; None if unknown.
+        commit: False keeps the transaction open for the next batch.
+    """
+
+    messages: Sequence[Message] = ()
+    position: Mapping[str, Any] | None = None
+    caught_up: bool = False
+    lag: int | None = None
+    commit: bool = True
+
+
+class Context(NamedTuple):
+    """What a connector knows about its pipeline.
+
+    Attributes:
+        name: the name of the pipeline.
+        position: the position that was stored in the cluster when this attempt started; empty at first.
+        warn: logs a message and shows it in the status.
+    """
+
+    name: str
+    position: Mapping[str, Any]
+    warn: Callable[[str], None]
+
+
+@dataclass(kw_only=True)
+class Connector:
+    """The settings of every connector. A runner works with a shallow copy of the object.
+
+    Attributes:
+        dead_letter: the topic for bad records; None stops the pipeline at the first one.
+        retries: how often in a row to retry after an outage. None is forever, or 8 times with `until_caught_up`.
+        record_bytes_max: the largest key plus value that the pipeline writes to a topic. Larger records are bad.
+    """
+
+    dead_letter: str | None = None
+    retries: int | None = None
+    record_bytes_max: int = 1_000_000
+
+    lag_unit: ClassVar[str] = "records"
+
+    def check(self, name: str) -> None:
+        """Raises an exception if the pipeline `name` cannot work. Changes nothing."""
+
+    def reset(self, name: str) -> None:
+        """Removes the position that the pipeline `name` keeps in the other system."""
+
+    def is_transient(self, error: Exception) -> bool:
+        """Returns whether to retry after an error. By default, these are `OSError` and outages of the cluster."""
+        if isinstance(error, OSError | TransactionError):
+            return True
+        # The coordinator also fences a producer whose transaction has timed out.
+        fenced = ("PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH", "INVALID_TXN_STATE", "INVALID_PRODUCER_ID_MAPPING")
+        return isinstance(error, HeadwaterError) and (error.retriable or error.code in fenced)
+
+
+@dataclass(kw_only=True)
+class Source(Connector, ABC):
+    """Reads another system. Subclasses implement `read`.
+
+    Attributes:
+        interval: seconds to wait after the source has caught up.
+        partitions: the partitions of topics that the pipeline creates; None is the default of the cluster.
+    """
+
+    interval: float = 1.0
+    partitions: int | None = None
+
+    transaction_seconds_max: ClassVar[int] = 60
+
+    @abstractmethod
+    def read(self, context: Context) -> Generator[Batch, None, None]:
+        """Yields the batches after `context.position`. It is called again after a transient error.
+
+        The code after a `yield` runs once the batch is committed. Yield an empty batch instead of blocking for long,
+        so that the pipeline can stop. Returning ends the pipeline.
+        """
+
+
+@dataclass(kw_only=True)
+class Sink(Connector, ABC):
+    """Writes the committed records of a topic to another system. Subclasses implement `write`.
+
+    Attributes:
+        topic: the topic to read. The sink waits until it exists.
+    """
+
+    topic: str
+
+    def open(self, context: Context) -> Mapping[str, Any] | None:
+        """Connects, and returns the position that `write` stored last, or `{}` at first.
+
+        With None, the default, the runner stores the position after each `write`, so records arrive at least once.
+        """
+        return None
+
+    def parse(self, record: Record) -> Any:
+        """Converts a record for `write`, or raises `BadRecordError`. By default, returns the record."""
+        return record
+
+    @abstractmethod
+    def write(self, records: Sequence[Any], position: Mapping[str, Any]) -> None:
+        """Stores the records durably. For exactly once, store `position` as JSON in the same transaction.
+
+        Raises:
+            BadRecordError: nothing was stored. The runner finds the bad record by writing smaller batches.
+        """
+
+    def close(self) -> None:
+        """Disconnects. Also called if `open` has failed."""

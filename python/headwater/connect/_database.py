@@ -1,0 +1,262 @@
+"""The differences between SQLite and PostgreSQL.
+
+ADBC would hide some of them, but its SQLite driver has its own copy of SQLite. Two copies in one process do not see
+each other's file locks, which can corrupt a database that the program also opens with `sqlite3`.
+"""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+from headwater._extras import require
+from headwater.connect._connector import Connector
+from headwater.connect._json import dumps
+from headwater.errors import ConfigError
+
+Row = dict[str, Any]
+
+# Stands for a parameter in SQL. Unlike `?` and `%s`, it cannot occur in a name.
+MARK = "\0"
+_SQLITE = "sqlite:///"
+_LOCK_SECONDS_MAX = 10
+_CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
+# The text of values must not depend on the settings of the server.
+_SESSION = (
+    "set timezone = 'UTC'; set datestyle = 'ISO'; set intervalstyle = 'iso_8601'; set bytea_output = 'hex';"
+    "set extra_float_digits = 3"
+)
+
+
+class JsonText(str):
+    """A JSON document, as opposed to a text that becomes a JSON string."""
+
+
+def quote(*names: str) -> str:
+    return ", ".join('"' + name.replace('"', '""') + '"' for name in names)
+
+
+def quote_table(table: str) -> str:
+    return ".".join(map(quote, table.split(".", 1)))
+
+
+def marks(count: int) -> str:
+    return ", ".join(MARK * count)
+
+
+@dataclass(kw_only=True)
+class DatabaseConnector(Connector):
+    """The settings that connectors of databases share."""
+
+    url: str = field(repr=False)
+    password: str | None = field(default=None, repr=False)
+
+    def _connect(self, *, create: bool = False) -> Database:
+        if self.url.startswith(_SQLITE):
+            return Sqlite(Path(self.url.removeprefix(_SQLITE)), create)
+        return Postgres(self.url, self.password)
+
+    def _is_new_file(self) -> bool:
+        path = Path(self.url.removeprefix(_SQLITE))
+        return self.url.startswith(_SQLITE) and path.parent.is_dir() and not path.exists()
+
+    def is_transient(self, error: Exception) -> bool:
+        if isinstance(error, sqlite3.OperationalError):
+            return any(word in str(error) for word in ("is locked", "disk"))
+        if hasattr(error, "pgcode"):
+            # No code: the connection failed. The others: connection, read-only after a failover, deadlock, resources,
+            # in use, lock timeout, shutdown.
+            return error.pgcode is None or error.pgcode.startswith(("08", "25006", "40", "53", "55006", "55P03", "57"))
+        return super().is_transient(error)
+
+
+class Database(ABC):
+    """A connection in autocommit mode. Table names are unquoted, and types have the names of PostgreSQL."""
+
+    connection: Any
+
+    def close(self) -> None:
+        self.connection.close()
+
+    @abstractmethod
+    def execute(self, sql: str, *parameters: Any) -> Any:
+        """Returns the cursor."""
+
+    @abstractmethod
+    def begin(self) -> None:
+        """Begins a transaction that writes."""
+
+    @abstractmethod
+    def columns(self, table: str) -> dict[str, str]:
+        """Returns the type of each column; nothing if the table does not exist."""
+
+    @abstractmethod
+    def primary_key(self, table: str) -> list[str]:
+        """Returns the columns of the primary key."""
+
+    @abstractmethod
+    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> list[tuple[str, list[Any]]]:
+        """Returns each row as JSON, with its values of `order` in a form that works as parameters."""
+
+    @abstractmethod
+    def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
+        """Runs a statement that has a query for `rows` between `before` and `after`; returns the changed rows."""
+
+    @abstractmethod
+    def rejects_data(self, error: Exception) -> bool:
+        """Returns whether the values of a row have caused the error."""
+
+    def column_type(self, kind: str) -> str:
+        return kind
+
+    def fold(self, name: str) -> str:
+        """Returns the same text for all names of the same column."""
+        return name
+
+    def open_transactions(self) -> set[tuple[int, str]]:
+        """Returns process and id of the transactions that may commit rows out of order."""
+        return set()
+
+
+class Sqlite(Database):
+    def __init__(self, path: Path, create: bool) -> None:
+        if not (needed := path.parent if create else path).exists():
+            raise ConfigError(f"`{needed}` does not exist")
+        self.connection = sqlite3.connect(path, timeout=_LOCK_SECONDS_MAX, isolation_level=None)
+
+    def execute(self, sql: str, *parameters: Any) -> Any:
+        return self.connection.execute(sql.replace(MARK, "?"), parameters)
+
+    def begin(self) -> None:
+        self.execute("begin immediate")
+
+    def columns(self, table: str) -> dict[str, str]:
+        return dict(self.execute(f"select name, type from pragma_table_xinfo({MARK})", table))
+
+    def primary_key(self, table: str) -> list[str]:
+        return [
+            name for (name,) in self.execute(f"select name from pragma_table_info({MARK}) where pk order by pk", table)
+        ]
+
+    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> list[tuple[str, list[Any]]]:
+        cursor = self.execute(f"select * from {quote_table(table)} {rest}", *parameters)
+        names = [column[0] for column in cursor.description]
+        rows = [dict(zip(names, values, strict=True)) for values in cursor.fetchall()]
+        if any(isinstance(row[name], bytes) for row in rows for name in order):
+            raise ConfigError("`increasing` and `key` cannot be BLOB columns")
+        return [(dumps(row), [row[name] for name in order]) for row in rows]
+
+    def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
+        # `where` keeps the parser from reading `on conflict` as part of a join.
+        query = f"select {', '.join(f'? as {quote(name)}' for name in types)} where true"
+        values = ([_for_sqlite(row.get(name)) for name in types] for row in rows)
+        return int(self.connection.executemany(f"{before} {query} {after}", values).rowcount)
+
+    def rejects_data(self, error: Exception) -> bool:
+        is_value = isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | OverflowError | UnicodeError)
+        return is_value or "too many columns" in str(error)
+
+    def column_type(self, kind: str) -> str:
+        kinds = {"bigint": "bigint", "boolean": "boolean", "numeric": "numeric", "float8": "real", "bytea": "blob"}
+        return kinds.get(kind, "text")
+
+    def fold(self, name: str) -> str:
+        return name.encode().lower().decode()
+
+
+def _for_sqlite(value: Any) -> Any:
+    if isinstance(value, dict | list):
+        return dumps(value)
+    return str(value) if isinstance(value, Decimal) else value
+
+
+class Postgres(Database):
+    def __init__(self, url: str, password: str | None, *, replication: bool = False) -> None:
+        # libpq would quote parts of a malformed password in its error, for example as the name of the host.
+        if not re.fullmatch(r"postgres(ql)?://([^@/?]*@)?[^@]*", url):
+            raise ConfigError(
+                "`url` must be `postgresql://user@host:port/database` or, except for changes, `sqlite:///path`\n"
+                "hint: put a password with special characters into the setting `password`"
+            )
+        driver = self.driver = require("psycopg2", "connect")
+        try:
+            settings = _CONNECTION | driver.extensions.parse_dsn(url) | {"client_encoding": "UTF8"}
+        except driver.ProgrammingError:
+            raise ConfigError("`url` has an unknown parameter or an invalid `%` escape") from None
+        if password is not None:
+            settings["password"] = password
+        if replication:
+            settings["connection_factory"] = require("psycopg2.extras", "connect").LogicalReplicationConnection
+        self.connection = driver.connect(**settings)
+        if not replication:
+            self.connection.autocommit = True
+        self.execute(_SESSION)
+
+    def execute(self, sql: str, *parameters: Any) -> Any:
+        cursor = self.connection.cursor()
+        cursor.execute(sql.replace("%", "%%").replace(MARK, "%s") if parameters else sql, parameters or None)
+        return cursor
+
+    def value(self, sql: str, *parameters: Any) -> Any:
+        """Returns the first value of the first row, or None."""
+        return (self.execute(sql, *parameters).fetchone() or [None])[0]
+
+    def begin(self) -> None:
+        # Otherwise a paused runner would keep its locks, and block its successor forever.
+        self.execute("begin; set local idle_in_transaction_session_timeout = '60s'")
+
+    def columns(self, table: str) -> dict[str, str]:
+        sql = f"""select attname, format_type(atttypid, atttypmod) from pg_attribute
+            where attrelid = to_regclass({MARK}) and attnum > 0 and not attisdropped order by attnum"""
+        return dict(self.execute(sql, quote_table(table)).fetchall())
+
+    def primary_key(self, table: str) -> list[str]:
+        return self.index_columns(table, "indisprimary")
+
+    def index_columns(self, table: str, condition: str) -> list[str]:
+        sql = f"""select attname from pg_index, unnest(indkey) with ordinality as k(number, place), pg_attribute
+            where indrelid = to_regclass({MARK}) and {condition} and place <= indnkeyatts
+            and attrelid = indrelid and attnum = number order by place"""
+        return [name for (name,) in self.execute(sql, quote_table(table))]
+
+    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> list[tuple[str, list[Any]]]:
+        texts = ", ".join(f"{quote(name)}::text" for name in order)
+        sql = f"select row_to_json(t.*)::text, array[{texts}] from {quote_table(table)} t {rest}"
+        return list(self.execute(sql, *parameters))
+
+    def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
+        documents = [name for name, kind in types.items() if kind in ("json", "jsonb")]
+        binary = [name for name, kind in types.items() if kind.startswith("bytea")]
+        for names, convert in ((documents, _document), (binary, _hexadecimal)):
+            if names:
+                rows = [row | {name: convert(row.get(name)) for name in names} for row in rows]
+        selected = ", ".join(f"{quote(name)}::{kind}" for name, kind in types.items())
+        defined = ", ".join(f"{quote(name)} {'text' if name in documents else kind}" for name, kind in types.items())
+        sql = f"{before} select {selected} from json_to_recordset({MARK}) as r({defined}) {after}"
+        return int(self.execute(sql, dumps(list(rows))).rowcount)
+
+    def rejects_data(self, error: Exception) -> bool:
+        # One row changed twice, invalid value, constraint, size limit, name of a system column.
+        codes = ("21", "22", "23", "54", "42701")
+        return isinstance(error, UnicodeError) or (getattr(error, "pgcode", None) or "").startswith(codes)
+
+    def open_transactions(self) -> set[tuple[int, str]]:
+        sql = """select pid, virtualxid from pg_locks join pg_stat_activity using (pid) where locktype = 'virtualxid'
+            and datname = current_database() and usesysid is not null and pid <> pg_backend_pid()"""
+        return set(self.execute(sql))
+
+
+def _document(value: Any) -> str | None:
+    return value if value is None or isinstance(value, JsonText) else dumps(value)
+
+
+def _hexadecimal(value: Any) -> Any:
+    if isinstance(value, list):
+        return [_hexadecimal(item) for item in value]
+    return "\\x" + value.hex() if isinstance(value, bytes) else value

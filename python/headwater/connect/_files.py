@@ -1,0 +1,176 @@
+"""Reads the files that appear in a directory. The position has one entry per file."""
+
+from __future__ import annotations
+
+import csv
+import io
+import os
+import time
+import zlib
+from collections.abc import Callable, Generator, Iterator
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from typing import Any, BinaryIO, Literal
+
+from headwater._extras import require
+from headwater.connect._connector import (
+    BATCH_BYTES_MAX,
+    BATCH_RECORDS_MAX,
+    Batch,
+    Context,
+    Message,
+    PipelineError,
+    Source,
+)
+from headwater.connect._json import dumps, loads
+
+_FORMATS = {".csv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}
+_TYPES: dict[str, Callable[[str], object]] = {"int": int, "float": float, "json": loads}
+
+
+@dataclass(kw_only=True)
+class FileSource(Source):
+    """Sends each row of the CSV, JSON Lines and Parquet files in a directory as JSON, exactly once.
+
+    Names that start with `.` or `_` are ignored: write a file under such a name, and rename it when it is complete.
+    The header `file` of a record has the name of its file.
+
+    Attributes:
+        path: the directory.
+        topic: the topic to write.
+        pattern: selects the files; `**/*` includes subdirectories.
+        format: None chooses by the suffix: `.csv`, `.jsonl`, `.ndjson` or `.parquet`.
+        key: the columns of the record key, which is a JSON object.
+        delimiter: separates the fields of CSV files, which must be UTF-8 and have a header line.
+        types: types of CSV columns, in which an empty field is null. Other columns stay text.
+        stable_seconds: seconds for which a file must be unchanged before it is read.
+    """
+
+    path: str | os.PathLike[str]
+    topic: str
+    pattern: str = "*"
+    format: Literal["csv", "jsonl", "parquet"] | None = None
+    key: list[str] = field(default_factory=list)
+    delimiter: str = ","
+    types: dict[str, Literal["int", "float", "json"]] = field(default_factory=dict)
+    stable_seconds: float = 1.0
+
+    lag_unit = "files"
+
+    def check(self, name: str) -> None:
+        # `glob` treats a missing or unreadable directory as empty.
+        os.scandir(self.path).close()
+
+    def read(self, context: Context) -> Generator[Batch, None, None]:
+        known = dict(context.position)
+        while True:
+            versions = dict(self._list(context))
+            # An empty directory may be a mount point whose files will come back.
+            if versions and (removed := known.keys() - versions.keys()):
+                yield Batch(position=dict.fromkeys(removed))
+                known = {name: entry for name, entry in known.items() if name in versions}
+            changed = [name for name in sorted(versions) if known.get(name, {}).get("done") != versions[name]]
+            stable_at = time.monotonic() + self.stable_seconds
+            while changed and time.monotonic() < stable_at:
+                time.sleep(min(self.stable_seconds, 0.1))
+                yield Batch(lag=len(changed))
+            for index, name in enumerate(changed):
+                with Path(self.path, name).open("rb") as file:
+                    if _version(os.fstat(file.fileno())) == versions[name]:
+                        for messages, entry in self._read_file(file, name, known.get(name), context):
+                            yield Batch(messages, {name: entry}, lag=len(changed) - index)
+                            known[name] = entry
+            yield Batch(caught_up=True)
+
+    def _list(self, context: Context) -> Iterator[tuple[str, list[int]]]:
+        self.check(context.name)
+        for path in Path(self.path).glob(self.pattern):
+            name = path.relative_to(self.path)
+            if not path.is_file() or any(part.startswith((".", "_")) for part in name.parts):
+                continue
+            if self.format or path.suffix.lower() in _FORMATS:
+                yield str(name), _version(path.stat())
+            else:
+                context.warn(f"ignoring files that do not end in {', '.join(_FORMATS)}: set `format` or `pattern`")
+
+    def _read_file(
+        self, file: BinaryIO, name: str, known: dict[str, Any] | None, context: Context
+    ) -> Iterator[tuple[list[Message], dict[str, Any]]]:
+        version, rows = _version(os.fstat(file.fileno())), 0
+        if known and _checksum(file, known["size"]) == known["checksum"]:
+            rows = known["rows"]
+            if known["size"] != version[0]:
+                context.warn(f"`{name}` has grown since it was read, so row {rows} may have been incomplete")
+        elif known:
+            context.warn(f"`{name}` was replaced, and is read from its start")
+        entry = {"size": version[0], "checksum": _checksum(file, version[0])}
+        messages, size = [], 0
+        for message in islice(self._messages(file, name), rows, None):
+            rows += 1
+            error = message.error and f"`{name}`, row {rows}: {message.error}"
+            messages.append(Message(self.topic, message.value, message.key, [("file", name)], error=error))
+            size += len(message.value)
+            if len(messages) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
+                yield messages, {**entry, "rows": rows}
+                messages, size = [], 0
+        yield messages, {**entry, "rows": rows, "done": version}
+
+    def _messages(self, file: BinaryIO, name: str) -> Iterator[Message]:
+        readers = {"csv": self._csv, "jsonl": self._json_lines, "parquet": self._parquet}
+        file.seek(0)
+        try:
+            yield from readers[self.format or _FORMATS[Path(name).suffix.lower()]](file)
+        except (ValueError, csv.Error) as error:
+            # Not a dead letter, because the rows after it would be lost.
+            raise PipelineError(f"cannot read `{name}`: {error}\nhint: repair or remove the file") from None
+
+    def _message(self, row: Any, value: str | bytes) -> Message:
+        if missing := [name for name in self.key if not isinstance(row, dict) or name not in row]:
+            return Message(self.topic, value, error=f"the key column `{missing[0]}` is missing")
+        return Message(self.topic, value, {name: row[name] for name in self.key} or None)
+
+    def _json_lines(self, file: BinaryIO) -> Iterator[Message]:
+        while line := file.readline(self.record_bytes_max + 1):
+            rest = line
+            while len(rest) > self.record_bytes_max and not rest.endswith(b"\n"):
+                rest = file.readline(self.record_bytes_max + 1)
+            try:
+                if rest is not line:
+                    yield Message(self.topic, line, error="the line is longer than `record_bytes_max`")
+                elif text := line.decode("utf-8-sig").strip():
+                    yield self._message(loads(text), text)
+            except (ValueError, ArithmeticError, RecursionError) as error:
+                yield Message(self.topic, line, error=f"invalid JSON: {error}")
+
+    def _csv(self, file: BinaryIO) -> Iterator[Message]:
+        csv.field_size_limit(max(csv.field_size_limit(), self.record_bytes_max))
+        with io.TextIOWrapper(file, "utf-8-sig", newline="") as text:
+            lines = filter(None, csv.reader(text, delimiter=self.delimiter, strict=True))
+            names = next(lines, list(self.types))
+            if len(set(names)) < len(names) or self.types.keys() - set(names):
+                raise ValueError(f"the header {names} repeats a name, or lacks a column of `types`")
+            for fields in lines:
+                try:
+                    if len(fields) != len(names):
+                        raise ValueError(f"expected {len(names)} fields, found {len(fields)}")
+                    row: dict[str, Any] = dict(zip(names, fields, strict=True))
+                    row |= {name: _TYPES[kind](row[name]) if row[name] else None for name, kind in self.types.items()}
+                    yield self._message(row, dumps(row))
+                except ValueError as error:
+                    yield Message(self.topic, dumps(fields), error=str(error))
+
+    def _parquet(self, file: BinaryIO) -> Iterator[Message]:
+        for batch in require("pyarrow.parquet", "lake").ParquetFile(file).iter_batches(BATCH_RECORDS_MAX):
+            yield from (self._message(row, dumps(row)) for row in batch.to_pylist())
+
+
+def _version(stat: os.stat_result) -> list[int]:
+    return [stat.st_size, stat.st_mtime_ns]
+
+
+def _checksum(file: BinaryIO, size: int) -> int:
+    checksum = 0
+    for start in range(0, size, BATCH_BYTES_MAX):
+        checksum = zlib.crc32(os.pread(file.fileno(), min(BATCH_BYTES_MAX, size - start), start), checksum)
+    return checksum

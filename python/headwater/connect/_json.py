@@ -1,0 +1,48 @@
+"""JSON that keeps all digits of numbers."""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+from datetime import date, time
+from decimal import Decimal
+from typing import Any
+
+
+def _text(value: object) -> str:
+    if isinstance(value, bytes | memoryview):
+        return base64.b64encode(value).decode()
+    return value.isoformat() if isinstance(value, date | time) else str(value)
+
+
+def _fraction(text: str) -> float | Decimal:
+    number = float(text)
+    return number if repr(number) == text or Decimal(repr(number)) == Decimal(text) else Decimal(text)
+
+
+def _finite(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _finite(item) for name, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_finite(item) for item in value]
+    return json.dumps(value) if isinstance(value, float) and not math.isfinite(value) else value
+
+
+_encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_text).encode
+loads = json.JSONDecoder(parse_float=_fraction).decode
+
+
+def dumps(value: Any) -> str:
+    """Encodes bytes as base64, times as ISO 8601, and decimals, NaN and infinities as text."""
+    try:
+        return _encode(value)
+    except ValueError:
+        return _encode(_finite(value))
+
+
+def to_bytes(value: Any) -> bytes | None:
+    """Encodes the key or value of a `Message`."""
+    if value is None or isinstance(value, bytes):
+        return value
+    return (value if isinstance(value, str) else dumps(value)).encode()

@@ -1,0 +1,236 @@
+"""Captures the changes of PostgreSQL tables: the publication, the slot and the snapshot.
+
+The entry `phase` of the position tells a restart what to do:
+
+    (none)     nothing was created, so a slot with our name belongs to someone else
+    snapshot   no row was committed: create the slot again, which gives a snapshot that matches it exactly
+    partial    a long snapshot committed some rows: keep the slot, which has their deletions, and read all rows again
+    stream     continue at the entry `at`
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
+from itertools import chain, pairwise
+from typing import Literal
+
+from headwater.connect._change_events import Events, topic_name, transaction_fields
+from headwater.connect._connector import (
+    BATCH_BYTES_MAX,
+    BATCH_RECORDS_MAX,
+    START_AGAIN,
+    Batch,
+    Context,
+    PipelineError,
+    Source,
+)
+from headwater.connect._database import MARK, DatabaseConnector, Postgres, quote_table
+from headwater.connect._pgoutput import Column, Relation, Values
+from headwater.connect._replication import Stream
+from headwater.errors import ConfigError
+
+SNAPSHOT_COMMIT_SECONDS = 600
+_FETCH_ROWS_MAX = 500
+_VERIFY_SECONDS = 10
+_RELEASE_SECONDS_MAX = 10
+_OUR_SLOT = f"from pg_replication_slots where slot_name = {MARK} and database = current_database()"
+
+
+@dataclass(kw_only=True)
+class PostgresSource(DatabaseConnector, Source):
+    """Sends a consistent snapshot of tables and then each change exactly once, as Debezium's JSON events.
+
+    Needs PostgreSQL 13 or later with `wal_level = logical`, and a user with `REPLICATION`. The server retains WAL for
+    the pipeline while it is stopped, until you `reset` it.
+
+    Attributes:
+        url: `postgresql://user@host:port/database`, with parameters of libpq such as `?sslmode=verify-full`.
+        password: the password of the user.
+        tables: names as `schema.table`, or `table` in `public`. Each needs a primary key or a replica identity.
+        topic_prefix: topics are named `prefix.schema.table`; None is the name of the pipeline.
+        schemas: include the schema in each record. Readers need it to decode decimals and times.
+        snapshot: False sends only the changes after the first start.
+        publication: an existing publication. None creates one, for which the user must own the tables.
+        on_data_loss: "warn" continues if something else has advanced or recreated the replication slot.
+    """
+
+    tables: list[str]
+    topic_prefix: str | None = None
+    schemas: bool = True
+    snapshot: bool = True
+    publication: str | None = None
+    on_data_loss: Literal["fail", "warn"] = "fail"
+    interval: float = 0.0
+
+    lag_unit = "bytes"
+    # The default of `transaction.max.timeout.ms`.
+    transaction_seconds_max = 900
+
+    @property
+    def _tables(self) -> list[str]:
+        return sorted({table if "." in table else f"public.{table}" for table in self.tables})
+
+    def _open(self, *, replication: bool = False) -> closing[Postgres]:
+        return closing(Postgres(self.url, self.password, replication=replication))
+
+    def check(self, name: str) -> None:
+        with self._open() as database, self._open(replication=True):
+            # Closing the connection rolls this back.
+            database.begin()
+            self._publish(database, _slot(name))
+
+    def reset(self, name: str) -> None:
+        with self._open() as database:
+            _drop_slot(database, _slot(name))
+            if not self.publication:
+                database.execute(f"drop publication if exists {_slot(name)}")
+
+    def _publish(self, database: Postgres, slot: str) -> None:
+        if database.value("show wal_level") != "logical":
+            raise ConfigError("`wal_level` is not `logical`\nhint: `ALTER SYSTEM SET wal_level = logical`, and restart")
+        if not self.tables or len({topic_name("", table) for table in self._tables}) < len(self._tables):
+            raise ConfigError("`tables` must name at least one table, and no two that get the same topic")
+        for table in self._tables:
+            _check_table(database, table)
+        if not self.publication:
+            tables = ", ".join(f"only {quote_table(table)}" for table in self._tables)
+            database.execute(
+                f"drop publication if exists {slot};"
+                f"create publication {slot} for table {tables} with (publish_via_partition_root)"
+            )
+        self._verify(database, slot)
+
+    def _verify(self, database: Postgres, slot: str) -> None:
+        """A table that is dropped and created again leaves the publication without a trace in the stream."""
+        publication = self.publication or slot
+        sql = f"select schemaname || '.' || tablename from pg_publication_tables where pubname = {MARK}"
+        if missing := set(self._tables) - {table for (table,) in database.execute(sql, publication)}:
+            raise PipelineError(f"`{min(missing)}` is not in the publication `{publication}`\n{START_AGAIN}")
+
+    def read(self, context: Context) -> Generator[Batch, None, None]:
+        slot, phase, at = _slot(context.name), context.position.get("phase"), context.position.get("at", [])
+        with self._open() as database, self._open(replication=True) as replication:
+            if phase is None and database.value(f"select 1 from pg_replication_slots where slot_name = {MARK}", slot):
+                raise PipelineError(
+                    f"the replication slot `{slot}` exists, but this cluster has no position for it\n"
+                    "hint: rename the pipeline, or drop the slot with `headwater connect reset` if nothing uses it"
+                )
+            if phase in (None, "snapshot"):
+                self._publish(database, slot)
+                yield Batch(position={"phase": "snapshot", "tables": self._tables})
+                _drop_slot(database, slot)
+                _, lsn, exported, _ = replication.execute(f"CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput").fetchone()
+                at = [int(database.value(f"select {MARK}::pg_lsn - '0/0'", lsn)), 0]
+                yield from self._snapshot(database, context, at, exported)
+            else:
+                self._resume(database, context, slot)
+            if phase == "partial":
+                context.warn("a long snapshot was interrupted and starts again, so rows are repeated")
+                yield from self._snapshot(database, context, at, None)
+            stream, verify_at = Stream(context, partial(self._events, database, context), at), 0.0
+            for batch in stream.batches(database, replication, slot, self.publication or slot):
+                yield batch
+                if batch.caught_up and time.monotonic() >= verify_at:
+                    self._verify(database, slot)
+                    verify_at = time.monotonic() + _VERIFY_SECONDS
+
+    def _resume(self, database: Postgres, context: Context, slot: str) -> None:
+        if context.position["tables"] != self._tables:
+            earlier = ", ".join(context.position["tables"])
+            raise PipelineError(f"`tables` was {earlier} at first; use a second pipeline for others\n{START_AGAIN}")
+        _release_slot(database, slot)
+        confirmed = database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT} and wal_status <> 'lost'", slot)
+        if confirmed is None:
+            raise PipelineError(f"the replication slot `{slot}` is gone or invalid, so changes are lost\n{START_AGAIN}")
+        if confirmed > context.position["at"][0]:
+            problem = f"the replication slot `{slot}` is ahead of the stored position, so changes may be lost"
+            if self.on_data_loss == "fail":
+                raise PipelineError(f'{problem}\n{START_AGAIN}, and `on_data_loss = "warn"` continues')
+            context.warn(problem)
+
+    def _events(self, database: Postgres, context: Context, relation: Relation) -> Events | None:
+        # Our own publication has no other tables, so another name is that of a renamed table.
+        if self.publication and f"{relation.schema}.{relation.name}" not in self._tables:
+            return None
+        return Events(database, context, self.topic_prefix or context.name, self.schemas, relation)
+
+    def _snapshot(self, database: Postgres, context: Context, at: list[int], exported: str | None) -> Iterator[Batch]:
+        database.execute("begin isolation level repeatable read, read only")
+        if exported:
+            database.execute(f"set transaction snapshot {MARK}", exported)
+        # Without row security, a policy that would hide rows is an error.
+        database.execute("set local row_security = off; set local idle_in_transaction_session_timeout = 0")
+        # A table that is rewritten before we reach it would appear empty.
+        database.execute(f"lock {', '.join(map(quote_table, self._tables))} in access share mode")
+        number = database.value("select txid_snapshot_xmax(txid_current_snapshot()) % 4294967296")
+        transaction = transaction_fields(time.time_ns() // 1000, number, at[0] - 1)
+        rows = (row for table in self._tables if self.snapshot for row in self._rows(database, context, table))
+        messages, size, began = [], 0, time.monotonic()
+        for row, following in pairwise(chain(rows, [None])):
+            assert row is not None
+            events, values = row
+            messages.append(events.read(values, transaction, at[0], "true" if following else "last"))
+            size += len(messages[-1].value)
+            if len(messages) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
+                is_due = time.monotonic() - began >= SNAPSHOT_COMMIT_SECONDS
+                yield Batch(messages, {"phase": "partial", "at": at} if is_due else None, commit=is_due)
+                messages, size, began = [], 0, time.monotonic() if is_due else began
+        database.execute("commit")
+        yield Batch(messages, {"phase": "stream", "at": at})
+
+    def _rows(self, database: Postgres, context: Context, table: str) -> Iterator[tuple[Events, Values]]:
+        name = quote_table(table)
+        sql = f"""select attname, atttypid, atttypmod, attgenerated from pg_attribute
+            where attrelid = {MARK}::regclass and attnum > 0 and not attisdropped order by attnum"""
+        columns = []
+        for *column, generated in database.execute(sql, name):
+            if generated:
+                context.warn(f"the generated column `{table}.{column[0]}` is not replicated")
+            else:
+                columns.append(Column(*column))
+        schema, _, short_name = table.partition(".")
+        events = self._events(database, context, Relation(schema, short_name, columns, []))
+        assert events is not None
+        only = (
+            "only" if database.value(f"select relkind = 'r' from pg_class where oid = {MARK}::regclass", name) else ""
+        )
+        database.execute(f"declare snapshot no scroll cursor for {events.select()} {only} {name}")
+        while rows := database.execute(f"fetch {_FETCH_ROWS_MAX} from snapshot").fetchall():
+            yield from ((events, row) for row in rows)
+        database.execute("close snapshot")
+
+
+def _check_table(database: Postgres, table: str) -> None:
+    name = quote_table(table)
+    identity = database.value(f"select relreplident from pg_class where oid = to_regclass({MARK})", name)
+    if identity is None:
+        raise ConfigError(f"the table `{table}` does not exist")
+    index = "indisprimary and indimmediate" if identity == "d" else "indisreplident"
+    if identity != "f" and not database.index_columns(table, index):
+        raise ConfigError(
+            f"`{table}` has no replica identity, so PostgreSQL would reject its updates once it is published\n"
+            f"hint: add a primary key, or run `ALTER TABLE {name} REPLICA IDENTITY FULL`"
+        )
+    database.execute(f"select * from {name} limit 0")
+
+
+def _slot(pipeline: str) -> str:
+    return f"headwater_{pipeline.replace('-', '_')}"
+
+
+def _release_slot(database: Postgres, slot: str) -> None:
+    """Disconnects an earlier runner, which may be paused or unreachable."""
+    deadline = time.monotonic() + _RELEASE_SECONDS_MAX
+    while database.value(f"select pg_terminate_backend(active_pid) {_OUR_SLOT} and active", slot):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"the replication slot `{slot}` is still in use")
+        time.sleep(0.05)
+
+
+def _drop_slot(database: Postgres, slot: str) -> None:
+    _release_slot(database, slot)
+    database.execute(f"select pg_drop_replication_slot(slot_name) {_OUR_SLOT}", slot)

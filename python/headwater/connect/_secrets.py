@@ -1,0 +1,50 @@
+"""Removes secrets from text before it reaches a log, an exception or the status topic."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from urllib.parse import unquote
+
+_SECRET_NAME = re.compile(r"password|secret|token|credential|jaas|user.info|(api|access|private).?key", re.I)
+_IN_URL = re.compile(r"://[^:/]*:(.+)@|(?:password|token|secret)=([^&\s]+)", re.I)
+# Hiding a value such as "1" would make messages unreadable.
+_VARIABLE_LENGTH_MIN = 4
+
+
+class Expanded(str):
+    """A setting with the values of the environment variables that were inserted into it."""
+
+    inserted: tuple[str, ...] = ()
+
+
+def _secrets(value: object, name: str = "") -> Iterator[str]:
+    if isinstance(value, Mapping):
+        for key, item in value.items():
+            yield from _secrets(item, str(key))
+    elif isinstance(value, list | tuple):
+        for item in value:
+            yield from _secrets(item, name)
+    elif isinstance(value, str):
+        if isinstance(value, Expanded):
+            yield from (part for part in value.inserted if len(part) >= _VARIABLE_LENGTH_MIN)
+        if _SECRET_NAME.search(name):
+            yield value
+        yield from (found[1] or found[2] for found in _IN_URL.finditer(value))
+
+
+class Redactor:
+    """Hides the secrets of some settings: values from the environment, passwords and tokens."""
+
+    def __init__(self, *settings: object) -> None:
+        forms = {form for text in _secrets(settings) if text for form in (text, unquote(text), repr(text)[1:-1])}
+        self._secrets = sorted(forms, key=len, reverse=True)
+
+    def __call__(self, text: str) -> str:
+        for secret in self._secrets:
+            text = text.replace(secret, "***")
+        return text
+
+    def error(self, error: Exception) -> str:
+        is_ours = type(error).__module__.startswith("headwater")
+        return self(str(error) if is_ours else f"{type(error).__name__}: {error}").strip()

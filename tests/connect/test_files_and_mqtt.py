@@ -1,0 +1,104 @@
+"""The connectors for directories, log files, lake tables and a real Mosquitto."""
+
+import os
+import shutil
+from dataclasses import replace
+from datetime import date
+from decimal import Decimal
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from headwater.connect import FileSource, LakeSink, LogSource, MqttSource, PipelineError, _files
+from paho.mqtt import publish
+from pipelines import interrupted
+from services import Mosquitto, until
+
+
+def append(path, text):
+    with path.open("a") as file:
+        file.write(text)
+
+
+def test_each_row_of_each_format_arrives_once(pipeline, tmp_path, monkeypatch):
+    monkeypatch.setattr(_files, "BATCH_RECORDS_MAX", 2)
+    (tmp_path / "a.csv").write_text('\ufeffn,zip\r\n1,007\r\nx,1\r\n2,"a\nb"\r\n3\r\n')
+    (tmp_path / "b.jsonl").write_text('{"n":3}\n\n{broken\n' + "1" * 500 + '\n{"n":4}')
+    (tmp_path / ".unfinished.jsonl").write_text('{"n":0}')
+    pq.write_table(pa.table({"n": [5], "d": [date(2020, 1, 2)], "p": [Decimal("1.10")]}), tmp_path / "c.parquet")
+    source = FileSource(
+        path=tmp_path, topic=pipeline.name, types={"n": "int"}, key=["n"], stable_seconds=0, record_bytes_max=99
+    )
+    with pytest.raises(PipelineError, match=r"`a\.csv`, row 2"):
+        pipeline.run(source)
+    source.dead_letter = pipeline.dead
+    assert pipeline.run(interrupted(source, 1, 3)).dead_letters == 4
+    rows = [{"n": 1, "zip": "007"}, {"n": 2, "zip": "a\nb"}, {"n": 3}, {"n": 4}]
+    assert pipeline.values() == [*rows, {"n": 5, "d": "2020-01-02", "p": "1.10"}]
+    (tmp_path / "a.csv").write_text("n\n6\n")
+    append(tmp_path / "b.jsonl", '\n{"n":7}')
+    (tmp_path / "c.parquet").touch()
+    assert len(pipeline.run(source).warnings) == 2
+    assert pipeline.values()[5:] == [{"n": 6}, {"n": 7}]
+
+
+@pytest.mark.parametrize("move", [os.rename, shutil.copy])
+def test_a_log_is_followed_across_rotations(pipeline, tmp_path, move):
+    log = tmp_path / "app.log"
+    source = LogSource(path=log, topic=pipeline.name)
+    log.write_text("1\n2")
+    assert pipeline.run(source).records == 1
+    append(log, "2\n")
+    for name, text in (("app.log.2", "3\n"), ("app.log.1", "4\n")):
+        move(log, tmp_path / name)
+        log.write_text(text)
+    with pipeline.start(source) as runner:
+        runner.catch_up()
+        move(log, tmp_path / "app.log.0")
+        runner.catch_up()
+        log.write_text("")
+        # The writer has not reopened its log yet.
+        append(tmp_path / "app.log.0", "5\n")
+        runner.catch_up()
+        append(log, "6\n")
+        assert runner.catch_up()[pipeline.name].warnings == []
+        log.write_text("7\n")
+        assert "truncated" in runner.catch_up()[pipeline.name].warnings[0]
+    assert pipeline.values() == [1, 22, 3, 4, 5, 6, 7]
+
+
+def test_the_lake_sink_continues(pipeline, tmp_path):
+    sink = LakeSink(topic=pipeline.name, to=tmp_path / "table", options={"value_format": "json"})
+    for number in (1, 2):
+        pipeline.send((None, {"n": number}))
+        assert pipeline.check(sink) is None
+        status = pipeline.run(sink)
+        assert (status.records, status.offsets) == (1, {"0": number})
+    assert sorted(pq.read_table(tmp_path / "table", partitioning=None)["n"].to_pylist()) == [1, 2]
+
+
+def test_mqtt_messages_are_acknowledged_only_after_they_are_stored(pipeline):
+    with Mosquitto() as server:
+
+        def send(topic, numbers, retain=False):
+            publish.multiple([(topic, str(number), 1, retain) for number in numbers], "127.0.0.1", server.port)
+
+        source = MqttSource(url=f"mqtt://127.0.0.1:{server.port}", filters=["rooms/+"], topic=pipeline.name)
+        assert pipeline.check(source) is None
+        pipeline.run(source)
+        send("rooms/a", range(100), retain=True)
+        send("other", [-1])
+        with pytest.raises(PipelineError, match="record_bytes_max"):
+            pipeline.start(replace(source, record_bytes_max=1)).wait()
+        server.stop()
+        with pipeline.start(source) as runner:
+            until(lambda: runner.status[pipeline.name].state == "retrying")
+            server.start()
+            send("rooms/b", [100])
+            until(lambda: runner.status[pipeline.name].records >= 101)
+            runner.catch_up()
+        pipeline.run(source)
+        assert pipeline.values() == list(range(101))
+        assert pipeline.records()[-1].key == b"rooms/b"
+        source.reset(pipeline.name)
+        assert "lost the session" in pipeline.run(source).warnings[0]

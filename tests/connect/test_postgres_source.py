@@ -1,0 +1,159 @@
+"""Changes of a real PostgreSQL, compared with Debezium and with the tables themselves."""
+
+import signal
+from contextlib import closing
+
+import debezium
+import headwater
+import psycopg2
+import pytest
+from headwater.connect import PipelineError, PostgresSource, SqlSink, _postgres, _replication
+from pipelines import Pipeline, interrupted
+from server import QUICK_GROUPS
+from services import Postgres, until
+
+
+@pytest.fixture
+def source(pg, monkeypatch):
+    for module in (_postgres, _replication):
+        monkeypatch.setattr(module, "BATCH_RECORDS_MAX", 10)
+    pg("create table t (id int primary key, note text)")
+    return PostgresSource(url=pg.url, tables=["t"], schemas=False)
+
+
+def changes(pipeline):
+    events = filter(None, pipeline.values(f"{pipeline.name}.public.t"))
+    return [(event["op"], (event["after"] or event["before"])["id"]) for event in events]
+
+
+def copy(pipeline, pg):
+    return pipeline.run(SqlSink(url=pg.url, topic=f"{pipeline.name}.public.t", table="copy", mode="upsert"), "-copy")
+
+
+@pytest.mark.parametrize("schemas", [True, False])
+def test_events_equal_those_of_debezium(pg, schemas):
+    pg(debezium.TABLE)
+    with headwater.Broker(config=QUICK_GROUPS) as broker:
+        pipeline = Pipeline(broker, pg.name)
+        source = PostgresSource(url=pg.url, tables=["things"], topic_prefix="shop", schemas=schemas)
+        pipeline.run(source)
+        for change in debezium.CHANGES:
+            pg(change)
+        assert "NaN in `public.things.price`" in pipeline.run(source).warnings[0]
+        ours = [debezium.parsed(record) for record in pipeline.records(debezium.TOPIC)]
+    assert debezium.stable(ours) == debezium.stable(debezium.recorded(schemas=schemas))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("schemas", [True, False])
+def test_the_recording_is_current(pg, tmp_path, schemas):
+    now = debezium.record(tmp_path, pg, schemas=schemas)
+    assert debezium.stable(now) == debezium.stable(debezium.recorded(schemas=schemas))
+
+
+def test_restarts_in_the_snapshot_and_among_changes_with_one_lsn(pipeline, pg, source):
+    """debezium/debezium#7531, apache/flink-cdc#1893."""
+    pg("insert into t select generate_series(1, 25)")
+    pipeline.run(interrupted(source, 2))
+    with closing(psycopg2.connect(pg.url)) as early:
+        early.cursor().execute("insert into t values (61)")
+        pg("copy t (id) from program 'seq 26 60'")
+        pipeline.run(interrupted(source, 1, 3))
+        early.commit()
+    pipeline.run(source)
+    assert changes(pipeline) == [("r" if number <= 25 else "c", number) for number in range(1, 62)]
+
+
+def test_an_interrupted_long_snapshot_misses_no_deletion(pipeline, pg, source, monkeypatch):
+    monkeypatch.setattr(_postgres, "SNAPSHOT_COMMIT_SECONDS", 0)
+    pg("insert into t select generate_series(1, 25)")
+    source.retries = 0
+    with pytest.raises(PipelineError, match="interrupted"):
+        pipeline.run(interrupted(source, 1))
+    pg("delete from t where id = 1")
+    assert "rows are repeated" in pipeline.run(source).warnings[0]
+    copy(pipeline, pg)
+    assert pg("select id from copy order by 1") == pg("select id from t order by 1")
+
+
+def test_large_values_survive_updates_and_new_keys(pipeline, pg, source):
+    source.schemas = True
+    pg('alter table t add "100% ""n""" int, add floats float8[]')
+    pg("alter table t alter note set storage external, alter floats set storage external")
+    pg("insert into t select generate_series(1, 2), repeat('x', 9000), 0, array_fill(0.5, '{900}')")
+    for change in ("select", 'update t set "100% ""n""" = 1 where id = 1; update t set id = 3 where id = 2'):
+        pg(change)
+        assert pipeline.run(source).warnings == copy(pipeline, pg).warnings == []
+    assert pg("select * from copy order by id") == pg("select * from t order by id")
+
+
+def test_snapshot_and_stream_agree_on_unusual_types_and_partitions(pipeline, pg):
+    pg(f"alter database {pg.name} set datestyle = 'German'; create domain small as int; create type pair as (a int)")
+    pg("create table t (id small primary key, c char(3), i inet, d date, m int[], p pair) partition by hash (id)")
+    pg("create table part partition of t for values with (modulus 1, remainder 0)")
+    for number in (1, 2):
+        pg(f"insert into t values ({number}, 'a', '10.0.0.1', '0044-03-15 BC', array[[1], [2]], row(null))")
+        pipeline.run(PostgresSource(url=pg.url, tables=["t"], schemas=False))
+    row = {"c": "a  ", "i": "10.0.0.1", "d": pg("select d - '1970-01-01' from t")[0][0], "m": [[1], [2]], "p": "()"}
+    assert [event["after"] for event in pipeline.values(f"{pg.name}.public.t")] == [row | {"id": 1}, row | {"id": 2}]
+
+
+def test_the_slot_of_a_quiet_database_advances(pipeline, pg, source, postgres):
+    with pipeline.start(source) as runner:
+        runner.catch_up()
+        postgres.create_database(f"{pg.name}_busy")("create table other as select generate_series(1, 1000)")
+        ((end,),) = pg("select pg_current_wal_flush_lsn()")
+        until(
+            lambda: pg(
+                f"select 1 from pg_replication_slots where database = '{pg.name}' and confirmed_flush_lsn >= '{end}'"
+            )
+        )
+
+
+def test_a_lost_or_recreated_slot_is_an_error(pipeline, pg, source):
+    """debezium/debezium#3970."""
+    pipeline.run(source)
+    source.reset(pipeline.name)
+    pg("insert into t values (1)")
+    with pytest.raises(PipelineError, match="is gone"):
+        pipeline.run(source)
+    pg(f"select pg_create_logical_replication_slot('headwater_{pipeline.name}', 'pgoutput')")
+    with pytest.raises(PipelineError, match="ahead of the stored position"):
+        pipeline.run(source)
+    with headwater.Broker(config=QUICK_GROUPS) as other, pytest.raises(PipelineError, match="has no position"):
+        Pipeline(other, pipeline.name).run(source)
+    pipeline.reset(source)
+    pipeline.run(source)
+    assert changes(pipeline) == [("r", 1)]
+
+
+def test_truncated_and_recreated_tables_are_reported(pipeline, pg, source):
+    pipeline.run(source)
+    pg("truncate t")
+    assert "truncated" in pipeline.run(source).warnings[0]
+    pg("drop table t; create table t (id int primary key)")
+    with pytest.raises(PipelineError, match="not in the publication"):
+        pipeline.run(source)
+
+
+def test_check_changes_nothing_and_protects_tables_without_a_key(pipeline, pg, source):
+    assert pipeline.check(source) is None
+    assert pg("select 1 from pg_publication") == []
+    pg("alter table t drop constraint t_pkey")
+    assert "REPLICA IDENTITY FULL" in pipeline.check(source)
+
+
+def test_the_database_can_shut_down_and_come_back(pipeline):
+    with Postgres() as server:
+        pg = server.create_database("restarted")
+        pg("create table t (id int primary key); insert into t values (1)")
+        with pipeline.start(PostgresSource(url=pg.url, tables=["t"], schemas=False)) as runner:
+            runner.catch_up()
+            pg("insert into t values (2)")
+            pg("create table other ()")
+            server.process.send_signal(signal.SIGINT)
+            server.process.wait()
+            server.start()
+            pg("insert into t values (3)")
+            runner.catch_up()
+    assert changes(pipeline) == [("r", 1), ("c", 2), ("c", 3)]

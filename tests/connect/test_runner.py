@@ -1,0 +1,138 @@
+"""What all pipelines share: takeover, status, secrets, the file and the command."""
+
+import subprocess
+import threading
+import traceback
+from dataclasses import dataclass, field
+
+import headwater
+import pytest
+import server
+from headwater import connect
+from headwater.connect import Batch, Message, PipelineError, _status, _worker
+from services import until
+
+
+@dataclass(kw_only=True)
+class Count(connect.Source):
+    topic: str
+    gate: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(3))
+
+    def read(self, context):
+        for number in range(context.position.get("next", 0), 3):
+            self.gate.acquire()
+            yield Batch([Message(self.topic, number)], {"next": number + 1})
+
+
+@dataclass(kw_only=True)
+class Collect(connect.Sink):
+    values: list[bytes] = field(default_factory=list)
+
+    def write(self, records, position):
+        self.values.extend(record.value for record in records)
+
+
+def test_a_paused_runner_writes_nothing_after_a_takeover(pipeline, monkeypatch):
+    monkeypatch.setattr(_worker, "REPORT_SECONDS", 1000)
+    gate = threading.Semaphore(1)
+    first = pipeline.start(Count(topic=pipeline.name, gate=gate))
+    until(lambda: first.status[pipeline.name].records)
+    pipeline.run(Count(topic=pipeline.name))
+    gate.release(2)
+    with pytest.raises(PipelineError, match="taken over"):
+        first.wait()
+    assert pipeline.values() == [0, 1, 2]
+
+
+def test_a_sink_of_your_own_with_new_partitions_takeover_and_lag(pipeline, broker, monkeypatch):
+    sink = Collect(topic=pipeline.name)
+    first = pipeline.start(sink)
+    assert "does not exist" in first.catch_up()[pipeline.name].warnings[0]
+    pipeline.send((None, "a"))
+    assert first.catch_up()[pipeline.name].warnings == []
+    headwater.Admin(broker).create_partitions(pipeline.name, 2)
+    with headwater.Producer(broker) as producer:
+        producer.produce(pipeline.name, "b", partition=1)
+    first.catch_up()
+    monkeypatch.setattr(_status, "_LOST_SECONDS", -1)
+    until(lambda: pipeline.name in connect.status(broker))
+    assert connect.status(broker)[pipeline.name].state == "lost"
+    pipeline.run(sink)
+    with pytest.raises(PipelineError, match="taken over"):
+        first.wait()
+    assert sink.values == [b"a", b"b"]
+    pipeline.send((None, "c"))
+    until(lambda: connect.status(broker)[pipeline.name].state == "stopped")
+    assert connect.status(broker)[pipeline.name].lag == 1
+
+
+def test_a_secured_cluster():
+    with headwater.Broker(secure=True, config=server.QUICK_GROUPS) as broker:
+        sink, config = Collect(topic="t"), {"config_file": broker.client_config_file}
+        connect.run(broker.bootstrap_servers, {"a": Count(topic="t"), "b": sink}, until_caught_up=True, config=config)
+    assert sink.values == [b"0", b"1", b"2"]
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "postgresql://u:a@hunter2@127.0.0.1:1/d",
+        "postgresql://u:hunter2%zz@127.0.0.1:1/d",
+        "postgresql://u:hunter2/a@127.0.0.1:1/d",
+        "postgresql://u@127.0.0.1:1/d?sslmode=${SECRET}",
+        "sqlite:///${SECRET}",
+    ],
+)
+def test_secrets_appear_nowhere(pipeline, tmp_path, monkeypatch, caplog, url):
+    monkeypatch.setenv("SECRET", "hunter2")
+    file = tmp_path / "pipelines.toml"
+    file.write_text(f'a = {{type="sql-source", url="{url}", table="t", increasing="i", topic="t", retries=1}}')
+    source = connect.load(file)["a"]
+    with pytest.raises(PipelineError) as raised:
+        pipeline.run(source)
+    status = connect.status(pipeline.target)[pipeline.name]
+    assert status.state == "failed"
+    seen = [source, status, caplog.text, traceback.format_exception(raised.value), pipeline.check(source)]
+    assert "hunter2" not in repr(seen)
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ('type="jdbc"', "must be one of"),
+        ('type="os:getcwd"', "subclass"),
+        ('type="log-source", path="a"', "`topic` is missing"),
+        ('type="log-source", paht="a"', "unknown setting `paht`"),
+        ('type="log-source", path="${NOT_SET}"', "`NOT_SET` is not set"),
+        ('type="postgres-source", url="a", tables="t"', "`tables` must be of type"),
+        ('type="sql-sink", url="a", table="t", topic="t", mode="merge"', "'append', 'upsert'"),
+        ("type=", "not valid TOML"),
+    ],
+)
+def test_mistakes_in_the_file(tmp_path, settings, message):
+    (tmp_path / "file").write_text(f"a = {{{settings}}}")
+    with pytest.raises(headwater.ConfigError, match=message):
+        connect.load(tmp_path / "file")
+
+
+def test_the_command(tmp_path, monkeypatch):
+    file = tmp_path / "pipelines.toml"
+    file.write_text(f'[log]\ntype = "mine:Mine"\npath = "{tmp_path}/logs/app"\ntopic = "lines"')
+    (tmp_path / "mine.py").write_text("from headwater import connect\nclass Mine(connect.LogSource): pass")
+    with headwater.Broker(config=server.QUICK_GROUPS) as broker:
+        monkeypatch.setenv("HEADWATER_BOOTSTRAP", broker.bootstrap_servers)
+        failed = server.headwater("connect", "check", str(file), check=False)
+        assert (failed.returncode, b"No such file" in failed.stdout, list(broker.topics)) == (1, True, [])
+        (tmp_path / "logs").mkdir()
+        (tmp_path / "logs" / "app").write_text("a\nb\n")
+        with subprocess.Popen([*server.HEADWATER, "connect", "run", file]) as process:
+            try:
+                until(lambda: any(each.records for each in connect.status(broker).values()))
+            finally:
+                process.terminate()
+        assert process.returncode == 0
+        (status,) = server.headwater_json("connect", "status")
+        assert (status["connector"], status["state"], status["records"]) == ("Mine", "stopped", 2)
+        server.headwater("connect", "reset", str(file), "log")
+        assert connect.status(broker) == {}
+        assert server.headwater_json("connect", "run", str(file), "--until-caught-up")[0]["records"] == 2

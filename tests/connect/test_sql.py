@@ -1,0 +1,128 @@
+"""The SQL source and the SQL sink, with SQLite and PostgreSQL."""
+
+from contextlib import closing
+
+import debezium
+import headwater
+import psycopg2
+import pytest
+from headwater.connect import Context, PipelineError, SqlSink, SqlSource, _sql_source
+from pipelines import interrupted
+from services import until
+
+
+def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):
+    """confluentinc/kafka-connect-jdbc#1093."""
+    monkeypatch.setattr(_sql_source, "BATCH_RECORDS_MAX", 5)
+    monkeypatch.setattr(_sql_source, "TIES_MAX", 3)
+    sql("create table t (id int primary key, at int); insert into t values (99, null), (50, 10)")
+    sql(f"insert into t values {', '.join(f'({number}, 9)' for number in range(12))}")
+    source = SqlSource(url=sql.url, table="t", increasing="at", topic=pipeline.name)
+    assert "is null" in pipeline.run(interrupted(source, 1)).warnings[0]
+    sql("alter table t add note text; update t set at = 10, note = 'é' where id = 3")
+    pipeline.run(source)
+    assert [row["id"] for row in pipeline.values()] == [*range(12), 50, 3]
+    last = pipeline.records()[-1]
+    assert (last.key, last.value.decode()) == (b'{"id":3}', '{"id":3,"at":10,"note":"é"}')
+    source.increasing = "id"
+    with pytest.raises(PipelineError, match="has changed"):
+        pipeline.run(source)
+    source.increasing = "typo"
+    assert "has no column `typo`" in pipeline.check(source)
+
+
+def test_a_transaction_that_commits_late_is_not_missed(pipeline, pg, monkeypatch):
+    """confluentinc/kafka-connect-jdbc#27 and #172."""
+    monkeypatch.setattr(_sql_source, "_WARN_SECONDS", 0)
+    pg("create table t (id int primary key, at timestamptz default now())")
+    with closing(psycopg2.connect(pg.url)) as late:
+        late.cursor().execute("select")
+        pg("insert into t values (2)")
+        with pipeline.start(SqlSource(url=pg.url, table="t", increasing="at", topic=pipeline.name)) as runner:
+            until(lambda: runner.status[pipeline.name].warnings)
+            late.cursor().execute("insert into t values (1)")
+            late.commit()
+            runner.catch_up()
+    assert [row["id"] for row in pipeline.values()] == [1, 2]
+
+
+def test_upserts_keep_their_order_and_add_columns(pipeline, sql):
+    sink = SqlSink(url=sql.url, topic=pipeline.name, table="order", mode="upsert", key=["id"])
+    assert pipeline.check(sink) is None
+    pipeline.send(("9", None), *((None, {"id": number, "n": 1, "later": None}) for number in (1, 2, 3)))
+    pipeline.run(sink)
+    sql("""alter table "order" add mine text default 'kept'""")
+    pipeline.send(
+        ("1", None), ("1", {"n": 1.5}), ({"id": 2}, {"n": 7}), ("2", None), ("3", {"later": "x", '"; %s?': 1})
+    )
+    assert pipeline.run(sink).records == 5
+    assert sql('select * from "order" order by id') == [(1, 1.5, "kept", None, None), (3, None, "kept", "x", 1)]
+    assert pipeline.check(sink) is None
+
+
+def test_bad_records_stop_the_sink_or_become_dead_letters(pipeline, sql):
+    sql("create table t (n int check (n > 0))")
+    values = [{"n": 1}, {"n": -1}, {"n": 2}, b"\xff", "[]", {"n": 10**30}, {"": 1}, {"\ud800": 1}, {"n": 3}]
+    pipeline.send(*((None, value) for value in values[:3]))
+    sink = SqlSink(url=sql.url, topic=pipeline.name, table="t")
+    with pytest.raises(PipelineError, match="partition 0, offset 1"):
+        pipeline.run(sink)
+    pipeline.send(*((None, value) for value in values[3:]))
+    sink.dead_letter = pipeline.dead
+    assert pipeline.run(sink).dead_letters == 6
+    assert sql("select * from t") == [(1,), (2,), (3,)]
+    offsets = [int(dict(record.headers)["headwater.offset"]) for record in pipeline.records(pipeline.dead)]
+    assert sorted(offsets) == [1, 3, 4, 5, 6, 7]
+
+
+def test_the_events_of_debezium_rebuild_the_table(pipeline, sql, pg):
+    for statement in (debezium.TABLE, *debezium.CHANGES):
+        pg(statement)
+    events = [(event["key"], event["value"]) for event in debezium.recorded(schemas=True)]
+    # The second part starts with the update that leaves out large values.
+    for part in (events[:10], events[10:13], events[13:]):
+        pipeline.send(*part)
+        pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="copy", mode="upsert"))
+    pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="at_once", mode="upsert"), "-at-once")
+    assert sql("select * from copy order by id") == sql("select * from at_once order by id")
+    columns = "id, big, wide, flag, name, cast(price as text), cast(amount as text), cast(day as text), story, added"
+    if sql is pg:
+        columns += ", raw, clock, clock_ms, moment, moment_ms, instant, token, document, tree, numbers, words"
+        columns += ", extract(epoch from clock_zone at time zone 'UTC')"
+    assert sql(f"select {columns} from copy order by id") == pg(f"select {columns} from things order by id")
+    pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="history"), "-history")
+    assert sql("select count(*) from history where __op = 'd'") == [(3,)]
+
+
+def test_numbers_keep_their_digits(pipeline, pg):
+    pg("create table t as select 1 as id, 12345678901234567890.123456789 as n")
+    pipeline.run(SqlSource(url=pg.url, table="t", increasing="n", key=["id"], topic=pipeline.name))
+    pipeline.run(SqlSink(url=pg.url, topic=pipeline.name, table="copy"), "-copy")
+    assert pg("select * from copy") == pg("select * from t")
+
+
+def test_a_paused_runner_cannot_repeat_a_batch(pipeline, sql):
+    pipeline.send((None, {"n": 1}))
+    with closing(SqlSink(url=sql.url, topic=pipeline.name, table="t")) as paused:
+        paused.open(Context(pipeline.name, {}, print))
+        pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t"))
+        with pytest.raises(headwater.TransactionError):
+            paused.write([paused.parse(pipeline.records()[0])], {})
+    assert sql("select * from t") == [(1,)]
+
+
+def test_deleted_records_and_recreated_topics_are_errors(pipeline, pg, broker):
+    sink, admin = SqlSink(url=pg.url, topic=pipeline.name, table="t"), headwater.Admin(broker)
+    pipeline.send((None, {"n": 1}))
+    pipeline.run(sink)
+    pipeline.send((None, {"n": 2}))
+    admin.delete_records({(pipeline.name, 0): 2})
+    with pytest.raises(PipelineError, match="no longer holds"):
+        pipeline.run(sink)
+    admin.delete_topics(pipeline.name)
+    pipeline.send((None, {"n": 3}))
+    with pytest.raises(PipelineError, match="another topic"):
+        pipeline.run(sink)
+    pipeline.reset(sink)
+    pipeline.run(sink)
+    assert pg("select * from t") == [(1,), (3,)]

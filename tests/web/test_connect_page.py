@@ -1,0 +1,31 @@
+"""The Connect page of the console shows what real runners have reported."""
+
+import headwater
+import pytest
+from headwater import connect
+from playwright.sync_api import expect
+from server import QUICK_GROUPS
+from web.browser import launch, open_console
+
+
+def test_pipelines_appear_with_their_errors_until_they_are_reset(tmp_path):
+    (tmp_path / "log").write_text("a\nb\n")
+    lines = {"lines": connect.LogSource(path=tmp_path / "log", topic="lines")}
+    table = {"table": connect.SqlSink(url=f"sqlite:///{tmp_path}/db", topic="lines", table="t")}
+    with (
+        headwater.Broker(config=QUICK_GROUPS) as broker,
+        launch() as browser,
+        open_console(browser, broker.console()) as console,
+    ):
+        console.click("Connect", "link")
+        console.shows("No pipelines")
+        with pytest.raises(connect.PipelineError):
+            connect.run(broker, lines | table, until_caught_up=True)
+        console.page.reload()
+        expect(console.column(3)).to_have_text(["Stopped", "Failed"])
+        expect(console.column(4)).to_have_text(["2", "0"])
+        console.shows("partition 0, offset 0")
+        console.check_accessibility()
+        connect.reset(broker, table)
+        console.page.reload()
+        expect(console.column(1)).to_have_text(["lines"])
