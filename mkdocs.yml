@@ -123,11 +123,16 @@ nav:
       - guides/index.md
       - Share work in a consumer group: guides/consumer-groups.md
       - Process each record exactly once: guides/transactions.md
+      - Process streams: guides/streams.md
+      - Move data from and to databases: guides/connect.md
       - Connect to a secured cluster: guides/secured-clusters.md
       - Read topics as tables: guides/tables.md
+      - Read Avro, Protobuf and change events: guides/formats.md
       - Export to Parquet: guides/parquet.md
+      - Keep a lake up to date: guides/lake.md
       - Use the web console: guides/console.md
       - Use the REST API: guides/rest.md
+      - Use the schema registry: guides/schema-registry.md
       - Test code that uses Kafka: guides/testing.md
       - Use Headwater with asyncio: guides/asyncio.md
       - Run in several processes: guides/processes.md
@@ -151,6 +156,9 @@ nav:
           - Consumer: reference/python/consumer.md
           - Admin: reference/python/admin.md
           - Topics and Arrow: reference/python/arrow.md
+          - Lake: reference/python/lake.md
+          - Streams: reference/python/streams.md
+          - Connect: reference/python/connect.md
           - Result types: reference/python/types.md
           - Errors: reference/python/errors.md
       - Command line: reference/cli.md
