@@ -312,6 +312,63 @@ def test_a_job_without_state_follows_new_partitions(broker: Broker, monkeypatch:
     assert sorted(pl.DataFrame(headwater.scan("out", broker))["key"]) == [b"a", b"b"]
 
 
+def test_catching_up_includes_new_partitions(broker: Broker) -> None:
+    job = streams.Job("job", broker)
+    job.stream("one", EVENTS).to("out")
+    with job.start():
+        Admin(broker).create_partitions("one", 2)
+        add(broker, 1, "abcdef")
+        assert job.catch_up().written == 6
+
+
+def test_a_key_in_two_partitions_is_reported(broker: Broker) -> None:
+    add(broker, 1, "abcd")
+    Admin(broker).create_partitions("one", 2)
+    add(broker, 1, "abcd")
+    with pytest.raises(MisuseError, match=r"(?s)'d' is in the partitions \[0, 1\].*key_by"):
+        totals(broker)[0].catch_up()
+    with pytest.raises(MisuseError, match="new topic"):
+        streams.Job("other", broker).table("one", EVENTS, key="k").state()
+
+
+def test_a_recreated_table_loses_its_old_rows(broker: Broker) -> None:
+    job = streams.Job("job", broker)
+    job.stream("two", EVENTS, key="k").join_table(job.table("one", "v long", key="k")).to("out")
+    add(broker, 1, "ab")
+    with job.start():
+        job.catch_up()
+        Admin(broker).delete_topics("one")
+        create(broker, one=1)
+        add(broker, 2, "c")
+        add(broker, 0, "abc", "two")
+        job.catch_up()
+    assert read(broker, "out", "k string, v_right long").rows() == [("c", 2)]
+
+
+def test_avro_keys_and_maps(broker: Broker) -> None:
+    send(broker, "two", pl.DataFrame({"k": ["a"]}), value_format="avro")
+    key = pl.DataFrame(headwater.scan("two", broker))["value"].item()
+    with Producer(broker) as producer:
+        producer.produce_many("one", ['{"m":{"x":"2020-01-01"}}', "{}"], [key, b"bad"])
+    with pytest.raises(streams.RecordError, match="key_format"):
+        totals(broker)[0].catch_up()
+    job = streams.Job("other", broker, dead_letters="dead")
+    stream = job.stream("one", "m map<string, date>", key="k", key_format="avro")
+    result = stream.key_by("k").deduplicate("m", within=None).agg(m=streams.last("m"))
+    job.catch_up()
+    assert result.state().rows() == [("a", {"x": date(2020, 1, 1)})]
+    assert pl.DataFrame(headwater.scan("dead", broker))["key"].item() == b"bad"
+
+
+def test_both_zeros_are_one_key(broker: Broker) -> None:
+    create(broker, five=5)
+    send(broker, "five", events(("a", 0, -1), ("a", 0, 1)))
+    job = streams.Job("job", broker, batch_size=1)
+    result = job.stream("five", EVENTS).select((pl.col("v") / 10).round()).key_by("v").agg(n=streams.count())
+    job.catch_up()
+    assert result.state().rows() == [(0.0, 2)]
+
+
 def test_a_secured_cluster() -> None:
     with Broker(secure=True, config=QUICK_GROUPS) as broker:
         create(broker, one=1)
@@ -329,7 +386,11 @@ def test_a_table_of_database_changes(broker: Broker) -> None:
         values = [change("c", "after", 1), change("c", "after", 2), change("d", "before", 2), None]
         producer.produce_many("one", values, ['{"id":1}', '{"id":2}', '{"id":2}', '{"id":2}'])
         producer.produce("one", change("c", "after", 3), key='{"schema":{"type":"struct"},"payload":{"id":3}}')
-    table = streams.Job("job", broker).table("one", "id long, name string", key="id", envelope="debezium")
+        # Debezium can be set to write no tombstones.
+        producer.produce_many("one", [change("c", "after", 4), change("d", "before", 4)], ["4", "4"])
+    with pytest.raises(MisuseError, match="add `__op string`"):
+        streams.Job("job", broker).table("one", "name string", key="id", envelope="debezium")
+    table = streams.Job("job", broker).table("one", "id long, name string, __op string", key="id", envelope="debezium")
     assert table.state().select("id", "name").rows() == [(1, "x"), (3, "x")]
 
 

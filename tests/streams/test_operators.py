@@ -102,6 +102,21 @@ def test_deduplication(batch_size: int) -> None:
     assert sorted(unique.test(data)["t"]) == [0, 1, 500, 900]
 
 
+@pytest.mark.parametrize(
+    "values", [[0.0, -0.0], [[float("nan")], [float("inf")]], [{"a": [b"\xff"]}, {"a": [b""]}, {"a": None}, None]]
+)
+def test_deduplication_compares_like_polars(values: list) -> None:
+    column = pl.Series(values * 2)
+    stream = keyed().map_batches(lambda batch: batch.with_columns(x=column.gather(batch["v"])))
+    rows = events(*(("a", 0, n) for n in range(len(column))))
+    assert len(stream.deduplicate("x", within=None).test(rows)) == column.n_unique()
+
+
+def test_a_sum_does_not_wrap_around() -> None:
+    with pytest.raises(streams.StateError, match="64 bits"):
+        keyed().agg(v=streams.sum("v")).test(events(("a", 0, 2**62), ("a", 0, 2**62)))
+
+
 def test_a_state_of_many_runs() -> None:
     draw = random.Random(3)
     rows = events(*((str(draw.randrange(20_000)), n, n) for n in range(40_000)))

@@ -47,7 +47,8 @@ def recipe(aggregate: Aggregate, name: str, schema: pl.Schema) -> Recipe:
     if function == "sum" and is_number:
         wide = pl.Float64() if dtype.is_float() else pl.Int64()
         total = value.cast(pl.Decimal(38, dtype.scale) if isinstance(dtype, pl.Decimal) else wide)
-        return Recipe([total], [own.sum()], own)
+        # A sum of 64-bit integers would wrap around silently.
+        return Recipe([total], [own.cast(pl.Int128).sum().cast(wide) if dtype.is_integer() else own.sum()], own)
     if function == "mean" and is_number:
         number = pl.col(f"@count {name}")
         partials = [value.cast(pl.Float64), present.alias(f"@count {name}")]
@@ -71,7 +72,7 @@ def count(column: str | None = None) -> Aggregate:
 
 
 def sum(column: str) -> Aggregate:
-    """The sum of the values that are not null, as a 64-bit number or a decimal; 0 if there are none."""
+    """The sum of the values that are not null, or 0, as a 64-bit number or a decimal. Overflow stops the job."""
     return Aggregate("sum", column)
 
 

@@ -20,4 +20,4 @@ class RecordError(HeadwaterError):
 
 
 class StateError(HeadwaterError):
-    """The state exceeds `state_bytes_max`, or the stored state does not fit the job or its topics."""
+    """The state exceeds `state_bytes_max`, a sum overflows, or the stored state does not fit the job or its topics."""

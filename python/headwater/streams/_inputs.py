@@ -11,10 +11,22 @@ import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams._node import RAW, REASON, Node, Output
-from headwater.streams._rows import CLOCK, END, KEY, ORIGIN, TIME, identity, partitions_of, record_key, require_columns
+from headwater.streams._rows import (
+    CLOCK,
+    END,
+    KEY,
+    ORIGIN,
+    TIME,
+    identity,
+    partitions_of,
+    record_key,
+    require_columns,
+    unsigned_zero,
+)
 from headwater.streams._store import ID, UNTIL
 
 TOMBSTONE = "@tombstone"
+DEBEZIUM_OPERATION = "__op"
 # The columns of the client, and their names in the records that a source receives. The fields follow.
 RECORD_COLUMNS = {"key": KEY, "partition": "@partition", "offset": "@offset", "timestamp": TIME}
 _CHUNK_BYTES_MAX = 512 << 10
@@ -87,7 +99,10 @@ class Source(Node):
             key = pl.lit(self._keys(records[KEY], name))
             is_wrong = key.is_null() | (key != pl.col(name)) if name in self.fields else key.is_null()
             reason = f"the record's key is missing or is not its `{name}`; to group by a field, use `key_by`"
-            checks = [*checks, pl.when(is_wrong).then(pl.lit(reason))]
+            # Avro and big-endian numbers are often valid UTF-8, but would never equal the same key as text.
+            is_binary = pl.col(KEY).bin.starts_with(b"\0")
+            not_text = pl.lit('the key is not text; if it has a schema id, pass `key_format="auto"`')
+            checks = [*checks, pl.when(is_binary).then(not_text).when(is_wrong).then(pl.lit(reason))]
             columns.append(key.alias(name))
         checked = records.with_columns(*columns, pl.coalesce(REASON, *checks))
         if checked[REASON].null_count() == len(checked):
@@ -126,8 +141,11 @@ class TableSource(Source):
 
     def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         """Returns the valid records, for `Store.replay`."""
+        is_deleted = pl.col(TOMBSTONE)
+        if self.decoding.get("envelope") == "debezium":
+            is_deleted |= pl.col(DEBEZIUM_OPERATION).eq_missing("d")
         return self._valid(records, output, []).with_columns(
-            identity(self.schema, self.key).alias(ID), pl.when(~pl.col(TOMBSTONE)).then(END).alias(UNTIL)
+            identity(self.schema, self.key).alias(ID), pl.when(~is_deleted).then(END).alias(UNTIL)
         )
 
 
@@ -146,6 +164,7 @@ class Repartition(Node):
         """Returns the encoded rows for each partition that gets some."""
         if rows.is_empty():
             return {}
+        rows = rows.with_columns(unsigned_zero(pl.col(name)) for name in self.key if self.schema[name].is_float())
         rows = rows.with_columns(record_key(self.key), partitions_of(rows, self.key, count).alias("@to"))
         parts = rows.partition_by("@to", as_dict=True, include_key=False)
         return {partition: list(_encoded(part)) for (partition,), part in parts.items()}

@@ -15,7 +15,7 @@ from headwater._command import stop_on_signal
 from headwater._headwater import Broker, scan
 from headwater._progress import notebook_bar
 from headwater.errors import ClosedError, MisuseError
-from headwater.streams._inputs import Source, TableSource
+from headwater.streams._inputs import DEBEZIUM_OPERATION, Source, TableSource
 from headwater.streams._node import Node
 from headwater.streams._picture import draw
 from headwater.streams._rows import Duration, milliseconds
@@ -101,7 +101,7 @@ class Job:
             time: the column with the event time: a timestamp, a date, or a `long` with milliseconds since 1970;
                 default: the record's timestamp.
             future: in a stream that feeds windows, a record that is further ahead of the wall clock is invalid.
-            decoding: `value_format` (default: "json"), `envelope` and `schema_registry`, as in `headwater.scan`.
+            decoding: `value_format` (default: "json"), `key_format`, `envelope` and `schema_registry`, as in `scan`.
         """
         fields, decoding = self._fields(topic, schema, key, decoding)
         future_ms = milliseconds("future", future)
@@ -112,8 +112,12 @@ class Job:
         """Reads a compacted topic as the latest value of each key, for `Stream.join_table`. A tombstone deletes a key.
 
         Each instance holds the whole table, so its partitions need not match the stream's. Arguments as in `stream`.
+        With `envelope="debezium"`, the schema needs `__op string`, and a delete event also deletes its key.
         """
-        return Table(self, TableSource(f"table {topic}", topic, *self._fields(topic, schema, key, decoding), key=key))
+        fields, decoding = self._fields(topic, schema, key, decoding)
+        if decoding.get("envelope") == "debezium" and DEBEZIUM_OPERATION not in fields:
+            raise MisuseError(f"the table `{topic}` would keep deleted rows\nhint: add `__op string` to its schema")
+        return Table(self, TableSource(f"table {topic}", topic, fields, decoding, key=key))
 
     def start(self) -> Job:
         """Starts the job in a background thread, unless it runs, and returns it. The end of a `with` block stops it.
@@ -237,11 +241,13 @@ class Job:
         self, topic: str, schema: Any, key: str | None, decoding: Mapping[str, Any]
     ) -> tuple[pl.Schema, dict[str, Any]]:
         """Returns the types of the fields, and the arguments with which the client decodes them."""
-        if unknown := decoding.keys() - {"value_format", "envelope", "schema_registry"}:
+        if unknown := decoding.keys() - {"value_format", "key_format", "envelope", "schema_registry"}:
             raise MisuseError(f"unknown argument `{min(unknown)}`")
         if schema is None:
             raise MisuseError("a job needs a fixed schema\nhint: `headwater.infer_schema` finds that of a topic")
         options = {"value_format": "json", "value_schema": schema, "bad_rows": "column", **decoding}
+        if decoding.get("key_format"):
+            options["key_schema"] = "string"
         # A scan with a schema does not connect.
         fields = pl.Schema(scan(topic, self._settings.cluster or "localhost:9092", **options).value_schema)
         if key is not None and key in fields and not (fields[key] == pl.String or fields[key].is_integer()):

@@ -7,22 +7,54 @@ from collections.abc import Iterable, Iterator
 import polars as pl
 
 from headwater._headwater import Admin, scan
-from headwater.errors import OffsetError
+from headwater.errors import MisuseError, OffsetError
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._inputs import RECORD_COLUMNS, TOMBSTONE, Repartition, Source, TableSource
 from headwater.streams._node import RAW, REASON, Output
+from headwater.streams._rows import KEY
 from headwater.streams._store import Store
 from headwater.streams._task import Task
 from headwater.streams._topics import Settings, log, offsets
 
+_SAMPLED_KEYS_PER_PARTITION = 256
+
+
+class _KeySample:
+    """Notices keys that are in several partitions. Computing their place instead would rule out other partitioners."""
+
+    def __init__(self, node: Source | Repartition) -> None:
+        self._node = node
+        self._places = pl.DataFrame(schema={KEY: pl.Binary, "@partition": pl.Int32})
+
+    def check(self, records: pl.DataFrame) -> None:
+        places = records[self._places.columns]
+        known = pl.concat([self._places, self._first(places)]).unique(maintain_order=True)
+        self._places = self._first(known)
+        moved = places.join(self._places, on=KEY).filter(pl.col("@partition") != pl.col("@partition_right"))
+        if len(moved):
+            key, *partitions = moved.row(0)
+            remedy = f"call `key_by({self._node.key[0]!r})` on this stream, and reset the job"
+            if isinstance(self._node, TableSource):
+                remedy = "write the current rows to a new topic, and use that as the table"
+            raise MisuseError(
+                f"the key {key.decode(errors='replace')!r} is in the partitions {sorted(partitions)} of "
+                f"`{self._node.topic}`: the topic has grown, or its producers use different partitioners\n"
+                f"hint: {remedy}"
+            )
+
+    @staticmethod
+    def _first(places: pl.DataFrame) -> pl.DataFrame:
+        return places.group_by("@partition").head(_SAMPLED_KEYS_PER_PARTITION)[places.columns]
+
 
 class Reader:
-    """Reads some partitions of one input."""
+    """Reads some partitions of one input. `is_keyed` means that results depend on each key having one partition."""
 
-    def __init__(self, settings: Settings, node: Source | Repartition, on_gap: str = "none") -> None:
+    def __init__(self, settings: Settings, node: Source | Repartition, *, is_keyed: bool, on_gap: str = "none") -> None:
         self.node, self._settings = node, settings
         self.consumer = settings.consumer(auto_offset_reset=on_gap)
         self._paused: set[int] = set()
+        self._sample = _KeySample(node) if is_keyed else None
 
     def assign(self, admin: Admin, tasks: Iterable[Task]) -> None:
         """Continues at the checkpoints of these tasks, after checking that the topic still has those offsets."""
@@ -67,7 +99,14 @@ class Reader:
             return {}
         records = pl.DataFrame(batch)
         if isinstance(node, Source):
-            records.columns = [*RECORD_COLUMNS.values(), *node.fields, REASON, RAW]
+            key_errors = ["@key reason", "@key raw"] if node.decoding.get("key_format") else []
+            records.columns = [*RECORD_COLUMNS.values(), *node.fields, REASON, RAW, *key_errors]
+            if key_errors:
+                key = pl.coalesce(pl.col(KEY).cast(pl.Binary), "@key raw")
+                reason = pl.coalesce(REASON, "invalid key: " + pl.col("@key reason"))
+                records = records.with_columns(key, reason).drop(key_errors)
+            if self._sample:
+                self._sample.check(records)
             records = self._mark_tombstones(records, node)
         else:
             records = records.rename(RECORD_COLUMNS)
@@ -101,11 +140,20 @@ class Reader:
 class TableReader(Reader):
     """Keeps all partitions of a table in one store."""
 
-    def __init__(self, settings: Settings, table: TableSource, partitions: int) -> None:
-        super().__init__(settings, table, on_gap="earliest")
+    def __init__(self, settings: Settings, table: TableSource, admin: Admin) -> None:
         self._table = table
+        self._topic_id, self._count = self._describe(admin)
+        super().__init__(settings, table, is_keyed=self._count > 1, on_gap="earliest")
         self.store = Store(table.store_schema)
-        self.consumer.assign((table.topic, partition) for partition in range(partitions))
+        self.consumer.assign((table.topic, partition) for partition in range(self._count))
+
+    def current(self, admin: Admin) -> TableReader:
+        """Returns this reader, or a new one if the topic was recreated or has grown."""
+        if self._describe(admin) == (self._topic_id, self._count):
+            return self
+        log.warning("job %s reloads the recreated or grown table %s", self._settings.name, self._table.topic)
+        self.consumer.close()
+        return TableReader(self._settings, self._table, admin)
 
     def catch_up(self, output: Output) -> Iterator[None]:
         """Applies everything that is committed now. Yields after each batch."""
@@ -114,3 +162,7 @@ class TableReader(Reader):
             for records in self.poll(timeout=0.02).values():
                 self.store.replay(self._table.changes(records, output))
             yield
+
+    def _describe(self, admin: Admin) -> tuple[str, int]:
+        topic = admin.describe_topic(self._table.topic)
+        return topic.topic_id, len(topic.partitions)

@@ -64,21 +64,34 @@ def storable(dtype: Any) -> Any:
         return pl.Struct({field.name: storable(field.dtype) for field in dtype.fields})
     if isinstance(dtype, pl.List | pl.Array):
         return pl.List(storable(dtype.inner))
+    if isinstance(dtype, pl.Map):
+        return pl.List(pl.Struct({"key": storable(dtype.key), "value": storable(dtype.value)}))
     if dtype in (pl.Categorical, pl.Enum, pl.Null, pl.Int128):
         return pl.String
     return pl.Int64 if dtype.is_temporal() else dtype
 
 
+def unsigned_zero(number: pl.Expr) -> pl.Expr:
+    """Turns -0.0, which rounding gives, into 0.0. They are equal, but their texts differ."""
+    return pl.when(number == 0).then(number.abs()).otherwise(number)
+
+
+def _encodable(value: pl.Expr, dtype: Any) -> pl.Expr:
+    """Polars' JSON has no bytes, and turns NaN and infinity into null."""
+    if isinstance(dtype, pl.Struct):
+        fields = (_encodable(value.struct.field(each.name), each.dtype).alias(each.name) for each in dtype.fields)
+        return pl.when(value.is_not_null()).then(pl.struct(fields))
+    if isinstance(dtype, pl.List):
+        return value.list.eval(_encodable(pl.element(), dtype.inner))
+    if dtype == pl.Binary:
+        return value.bin.encode("hex")
+    return unsigned_zero(value).cast(pl.String) if dtype.is_float() else value
+
+
 def identity(schema: pl.Schema, columns: Sequence[str], *more: pl.Expr) -> pl.Expr:
     """Returns text that is equal for equal values, whatever the names of their columns. Stored state depends on it."""
-
-    def encodable(name: str) -> pl.Expr:
-        if schema[name] == pl.Binary:
-            return pl.col(name).bin.encode("hex")
-        # JSON would turn NaN and infinity into null.
-        return pl.col(name).cast(pl.String if schema[name].is_float() else storable(schema[name]))
-
-    parts = [*map(encodable, columns), *more]
+    types = {name: storable(schema[name]) for name in columns}
+    parts = [*(_encodable(pl.col(name).cast(dtype), dtype) for name, dtype in types.items()), *more]
     return pl.struct(part.alias(str(number)) for number, part in enumerate(parts)).struct.json_encode()
 
 

@@ -49,8 +49,10 @@ class Session:
         self._newest_since: dict[tuple[Node, int], tuple[int, float]] = {}
         self._idle_checked_at = 0.0
         self._has_warned = False
-        self._readers: dict[Node, Reader] = {node: Reader(settings, node) for node in plan.inputs}
-        self._tables = [TableReader(settings, table, plan.partitions[table]) for table in plan.tables]
+        self._readers: dict[Node, Reader] = {
+            node: Reader(settings, node, is_keyed=node in plan.keyed) for node in plan.inputs
+        }
+        self._tables = [TableReader(settings, table, admin) for table in plan.tables]
         self._producer = Producer(
             settings.target,
             transactional_id=instance,
@@ -104,6 +106,7 @@ class Session:
         if not self._due:
             return None
         output = Output(self._settings.dead_letters)
+        self._tables = [table.current(self._admin) for table in self._tables]
         for table in self._tables:
             for _ in table.catch_up(output):
                 self._require_memory()

@@ -302,7 +302,7 @@ class Table:
     def state(self) -> pl.DataFrame:
         """Reads the topic, and returns its current rows in the order of their keys."""
         with self._settings.admin() as admin:
-            reader = TableReader(self._settings, self._node, make_plan(admin, [self._node]).partitions[self._node])
+            reader = TableReader(self._settings, self._node, admin)
         with reader.consumer:
             for _ in reader.catch_up(Output(self._settings.dead_letters)):
                 pass

@@ -22,6 +22,7 @@ class Plan:
 
     Attributes:
         count: the number of tasks, and of the partitions of internal topics.
+        keyed: the inputs with several partitions whose keys decide which task has the state of a row.
         peers: for each source whose event time matters, those that share a window with it, including itself.
         span_ms: how far a clock must pass the newest record to close all its windows.
         definition: everything that the stored state depends on.
@@ -38,6 +39,7 @@ class Plan:
             node: partitions.get(node.topic, self.count) for node in (*self.inputs, *self.tables)
         }
         self.stores = {name: schema for node in nodes for name, schema in node.stores.items()}
+        self.keyed = {each for node in nodes if node.stores for each in node.inputs() if self.partitions[each] > 1}
         self.copartitioned = {each for node in nodes if node.stores for each in self._copartitioned(node)}
         windows = [node.lineage() for node in nodes if node.span_ms]
         self.timed = {node for lineage in windows for node in lineage}

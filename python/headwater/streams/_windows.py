@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 import polars as pl
 
 from headwater.streams._aggregates import Aggregate, recipe
+from headwater.streams._errors import StateError
 from headwater.streams._node import Node, Step
 from headwater.streams._rows import CLOCK, END, HIDDEN, ORIGIN, TIME, identity, record_key
 from headwater.streams._store import ID, UNTIL, Store
@@ -56,9 +57,15 @@ class Aggregation(Node):
         store, window = step.stores[self.name], self._window
         updates = []
         for rows in batches[0].iter_slices(COPIES_MAX * window.every_ms // window.size_ms if window else COPIES_MAX):
-            partials = self._partials(self._assign(step, rows, window) if window else rows)
-            if len(stored := store.take(partials)):
-                partials = self._merge(pl.concat([stored, partials]), pl.col(ID, UNTIL).first())
+            try:
+                partials = self._partials(self._assign(step, rows, window) if window else rows)
+                if len(stored := store.take(partials)):
+                    partials = self._merge(pl.concat([stored, partials]), pl.col(ID, UNTIL).first())
+            except pl.exceptions.InvalidOperationError as error:
+                raise StateError(
+                    f"cannot compute `{self.name}`: {str(error).splitlines()[0]}\n"
+                    "hint: if a sum exceeds 64 bits, cast its column to a decimal or a float, and reset the job"
+                ) from error
             store.add(partials)
             updates.append(partials)
         closed = store.expire(step.watermark)

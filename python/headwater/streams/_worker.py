@@ -177,15 +177,24 @@ class Worker(threading.Thread):
             if counts is None and self.stopping.wait(_POLL_SECONDS):
                 return
             self._report(session, counts)
-            next(pursuit)
+            try:
+                next(pursuit)
+            except StopIteration:
+                return
             if time.monotonic() > maintained_at + _MAINTENANCE_SECONDS:
                 maintained_at, self._rejections = time.monotonic(), 0
                 session.purge()
-                plan = make_plan(self._admin, self._plan.nodes)
-                if plan.partitions != self._plan.partitions:
-                    create_topics(self._admin, self._settings, plan)
-                    self._plan = plan
+                if self._replan():
                     return
+
+    def _replan(self) -> bool:
+        """Adopts new partition counts. Returns whether there are any."""
+        plan = make_plan(self._admin, self._plan.nodes)
+        if plan.partitions == self._plan.partitions:
+            return False
+        create_topics(self._admin, self._settings, plan)
+        self._plan = plan
+        return True
 
     def _report(self, session: Session, counts: Counter[str] | None) -> None:
         if counts is not None:
@@ -206,9 +215,11 @@ class Worker(threading.Thread):
         )
 
     def _pursue_goals(self, session: Session) -> Iterator[None]:
-        """Follows the current records from topic to topic through the graph. Yields whenever it needs another step."""
+        """Follows the current records through the graph. Yields when it needs a step, and ends if the plan changes."""
         while True:
             for goal in [goal for goal in self.goals if not goal.reached.is_set()]:
+                if self._replan():
+                    return
                 for node in self._plan.inputs:
                     yield from self._await_end(session, node, goal)
                 if goal.close_windows:
