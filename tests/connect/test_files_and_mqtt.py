@@ -102,3 +102,28 @@ def test_mqtt_messages_are_acknowledged_only_after_they_are_stored(pipeline):
         assert pipeline.records()[-1].key == b"rooms/b"
         source.reset(pipeline.name)
         assert "lost the session" in pipeline.run(source).warnings[0]
+
+
+@pytest.mark.parametrize("banner", ["start", "x" * 5000], ids=["short", "long"])
+def test_logs_that_start_alike_are_not_confused(pipeline, tmp_path, banner):
+    log = tmp_path / "app.log"
+    source = LogSource(path=log, topic=pipeline.name)
+    log.write_text(f"{banner}\n")
+    pipeline.run(source)
+    for number in (1, 2):
+        log.rename(f"{log}.{number}")
+        log.write_text(f"{banner}\n{number}\n")
+    pipeline.run(source)
+    (tmp_path / "app.log.1").unlink()
+    log.rename(f"{log}.3")
+    log.write_text(f"{banner}\n3\n")
+    pipeline.run(source)
+    lines = [record.value.decode().replace(banner, "-") for record in pipeline.records()]
+    assert "".join(lines) == "--1-2-3"
+
+
+def test_a_key_that_is_not_unicode_is_a_dead_letter(pipeline, tmp_path):
+    (tmp_path / "a.jsonl").write_text('{"n":"\\ud83d"}\n{"n":1}\n')
+    source = FileSource(path=tmp_path, topic=pipeline.name, key=["n"], stable_seconds=0, dead_letter=pipeline.dead)
+    assert pipeline.run(source).dead_letters == 1
+    assert pipeline.values() == [{"n": 1}]

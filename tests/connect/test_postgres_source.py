@@ -157,3 +157,57 @@ def test_the_database_can_shut_down_and_come_back(pipeline):
             pg("insert into t values (3)")
             runner.catch_up()
     assert changes(pipeline) == [("r", 1), ("c", 2), ("c", 3)]
+
+
+def test_a_partition_without_a_replica_identity_is_not_published(pipeline, pg):
+    pg("create table t (id int) partition by list (id); create table part partition of t default")
+    pg("alter table t replica identity full")
+    source = PostgresSource(url=pg.url, tables=["t"])
+    assert "`public.part` has no replica identity" in pipeline.check(source)
+    pg("alter table part replica identity full")
+    assert pipeline.check(source) is None
+
+
+def test_the_snapshot_leaves_out_what_the_publication_leaves_out(pipeline, pg, source):
+    pg("create publication mine for table t (id) where (id % 2 = 0) with (publish = 'insert, update')")
+    source.publication = "mine"
+    for first in (1, 3):
+        pg(f"insert into t values ({first}, 'private'), ({first + 1}, 'private')")
+        warnings = pipeline.run(source).warnings
+    assert [event["after"] for event in pipeline.values(f"{pg.name}.public.t")] == [{"id": 2}, {"id": 4}]
+    assert "leaves out" in warnings[0]
+
+
+@pytest.mark.parametrize("publication", [None, "mine"])
+def test_changes_under_a_temporary_name_reach_the_topic(pipeline, pg, source, publication):
+    pg("create publication mine for all tables")
+    source.publication = publication
+    pipeline.run(source)
+    pg("alter table t rename to u; insert into u values (1); alter table u rename to t; insert into t values (2)")
+    pipeline.run(source)
+    assert changes(pipeline) == [("c", 1), ("c", 2)]
+
+
+def test_a_table_that_was_swapped_for_another_is_an_error(pipeline, pg, source):
+    pg("create publication mine for all tables")
+    source.publication = "mine"
+    pipeline.run(source)
+    pg("create table u (like t including all); insert into u values (1); drop table t; alter table u rename to t")
+    with pytest.raises(PipelineError, match="was replaced"):
+        pipeline.run(source)
+
+
+def test_a_database_that_went_back_in_time_is_an_error(pipeline, pg, source):
+    pipeline.run(source)
+    with headwater.Producer(pipeline.target) as producer:
+        producer.produce(f"_connect-positions-{pipeline.name}", f"[{2**50}, 0]", key="at")
+    with pytest.raises(PipelineError, match="restored"):
+        pipeline.run(source)
+
+
+def test_a_first_start_behind_an_open_transaction_says_so_and_can_stop(pipeline, pg, source, monkeypatch):
+    monkeypatch.setattr("headwater.connect._database._WARN_SECONDS", 0)
+    with closing(psycopg2.connect(pg.url)) as forgotten:
+        forgotten.cursor().execute("insert into t values (1)")
+        with pipeline.start(source) as runner:
+            until(lambda: runner.status[pipeline.name].warnings)

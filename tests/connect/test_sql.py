@@ -1,5 +1,6 @@
 """The SQL source and the SQL sink, with SQLite and PostgreSQL."""
 
+import random
 from contextlib import closing
 
 import debezium
@@ -33,7 +34,7 @@ def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):
 
 def test_a_transaction_that_commits_late_is_not_missed(pipeline, pg, monkeypatch):
     """confluentinc/kafka-connect-jdbc#27 and #172."""
-    monkeypatch.setattr(_sql_source, "_WARN_SECONDS", 0)
+    monkeypatch.setattr("headwater.connect._database._WARN_SECONDS", 0)
     pg("create table t (id int primary key, at timestamptz default now())")
     with closing(psycopg2.connect(pg.url)) as late:
         late.cursor().execute("select")
@@ -126,3 +127,43 @@ def test_deleted_records_and_recreated_topics_are_errors(pipeline, pg, broker):
     pipeline.reset(sink)
     pipeline.run(sink)
     assert pg("select * from t") == [(1,), (3,)]
+
+
+def test_nested_numbers_stay_numbers(pipeline, sql):
+    pipeline.send((None, '{"tree": {"a": [0.10000000000000001, "1.5"]}}'))
+    pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t"))
+    assert sql("select replace(cast(tree as text), ' ', '') from t") == [('{"a":[0.10000000000000001,"1.5"]}',)]
+
+
+def test_upserts_into_an_identity_column(pipeline, pg):
+    pg("create table t (id int generated always as identity primary key, n int)")
+    sink = SqlSink(url=pg.url, topic=pipeline.name, table="t", mode="upsert")
+    assert pipeline.check(sink) is None
+    for row in ({"id": 7}, {"id": 7, "n": 1}):
+        pipeline.send((None, row))
+        pipeline.run(sink)
+    assert pg("select * from t") == [(7, 1)]
+
+
+def test_hostile_records_neither_run_sql_nor_stop_the_sink(pipeline, sql, broker):
+    attack = """x" text); drop table t; --\\' %(a)s $1 :a"""
+    typed = {"schema": {"fields": [{"field": "typed", "type": attack, "name": attack}]}, "payload": {"typed": 1}}
+    pipeline.send((None, {attack: attack}), (None, typed), (None, {"op": "\ud800", "source": 1, "after": 1}))
+    with headwater.Producer(broker) as producer:
+        producer.produce(pipeline.name, "bad", headers=[("large", random.Random(0).randbytes(100_000))])
+    sink = SqlSink(url=sql.url, topic=pipeline.name, table="t", dead_letter=pipeline.dead, record_bytes_max=1000)
+    assert pipeline.run(sink).dead_letters == 2
+    assert [row[0] for row in sql("select * from t")] == [attack, None]
+
+
+def test_a_locked_table_is_reported_and_retried(pipeline, pg, monkeypatch):
+    monkeypatch.setattr("headwater.connect._database._LOCK_SECONDS_MAX", 0.05)
+    pg("create table t (n int)")
+    pipeline.send((None, {"added": 1}))
+    with closing(psycopg2.connect(pg.url)) as reader:
+        reader.cursor().execute("select * from t")
+        with pipeline.start(SqlSink(url=pg.url, topic=pipeline.name, table="t")) as runner:
+            until(lambda: "lock timeout" in str(runner.status))
+            reader.commit()
+            runner.catch_up()
+    assert pg("select * from t") == [(None, 1)]

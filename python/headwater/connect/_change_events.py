@@ -9,7 +9,7 @@ from typing import Any
 
 from headwater._headwater import __version__
 from headwater.connect._connector import Context, Message
-from headwater.connect._database import Postgres, Row, marks, quote, quote_table
+from headwater.connect._database import MARK, Postgres, Row, marks, quote, quote_table
 from headwater.connect._json import dumps
 from headwater.connect._pgoutput import Relation, Values
 from headwater.connect._postgres_types import logical, look_up, member
@@ -52,11 +52,14 @@ class Events:
     def __init__(self, database: Postgres, context: Context, prefix: str, schemas: bool, relation: Relation) -> None:
         self._database, self._warn = database, context.warn
         self.table = f"{relation.schema}.{relation.name}"
+        sql = f"""select nspname || '.' || relname from pg_class c, pg_namespace n
+            where c.oid = {MARK} and n.oid = relnamespace"""
+        self._name_now = database.value(sql, relation.oid) or self.table
         self._topic = topic_name(prefix, self.table)
         self._types = {name: look_up(database, oid, modifier) for name, oid, modifier in relation.columns}
         self._converters = [(name, kind.convert) for name, kind in self._types.items()]
         # The catalog has the order of the key, but it may be newer than the relation.
-        key = database.index_columns(self.table, "indisreplident") or database.primary_key(self.table)
+        key = database.index_columns(self._name_now, "indisreplident") or database.primary_key(self._name_now)
         is_current = set(key) == set(relation.identity or key) and set(key) <= self._types.keys()
         self._key = key if is_current else relation.identity
         source = {"version": f"headwater-{__version__}", "connector": "postgresql", "name": prefix}
@@ -116,8 +119,9 @@ class Events:
         key = [row[name] for name in self._key]
         has_moved = bool(before) and key != [before[name] for name in self._key]
         names = [name for name in row if row[name] is ... and (has_moved or self._types[name].placeholder() is None)]
-        if names and key and {*names, *self._key} <= self._database.columns(self.table).keys():
-            sql = f"{self.select(names)} {quote_table(self.table)} where ({quote(*self._key)}) = ({marks(len(key))})"
+        if names and key and {*names, *self._key} <= self._database.columns(self._name_now).keys():
+            table = quote_table(self._name_now)
+            sql = f"{self.select(names)} {table} where ({quote(*self._key)}) = ({marks(len(key))})"
             row.update(zip(names, self._database.execute(sql, *key).fetchone() or (), strict=False))
         return list(row.values())
 

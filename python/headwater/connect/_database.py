@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import re
 import sqlite3
+import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 from headwater._extras import require
-from headwater.connect._connector import Connector
-from headwater.connect._json import dumps
+from headwater.connect._connector import Batch, Connector, Context
+from headwater.connect._json import document, dumps
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]
@@ -26,6 +27,7 @@ Row = dict[str, Any]
 MARK = "\0"
 _SQLITE = "sqlite:///"
 _LOCK_SECONDS_MAX = 10
+_WARN_SECONDS = 10
 _CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
 # The text of values must not depend on the settings of the server.
 _SESSION = (
@@ -48,6 +50,17 @@ def quote_table(table: str) -> str:
 
 def marks(count: int) -> str:
     return ", ".join(MARK * count)
+
+
+def await_transactions(find: Callable[[], set[tuple[int, str]]], context: Context) -> Iterator[Batch]:
+    """Yields empty batches until the transactions that `find` returns at first, as process and id, have ended."""
+    waiting, started = find(), time.monotonic()
+    while waiting:
+        time.sleep(0.1)
+        if time.monotonic() - started > _WARN_SECONDS:
+            context.warn(f"delayed by a long transaction of the PostgreSQL process {min(waiting)[0]}")
+        yield Batch()
+        waiting &= find()
 
 
 @dataclass(kw_only=True)
@@ -80,6 +93,8 @@ class Database(ABC):
     """A connection in autocommit mode. Table names are unquoted, and types have the names of PostgreSQL."""
 
     connection: Any
+    # The clause that lets an insert set identity columns.
+    overriding = ""
 
     def close(self) -> None:
         self.connection.close()
@@ -172,11 +187,13 @@ class Sqlite(Database):
 
 def _for_sqlite(value: Any) -> Any:
     if isinstance(value, dict | list):
-        return dumps(value)
+        return document(value)
     return str(value) if isinstance(value, Decimal) else value
 
 
 class Postgres(Database):
+    overriding = "overriding system value"
+
     def __init__(self, url: str, password: str | None, *, replication: bool = False) -> None:
         # libpq would quote parts of a malformed password in its error, for example as the name of the host.
         if not re.fullmatch(r"postgres(ql)?://([^@/?]*@)?[^@]*", url):
@@ -209,7 +226,9 @@ class Postgres(Database):
 
     def begin(self) -> None:
         # Otherwise a paused runner would keep its locks, and block its successor forever.
-        self.execute("begin; set local idle_in_transaction_session_timeout = '60s'")
+        idle = "set local idle_in_transaction_session_timeout = '60s'"
+        # An `alter table` that waits for one reader blocks all later ones.
+        self.execute(f"begin; {idle}; set local lock_timeout = '{_LOCK_SECONDS_MAX}s'")
 
     def columns(self, table: str) -> dict[str, str]:
         sql = f"""select attname, format_type(atttypid, atttypmod) from pg_attribute
@@ -253,7 +272,7 @@ class Postgres(Database):
 
 
 def _document(value: Any) -> str | None:
-    return value if value is None or isinstance(value, JsonText) else dumps(value)
+    return value if value is None or isinstance(value, JsonText) else document(value)
 
 
 def _hexadecimal(value: Any) -> Any:

@@ -23,7 +23,7 @@ from headwater.connect._connector import (
     PipelineError,
     Source,
 )
-from headwater.connect._json import dumps, loads
+from headwater.connect._json import dumps, loads, to_bytes
 
 _FORMATS = {".csv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}
 _TYPES: dict[str, Callable[[str], object]] = {"int": int, "float": float, "json": loads}
@@ -128,7 +128,7 @@ class FileSource(Source):
     def _message(self, row: Any, value: str | bytes) -> Message:
         if missing := [name for name in self.key if not isinstance(row, dict) or name not in row]:
             return Message(self.topic, value, error=f"the key column `{missing[0]}` is missing")
-        return Message(self.topic, value, {name: row[name] for name in self.key} or None)
+        return Message(self.topic, value, to_bytes({name: row[name] for name in self.key} or None))
 
     def _json_lines(self, file: BinaryIO) -> Iterator[Message]:
         while line := file.readline(self.record_bytes_max + 1):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import math
+from contextlib import suppress
 from datetime import date, time
 from decimal import Decimal
 from typing import Any
@@ -30,6 +31,7 @@ def _finite(value: Any) -> Any:
 
 
 _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_text).encode
+_encode_plain = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 loads = json.JSONDecoder(parse_float=_fraction).decode
 
 
@@ -39,6 +41,17 @@ def dumps(value: Any) -> str:
         return _encode(value)
     except ValueError:
         return _encode(_finite(value))
+
+
+def document(value: Any) -> str:
+    """Encodes what `loads` has returned. Unlike in `dumps`, a number with many digits stays a number."""
+    with suppress(TypeError, ValueError):
+        return _encode_plain(value)
+    if isinstance(value, dict):
+        return "{" + ",".join(f"{dumps(name)}:{document(item)}" for name, item in value.items()) + "}"
+    if isinstance(value, list):
+        return f"[{','.join(map(document, value))}]"
+    return str(value) if isinstance(value, Decimal) else dumps(value)
 
 
 def to_bytes(value: Any) -> bytes | None:

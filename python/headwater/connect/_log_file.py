@@ -42,9 +42,18 @@ class _File:
     offset: int = 0
 
     def fits(self, mark: _Mark) -> bool:
-        if self.is_live and self.stat.st_size < mark.offset:
+        if self.is_live and (self.stat.st_size < mark.offset or not mark.may_have_more):
             return False
         return not self.offset and zlib.crc32(self.head[: mark.offset]) == mark.checksum
+
+    def may_be_copy_of(self, live: _File) -> bool:
+        if not live.head.startswith(self.head):
+            return False
+        length = min(_HEAD_BYTES, self.stat.st_size)
+        ours, theirs = (os.pread(file.descriptor, length, self.stat.st_size - length) for file in (self, live))
+        # If the live file was truncated just now, the next round decides.
+        has_shrunk = os.fstat(live.descriptor).st_size < live.stat.st_size
+        return ours == theirs or has_shrunk or os.pread(live.descriptor, len(live.head), 0) != live.head
 
     def mark(self) -> _Mark:
         may_have_more = self.is_live or self.offset < self.stat.st_size
@@ -133,10 +142,16 @@ class LogSource(Source):
 
 def _recognize(files: list[_File], marks: list[_Mark], context: Context) -> list[_File]:
     """Sets the offsets of known files, and leaves out a copy of the live file until that is truncated."""
-    for mark in marks:
+    inodes = {file.stat.st_ino: file for file in files}
+
+    def certainty(mark: _Mark) -> tuple[int, bool]:
+        return min(mark.offset, _HEAD_BYTES), mark.inode in inodes and inodes[mark.inode].fits(mark)
+
+    # The mark of a removed file that held only a banner fits every file with that banner, so it must come last.
+    for mark in sorted(marks, key=certainty, reverse=True):
         if fitting := [file for file in files if file.fits(mark)]:
             max(fitting, key=lambda file: file.stat.st_ino == mark.inode).offset = mark.offset
         elif mark.may_have_more:
             context.warn(f"a file was removed, compressed or truncated; any lines after byte {mark.offset} are missing")
     last = files[-1]
-    return [file for file in files if file.offset or file is last or not last.head.startswith(file.head)]
+    return [file for file in files if file.offset or file is last or not (last.is_live and file.may_be_copy_of(last))]

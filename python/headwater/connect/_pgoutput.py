@@ -23,6 +23,7 @@ class Column(NamedTuple):
 class Relation(NamedTuple):
     """A table. `identity` has the columns of its replica identity, unless that is the whole row."""
 
+    oid: int
     schema: str
     name: str
     columns: list[Column]
@@ -52,7 +53,7 @@ def truncated(data: bytes) -> list[bytes]:
 
 def relation(data: bytes) -> Relation:
     schema, name, rest = data[5:].split(b"\0", 2)
-    found = Relation(schema.decode(), name.decode(), [], [])
+    found = Relation(_uint32(data, 1)[0], schema.decode(), name.decode(), [], [])
     at = 3
     while at < len(rest):
         end = rest.index(0, at + 1)

@@ -6,6 +6,8 @@ The entry `phase` of the position tells a restart what to do:
     snapshot   no row was committed: create the slot again, which gives a snapshot that matches it exactly
     partial    a long snapshot committed some rows: keep the slot, which has their deletions, and read all rows again
     stream     continue at the entry `at`
+
+The entry `tables` has the OID of each table, because a name can move to another table.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from headwater.connect._connector import (
     PipelineError,
     Source,
 )
-from headwater.connect._database import MARK, DatabaseConnector, Postgres, quote_table
+from headwater.connect._database import MARK, DatabaseConnector, Postgres, await_transactions, quote_table
 from headwater.connect._pgoutput import Column, Relation, Values
 from headwater.connect._replication import Stream
 from headwater.errors import ConfigError
@@ -37,6 +39,7 @@ SNAPSHOT_COMMIT_SECONDS = 600
 _FETCH_ROWS_MAX = 500
 _VERIFY_SECONDS = 10
 _RELEASE_SECONDS_MAX = 10
+_WRITERS = "select pid, transactionid::text from pg_locks where locktype = 'transactionid' and granted and pid > 0"
 _OUR_SLOT = f"from pg_replication_slots where slot_name = {MARK} and database = current_database()"
 
 
@@ -102,6 +105,7 @@ class PostgresSource(DatabaseConnector, Source):
                 f"drop publication if exists {slot};"
                 f"create publication {slot} for table {tables} with (publish_via_partition_root)"
             )
+        self._oids = {table: _oid(database, table) for table in self._tables}
         self._verify(database, slot)
 
     def _verify(self, database: Postgres, slot: str) -> None:
@@ -110,6 +114,9 @@ class PostgresSource(DatabaseConnector, Source):
         sql = f"select schemaname || '.' || tablename from pg_publication_tables where pubname = {MARK}"
         if missing := set(self._tables) - {table for (table,) in database.execute(sql, publication)}:
             raise PipelineError(f"`{min(missing)}` is not in the publication `{publication}`\n{START_AGAIN}")
+        for table, oid in self._oids.items():
+            if _oid(database, table) != oid:
+                raise PipelineError(f"`{table}` was replaced by another table with that name\n{START_AGAIN}")
 
     def read(self, context: Context) -> Generator[Batch, None, None]:
         slot, phase, at = _slot(context.name), context.position.get("phase"), context.position.get("at", [])
@@ -121,7 +128,10 @@ class PostgresSource(DatabaseConnector, Source):
                 )
             if phase in (None, "snapshot"):
                 self._publish(database, slot)
-                yield Batch(position={"phase": "snapshot", "tables": self._tables})
+                yield Batch(position={"phase": "snapshot", "tables": self._oids})
+                # The server also waits for these before it creates a slot, but then the pipeline cannot stop.
+                yield from await_transactions(lambda: set(database.execute(_WRITERS)), context)
+                replication.execute("set idle_in_transaction_session_timeout = 0")
                 _drop_slot(database, slot)
                 _, lsn, exported, _ = replication.execute(f"CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput").fetchone()
                 at = [int(database.value(f"select {MARK}::pg_lsn - '0/0'", lsn)), 0]
@@ -131,6 +141,9 @@ class PostgresSource(DatabaseConnector, Source):
             if phase == "partial":
                 context.warn("a long snapshot was interrupted and starts again, so rows are repeated")
                 yield from self._snapshot(database, context, at, None)
+            sql = f"select pubinsert and pubupdate and pubdelete from pg_publication where pubname = {MARK}"
+            if database.value(sql, self.publication) is False:
+                context.warn(f"the publication `{self.publication}` leaves out inserts, updates or deletes")
             stream, verify_at = Stream(context, partial(self._events, database, context), at), 0.0
             for batch in stream.batches(database, replication, slot, self.publication or slot):
                 yield batch
@@ -139,13 +152,16 @@ class PostgresSource(DatabaseConnector, Source):
                     verify_at = time.monotonic() + _VERIFY_SECONDS
 
     def _resume(self, database: Postgres, context: Context, slot: str) -> None:
-        if context.position["tables"] != self._tables:
-            earlier = ", ".join(context.position["tables"])
+        self._oids = context.position["tables"]
+        if sorted(self._oids) != self._tables:
+            earlier = ", ".join(self._oids)
             raise PipelineError(f"`tables` was {earlier} at first; use a second pipeline for others\n{START_AGAIN}")
         _release_slot(database, slot)
         confirmed = database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT} and wal_status <> 'lost'", slot)
         if confirmed is None:
             raise PipelineError(f"the replication slot `{slot}` is gone or invalid, so changes are lost\n{START_AGAIN}")
+        if database.value("select pg_current_wal_insert_lsn() - '0/0'") < context.position["at"][0]:
+            raise PipelineError(f"the database is behind the stored position, as if it was restored\n{START_AGAIN}")
         if confirmed > context.position["at"][0]:
             problem = f"the replication slot `{slot}` is ahead of the stored position, so changes may be lost"
             if self.on_data_loss == "fail":
@@ -153,10 +169,13 @@ class PostgresSource(DatabaseConnector, Source):
             context.warn(problem)
 
     def _events(self, database: Postgres, context: Context, relation: Relation) -> Events | None:
-        # Our own publication has no other tables, so another name is that of a renamed table.
-        if self.publication and f"{relation.schema}.{relation.name}" not in self._tables:
-            return None
-        return Events(database, context, self.topic_prefix or context.name, self.schemas, relation)
+        """A renamed table keeps its topic."""
+        for table, oid in self._oids.items():
+            if oid == relation.oid:
+                schema, _, name = table.partition(".")
+                relation = relation._replace(schema=schema, name=name)
+                return Events(database, context, self.topic_prefix or context.name, self.schemas, relation)
+        return None
 
     def _snapshot(self, database: Postgres, context: Context, at: list[int], exported: str | None) -> Iterator[Batch]:
         database.execute("begin isolation level repeatable read, read only")
@@ -184,38 +203,54 @@ class PostgresSource(DatabaseConnector, Source):
 
     def _rows(self, database: Postgres, context: Context, table: str) -> Iterator[tuple[Events, Values]]:
         name = quote_table(table)
+        # As JSON, because column lists and row filters only exist since PostgreSQL 15.
+        sql = f"""select to_json(p) from pg_publication_tables p
+            where pubname = {MARK} and schemaname || '.' || tablename = {MARK}"""
+        published = database.value(sql, self.publication, table) or {}
         sql = f"""select attname, atttypid, atttypmod, attgenerated from pg_attribute
             where attrelid = {MARK}::regclass and attnum > 0 and not attisdropped order by attnum"""
         columns = []
         for *column, generated in database.execute(sql, name):
             if generated:
                 context.warn(f"the generated column `{table}.{column[0]}` is not replicated")
-            else:
+            elif "attnames" not in published or column[0] in published["attnames"]:
                 columns.append(Column(*column))
         schema, _, short_name = table.partition(".")
-        events = self._events(database, context, Relation(schema, short_name, columns, []))
+        events = self._events(database, context, Relation(self._oids[table], schema, short_name, columns, []))
         assert events is not None
         only = (
             "only" if database.value(f"select relkind = 'r' from pg_class where oid = {MARK}::regclass", name) else ""
         )
-        database.execute(f"declare snapshot no scroll cursor for {events.select()} {only} {name}")
+        where = published.get("rowfilter") or "true"
+        database.execute(f"declare snapshot no scroll cursor for {events.select()} {only} {name} where {where}")
         while rows := database.execute(f"fetch {_FETCH_ROWS_MAX} from snapshot").fetchall():
             yield from ((events, row) for row in rows)
         database.execute("close snapshot")
 
 
-def _check_table(database: Postgres, table: str) -> None:
-    name = quote_table(table)
-    identity = database.value(f"select relreplident from pg_class where oid = to_regclass({MARK})", name)
-    if identity is None:
+def _oid(database: Postgres, table: str) -> int:
+    if (oid := database.value(f"select to_regclass({MARK})::oid", quote_table(table))) is None:
         raise ConfigError(f"the table `{table}` does not exist")
+    return int(oid)
+
+
+def _check_table(database: Postgres, table: str) -> None:
+    oid = _oid(database, table)
+    # Partitions do not inherit the replica identity.
+    sql = f"""select nspname || '.' || relname, relreplident from pg_class c, pg_namespace n where n.oid = relnamespace
+        and c.oid in (select {MARK}::oid union select relid from pg_partition_tree({MARK}::oid) where isleaf)"""
+    for each, identity in database.execute(sql, oid, oid):
+        _check_identity(database, each, identity)
+    database.execute(f"select * from {quote_table(table)} limit 0")
+
+
+def _check_identity(database: Postgres, table: str, identity: str) -> None:
     index = "indisprimary and indimmediate" if identity == "d" else "indisreplident"
     if identity != "f" and not database.index_columns(table, index):
         raise ConfigError(
             f"`{table}` has no replica identity, so PostgreSQL would reject its updates once it is published\n"
-            f"hint: add a primary key, or run `ALTER TABLE {name} REPLICA IDENTITY FULL`"
+            f"hint: add a primary key, or run `ALTER TABLE {quote_table(table)} REPLICA IDENTITY FULL`"
         )
-    database.execute(f"select * from {name} limit 0")
 
 
 def _slot(pipeline: str) -> str:

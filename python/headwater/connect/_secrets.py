@@ -43,7 +43,8 @@ class Redactor:
     def __call__(self, text: str) -> str:
         for secret in self._secrets:
             text = text.replace(secret, "***")
-        return text
+        # An error can quote half of a surrogate pair from a record, which UTF-8 cannot encode.
+        return text.encode(errors="backslashreplace").decode()
 
     def error(self, error: Exception) -> str:
         is_ours = type(error).__module__.startswith("headwater")

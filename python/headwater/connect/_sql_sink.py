@@ -60,7 +60,8 @@ class SqlSink(DatabaseConnector, Sink):
                     raise ConfigError(f"`{self.table}` has no primary key, which upserts need")
                 names, table = quote(*(key or columns)), quote_table(self.table)
                 conflict = f"on conflict ({names}) do nothing" if self.mode == "upsert" else ""
-                database.execute(f"insert into {table} ({names}) select {names} from {table} where false {conflict}")
+                nothing = f"select {names} from {table} where false"
+                database.execute(f"insert into {table} ({names}) {database.overriding} {nothing} {conflict}")
 
     def reset(self, name: str) -> None:
         if not self._is_new_file():
@@ -147,7 +148,7 @@ class SqlSink(DatabaseConnector, Sink):
             self._replace_state(state)
             database.execute("commit")
         except Exception as error:
-            if not (isinstance(error, BadRecordError) or database.rejects_data(error)):
+            if not (isinstance(error, BadRecordError | RecursionError) or database.rejects_data(error)):
                 raise
             database.execute("rollback")
             raise BadRecordError(str(error).partition("\n")[0]) from None
@@ -207,8 +208,8 @@ class _Table:
         if changes and not self.types:
             raise BadRecordError("the record has no field with a value")
         if changes:
-            rows = [each.row for each in changes]
-            self._database.for_rows(f"insert into {self._name} ({quote(*self.types)})", self.types, rows, conflict)
+            insert = f"insert into {self._name} ({quote(*self.types)}) {self._database.overriding}"
+            self._database.for_rows(insert, self.types, [each.row for each in changes], conflict)
         return not any(each.unchanged for each in changes)
 
     def upsert(self, changes: list[Parsed]) -> bool:
@@ -225,15 +226,22 @@ class _Table:
             types = {name: self.types[name] for name in self._key}
             self._database.for_rows(f"delete from {self._name} where ({key}) in (", types, deleted, ")")
         rest = [each for each in latest.values() if each.op != "d" and not self._update(each)]
-        assignments = ", ".join(f"{quote(name)} = excluded.{quote(name)}" for name in self.types)
-        return self.insert(rest, f"on conflict ({key}) do update set {assignments}")
+        assignments = self._assignments("excluded")
+        action = f"update set {assignments}" if assignments else "nothing"
+        return self.insert(rest, f"on conflict ({key}) do {action}")
+
+    def _assignments(self, origin: str, unchanged: Sequence[str] = ()) -> str:
+        """Leaves out the key, because an identity column cannot be assigned."""
+        origins = {name: "stored" if name in unchanged else origin for name in self.types if name not in self._key}
+        return ", ".join(f"{quote(name)} = {table}.{quote(name)}" for name, table in origins.items())
 
     def _update(self, change: Parsed) -> bool:
         """Applies an update that leaves out values. Returns False for other changes, and if the row is missing."""
         if not change.unchanged or change.op != "u":
             return False
+        if not (assignments := self._assignments("event", change.unchanged)):
+            return False
         types = {name: kind for name, kind in self.types.items() if name not in change.unchanged}
-        assignments = ", ".join(f"{quote(name)} = event.{quote(name)}" for name in types)
         matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
         update = f"update {self._name} as stored set {assignments} from ("
         return self._database.for_rows(update, types, [change.row], f") as event where {matches}") > 0

@@ -8,20 +8,18 @@ the position, so the rows with that value are read again and compared with their
 from __future__ import annotations
 
 import hashlib
-import time
-from collections.abc import Generator, Iterator
+from collections.abc import Generator
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any
 
 from headwater.connect._connector import BATCH_RECORDS_MAX, START_AGAIN, Batch, Context, Message, PipelineError, Source
-from headwater.connect._database import MARK, Database, DatabaseConnector, marks, quote, quote_table
+from headwater.connect._database import MARK, Database, DatabaseConnector, await_transactions, marks, quote, quote_table
 from headwater.connect._json import loads
 from headwater.errors import ConfigError
 
 TIES_MAX = 1000
 assert TIES_MAX < BATCH_RECORDS_MAX, "a batch must get past the rows that are read again"
-_WARN_SECONDS = 10
 
 
 @dataclass(kw_only=True)
@@ -73,7 +71,7 @@ class SqlSource(DatabaseConnector, Source):
                     self.table, order, f"where {column} is not null order by {column} desc limit 1"
                 )
                 if newest:
-                    yield from _await_transactions(database, context)
+                    yield from await_transactions(database.open_transactions, context)
                     position = yield from self._read_to(database, order, position, newest[0][1][0], context)
                 yield Batch(caught_up=True)
 
@@ -118,13 +116,3 @@ def _digest(row: str) -> str:
     """Ignores nulls, so that an added column does not change the digest."""
     values = [item for item in loads(row).items() if item[1] is not None]
     return hashlib.blake2b(repr(values).encode(), digest_size=8).hexdigest()
-
-
-def _await_transactions(database: Database, context: Context) -> Iterator[Batch]:
-    waiting, started = database.open_transactions(), time.monotonic()
-    while waiting:
-        time.sleep(0.1)
-        if time.monotonic() - started > _WARN_SECONDS:
-            context.warn(f"delayed by a long transaction of the PostgreSQL process {min(waiting)[0]}")
-        yield Batch()
-        waiting &= database.open_transactions()

@@ -26,6 +26,8 @@ POLL_SECONDS = 0.2
 BUFFER_BYTES_MAX = 8 << 20
 # Room for headers and framing. With the default `record_bytes_max`, the sum is Kafka's default limit.
 OVERHEAD_BYTES = 48_588
+_HEADERS_BYTES_MAX = 32 << 10
+_HEADER_FRAMING_BYTES = 6
 
 
 def transactional_id(name: str) -> str:
@@ -208,7 +210,11 @@ class _Delivery:
     def _reject(self, record: Record, error: BadRecordError) -> None:
         reason = f"topic `{record.topic}`, partition {record.partition}, offset {record.offset}: {error}"
         origin = [("headwater.partition", str(record.partition)), ("headwater.offset", str(record.offset))]
-        self._output.send([Message(record.topic, record.value, record.key, [*record.headers, *origin], error=reason)])
+        headers = [*record.headers, *origin]
+        size = sum(len(name.encode()) + len(value or b"") + _HEADER_FRAMING_BYTES for name, value in record.headers)
+        if size > _HEADERS_BYTES_MAX:
+            headers = [*origin, ("headwater.truncated", "headers")]
+        self._output.send([Message(record.topic, record.value, record.key, headers, error=reason)])
 
     def _write(self, parsed: list[tuple[Record, Any]], offsets: dict[str, int]) -> None:
         # Dead letters are committed before the position moves past them.
