@@ -72,7 +72,7 @@ def test_types_that_not_every_format_has(local: Lake) -> None:
     assert local.polars().filter(pl.col("on") == date(2026, 3, 2)).collect().height == 1
 
 
-@pytest.mark.filterwarnings("ignore:no type holds")
+@pytest.mark.filterwarnings("ignore:no type holds", "ignore:the chosen schema")
 def test_a_type_that_cannot_widen_has_a_remedy(directory: Lake) -> None:
     directory.send([{"amount": 1, "zip": "007"}])
     directory.export()

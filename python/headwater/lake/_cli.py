@@ -16,7 +16,8 @@ from headwater.lake._progress import Progress
 
 # The Python arguments that messages name.
 ARGUMENT = re.compile(
-    r"\b(on_data_loss|bad_rows|partition_by|commit_interval|commit_records|(?:key|value)_(?:schema|format))\b"
+    r"\b(on_data_loss|bad_rows|partition_by|commit_interval|commit_records|schema_registry"
+    r"|(?:key|value)_(?:schema|format))\b"
     r'(?:="([\w-]+)")?'
 )
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 import pyarrow as pa
@@ -13,6 +13,8 @@ from pyarrow import types
 from headwater.errors import MisuseError
 
 DECIMAL_DIGITS_MAX = 38
+# The latest time that 64 bits of microseconds hold.
+MILLISECONDS_MAX = (2**63 - 1) // 1000
 
 # Types that Iceberg, Delta or Spark lack, and what stores them.
 SUBSTITUTES = {
@@ -58,8 +60,9 @@ def _wider_fields(old: Iterable[pa.Field], new: Iterable[pa.Field], parent: str)
 
 
 def _wider(old: pa.DataType, new: pa.DataType, name: str) -> pa.DataType:
+    becomes_text = new == pa.string() and not types.is_nested(old) and old != pa.binary()
     # A field that was always null is a string. If it had values, `convert` fails for the files of the table.
-    if old in (new, pa.string()):
+    if becomes_text or old in (new, pa.string()):
         return new
     if types.is_struct(old) and types.is_struct(new):
         return pa.struct(_wider_fields(old, new, f"{name}."))
@@ -81,9 +84,29 @@ def _is_number(type: pa.DataType) -> bool:
 
 def _incompatible(name: str, old: pa.DataType, new: pa.DataType) -> MisuseError:
     return MisuseError(
-        f"column `{name}` cannot change from {old} to {new} without changing values; choose the types with "
-        'value_schema, and keep values that do not fit with bad_rows="column"'
+        f"column `{name}` cannot change from {old} to {new} without changing values; name all fields with their types "
+        'in value_schema, and keep values that do not fit with bad_rows="column"'
     )
+
+
+def _paths(type: pa.DataType, path: str = "") -> Iterator[tuple[str, pa.DataType]]:
+    """Yields the fields of all levels."""
+    for field in map(type.field, range(type.num_fields)):
+        yield path + field.name, field.type
+        yield from _paths(field.type, f"{path}{field.name}.")
+
+
+def unfilled(table: pa.Schema, records: pa.Schema) -> list[str]:
+    """Returns the fields of a table that the records lack."""
+    filled = dict(_paths(_stored(pa.struct(records))))
+    return [path for path, _ in _paths(pa.struct(table)) if path not in filled]
+
+
+def check_no_new_text(old: pa.Schema, new: pa.Schema) -> None:
+    after = dict(_paths(pa.struct(new)))
+    for path, type in dict(_paths(pa.struct(old))).items():
+        if type != pa.string() and after[path] == pa.string():
+            raise _incompatible(path, type, pa.string())
 
 
 def retyped(old: pa.Schema, new: pa.Schema) -> list[str]:
@@ -121,10 +144,10 @@ def _converted(array: pa.Array, type: pa.DataType, name: str) -> pa.Array:
     # Inference keeps "NaN" as text until it has seen a number.
     if array.type == pa.string() and type != pa.binary() and not _has_only(array, "NaN", "Infinity", "-Infinity"):
         raise _incompatible(name, array.type, type)
-    if types.is_timestamp(array.type) and array.type.unit == "ns":
-        exact, array = array, pc.floor_temporal(array, unit="microsecond")
-        if array != exact:
-            warnings.warn(f"tables store microseconds, so `{name}` loses its nanoseconds", RuntimeWarning, stacklevel=1)
+    if types.is_timestamp(array.type):
+        if type == pa.string():
+            return pc.replace_substring(array.cast(type), " ", "T")
+        array = _fitting_microseconds(array, name)
     if types.is_integer(array.type) and types.is_floating(type):
         # A checked cast also rejects the large integers that a double holds exactly.
         floats = array.cast(type, safe=False)
@@ -133,6 +156,20 @@ def _converted(array: pa.Array, type: pa.DataType, name: str) -> pa.Array:
         # Through text, because a direct cast changes the last digits of a double.
         array = array.cast(pa.string())
     return array.cast(type)
+
+
+def _fitting_microseconds(times: pa.Array, name: str) -> pa.Array:
+    if times.type.unit == "ns":
+        fitting, loss = pc.floor_temporal(times, unit="microsecond"), "its nanoseconds"
+    elif times.type.unit == "ms":
+        # Some producers give nanoseconds as the time of a record.
+        fits = pc.less_equal(pc.abs(times.cast(pa.int64())), MILLISECONDS_MAX)
+        fitting, loss = pc.if_else(fits, times, None), "times that are over 292,000 years away, which become null"
+    else:
+        return times
+    if fitting != times:
+        warnings.warn(f"tables store microseconds, so `{name}` loses {loss}", RuntimeWarning, stacklevel=1)
+    return fitting
 
 
 def _converted_nested(array: pa.Array, type: pa.DataType, name: str) -> pa.Array:

@@ -27,7 +27,8 @@ def check_partitioning(state: State) -> None:
     if str(state.day_column).lower() in map(str.lower, names):
         raise MisuseError(f"partitioning adds the column `{state.day_column}`, but the records have one with this name")
     type = state.schema.field(name).type
-    if not pa.types.is_temporal(type) and type != pa.string():
+    is_milliseconds = type == pa.int64() and name.endswith("_ms")
+    if not (pa.types.is_temporal(type) or type == pa.string() or is_milliseconds):
         raise MisuseError(f"cannot partition by `{name}`, which is {type}; make it a `timestamp` with value_schema")
 
 
@@ -44,6 +45,8 @@ def by_day(rows: pa.RecordBatch, column: str) -> Iterator[tuple[date | None, pa.
 
 
 def _days(times: pa.Array) -> pa.Array:
+    if pa.types.is_integer(times.type):
+        times = times.cast(pa.int64()).cast(pa.timestamp("ms"))
     days = _parsed(times) if times.type == pa.string() else times.cast(pa.date32(), safe=False)
     return pc.if_else(pc.and_(pc.greater_equal(days, date.min), pc.less_equal(days, date.max)), days, None)
 

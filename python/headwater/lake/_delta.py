@@ -24,7 +24,7 @@ import pyarrow as pa
 
 from headwater._extras import require
 from headwater._headwater import __version__
-from headwater.errors import StorageError
+from headwater.errors import MisuseError, StorageError
 from headwater.lake._store import LocalStore, S3Store, Store, scratch_directory
 from headwater.lake._table import STATE_PROPERTY, DataFile, NewFile, State, Table
 
@@ -57,6 +57,8 @@ class DeltaTable(Table):
     format = "delta"
 
     def __init__(self, store: Store) -> None:
+        if unquote(store.location) != store.location:
+            raise MisuseError(f"deltalake cannot read a table at `{store.location}`; choose a path without `%`")
         self.name, self.scratch, self._store = store.location, store.scratch, store
         self._version = -1
         self._metadata: Action = {}

@@ -14,13 +14,13 @@ import pyarrow as pa
 
 from headwater._headwater import Scan
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
-from headwater.lake._columns import retyped
+from headwater.lake._columns import check_no_new_text, retyped
 from headwater.lake._days import check_partitioning
 from headwater.lake._files import committing
 from headwater.lake._formats import Location, open_table
 from headwater.lake._merge import merge_files
 from headwater.lake._progress import Display, Progress
-from headwater.lake._source import OnDataLoss, Source, batches, check_unchanged
+from headwater.lake._source import OnDataLoss, Source, batches, check_unchanged, has_declared_types
 from headwater.lake._table import ConflictError, Format, State
 
 logger = logging.getLogger("headwater.lake")
@@ -38,15 +38,16 @@ class Exporter:
     `run` exports on the calling thread. In a `with` block, the exporter follows the topic in the background.
 
     The table stores `format`, `partition_by` and the options that choose records and columns, so later exporters need
-    not repeat them. It does not store `config` and `schema_registry`.
+    not repeat them. It does not store `config` and `schema_registry`, so pass them each time.
 
     Args:
         target: a `Broker`, the address of any Kafka-compatible cluster, or a stopped broker's directory as a `Path`.
         to: a directory, `s3://BUCKET/PREFIX`, or `NAMESPACE.TABLE` in a `catalog`. S3 uses the `AWS_*` variables.
         format: "parquet", "iceberg" or "delta"; default: that of the existing table, or "parquet".
         catalog: a pyiceberg `Catalog`, or the name of one in `.pyiceberg.yaml`. An Iceberg table works without one.
-        partition_by: a column with timestamps, dates or ISO 8601 text; "timestamp" is the time of the record. The table
-            gets a column `NAME_day` with the day in UTC, and is partitioned by it.
+        partition_by: a column with timestamps, dates or ISO 8601 text, or with milliseconds since 1970 if its name ends
+            in `_ms`; "timestamp" is the time of the record. The table gets a column `NAME_day` with the day in UTC,
+            and is partitioned by it.
         start: where a new table starts, as in `scan`; a time stands for the first offset from that time on. Default:
             the first retained record. An existing table continues from its own offsets.
         on_data_loss: what to do if records were deleted before they were exported, or the topic was recreated. "warn"
@@ -226,6 +227,8 @@ class Exporter:
     def _commit(self, before: State, ends: dict[int, int]) -> None:
         records, state = self._source.read(before, ends)
         check_partitioning(state)
+        if not has_declared_types(state.options):
+            check_no_new_text(before.schema, state.schema)
         changed = [field for field in state.schema if field not in before.schema]
         needs_rewrite = retyped(before.schema, state.schema) if self._table.has_schema else changed
         outdated = self._table.files() if needs_rewrite else []

@@ -27,7 +27,7 @@ from pyiceberg.table.snapshots import ancestors_of
 from pyiceberg.transforms import IdentityTransform
 from pyiceberg.typedef import Record
 
-from headwater.errors import ConfigError, HeadwaterError, StorageError
+from headwater.errors import ConfigError, HeadwaterError, MisuseError, StorageError
 from headwater.lake._columns import retyped
 from headwater.lake._iceberg_catalog import DirectoryCatalog, SyncedFileIO
 from headwater.lake._store import Store
@@ -112,7 +112,10 @@ class IcebergTable(Table):
 
     def begin(self, state: State) -> pa.Schema:
         with self._errors():
-            self._transaction = self._change(self._table, state) if self._table else self._create(state)
+            try:
+                self._transaction = self._change(self._table, state) if self._table else self._create(state)
+            except ValueError as error:
+                raise MisuseError(f"Iceberg rejects the columns: {error}; choose others with value_schema") from None
         columns = self._transaction.table_metadata.schema().as_struct()
         return pa.schema(_with_ids(pa.struct(state.table_schema), columns))
 

@@ -12,17 +12,18 @@ import pyarrow as pa
 
 from headwater._headwater import Scan, scan
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._columns import widen
+from headwater.lake._columns import unfilled, widen
 from headwater.lake._table import State
 
 OnDataLoss = Literal["fail", "warn"]
 
 # Options that may hold secrets, or that do not affect the table.
-NOT_STORED = ("config", "schema_registry", "batch_size")
+NOT_STORED = ("config", "batch_size")
 # Options that a later export may change. Any other change would mix two meanings in one table.
-CHANGEABLE = ("value_schema", "key_schema", "bad_rows", "sample", "columns")
-# Stands for an option that has no JSON form, which every export must therefore pass.
+CHANGEABLE = ("value_schema", "key_schema", "bad_rows", "sample", "columns", "schema_registry")
+# Stands for an option that has no JSON form or is secret, which every export must therefore pass.
 REQUIRED = {"required": True}
+ERROR_COLUMNS = ("value_error", "value_raw", "key_error", "key_raw")
 GAPS_SHOWN_MAX = 8
 
 
@@ -34,10 +35,12 @@ class Source:
             raise MisuseError(f"`{name}` does not apply here: the table decides which records are read")
         self.topic, self.on_data_loss, self._target = topic, on_data_loss, target
         self._given = {name: value for name, value in options.items() if value is not None}
-        self._stored = {name: _storable(value) for name, value in self._given.items() if name not in NOT_STORED}
+        self._stored = {name: _storable(name, value) for name, value in self._given.items() if name not in NOT_STORED}
 
     def _scan(self, stored: dict[str, Any], **bounds: Any) -> Scan:
-        return scan(self.topic, self._target, **(stored | self._given), **bounds)
+        # JSON has turned the pair of a schema file and columns into a list.
+        pairs = {name: tuple(stored[name]) for name in ("value_schema", "key_schema") if type(stored.get(name)) is list}
+        return scan(self.topic, self._target, **(stored | pairs | self._given), **bounds)
 
     def first_state(self, start: Any, partition_by: str | None) -> State:
         """Returns the state of a new table."""
@@ -103,6 +106,9 @@ class Source:
             inference = json.dumps(json.loads(inference) | {"records": 1})
         offsets = state.offsets | {partition: end for partition, (_, end) in ranges.items()}
         schema = widen(state.schema, pa.schema(records))
+        if names := [name for name in unfilled(schema, pa.schema(records)) if name not in ERROR_COLUMNS]:
+            message = f"the chosen schema or columns leave out fields of the table, so new rows lack {', '.join(names)}"
+            warnings.warn(message, RuntimeWarning, stacklevel=1)
         return records, replace(state, offsets=offsets, schema=schema, inference=inference or state.inference)
 
 
@@ -111,7 +117,15 @@ def check_unchanged(name: str, stored: object, given: object) -> None:
         raise MisuseError(f"the table was created with {name} {stored!r}, not {given!r}; export to a new table")
 
 
-def _storable(value: object) -> object:
+def has_declared_types(options: dict[str, Any]) -> bool:
+    """Whether a schema or a database decides the types, so that a single stray value cannot change them."""
+    return options.get("value_format") in ("avro", "protobuf") or bool(options.keys() & {"value_schema", "envelope"})
+
+
+def _storable(name: str, value: object) -> object:
+    # Without it, the ids would be looked up in the cluster's registry, where they stand for other schemas.
+    if name == "schema_registry":
+        return REQUIRED
     try:
         return json.loads(json.dumps(value))
     except TypeError:

@@ -1,0 +1,85 @@
+"""Tables of records with schemas, and records or options that could spoil a table."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from datetime import datetime, timezone
+
+import debezium
+import headwater
+import pyarrow as pa
+import pytest
+from headwater import MisuseError, lake
+from lakes import MARCH_1_MS, Lake
+
+
+def test_a_forgotten_registry_is_an_error(directory: Lake) -> None:
+    with headwater.Broker() as other, headwater.Producer(directory.target) as producer:
+        options = {"value_format": "avro", "schema_registry": other.schema_registry_url}
+        for n in range(2):
+            producer.send_arrow(directory.topic, pa.table({"n": [n]}), **options)
+            producer.flush()
+            directory.export(**options)
+            with pytest.raises(MisuseError, match=r"schema_registry .* pass it again"):
+                directory.export(value_format="avro")
+    assert directory.column() == [0, 1]
+
+
+def test_a_stored_pair_of_schemas(directory: Lake) -> None:
+    schema = json.dumps({"type": "record", "name": "Row", "fields": [{"name": "n", "type": "int"}]})
+    directory.export(value_format="avro", value_schema=(schema, "n long"))
+    with headwater.Producer(directory.target) as producer:
+        producer.produce(directory.topic, b"\x04")
+    lake.export(directory.topic, directory.target, directory.to)
+    assert directory.column() == [2]
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+def test_a_database_turns_a_column_into_text(local: Lake) -> None:
+    for n, code in enumerate([7, "7b"]):
+        local.send([{"op": "c", "after": {"n": n, "code": code}, "source": {"ts_ms": 0}}])
+        local.export(envelope="debezium")
+    assert local.column("code") == ["7", "7b"]
+
+
+@pytest.mark.filterwarnings("ignore:no type holds")
+def test_a_chosen_schema_makes_text_and_reports_what_it_leaves_out(directory: Lake) -> None:
+    rest = {"city": "Oslo", "user": {"id": 1, "name": "Ada"}}
+    directory.send([{"code": 7} | rest])
+    directory.export()
+    directory.send([{"code": "7b"} | rest])
+    assert directory.scan()["code"].to_pylist() == ["7", "7b"]
+    with pytest.warns(RuntimeWarning, match=r"new rows lack city, user\.name$"):
+        directory.export(value_schema="n long, code string, user struct<id: long>")
+    assert directory.column("code") == ["7", "7b"]
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_change_events_by_the_day_of_the_change(directory: Lake) -> None:
+    events = [record["value"] for record in debezium.recorded(schemas=True) if record["value"]]
+    with headwater.Producer(directory.target) as producer:
+        for event in events:
+            producer.produce(directory.topic, json.dumps(event), partition=0)
+    directory.export(envelope="debezium", partition_by="__source_ts_ms", commit_records=5)
+    times = [datetime.fromtimestamp(event["payload"]["source"]["ts_ms"] / 1000, timezone.utc) for event in events]
+    assert directory.polars().sort("offset").collect()["source_ts_ms_day"].to_list() == [at.date() for at in times]
+
+
+def test_a_record_with_nanoseconds_as_its_time(local: Lake) -> None:
+    local.topic += "-far"
+    headwater.Admin(local.target).create_topic(local.topic, config={"message.timestamp.after.max.ms": 2**63 - 1})
+    with headwater.Producer(local.target) as producer:
+        producer.produce(local.topic, '{"n": 0}', timestamp=MARCH_1_MS * 1_000_000)
+    with pytest.warns(RuntimeWarning, match="`timestamp` loses times"):
+        local.export()
+    assert local.column("timestamp") == [None]
+
+
+def test_names_that_a_format_cannot_have(new_lake: Callable[..., Lake]) -> None:
+    iceberg = new_lake("iceberg")
+    iceberg.send([{"a": {"b": 1}, "a.b": 2}])
+    with pytest.raises(MisuseError, match=r"Iceberg rejects .* a\.b"):
+        iceberg.export()
+    with pytest.raises(MisuseError, match="without `%`"):
+        lake.export(iceberg.topic, iceberg.target, f"{iceberg.to}%20", format="delta")
