@@ -4,6 +4,7 @@
 //!
 //! Deliberately absent: unsigned tokens and shared secrets, with which a client could create its own tokens.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use headwater_env::sync::Mutex;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::ListenerSettings;
 use crate::host::{self, Shared};
@@ -200,11 +202,14 @@ impl<'a> Jwt<'a> {
     pub(crate) fn parse(token: &'a str) -> Option<Self> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
-        let header = json(header)?;
+        let header = decode(header)?;
+        // Anyone can send a header, and a `Value` has no limit of depth below serde_json's reserved key.
+        let header: BTreeMap<String, &RawValue> = serde_json::from_slice(&header).ok()?;
+        let text = |name: &str| serde_json::from_str::<String>(header.get(name)?.get()).ok();
         Some(Self {
-            algorithm: header["alg"].as_str()?.to_owned(),
-            key_id: header["kid"].as_str().map(str::to_owned),
-            has_critical_extensions: !header["crit"].is_null(),
+            algorithm: text("alg")?,
+            key_id: text("kid"),
+            has_critical_extensions: header.get("crit").is_some_and(|list| list.get() != "null"),
             claims,
             signed,
             signature: decode(signature)?,
