@@ -241,3 +241,10 @@ def test_well_known_types_and_deep_nesting(read, tmp_path):
     good, bad = read([message.SerializeToString(), deep], "protobuf", proto, bad_rows="column")
     assert (good["at"], good["count"], good["extra"]) == (EPOCH + dt.timedelta(0, -1, 5), 0, '{"a":[1.5,null,"x"]}')
     assert "nested too deeply" in bad["value_error"]
+
+
+def test_a_frame_that_also_reads_as_fields(read):
+    schema = record("R", a="int", b="int", c="int", d="int", s="string")
+    rows = [{"a": 1, "b": 2, "c": 3, "d": 4, "s": "x" * length} for length in (1, 58)]
+    # As fields, this frame is four zeros and the length of the second record.
+    assert read([b"\0\0\0\0\x7e" + avro(schema, row) for row in rows], "avro", schema) == rows

@@ -225,3 +225,60 @@ def test_the_rest_api(broker, orders):
     assert json.loads(record["decoded"]["value"]) == ORDERS[1]
     assert r"{\"id\":1}" in get("tail?decode=true&start=earliest&limit=1").text
     assert list(map(json.loads, get("records.jsonl?value_format=avro&columns=value").text.splitlines())) == ORDERS
+
+
+def test_a_registry_with_tls_and_login(broker, topic):
+    with headwater.Broker(secure=True) as other:
+        settings = other.client_settings()
+        url, trust = {"url": other.schema_registry_url}, {"ssl.ca.location": settings["ssl_cafile"]}
+        login = {"basic.auth.user.info": f"admin:{settings['sasl_plain_password']}"}
+        options = {"value_format": "avro", "schema_registry": url | trust | login}
+        with headwater.Producer(broker) as producer:
+            producer.send_arrow(topic, pa.table({"id": [1]}), **options)
+        assert rows(topic, broker, **options) == [{"id": 1}]
+        for wrong, reason in [(url | trust, "needs a valid login"), (url | login, "certificate")]:
+            with pytest.raises(headwater.HeadwaterError, match=reason):
+                rows(topic, broker, value_format="avro", schema_registry=wrong, bad_rows="column")
+
+
+def test_change_events_in_avro(broker, registry, topic):
+    def record(name, **types):
+        return {"type": "record", "name": name, "fields": [{"name": key, "type": one} for key, one in types.items()]}
+
+    price = {"type": "bytes", "logicalType": "decimal", "precision": 64, "scale": 2}
+    price |= {"connect.name": "org.apache.kafka.connect.data.Decimal", "connect.parameters": {"scale": "2"}}
+    amount = record("Amount", scale="int", value="bytes") | {"connect.name": "io.debezium.data.VariableScaleDecimal"}
+    at = {"type": "long", "connect.name": "io.debezium.time.MicroTimestamp"}
+    value = record("Value", price=price, amount=["null", amount], at=[at, "null"])
+    schema = record(
+        "Event", before=["null", value], after=["null", "Value"], source=record("S", ts_ms="long"), op="string"
+    )
+    row = {"price": Decimal("-1.28"), "amount": {"scale": 3, "value": b"\xff"}, "at": 5}
+    for change in ({"op": "c", "after": row}, {"op": "d", "before": row}):
+        send(
+            broker,
+            topic,
+            change | {"source": {"ts_ms": 7}},
+            value_serializer=AvroSerializer(registry, json.dumps(schema)),
+        )
+    row |= {"amount": "-0.001", "at": dt.datetime(1970, 1, 1, microsecond=5), "__source_ts_ms": 7}
+    assert rows(topic, broker, value_format="avro", envelope="debezium") == [row | {"__op": op} for op in "cd"]
+
+
+@pytest.mark.parametrize("value_format", ["protobuf", "json-schema"])
+def test_all_readers_decode(broker, registry, topic, tmp_path, value_format):
+    row = {"n": 3, "tags": ["a"]}
+    if value_format == "protobuf":
+        proto = """syntax = "proto3"; import "google/protobuf/empty.proto";
+            message M { int32 n = 1; repeated string tags = 2; google.protobuf.Empty ping = 3; }"""
+        message = message_class(tmp_path / "m.proto", proto, "M")
+        send(broker, topic, message(**row, ping={}), value_serializer=ProtobufSerializer(message, registry))
+    else:
+        schema = {"title": "M", "type": "object", "properties": {"n": {"type": "integer"}, "ping": {"type": "object"}}}
+        send(broker, topic, row | {"ping": {}}, value_serializer=JSONSerializer(json.dumps(schema), registry))
+    with headwater.Consumer(broker, [topic]) as consumer:
+        assert pa.table(consumer.poll_arrow(value_format=value_format)).select(list(row)).to_pylist() == [row]
+    options = [topic, "-b", broker.bootstrap_servers, "--value-format", value_format]
+    assert json.loads(server.headwater("consume", *options).stdout) == row | {"ping": {}}
+    server.headwater("export", *options, "--to", str(tmp_path / "out"))
+    assert pq.read_table(tmp_path / "out", columns=list(row)).to_pylist() == [row]

@@ -4,8 +4,9 @@ use axum::extract::{Query, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use headwater_registry::MEDIA_TYPE;
+use headwater_registry::{MEDIA_TYPE, parse_json};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::error::{Error, Result};
 use crate::login::AdminCall;
@@ -31,7 +32,8 @@ pub(crate) async fn serve(
         if !BODY_TYPES.contains(&&*body.media_type) {
             return Err(body.wrong_type().hint("send `Content-Type: application/json`"));
         }
-        request.body = body.parse()?;
+        request.body =
+            parse_json(body.parse::<&RawValue>()?.get().as_bytes()).map_err(Error::unprocessable)?;
     }
     Ok(match call.registry().call(request).await? {
         // The text of a schema.

@@ -26,6 +26,7 @@ pub use error::Error;
 use error::{Code, Result};
 use headwater_client::Admin;
 use headwater_env::Env;
+pub use headwater_schema::parse_json;
 use headwater_schema::{Format, Schema};
 use imports::Imports;
 use records::Content;

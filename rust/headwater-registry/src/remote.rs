@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::error::{Code, Error, Result};
 use crate::request::decoded;
-use crate::{MEDIA_TYPE, Request};
+use crate::{MEDIA_TYPE, Request, parse_json};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pauses between attempts, for each round through all URLs.
@@ -95,7 +95,7 @@ async fn send((api, headers): &(Api, String), request: &Request) -> Result<Value
             .await
             .unwrap_or_else(|_| Err(format!("no answer in {REQUEST_TIMEOUT:?}")))
             .map_err(|why| Code::Store.error(format_args!("cannot reach {name}: {why}")))?;
-    let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let answer = parse_json(&body).unwrap_or_default();
     let message = match (status, answer["message"].as_str()) {
         (200..300, _) if !answer.is_null() => return Ok(answer),
         (401, _) => format!("{name} needs a valid login; set `basic.auth.user.info` to USER:PASSWORD"),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use headwater_schema::Schema;
+use headwater_schema::{Schema, parse_json};
 use imbl::{OrdMap, Vector};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -48,8 +48,8 @@ impl State {
     }
 
     fn apply(&mut self, offset: Option<i64>, key: &[u8], value: Option<&[u8]>) -> serde_json::Result<()> {
-        let key: Value = serde_json::from_slice(key)?;
-        let value: Value = value.map_or(Ok(Value::Null), serde_json::from_slice)?;
+        let key = parse_json(key)?;
+        let value: Value = value.map_or(Ok(Value::Null), parse_json)?;
         self.max_id = self.max_id.max(i32::deserialize(&value["id"]).unwrap_or(0));
         // Redpanda puts the expected offset into the key. A record at another offset has lost a race.
         if !value.is_null()

@@ -7,9 +7,28 @@ use serde_json::value::RawValue;
 
 use crate::InvalidSchema;
 
+/// serde_json parses the string under this key as JSON, with a new limit of depth. Repeating that overflows the stack.
+const RESERVED_KEY: &str = "$serde_json::private::RawValue";
+
+/// Parses untrusted JSON, which may be nested 128 levels deep. Unlike `serde_json::from_slice`, it has no way around that.
+pub fn parse_json(json: &[u8]) -> serde_json::Result<Value> {
+    let (mut before, mut inside): (&[u8], &[u8]) = (b"", b"");
+    for after in json.split(|byte| *byte == b'"') {
+        if matches!(inside, [b'$' | b'\\', ..])
+            && !before.ends_with(b"\\")
+            && after.trim_ascii_start().starts_with(b":")
+            && unquoted(&format!("\"{}\"", String::from_utf8_lossy(inside))) == RESERVED_KEY
+        {
+            return Err(serde::de::Error::custom(format_args!("the key `{RESERVED_KEY}` is reserved")));
+        }
+        (before, inside) = (inside, after);
+    }
+    serde_json::from_slice(json)
+}
+
 /// Parses `text`, which may be nested 128 levels deep.
 pub(crate) fn parse(text: &str) -> Result<Value, InvalidSchema> {
-    serde_json::from_str(text).map_err(|error| InvalidSchema(format!("invalid JSON: {error}")))
+    parse_json(text.as_bytes()).map_err(|error| InvalidSchema(format!("invalid JSON: {error}")))
 }
 
 /// Returns the members of an object in their order.

@@ -15,6 +15,7 @@ use std::str::FromStr;
 
 use compatibility::Report;
 pub use compatibility::{Direction, Problem};
+pub use json_text::parse_json;
 pub use prost_reflect;
 use serde::{Deserialize, Serialize};
 
@@ -75,16 +76,17 @@ fn invalid<T>(reason: impl Into<String>) -> Result<T, InvalidSchema> {
     Err(InvalidSchema(reason.into()))
 }
 
-/// Checks that `text` is not empty, and that it is within the limits together with `imports`.
-fn check_size(text: &str, imports: &[Import]) -> Result<(), InvalidSchema> {
+/// Checks that `text` is not empty, and that it is within the limits together with `imports`. Returns their size.
+fn check_size(text: &str, imports: &[Import]) -> Result<usize, InvalidSchema> {
+    let bytes = text.len() + imports.iter().map(|import| import.text.len()).sum::<usize>();
     if text.trim().is_empty() {
         invalid("the schema is empty")
     } else if imports.len() > IMPORTS_MAX {
         invalid(format!("the schema has more than {IMPORTS_MAX} references"))
-    } else if text.len() + imports.iter().map(|import| import.text.len()).sum::<usize>() > TEXT_BYTES_MAX {
+    } else if bytes > TEXT_BYTES_MAX {
         invalid(format!("the schema and its references have more than {TEXT_BYTES_MAX} bytes"))
     } else {
-        Ok(())
+        Ok(bytes)
     }
 }
 
@@ -120,6 +122,15 @@ impl Schema {
             Self::Avro(_) => Format::Avro,
             Self::Protobuf(_) => Format::Protobuf,
             Self::Json(_) => Format::Json,
+        }
+    }
+
+    /// Returns the size of the original text together with its imports.
+    pub fn source_bytes(&self) -> usize {
+        match self {
+            Self::Avro(schema) => schema.source_bytes,
+            Self::Protobuf(schema) => schema.source_bytes,
+            Self::Json(schema) => schema.source_bytes,
         }
     }
 

@@ -100,6 +100,6 @@ pub(super) fn unscaled(bytes: &[u8]) -> Option<i256> {
 
 /// Returns Debezium's decimal of variable scale, `{"scale": 2, "value": "BNI="}`, as the text of a number.
 pub(super) fn scaled_decimal(object: &[u8]) -> Option<String> {
-    let object: serde_json::Value = serde_json::from_slice(object).ok()?;
+    let object = headwater_schema::parse_json(object).ok()?;
     decimal(object.get("value")?.as_str()?, object.get("scale")?.as_i64()?)
 }

@@ -53,7 +53,10 @@ impl<O: OffsetSizeTrait> Values for Lists<O> {
 
     fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
         let Some(mut more) = json.open_array() else { return Err(mismatch("an array", &json.value()?)) };
+        let mut count = self.elements.len();
         while more {
+            count += 1;
+            check_room(count, self.width)?;
             self.elements.read_or_null(json, problems)?;
             more = json.more_elements()?;
         }
@@ -159,6 +162,7 @@ impl Values for Maps {
         let Some(mut more) = json.open_object() else { return Err(mismatch("an object", &json.value()?)) };
         let start = self.keys.len();
         while more {
+            check_room(self.keys.len() + 1, self.width)?;
             self.keys.push(json.name()?)?;
             self.values.read_or_null(json, problems)?;
             more = json.more_fields()?;

@@ -17,6 +17,7 @@ pub struct Schema {
     /// The records, enums and fixed types, including those of the imports.
     pub named: Vec<Named>,
     pub(crate) text: String,
+    pub(crate) source_bytes: usize,
 }
 
 /// A type at one place of a schema.
@@ -118,13 +119,13 @@ pub struct Field {
 impl Schema {
     /// Parses `text`, which may use the named types of `imports`.
     pub fn parse(text: &str, imports: &[Import]) -> Result<Self, InvalidSchema> {
-        check_size(text, imports)?;
+        let source_bytes = check_size(text, imports)?;
         let mut parser = parse::Parser::default();
         for import in imports {
             parser.document(&import.text).map_err(|error| error.within("reference", &import.name))?;
         }
         let root = parser.document(text)?;
-        Ok(Self { root, named: parser.named, text: print::canonical(text.trim(), "") })
+        Ok(Self { root, source_bytes, named: parser.named, text: print::canonical(text.trim(), "") })
     }
 
     /// Returns the attributes of a type, whether it is named or not.

@@ -26,6 +26,7 @@ pub struct Schema {
     /// The document and the JSON pointer of each import, `$id` and anchor. Anchors have the form `DOCUMENT#NAME`.
     targets: BTreeMap<String, (usize, String)>,
     text: String,
+    pub(crate) source_bytes: usize,
 }
 
 /// A part of a schema.
@@ -58,7 +59,7 @@ impl<'a> Node<'a> {
 impl Schema {
     /// Parses `text`, whose `$ref` may name `imports`.
     pub fn parse(text: &str, imports: &[Import]) -> Result<Self, InvalidSchema> {
-        check_size(text, imports)?;
+        let source_bytes = check_size(text, imports)?;
         let (mut documents, mut targets) = (vec![json_text::parse(text)?], BTreeMap::new());
         for import in imports {
             targets.insert(import.name.clone(), (documents.len(), String::new()));
@@ -83,7 +84,7 @@ impl Schema {
         for (id, target) in targets.clone() {
             targets.entry(file_name(&id).to_owned()).or_insert(target);
         }
-        Ok(Self { documents, targets, text: json_text::compact(text, false) })
+        Ok(Self { documents, source_bytes, targets, text: json_text::compact(text, false) })
     }
 
     /// Returns the text without white space, with the keys in their original order.

@@ -6,6 +6,7 @@ mod built_in;
 mod compare;
 mod print;
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use base64::Engine;
@@ -26,6 +27,10 @@ const FULL_NAME_BYTES_MAX: usize = 512;
 const OPTION_PARTS_MAX: usize = 64;
 /// Each reserved range is compared with each other range and each field of its message.
 const RANGE_CHECKS_MAX: usize = 250_000;
+/// The compiler searches all positions for each error, so the errors of a larger file have no line number.
+const POSITIONS_MAX: usize = 10_000;
+/// For each import, the compiler follows each path of public imports, and looks at all imports along it.
+const IMPORT_CHECKS_MAX: usize = 10_000_000;
 
 /// A compiled file.
 #[derive(Clone, Debug)]
@@ -33,30 +38,35 @@ pub struct Schema {
     /// The file. Its pool also has the imports.
     pub file: FileDescriptor,
     pub(crate) text: String,
+    pub(crate) source_bytes: usize,
 }
 
 impl Schema {
     /// Compiles `text`. It can import `imports`, and the common types of Google and Confluent.
     pub fn parse(text: &str, imports: &[Import]) -> Result<Self, InvalidSchema> {
-        check_size(text, imports)?;
+        let source_bytes = check_size(text, imports)?;
         // prost-reflect panics on some descriptors that no compiler produces.
-        let outcome = std::panic::catch_unwind(|| Self::compile(text, imports));
+        let outcome = std::panic::catch_unwind(|| Self::compile(text, imports, source_bytes));
         let schema = outcome.unwrap_or_else(|_| invalid("malformed file descriptor"))?;
         // Only the parser checks everything, for example that names are identifiers.
         if is_serialized(text) { Self::parse(&schema.text, imports) } else { Ok(schema) }
     }
 
-    fn compile(text: &str, imports: &[Import]) -> Result<Self, InvalidSchema> {
+    fn compile(text: &str, imports: &[Import], source_bytes: usize) -> Result<Self, InvalidSchema> {
         // Only `Debug` has the line and the column.
         let explain =
             |error| InvalidSchema(format!("{error:?}").trim_start_matches("default:").trim().to_owned());
         let root = read(ROOT, text).map_err(explain)?;
-        let mut compiler =
-            protox::Compiler::with_file_resolver(Files { root: root.clone(), imports: imports.to_vec() });
+        let mut compiler = protox::Compiler::with_file_resolver(Files {
+            root: root.clone(),
+            imports: imports.to_vec(),
+            import_count: Cell::new(0),
+            public_paths: Cell::new(1),
+        });
         let pool = compiler.open_file(ROOT).map_err(explain)?.descriptor_pool();
         let file = pool.get_file_by_name(ROOT).expect("the file was compiled");
         check_groups(&file)?;
-        Ok(Self { text: print::file(&file, Some(root.file_descriptor_proto())), file })
+        Ok(Self { text: print::file(&file, Some(root.file_descriptor_proto())), file, source_bytes })
     }
 
     /// Returns the message that the indexes before a serialized value select. No indexes select the first one.
@@ -95,10 +105,29 @@ pub fn is_serialized(text: &str) -> bool {
 struct Files {
     root: File,
     imports: Vec<Import>,
+    /// The import statements in the files that were opened.
+    import_count: Cell<usize>,
+    /// An upper bound for the number of paths through the public ones.
+    public_paths: Cell<usize>,
 }
 
 impl FileResolver for Files {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        let file = self.find(name)?;
+        let proto = file.file_descriptor_proto();
+        let count = self.import_count.get() + proto.dependency.len();
+        let paths = self.public_paths.get().saturating_mul(proto.public_dependency.len().max(1));
+        if count.saturating_pow(2).saturating_mul(paths) > IMPORT_CHECKS_MAX {
+            return Err(protox::Error::new("too many imports; replace `import public` with direct imports"));
+        }
+        self.import_count.set(count);
+        self.public_paths.set(paths);
+        Ok(file)
+    }
+}
+
+impl Files {
+    fn find(&self, name: &str) -> Result<File, protox::Error> {
         if name == ROOT {
             return Ok(self.root.clone());
         }
@@ -121,6 +150,7 @@ fn read(name: &str, text: &str) -> Result<File, protox::Error> {
     } else {
         // Drops the text, which the compiler would copy into each of its errors.
         let mut file = FileDescriptorProto::from(File::from_source(name, text)?);
+        file.source_code_info.take_if(|info| info.location.len() > POSITIONS_MAX);
         // Kafka Connect's converter can use these options without their import.
         let options = "confluent/meta.proto".to_owned();
         if text.contains("(confluent.") && text.contains("_meta)") && !file.dependency.contains(&options) {
@@ -128,6 +158,14 @@ fn read(name: &str, text: &str) -> Result<File, protox::Error> {
         }
         File::from(file)
     };
+    if file
+        .file_descriptor_proto()
+        .source_code_info
+        .as_ref()
+        .is_some_and(|info| info.location.len() > POSITIONS_MAX)
+    {
+        return Err(rejected("too many source positions; leave out `source_code_info`".to_owned()));
+    }
     let content = FileDescriptorProto { source_code_info: None, ..file.file_descriptor_proto().clone() };
     check_limits(&content.transcode_to_dynamic(), 0, &mut 0).map_err(rejected)?;
     Ok(file)

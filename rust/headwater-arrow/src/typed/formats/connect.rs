@@ -50,7 +50,7 @@ pub(super) fn logical(name: &str, parameters: Option<&serde_json::Value>) -> Opt
 
 pub(super) fn model(schema: &[u8]) -> Option<Model> {
     let mut records = Vec::new();
-    Some(Model { root: type_of(&serde_json::from_slice(schema).ok()?, &mut records)?, records })
+    Some(Model { root: type_of(&headwater_schema::parse_json(schema).ok()?, &mut records)?, records })
 }
 
 fn type_of(schema: &serde_json::Value, records: &mut Vec<Record>) -> Option<Type> {
@@ -133,6 +133,8 @@ impl<'a> Decoder<'a, '_> {
             return self.elements(|this| {
                 this.json.open_array()?;
                 let key = this.value(key).filter(|key| key.invalid().is_none())?;
+                // A key becomes JSON text, whose escapes double with each key around it.
+                this.progress.spend(key.to_json().len(), 0).ok()?;
                 this.json.more_elements().ok().filter(|more| *more)?;
                 let value = this.value(value)?;
                 (!this.json.more_elements().ok()?).then_some((key, value))

@@ -176,7 +176,12 @@ impl Logical {
                 Datum::Text(text.into())
             }
             (Logical::Entries, Datum::List(entries)) => {
-                Datum::map(entries.iter_mut().map(|entry| (entry.take("key"), entry.take("value"))).collect())
+                let pairs = entries.iter_mut().map(|entry| match entry.take("key") {
+                    // Only a forged descriptor has such keys. Their text would double with each level.
+                    Datum::Record(..) | Datum::List(_) | Datum::Map(_) => None,
+                    key => Some((key, entry.take("value"))),
+                });
+                Datum::map(pairs.collect::<Option<_>>()?)
             }
             (Logical::Wrapper | Logical::Json, Datum::Record(names, fields)) => {
                 let set =

@@ -10,17 +10,17 @@ use headwater_registry::SchemaId;
 use headwater_schema::Schema;
 
 use super::model::Input;
-use super::schemas::CACHED_MAX;
+use super::schemas::{CACHED_BYTES_MAX, CACHED_MAX, is_full};
 use super::writer::{Content, Output, Writer};
 use super::{Datum, Decoding, Encoding, Envelope, Format, Part, Schemas, connect};
 
 /// The most unknown ids that a reader asks a registry for. Bytes of another format can name billions.
 const UNKNOWN_MAX: usize = 1000;
+/// Registries count from 1 or 100,001. A higher id is more likely the start of a record without a frame.
+const USUAL_ID_MAX: i32 = 1 << 20;
 /// The deepest nesting of a Protobuf message in its file.
 const INDEXES_MAX: i64 = 100;
-/// The most bytes of schema text whose writers are kept.
-const CACHED_BYTES_MAX: usize = 16 << 20;
-/// What each field of a writer adds to that: a short text can describe thousands.
+/// What each field of a writer adds to the size of the cache: a short text can describe thousands.
 const FIELD_BYTES: usize = 128;
 
 /// Decodes the keys or the values of records.
@@ -108,9 +108,16 @@ impl Reader {
         if self.encoding.format == Format::Json {
             return None;
         }
-        // Avro without a frame can begin like one, so the given schema is tried first.
-        let is_framed = || header.is_some() || self.given().is_none_or(|given| given.decode(bytes).is_err());
-        schema_id(header.unwrap_or(bytes)).filter(|_| is_framed())
+        let (id, rest) = schema_id(header.unwrap_or(bytes))?;
+        // Avro without a frame can begin like one. If both readings fit, it is a frame only if an earlier record had it.
+        let is_framed = header.is_some()
+            || self.given().is_none_or(|given| {
+                given.decode(bytes).is_err()
+                    || (matches!(id, SchemaId::Number(1..=USUAL_ID_MAX))
+                        && self.schemas.contains_key(&id)
+                        && given.decode(rest).is_ok())
+            });
+        is_framed.then_some((id, rest))
     }
 
     /// Returns the id that must be looked up before the record is read.
@@ -136,7 +143,7 @@ impl Reader {
             Err(error) => return Err(format!("cannot get schema {id} from the registry: {error}")),
         };
         self.unknown += usize::from(answer.is_err());
-        if self.schemas.len() >= CACHED_MAX + UNKNOWN_MAX {
+        if is_full(self.schemas.values().flatten()) {
             self.schemas.retain(|_, answer| answer.is_err());
         }
         self.schemas.insert(id, answer);
@@ -175,7 +182,7 @@ impl Reader {
                 message_indexes(&mut rest).ok_or("the message indexes after the schema id are invalid")?;
         }
         let frame = header.unwrap_or(bytes);
-        let writer = self.writers.get(&frame[..frame.len() - rest.0.len()], schema.text().len(), || {
+        let writer = self.writers.get(&frame[..frame.len() - rest.0.len()], schema.source_bytes(), || {
             Writer::of_schema(
                 schema,
                 message(schema, &indexes),

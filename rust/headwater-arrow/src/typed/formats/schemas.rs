@@ -15,6 +15,8 @@ use crate::{Column, Interrupt, Projection, Scan, ScanError, ScanPlan, Uninterrup
 
 /// The most schemas in a cache. A full cache starts again empty.
 pub(super) const CACHED_MAX: usize = 1024;
+/// The most bytes of schema text in a cache. Each schema has its own copy of its imports.
+pub(super) const CACHED_BYTES_MAX: usize = 16 << 20;
 /// How often a wait checks the interrupt.
 const WAIT_SLICE: Duration = Duration::from_millis(100);
 
@@ -86,7 +88,11 @@ impl Schemas {
             return Ok(known.clone());
         }
         let schema = self.shared.registry.schema(id).await?;
-        remember(&mut self.shared.by_id.lock(), id, schema.clone());
+        let mut by_id = self.shared.by_id.lock();
+        if is_full(by_id.values()) {
+            by_id.clear();
+        }
+        by_id.insert(id, schema.clone());
         Ok(schema)
     }
 
@@ -97,14 +103,17 @@ impl Schemas {
             return Ok(*id);
         }
         let id = self.wait(self.shared.registry.register(subject, Format::Avro, text))?;
-        remember(&mut self.shared.registered.lock(), key, id);
+        let mut registered = self.shared.registered.lock();
+        if registered.len() >= CACHED_MAX {
+            registered.clear();
+        }
+        registered.insert(key, id);
         Ok(id)
     }
 }
 
-fn remember<K: Eq + std::hash::Hash, V>(cache: &mut HashMap<K, V>, key: K, value: V) {
-    if cache.len() >= CACHED_MAX {
-        cache.clear();
-    }
-    cache.insert(key, value);
+pub(super) fn is_full<'a>(cache: impl Iterator<Item = &'a Arc<Schema>>) -> bool {
+    let (count, bytes) =
+        cache.fold((0, 0), |(count, bytes), schema| (count + 1, bytes + schema.source_bytes()));
+    count >= CACHED_MAX || bytes >= CACHED_BYTES_MAX
 }

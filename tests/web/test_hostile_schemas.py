@@ -1,0 +1,101 @@
+"""Schemas, records and tokens that try to exhaust the stack, the memory or the time of a broker."""
+
+from __future__ import annotations
+
+import base64
+import json
+from contextlib import contextmanager
+
+import pytest
+from server import Server, free_port
+from web.rest import Rest
+
+
+@contextmanager
+def running(data, *config):
+    server = Server(data, *config).start()
+    try:
+        yield Rest(server.http_url)
+    finally:
+        server.kill()
+
+
+@pytest.fixture(scope="module")
+def rest(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("hostile")) as rest:
+        yield rest
+
+
+def deep_json(dollar="$"):
+    """Nests 4,200 levels. serde_json starts counting again below its reserved key."""
+    text = "1"
+    for _ in range(35):
+        inner = ("[" * 120 + text + "]" * 120).replace("\\", r"\u005c").replace('"', r"\u0022")
+        text = f'{{"{dollar}serde_json::private::RawValue" : "{inner}"}}'
+    return text
+
+
+def decoding_error(rest, value):
+    rest.produce(topic := rest.topic(), value)
+    return rest.records(topic, decode="true")[0]["decoded"]["error"]
+
+
+def register_proto(rest, subject, text, imports=()):
+    references = [{"name": name, "subject": name, "version": 1} for name in imports]
+    body = {"schemaType": "PROTOBUF", "schema": text, "references": references}
+    return rest.send("POST", f"/subjects/{subject}/versions", body)
+
+
+@pytest.mark.parametrize("dollar", ["$", r"\u0024"])
+def test_deep_json(rest, dollar):
+    text = deep_json(dollar)
+    assert "reserved" in rest.fails(422, "POST", "/subjects/s/versions", {"schema": text})["message"]
+    rest.fails(422, "PUT", "/config", data=text, headers={"Content-Type": "application/json"})
+    assert "not a schema" in decoding_error(rest, f'{{"schema": {text}, "payload": 1}}')
+    rest.call("PUT", "/config", {"compatibility": "FULL"})
+    rest.produce("_schemas", {"key": text, "value": "1"}, {"key": "1", "value": text})
+    rest.call("PUT", "/mode?force=true", {"mode": "READWRITE"})
+
+
+def test_a_deep_token(tmp_path):
+    (keys := tmp_path / "keys.json").write_text('{"keys": []}')
+    address = f"127.0.0.1:{free_port()}"
+    config = [
+        f"listeners=SASL_PLAINTEXT://{address}",
+        "sasl.enabled.mechanisms=OAUTHBEARER",
+        f"sasl.oauthbearer.jwks.endpoint.url={keys.as_uri()}",
+        "sasl.oauthbearer.expected.audience=a",
+    ]
+    header = base64.urlsafe_b64encode(deep_json().encode()).decode().rstrip("=")
+    with running(tmp_path / "data", *config) as rest:
+        error = rest.fails(401, "GET", "/subjects", headers={"Authorization": f"Bearer {header}.e30.AA"})
+    assert error["code"] == "LOGIN_FAILED"
+
+
+def test_maps_as_keys_of_maps(rest):
+    schema, payload = {"type": "string"}, "a"
+    for _ in range(24):
+        schema, payload = {"type": "map", "keys": schema, "values": {"type": "int8"}}, [[payload, 1]]
+    assert "cannot be decoded" in decoding_error(rest, json.dumps({"schema": schema, "payload": payload}))
+
+
+def test_long_tokens_in_protobuf(rest):
+    long = "é" * 50_000
+    assert register_proto(rest, "long", f'/* {long} */ // {long}\n option java_package = "{long}";').ok
+
+
+def test_exponentially_many_paths_of_public_imports(rest):
+    names = []
+    for number in range(20):
+        text = "".join(f'import public "{name}";' for name in names[-2:]) + f"message M{number} {{}}"
+        if not (response := register_proto(rest, f"f{number}", text, names[-2:])).ok:
+            break
+        names.append(f"f{number}")
+    assert len(names) > 10
+    assert "too many imports" in response.text
+
+
+def test_a_large_protobuf_file_is_compiled_without_positions(rest):
+    fields = "".join(f"optional int32 f{number} = {number} [deprecated = true];" for number in range(1, 2000))
+    assert register_proto(rest, "large", f"message A {{ {fields} }}").ok
+    assert "Invalid schema: name 'A.f1'" in register_proto(rest, "large", f"message A {{ {fields * 2} }}").text
