@@ -75,8 +75,8 @@ pub(crate) enum ToolCommand {
     Acl(commands::acl::Acls),
     Quota(commands::quota::Quota),
     Produce(commands::produce::Produce),
-    Consume(commands::consume::Consume),
-    Export(commands::export::Export),
+    Consume(Box<commands::consume::Consume>),
+    Export(Box<commands::export::Export>),
     Verify(commands::verify::Verify),
     Repair(commands::repair::Repair),
 }

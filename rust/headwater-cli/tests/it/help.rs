@@ -12,67 +12,15 @@ fn help(command: &[&str]) -> String {
 
 #[test]
 fn help_texts() {
-    let commands: [&[&str]; 47] = [
-        &[],
-        &["start"],
-        &["topic"],
-        &["topic", "create"],
-        &["topic", "list"],
-        &["topic", "describe"],
-        &["topic", "alter"],
-        &["topic", "add-replicas"],
-        &["topic", "delete"],
-        &["group"],
-        &["group", "list"],
-        &["group", "describe"],
-        &["group", "delete"],
-        &["cluster"],
-        &["cluster", "status"],
-        &["cluster", "recover"],
-        &["cluster", "rebalance"],
-        &["cluster", "unregister"],
-        &["cluster", "features"],
-        &["cluster", "upgrade"],
-        &["doctor"],
-        &["config"],
-        &["config", "describe"],
-        &["config", "alter"],
-        &["secure"],
-        &["secure", "init"],
-        &["secure", "add"],
-        &["secure", "renew"],
-        &["user"],
-        &["user", "create"],
-        &["user", "list"],
-        &["user", "password"],
-        &["user", "delete"],
-        &["acl"],
-        &["acl", "allow"],
-        &["acl", "deny"],
-        &["acl", "list"],
-        &["acl", "remove"],
-        &["quota"],
-        &["quota", "set"],
-        &["quota", "list"],
-        &["quota", "remove"],
-        &["produce"],
-        &["consume"],
-        &["export"],
-        &["verify"],
-        &["repair"],
-    ];
-    for command in commands {
+    let root = headwater_cli::command();
+    let mut open = vec![(Vec::new(), &root)];
+    while let Some((command, definition)) = open.pop() {
         let name = if command.is_empty() { "headwater".to_owned() } else { command.join("-") };
-        insta::assert_snapshot!(name, help(command));
+        insta::assert_snapshot!(name, help(&command));
+        open.extend(
+            definition.get_subcommands().map(|sub| ([&command[..], &[sub.get_name()]].concat(), sub)),
+        );
     }
-}
-
-#[test]
-fn every_command_has_a_snapshot() {
-    fn count(command: &clap::Command) -> usize {
-        1 + command.get_subcommands().map(count).sum::<usize>()
-    }
-    assert_eq!(count(&headwater_cli::command()), 47, "add the new command to the snapshots");
 }
 
 #[test]
