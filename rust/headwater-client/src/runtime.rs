@@ -108,10 +108,7 @@ impl Runtime {
     }
 
     /// Runs `work` outside the threads that serve connections. Returns `None` if the runtime shuts down first.
-    pub async fn blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
+    pub async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let (sender, outcome) = tokio::sync::oneshot::channel();
         self.0.blocking(Box::new(move || drop(sender.send(work())))).await;
         outcome.await.ok()

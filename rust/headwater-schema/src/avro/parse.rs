@@ -41,7 +41,9 @@ impl Parser {
                 name => self.look_up(name, namespace)?,
             },
             _ => {
-                return invalid(format!("expected a type name in quotes, a union or an object, got `{json}`"));
+                return invalid(format!(
+                    "expected a type name in quotes, a union or an object, got `{json}`"
+                ));
             }
         };
         Ok(Type {
