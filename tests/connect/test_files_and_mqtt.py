@@ -127,3 +127,13 @@ def test_a_key_that_is_not_unicode_is_a_dead_letter(pipeline, tmp_path):
     source = FileSource(path=tmp_path, topic=pipeline.name, key=["n"], stable_seconds=0, dead_letter=pipeline.dead)
     assert pipeline.run(source).dead_letters == 1
     assert pipeline.values() == [{"n": 1}]
+
+
+def test_a_pattern_as_path_and_a_misspelt_option_are_explained(pipeline, tmp_path):
+    for connector, message in [
+        (FileSource(path=tmp_path / "*.csv", topic="t"), "with `pattern`"),
+        (LakeSink(topic="t", to=tmp_path, options={"value_fromat": "json"}), "unknown option `value_fromat`"),
+    ]:
+        assert message in pipeline.check(connector)
+        with pytest.raises(PipelineError, match=message):
+            pipeline.run(connector)

@@ -211,3 +211,12 @@ def test_a_first_start_behind_an_open_transaction_says_so_and_can_stop(pipeline,
         forgotten.cursor().execute("insert into t values (1)")
         with pipeline.start(source) as runner:
             until(lambda: runner.status[pipeline.name].warnings)
+
+
+def test_similar_names_do_not_share_a_slot(pipeline, pg, source):
+    first, second = (Pipeline(pipeline.target, f"{pipeline.name}{sign}".ljust(50, "a")) for sign in "-_")
+    first.run(source)
+    second.reset(source)
+    pg("insert into t values (1)")
+    first.run(source)
+    assert changes(first) == [("c", 1)]

@@ -104,8 +104,8 @@ def test_secrets_appear_nowhere(pipeline, tmp_path, monkeypatch, caplog, url):
         ('type="log-source", path="a"', "`topic` is missing"),
         ('type="log-source", paht="a"', "unknown setting `paht`"),
         ('type="log-source", path="${NOT_SET}"', "`NOT_SET` is not set"),
-        ('type="postgres-source", url="a", tables="t"', "`tables` must be of type"),
-        ('type="sql-sink", url="a", table="t", topic="t", mode="merge"', "'append', 'upsert'"),
+        ('type="postgres-source", url="a", tables="t"', "`tables` must be a list in which each value is text"),
+        ('type="sql-sink", url="a", table="t", topic="t", mode="merge"', 'must be "append" or "upsert"$'),
         ("type=", "not valid TOML"),
     ],
 )
@@ -136,3 +136,15 @@ def test_the_command(tmp_path, monkeypatch):
         server.headwater("connect", "reset", str(file), "log")
         assert connect.status(broker) == {}
         assert server.headwater_json("connect", "run", str(file), "--until-caught-up")[0]["records"] == 2
+
+
+def test_a_failed_pipeline_that_has_left_the_file_can_be_cleared(tmp_path, monkeypatch):
+    (file := tmp_path / "pipelines.toml").touch()
+    with headwater.Broker(config=server.QUICK_GROUPS) as broker:
+        monkeypatch.setenv("HEADWATER_BOOTSTRAP", broker.bootstrap_servers)
+        with pytest.raises(PipelineError):
+            connect.run(broker, {"gone": connect.FileSource(path=file, topic="t")})
+        assert server.headwater("connect", "reset", str(file), "gone", "typo", check=False).returncode == 2
+        assert connect.status(broker)["gone"].state == "failed"
+        assert b"only its status" in server.headwater("connect", "reset", str(file), "gone").stderr
+        assert server.headwater_json("connect", "status") == []

@@ -167,3 +167,13 @@ def test_a_locked_table_is_reported_and_retried(pipeline, pg, monkeypatch):
             reader.commit()
             runner.catch_up()
     assert pg("select * from t") == [(None, 1)]
+
+
+def test_the_sink_says_that_it_cannot_read_avro(pipeline, tmp_path):
+    pipeline.send((None, b"\0\0\0\0\x01\x80\x01"))
+    sink = SqlSink(url=f"sqlite:///{tmp_path}/db", topic=pipeline.name, table="t")
+    with pytest.raises(PipelineError, match="offset 0: this sink reads only JSON") as raised:
+        pipeline.run(sink)
+    assert "dead_letter" not in str(raised.value)
+    sink.dead_letter = pipeline.dead
+    assert pipeline.run(sink).dead_letters == 1

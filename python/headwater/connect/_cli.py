@@ -6,11 +6,14 @@ import json
 import logging
 import signal
 import sys
+from contextlib import closing
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from headwater import connect
+from headwater.connect._cluster import STATUS, Cluster
+from headwater.connect._config import read_tables
 
 
 def main(arguments: dict[str, Any]) -> int:
@@ -23,22 +26,41 @@ def main(arguments: dict[str, Any]) -> int:
         return int(any(each.state in ("failed", "lost") for each in statuses.values()))
     # A user's connector may be a module beside the file.
     sys.path.append(str(Path(arguments["file"]).resolve().parent))
+    if action == "reset":
+        done = _reset(target, config, arguments["file"], arguments["names"])
+        lines = (f"{verb} {', '.join(names)}" for verb, names in done.items() if names)
+        print(json.dumps(done) if as_json else "\n".join(lines))
+        return 0
     pipelines = connect.load(arguments["file"], *arguments["names"])
     if action == "check":
         problems = connect.check(target, pipelines, config=config)
         lines = (f"{name}: {problem or 'ok'}" for name, problem in problems.items())
         print(json.dumps(problems) if as_json else "\n".join(lines))
         return int(any(problems.values()))
-    if action == "reset":
-        connect.reset(target, pipelines, config=config)
-        print(json.dumps({"reset": list(pipelines)}) if as_json else f"reset {', '.join(pipelines)}")
-        return 0
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     logging.getLogger("headwater.connect").setLevel(logging.INFO)
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
     _print(connect.run(target, pipelines, until_caught_up=arguments["until_caught_up"], config=config), as_json)
     return 0
+
+
+def _reset(target: str, config: dict[str, Any], file: str, names: list[str]) -> dict[str, list[str]]:
+    """A pipeline that has left the file only loses its status: a part of its position may be in the other system."""
+    tables, statuses = read_tables(file), connect.status(target, config=config)
+    ended = {name for name, each in statuses.items() if each.state in ("stopped", "failed", "lost")}
+    removed = [name for name in names if name in ended and name not in tables]
+    if others := [name for name in names if name not in removed]:
+        connect.reset(target, connect.load(file, *others), config=config)
+    for name in removed:
+        with closing(Cluster(target, config)) as cluster:
+            cluster.write(STATUS, {name: None})
+        print(
+            f"warning: `{name}` is not in {file}, so only its status was cleared\n"
+            "hint: to remove its position and any replication slot or MQTT session, put it back and reset it again",
+            file=sys.stderr,
+        )
+    return {"reset": others, "cleared": removed}
 
 
 def _print(statuses: connect.Statuses, as_json: bool) -> None:

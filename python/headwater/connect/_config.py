@@ -13,6 +13,7 @@ from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 from headwater._extras import require
 from headwater.connect._connector import Connector
+from headwater.connect._json import dumps
 from headwater.connect._secrets import Expanded
 from headwater.errors import ConfigError
 
@@ -24,6 +25,15 @@ _TYPES = {
     "mqtt-source": "MqttSource",
     "sql-sink": "SqlSink",
     "lake-sink": "LakeSink",
+}
+_KINDS = {
+    str: "text",
+    int: "a whole number",
+    float: "a number",
+    bool: "true or false",
+    list: "a list",
+    dict: "a table",
+    os.PathLike: "a path",
 }
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 
@@ -37,11 +47,7 @@ def load(path: str | os.PathLike[str], *names: str) -> dict[str, Connector]:
     Raises:
         ConfigError: the file is invalid, a setting is unknown or missing, or a variable is not set.
     """
-    toml = require("tomllib" if sys.version_info >= (3, 11) else "tomli", "connect")
-    try:
-        tables = toml.loads(Path(path).read_text("utf-8"))
-    except ValueError as error:
-        raise ConfigError(f"{path} is not valid TOML: {error}") from None
+    tables = read_tables(path)
     pipelines = {}
     for name in names or tables:
         try:
@@ -51,6 +57,14 @@ def load(path: str | os.PathLike[str], *names: str) -> dict[str, Connector]:
         except ConfigError as error:
             raise ConfigError(f"pipeline `{name}` in {path}: {error}") from None
     return pipelines
+
+
+def read_tables(path: str | os.PathLike[str]) -> dict[str, Any]:
+    toml = require("tomllib" if sys.version_info >= (3, 11) else "tomli", "connect")
+    try:
+        return dict(toml.loads(Path(path).read_text("utf-8")))
+    except ValueError as error:
+        raise ConfigError(f"{path} is not valid TOML: {error}") from None
 
 
 def _expand(value: Any) -> Any:
@@ -97,7 +111,18 @@ def validate(connector: Connector) -> None:
         return
     for field in dataclasses.fields(connector):
         if field.init and not _fits(getattr(connector, field.name, None), hints[field.name]):
-            raise ConfigError(f"the setting `{field.name}` must be of type `{field.type}`")
+            raise ConfigError(f"the setting `{field.name}` must be {_described(hints[field.name])}")
+
+
+def _described(hint: Any) -> str:
+    origin, arguments = get_origin(hint) or hint, get_args(hint)
+    if origin in (Union, UnionType):
+        return " or ".join(_described(argument) for argument in arguments if argument is not type(None))
+    if origin is Literal:
+        return " or ".join(map(dumps, arguments))
+    if origin in (list, dict) and arguments and arguments[-1] is not Any:
+        return f"{_KINDS[origin]} in which each value is {_described(arguments[-1])}"
+    return _KINDS.get(origin, f"`{getattr(origin, '__name__', origin)}`")
 
 
 def _fits(value: Any, hint: Any) -> bool:

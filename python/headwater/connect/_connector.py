@@ -23,6 +23,10 @@ class BadRecordError(PipelineError):
     """A sink cannot store a record. It goes to the dead-letter topic, or else stops the pipeline."""
 
 
+def place(record: Record) -> str:
+    return f"topic `{record.topic}`, partition {record.partition}, offset {record.offset}"
+
+
 class Message(NamedTuple):
     """A record that a source wants to write.
 

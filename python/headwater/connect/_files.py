@@ -24,6 +24,7 @@ from headwater.connect._connector import (
     Source,
 )
 from headwater.connect._json import dumps, loads, to_bytes
+from headwater.errors import ConfigError
 
 _FORMATS = {".csv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}
 _TYPES: dict[str, Callable[[str], object]] = {"int": int, "float": float, "json": loads}
@@ -59,6 +60,9 @@ class FileSource(Source):
     lag_unit = "files"
 
     def check(self, name: str) -> None:
+        path = Path(self.path)
+        if path.is_file() or (set(str(path)) & set("*?") and not path.exists()):
+            raise ConfigError('`path` must be a directory\nhint: select its files with `pattern`, such as "*.csv"')
         # `glob` treats a missing or unreadable directory as empty.
         os.scandir(self.path).close()
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 from dataclasses import dataclass, field
 from typing import Any
 
+from headwater._headwater import scan
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._transfer import await_topic
 from headwater.connect._worker import Worker
@@ -35,6 +37,7 @@ class LakeSink(Connector):
             )
 
     def check(self, name: str) -> None:
+        _check_options(self.options)
         if (table := self._describe()) and table.topic != self.topic:
             raise PipelineError(f"the table holds the topic `{table.topic}`")
 
@@ -48,9 +51,19 @@ class LakeSink(Connector):
         return lake.describe(self.to, catalog=self.options.get("catalog"))
 
 
+def _check_options(options: dict[str, Any]) -> None:
+    from headwater import lake
+
+    parameters = [*inspect.signature(lake.Exporter).parameters.values(), *inspect.signature(scan).parameters.values()]
+    known = {each.name for each in parameters if each.kind is each.KEYWORD_ONLY} - {"end"}
+    if unknown := options.keys() - known:
+        raise ConfigError(f"unknown option `{min(unknown)}`\nhint: the options are {', '.join(sorted(known))}")
+
+
 def run_lake(sink: LakeSink, worker: Worker) -> None:
     from headwater import lake
 
+    _check_options(sink.options)
     counted = 0
 
     def report(progress: lake.Progress) -> None:

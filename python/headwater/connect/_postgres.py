@@ -13,6 +13,7 @@ The entry `tables` has the OID of each table, because a name can move to another
 from __future__ import annotations
 
 import time
+import zlib
 from collections.abc import Generator, Iterator
 from contextlib import closing
 from dataclasses import dataclass
@@ -254,7 +255,10 @@ def _check_identity(database: Postgres, table: str, identity: str) -> None:
 
 
 def _slot(pipeline: str) -> str:
-    return f"headwater_{pipeline.replace('-', '_')}"
+    """A slot name has at most 63 bytes and no `-`. The checksum tells `a-b` from `a_b`."""
+    if "-" not in pipeline:
+        return f"headwater_{pipeline}"
+    return f"headwater_{pipeline.replace('-', '_')[:44]}_{zlib.crc32(pipeline.encode()):08x}"
 
 
 def _release_slot(database: Postgres, slot: str) -> None:

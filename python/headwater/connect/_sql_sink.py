@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from headwater._headwater import Record
-from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, Sink
+from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, Sink, place
 from headwater.connect._database import MARK, Database, DatabaseConnector, Postgres, marks, quote, quote_table
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Parsed, Parser, inferred_type
@@ -102,15 +102,21 @@ class SqlSink(DatabaseConnector, Sink):
             database.close()
 
     def parse(self, record: Record) -> Parsed | None:
+        value = record.value
+        if value and value[0] == 0:
+            problem = "this sink reads only JSON, but the value seems to start with a schema id, as Avro does"
+            if self.dead_letter is not None:
+                raise BadRecordError(problem)
+            # Without the advice to set `dead_letter`, which would divert the whole topic.
+            raise PipelineError(f"{place(record)}: {problem}\nhint: convert the topic to JSON, or use a `lake-sink`")
         try:
-            value = record.value
             parsed = Parsed({}, {}, "d") if value is None else self._values(value)
             if parsed.op and parsed.row and not parsed.types:
                 self._context.warn("change events without schemas: decimals and times are stored as they are encoded")
             if self.mode == "upsert":
                 return self._with_key(parsed, record)
         except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError) as error:
-            raise BadRecordError(f"cannot read the record as a row: {error}") from None
+            raise BadRecordError(f"cannot read the record as a row of JSON: {error}") from None
         if value is None:
             self._context.warn('tombstones are skipped; `mode = "upsert"` deletes their rows')
             return None

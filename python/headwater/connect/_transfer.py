@@ -17,6 +17,7 @@ from headwater.connect._connector import (
     PipelineError,
     Sink,
     Source,
+    place,
 )
 from headwater.connect._json import to_bytes
 from headwater.connect._worker import TEXT_LENGTH_MAX, Worker
@@ -208,7 +209,7 @@ class _Delivery:
         return parsed
 
     def _reject(self, record: Record, error: BadRecordError) -> None:
-        reason = f"topic `{record.topic}`, partition {record.partition}, offset {record.offset}: {error}"
+        reason = f"{place(record)}: {error}"
         origin = [("headwater.partition", str(record.partition)), ("headwater.offset", str(record.offset))]
         headers = [*record.headers, *origin]
         size = sum(len(name.encode()) + len(value or b"") + _HEADER_FRAMING_BYTES for name, value in record.headers)
