@@ -17,13 +17,13 @@ const showLag = ({ lag, lag_unit }) =>
   lag === null || lag_unit === "bytes" ? bytes(lag) : `${number(lag)} ${lag_unit}`;
 
 const COLUMNS = [
-  { title: "Pipeline", value: "name", kind: "name" },
+  { title: "Pipeline", value: "name", kind: "name short" },
   { title: "Connector", value: "connector" },
   { title: "State", value: "state", show: showState },
   { title: "Records", value: "records", format: number },
   { title: "Dead letters", value: "dead_letters", format: number },
   { title: "Lag", value: "lag", show: showLag },
-  { title: "Runner", value: "runner", kind: "name" },
+  { title: "Runner", value: "runner", kind: "name short" },
   { title: "Reported", value: "updated_ms", format: (time) => localTime(time).slice(0, 19) },
 ];
 
@@ -32,8 +32,10 @@ function pipelines(records) {
   const latest = new Map(records.toReversed().map(({ key, value }) => [key, value]));
   return [...latest.keys()].sort().filter((key) => latest.get(key)).map((key) => {
     const report = JSON.parse(latest.get(key));
-    const isLost = !["stopped", "failed"].includes(report.state) && Date.now() - report.updated_ms > LOST_MS;
-    return isLost ? { ...report, state: "lost", lag: null } : report;
+    const hasEnded = ["stopped", "failed"].includes(report.state);
+    const isLost = !hasEnded && Date.now() - report.updated_ms > LOST_MS;
+    // Without a runner, nothing updates the lag.
+    return { ...report, state: isLost ? "lost" : report.state, lag: hasEnded || isLost ? null : report.lag };
   });
 }
 
