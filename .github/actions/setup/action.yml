@@ -28,7 +28,7 @@ runs:
         key: maven-${{ hashFiles('tests/kafka/*', 'tests/spark/pom.xml', 'tests/spark/spark.sh') }}
     - name: Install the programs that tests use
       shell: bash
-      run: sudo apt-get update && sudo apt-get install --yes kcat prometheus
+      run: sudo apt-get update && sudo apt-get install --yes kcat prometheus postgresql mosquitto
     - name: Allow network namespaces
       shell: bash
       run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
