@@ -369,7 +369,7 @@ def test_the_tail_drops_records_that_a_new_connection_repeats(console):
         count = 3 if route.request.headers.get("last-event-id") == "0:0" else 2
         route.fulfill(body="event: start\nid: 0:0\ndata: {}\n\n" + "".join(map(event, range(count))) + "data: {")
 
-    console.page.route("**/orders/tail", answer)
+    console.page.route("**/orders/tail*", answer)
     console.go("topics/orders?from=live")
     expect_orders(console, [2, 1, 0])
 

@@ -115,8 +115,10 @@ def test_tokens_end_with_the_session_and_with_the_password(broker: headwater.Bro
 def test_a_password_that_is_changed_elsewhere_ends_a_tail(broker: headwater.Broker, admin: Rest) -> None:
     admin.call("PUT", "users/carol", {"password": PASSWORD})
     admin.call("POST", "acls", acl("read", "readable") | {"principal": "carol"})
-    events = caller(broker, "carol").tail("readable")
+    events = caller(broker, "carol").tail("readable", start="earliest")
     next(events)
+    # Its consumer has logged in now, so only the periodic check can end it.
+    assert next(events)["data"]["value"] == "in readable"
     with headwater.Admin(broker) as direct:
         direct.set_scram_credentials("carol", "another")
     assert [event["data"]["code"] for event in events] == ["LOGIN_FAILED"]
