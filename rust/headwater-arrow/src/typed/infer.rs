@@ -33,11 +33,15 @@ pub struct Inferred {
     /// Number of these whose value or key cannot be decoded; tombstones do not count.
     pub bad: u64,
     /// The one field `key`, if keys are decoded.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) key: Objects,
     /// What the warning about bad records adds about the first one.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) first_bad: String,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// How the records that a schema was inferred from relate to those that it will decode.
