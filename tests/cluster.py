@@ -15,10 +15,11 @@ from server import Server, free_port, headwater
 SECONDS_MAX = 90
 
 
-def until(holds: Callable[[], bool], what: str) -> None:
+def until(holds: Callable[[], object], what: str | Callable[[], object] = "") -> None:
+    """Waits for a condition. `what` explains a timeout, and is called at that moment if it is a function."""
     deadline = time.monotonic() + SECONDS_MAX
     while not holds():
-        assert time.monotonic() < deadline, f"timed out: {what}"
+        assert time.monotonic() < deadline, f"timed out: {what() if callable(what) else what}"
         time.sleep(0.05)
 
 

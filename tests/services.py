@@ -8,25 +8,16 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 import psutil
 import psycopg2
+from cluster import until
 from server import free_port
 
-WAIT_SECONDS_MAX = 120
 UNPRIVILEGED_USER = 65534
-
-
-def until(holds: Callable[[], object], explain: Callable[[], object] = str) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not holds():
-        assert time.monotonic() < deadline, f"timed out: {explain()}"
-        time.sleep(0.05)
 
 
 def program(name: str) -> str:

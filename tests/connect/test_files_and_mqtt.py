@@ -9,10 +9,11 @@ from decimal import Decimal
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from cluster import until
 from headwater.connect import FileSource, LakeSink, LogSource, MqttSource, PipelineError, _files
 from paho.mqtt import publish
 from pipelines import interrupted
-from services import Mosquitto, until
+from services import Mosquitto
 
 
 def append(path, text):

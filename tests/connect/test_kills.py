@@ -12,11 +12,12 @@ from contextlib import ExitStack, suppress
 import psycopg2
 import pytest
 from apache_kafka import Kafka
+from cluster import until
 from headwater import connect
 from paho.mqtt import publish
 from pipelines import Pipeline, SqliteFile
 from server import QUICK_GROUPS, Server
-from services import Mosquitto, Postgres, until
+from services import Mosquitto, Postgres
 
 PIPELINES = """
 cdc = {type="postgres-source", url="${PG}", tables=["accounts", "events"], partitions=2}

@@ -7,10 +7,11 @@ import debezium
 import headwater
 import psycopg2
 import pytest
+from cluster import until
 from headwater.connect import PipelineError, PostgresSource, SqlSink, _postgres, _replication
 from pipelines import Pipeline, interrupted
 from server import QUICK_GROUPS
-from services import Postgres, until
+from services import Postgres
 
 
 @pytest.fixture

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 import headwater
 import pytest
 import server
+from cluster import until
 from headwater import connect
 from headwater.connect import Batch, Message, PipelineError, _status, _worker
-from services import until
 
 
 @dataclass(kw_only=True)

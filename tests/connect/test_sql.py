@@ -7,9 +7,9 @@ import debezium
 import headwater
 import psycopg2
 import pytest
+from cluster import until
 from headwater.connect import Context, PipelineError, SqlSink, SqlSource, _sql_source
 from pipelines import interrupted
-from services import until
 
 
 def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import sys
-import time
 import zipfile
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -35,13 +33,6 @@ def send(target: Any, topic: str, rows: pl.DataFrame, **columns: Any) -> None:
 
 def read(target: Any, topic: str, schema: Any) -> pl.DataFrame:
     return pl.DataFrame(headwater.scan(topic, target, value_format="json", value_schema=schema, columns=["value"]))
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 150
-    while not condition():
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.05)
 
 
 def assert_same_rows(actual: pl.DataFrame, expected: pl.DataFrame) -> None:

@@ -12,8 +12,9 @@ import headwater
 import pytest
 import stream_jobs
 from apache_kafka import Kafka
+from cluster import until
 from server import QUICK_GROUPS, Server
-from stream_jobs import check_flights_job, create, flights_and_weather, flights_job, send, until
+from stream_jobs import check_flights_job, create, flights_and_weather, flights_job, send
 
 pytestmark = pytest.mark.filterwarnings("ignore::RuntimeWarning")
 OUTPUTS = ("totals", "hourly", "late", "joined")

@@ -14,9 +14,10 @@ from typing import Any
 import headwater
 import polars as pl
 import pytest
+from cluster import until
 from headwater import Admin, Broker, MisuseError, Producer, streams
 from server import QUICK_GROUPS
-from stream_jobs import EVENTS, check_flights_job, create, events, flights_and_weather, flights_job, read, send, until
+from stream_jobs import EVENTS, check_flights_job, create, events, flights_and_weather, flights_job, read, send
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction")
 
