@@ -591,6 +591,7 @@ impl<E: Env> BrokerHandle<E> {
         let node = &self.inner.node;
         let has_failed = node.tasks.stop.is_cancelled();
         if !has_failed && node.config.flag("controlled.shutdown.enable") {
+            replication::learn_high_watermarks(&node.config, &node.partitions).await;
             membership::hand_over(&node.cluster, &node.partitions).await;
         }
         node.tasks.stop.cancel();

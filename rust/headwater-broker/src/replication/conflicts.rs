@@ -20,10 +20,13 @@ use headwater_protocol::messages::fetch::PartitionData;
 
 use super::ReplicationContext;
 use super::session::Key;
-use crate::partition::{Partition, Position};
+use crate::config::BrokerConfig;
+use crate::partition::{LocalPartitions, Partition, Position};
 
 /// How long the other partitions of a leader wait for the answer of the controller.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a stopping broker looks at its high watermarks.
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// The conflicts with the logs of one leader.
 pub(super) struct Conflicts<E: Env> {
@@ -140,4 +143,21 @@ pub(super) async fn save_high_watermarks<E: Env>(context: Arc<ReplicationContext
             tracing::debug!(%error, "cannot save the high watermarks");
         }
     }
+}
+
+/// Waits before a stop until the followers on this broker know which of their records are committed. They learn it only
+/// from the next fetch response. A backup without it would give up acknowledged records for an older backup that leads.
+pub(crate) async fn learn_high_watermarks<E: Env>(config: &BrokerConfig, partitions: &LocalPartitions<E>) {
+    let table = partitions.table_owned();
+    let replicas = table.topics().flat_map(|topic| topic.online());
+    let ends: Vec<_> = replicas.map(|replica| (replica, replica.log().log_end())).collect();
+    let learning = async {
+        for (replica, end) in ends {
+            while replica.leader_followed().is_some() && replica.log().high_watermark() < end {
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    };
+    // After that, the records are not committed, or their leader is down.
+    let _ = tokio::time::timeout(2 * config.duration("replica.fetch.wait.max.ms"), learning).await;
 }

@@ -27,6 +27,7 @@ mod throttle;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub(crate) use conflicts::learn_high_watermarks;
 use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard};
 pub(crate) use longest_log::{find_shorter_logs, log_ends};

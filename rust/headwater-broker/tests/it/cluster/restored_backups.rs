@@ -304,7 +304,6 @@ fn the_newest_of_the_backups_that_were_taken_one_after_the_other_wins() {
             let mut backups = Vec::new();
             for index in 0..3 {
                 cluster.write(&env, 5).await;
-                sleep(Duration::from_secs(1)).await;
                 backups.push(cluster.back_up(index, "/data", While::Stopped).await);
             }
             cluster.kill_all().await;
