@@ -150,7 +150,9 @@ impl HttpOptions {
 async fn listen(address: &Listener) -> io::Result<TcpListener> {
     match net::listen(address.bind_address()).await {
         // The machine may not have IPv6.
-        Err(_) if address.host.is_empty() => net::listen((Ipv4Addr::UNSPECIFIED, address.port)).await,
+        Err(error) if address.host.is_empty() && error.kind() != io::ErrorKind::AddrInUse => {
+            net::listen((Ipv4Addr::UNSPECIFIED, address.port)).await
+        }
         outcome => outcome,
     }
 }
