@@ -12,6 +12,9 @@ import { useResource } from "../resource.js";
 import { link, route } from "../router.js";
 import { html } from "../view.js";
 
+// To the broker, the topics of the schema registry and of pipelines are ordinary ones.
+const OWN_TOPIC = /^_(schemas$|connect-)/;
+
 const COLUMNS = [
   { title: "Name", value: "name", kind: "name", show: ({ name }) => topicLink(name) },
   { title: "Health", value: (topic) => topic.leaderless + topic.under_replicated, show: TopicHealth },
@@ -56,7 +59,7 @@ export function TopicsPage({ cluster }) {
   const { internal } = route().query;
   function list({ topics }) {
     const rows = topics
-      .filter((topic) => internal || !topic.internal)
+      .filter((topic) => internal || !(topic.internal || OWN_TOPIC.test(topic.name)))
       .map((topic) => ({ ...topic, ...health.get(topic.name) }));
     return html`
       <${Figures} values=${{
