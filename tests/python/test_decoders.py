@@ -248,3 +248,31 @@ def test_a_frame_that_also_reads_as_fields(read):
     rows = [{"a": 1, "b": 2, "c": 3, "d": 4, "s": "x" * length} for length in (1, 58)]
     # As fields, this frame is four zeros and the length of the second record.
     assert read([b"\0\0\0\0\x7e" + avro(schema, row) for row in rows], "avro", schema) == rows
+    (alone,) = read([b"\0\0\0\0\x7e" + avro(schema, rows[1])], "avro", schema, bad_rows="column")
+    assert "can be fields or the schema id 126" in alone["value_error"]
+    plain = read([avro(schema, rows[0]), b"\0\0\0\0\x7e" + avro(schema, rows[1])], "avro", schema)
+    assert [row["a"] for row in plain] == [1, 0]
+
+
+# A null of one byte takes 32 kB in a table.
+WIDE = "a array<struct<" + ", ".join(f"f{index}: decimal(38, 0)" for index in range(2000)) + ">>, n long"
+NULLS = record("R", a={"type": "array", "items": "null"}, n="long")
+
+
+def test_a_row_cannot_be_far_larger_than_its_record(read):
+    values = [avro(NULLS, {"a": [None] * count, "n": count}) for count in (1, 500, 2)]
+    rows = read(values, "avro", (NULLS, WIDE), bad_rows="column")
+    assert [(row["a"], row["n"]) for row in rows] == [([None], 1), (None, 500), ([None] * 2, 2)]
+    assert "far larger than the record" in rows[1]["value_error"]
+
+
+def test_large_rows_are_spread_over_batches(broker, topic):
+    with headwater.Producer(broker) as producer:
+        for n in range(7):
+            producer.produce(topic, json.dumps({"a": [None] * 750, "n": n}), key=str(n), partition=0)
+    options = {"value_format": "json", "value_schema": WIDE, "key_format": "json"}
+    with headwater.Consumer(broker, [topic]) as consumer:
+        for source in (headwater.scan(topic, broker, **options), consumer.poll_arrow(**options)):
+            table = pa.table(source)
+            for name in ("key", "n", "offset"):
+                assert [chunk.to_pylist() for chunk in table[name].chunks] == [[0, 1, 2], [3, 4, 5], [6]]

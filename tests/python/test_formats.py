@@ -282,3 +282,24 @@ def test_all_readers_decode(broker, registry, topic, tmp_path, value_format):
     assert json.loads(server.headwater("consume", *options).stdout) == row | {"ping": {}}
     server.headwater("export", *options, "--to", str(tmp_path / "out"))
     assert pq.read_table(tmp_path / "out", columns=list(row)).to_pylist() == [row]
+
+
+def test_an_invalid_time_affects_only_its_field(broker, registry, topic):
+    schema = {"title": "T", "type": "object", "properties": {"at": {"type": "string", "format": "date-time"}}}
+    send(broker, topic, {"at": "soon", "n": 1}, value_serializer=JSONSerializer(json.dumps(schema), registry))
+    with pytest.warns(RuntimeWarning, match="timestamp is not valid"):
+        (row,) = rows(topic, broker, value_format="auto")
+    assert (row["at"], row["n"]) == (None, 1)
+
+
+def test_consume_shows_an_infinite_date_as_it_is_stored(broker, registry, topic):
+    schema = FIRST | {"fields": [{"name": "day", "type": {"type": "int", "logicalType": "date"}}]}
+    send(broker, topic, {"day": 2**31 - 1}, value_serializer=AvroSerializer(registry, json.dumps(schema)))
+    printed = server.headwater("consume", topic, "-b", broker.bootstrap_servers, "--value-format", "avro")
+    assert json.loads(printed.stdout) == {"day": 2**31 - 1}
+
+
+def test_send_arrow_reports_an_outage_of_the_registry(broker, topic):
+    url = f"http://127.0.0.1:{server.free_port()}"
+    with headwater.Producer(broker) as producer, pytest.raises(headwater.ConnectionFailedError, match="register"):
+        producer.send_arrow(topic, pa.table({"id": [1]}), value_format="avro", schema_registry=url)

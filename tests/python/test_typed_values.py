@@ -181,7 +181,7 @@ def test_fields_named_like_record_columns_get_a_prefix(broker: headwater.Broker,
     fill(broker, topic, [json.dumps({name: name.upper() for name in fields})])
     options: dict[str, Any] = {"value_format": "json", "value_schema": dict.fromkeys(fields, "string")}
     scan = headwater.scan(topic, target, bad_rows="column", **options)
-    typed = ["value_value_key", "value_value", "value_offset", "value_value_error", "value_key", "delay"]
+    typed = ["value_key", "value_value", "value_offset", "value_value_error", "value_value_key", "delay"]
     assert scan.columns[1:8] == [*typed, "value_error"]
     (row,) = pa.table(scan).to_pylist()
     assert [row[name] for name in typed] == [name.upper() for name in fields]

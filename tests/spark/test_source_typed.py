@@ -98,7 +98,7 @@ def test_an_inferred_schema_can_be_reused(read: Read, bootstrap: str, topic: str
     again = read(frame.schema).where("offset = 9")
     assert again.schema == frame.schema
     row = again.selectExpr("id", "value_ID", "value_topic", "value_value_topic", "leg[0].a", "leg[0].value_A").collect()
-    assert tuple(row[0]) == (1, 2, "a", "b", 3, 4)
+    assert tuple(row[0]) == (1, 2, "b", "a", 3, 4)
 
 
 @pytest.fixture

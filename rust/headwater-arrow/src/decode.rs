@@ -89,9 +89,8 @@ enum Records {
 impl Decoder {
     /// Creates a decoder for the columns of `projection`.
     pub fn new(projection: Projection, limits: BatchLimits) -> Decoder {
-        let rows = limits.rows.min(projection.rows_max()).max(1);
         Decoder {
-            limits: BatchLimits { rows, ..limits },
+            limits: BatchLimits { rows: limits.rows.max(1), ..limits },
             times: i64::MIN..=i64::MAX,
             columns: Columns::new(projection),
             buffer: DecompressBuffer::new(),
@@ -141,6 +140,9 @@ impl Decoder {
     /// # Errors
     /// [`DecodeError::Corrupt`]. Drop the collected rows then: they may contain records of the damaged batch.
     pub fn fill(&mut self) -> Result<Filled, DecodeError> {
+        if self.columns.has_rest() {
+            return Ok(Filled::Full);
+        }
         let Some(mut input) = self.input.take() else { return Ok(Filled::UsedUp) };
         let filled = self.fill_from(&mut input);
         if matches!(filled, Ok(Filled::Full)) {
@@ -245,7 +247,8 @@ impl Decoder {
         self.columns.reserve(rows, size.min(self.limits.bytes.saturating_sub(self.columns.bytes())));
     }
 
-    /// Returns the collected rows as a batch, which may be empty.
+    /// Returns the collected rows as a batch, which may be empty. If their typed columns are large, some
+    /// [rows](Decoder::rows) stay for the next call.
     ///
     /// # Errors
     /// [`DecodeError::BadValue`]. [`DecodeError::Arrow`] would be a bug in this crate.
@@ -428,7 +431,7 @@ pub fn decode_fetched(
             batches.push(decoder.take()?);
         }
     }
-    if decoder.rows() > 0 {
+    while decoder.rows() > 0 {
         batches.push(decoder.take()?);
     }
     Ok(batches)

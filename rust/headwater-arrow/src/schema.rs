@@ -9,7 +9,7 @@ use crate::requested_types::as_requested;
 use crate::retype::map_types;
 use crate::typed::{
     BadRows, Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW, ValueSchema,
-    output_names, output_type, width,
+    output_names, output_type,
 };
 
 /// One column of a topic.
@@ -328,15 +328,6 @@ impl Projection {
     /// Returns how to decode the keys or values, if a column needs it.
     pub(crate) fn typed(&self, part: Part) -> Option<&TypedValues> {
         if part == Part::Key { self.key.as_deref() } else { self.typed.as_deref() }
-    }
-
-    /// Returns the maximum number of rows per batch. Each typed column takes space in every row, even for nulls, so
-    /// many columns allow fewer rows.
-    pub(crate) fn rows_max(&self) -> usize {
-        const CELLS_MAX: usize = 8 << 20;
-        let fields: usize =
-            self.key.iter().chain(&self.typed).flat_map(|typed| &typed.fields).map(width).sum();
-        (CELLS_MAX / fields.max(1)).max(1)
     }
 
     /// Returns the layout of keys and values.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use arrow_schema::ArrowError;
 use headwater_arrow::Schemas;
-use headwater_arrow::send::{RecordSink, SendColumns, SendError, ValueFormat, rows_before, send};
+use headwater_arrow::send::{RecordSink, RowProblem, SendColumns, SendError, ValueFormat, rows_before, send};
 use headwater_client::{ProduceError, ProduceRecord, Producer, TopicHandle};
 use headwater_env::Env;
 use pyo3::exceptions::PyKeyboardInterrupt;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::capsule;
 use crate::delivery::Reports;
-use crate::errors::{IntoPyErr, in_context, misuse};
+use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse};
 use crate::runtime::env;
 use crate::signals;
 use crate::wait::{wait, without_gil};
@@ -55,6 +55,9 @@ pub(crate) fn run(
     sent.map_err(|error| {
         let message = error.to_string();
         match error {
+            SendError::Row { problem: RowProblem::NotRegistered { is_outage: true, .. }, .. } => {
+                ExceptionClass::ConnectionFailed.error(py, &message, None, true, false)
+            }
             SendError::Plan(_) | SendError::Row { .. } => {
                 signals::take_raised().unwrap_or_else(|| misuse(py, &message))
             }

@@ -17,8 +17,11 @@ use headwater_record::RecordView;
 
 use crate::requested_types::cast_column;
 use crate::schema::Slot;
-use crate::typed::{Decoded, Part, Undecodable, ValueDecoder};
+use crate::typed::{Decoded, Part, RowsInProgress, Undecodable, ValueDecoder};
 use crate::{BytesLayout, Column, DecodeError, Projection};
+
+/// A batch ends with the row at which its typed columns reach this size. They can be far larger than their records.
+const TYPED_BYTES_MAX: usize = 64 << 20;
 
 /// The buffer that contains a record's bytes, for columns that point into it.
 #[derive(Clone, Copy)]
@@ -45,6 +48,8 @@ pub(crate) struct Columns {
     runs: Vec<Run>,
     blocks: Vec<Buffer>,
     constants: Constants,
+    /// Its last `rows` records are not taken yet.
+    rest: Option<Collected>,
 }
 
 impl Columns {
@@ -70,6 +75,7 @@ impl Columns {
             runs: Vec::new(),
             blocks: Vec::new(),
             constants: Constants::default(),
+            rest: None,
             projection,
         }
     }
@@ -173,32 +179,26 @@ impl Columns {
         }
     }
 
-    /// Returns the appended records as a batch and leaves the columns empty.
+    /// Returns whether [`Columns::take`] has left records for its next call. None may be appended before that.
+    pub(crate) fn has_rest(&self) -> bool {
+        self.rest.is_some()
+    }
+
+    /// Removes the appended records and returns them as a batch; only the first ones if their typed columns are large.
     pub(crate) fn take(&mut self) -> Result<RecordBatch, DecodeError> {
-        let rows = std::mem::take(&mut self.rows);
-        self.bytes = 0;
-        let runs = std::mem::take(&mut self.runs);
-        let blocks: Arc<[Buffer]> = std::mem::take(&mut self.blocks).into();
-        let offsets = Int64Array::from(take_numbers(&mut self.offsets));
-        let headers = self.headers.as_mut().map(HeadersColumn::finish).transpose()?;
-        let keys = self.decode(Part::Key, &blocks, headers.as_ref(), &runs, &offsets)?;
-        let values = self.decode(Part::Value, &blocks, headers.as_ref(), &runs, &offsets)?;
+        let left = std::mem::take(&mut self.rows);
+        let all = self.rest.take().map_or_else(|| self.collect(left), Ok)?;
+        let start = all.rows - left;
+        let (rows, [keys, values]) = self.decode(&all, start)?;
         let decoded =
             |part: &Part| if *part == Part::Key { &keys } else { &values }.as_ref().ok_or_else(absent);
-        let slots: Arc<[Slot]> = self.projection.slots().into();
-        let mut arrays: Vec<ArrayRef> = Vec::with_capacity(slots.len());
-        for slot in &*slots {
-            arrays.push(match slot {
-                Slot::Record(Column::Key) => finish_binary(&mut self.key, &blocks)?,
-                Slot::Record(Column::Value) => finish_binary(&mut self.value, &blocks)?,
-                Slot::Record(Column::Topic) => self.constants.topics(&runs, rows),
-                Slot::Record(Column::Partition) => self.constants.partitions(&runs, rows),
-                Slot::Record(Column::TimestampType) => self.constants.timestamp_types(&runs, rows),
-                Slot::Record(Column::Offset) => Arc::new(offsets.clone()),
-                Slot::Record(Column::Timestamp) => Arc::new(
-                    TimestampMillisecondArray::from(take_numbers(&mut self.timestamps)).with_timezone("UTC"),
-                ),
-                Slot::Record(Column::Headers) => headers.clone().ok_or_else(absent)?,
+        let schema = self.projection.schema();
+        let mut arrays: Vec<ArrayRef> = Vec::with_capacity(schema.fields().len());
+        for (slot, field) in self.projection.slots().iter().zip(schema.fields()) {
+            let array = match slot {
+                Slot::Record(column) => {
+                    all.column(*column, &mut self.constants).ok_or_else(absent)?.slice(start, rows)
+                }
                 Slot::Field(part, index, nested) => {
                     // The fields of a null struct are null themselves.
                     let column = &decoded(part)?.columns[*index];
@@ -206,42 +206,85 @@ impl Columns {
                 }
                 Slot::Error(part) => decoded(part)?.errors.clone(),
                 Slot::Raw(part) => decoded(part)?.raw.clone(),
-            });
+            };
+            arrays.push(cast_column(array, field.data_type())?);
         }
-        for (array, field) in arrays.iter_mut().zip(self.projection.schema().fields()) {
-            *array = cast_column(array.clone(), field.data_type())?;
-        }
+        self.rows = left - rows;
+        self.rest = (self.rows > 0).then_some(all);
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        Ok(RecordBatch::try_new_with_options(self.projection.schema().clone(), arrays, &options)?)
+        Ok(RecordBatch::try_new_with_options(schema.clone(), arrays, &options)?)
     }
 
-    /// Decodes the typed columns, if any are selected.
+    fn collect(&mut self, rows: usize) -> Result<Collected, ArrowError> {
+        self.bytes = 0;
+        let blocks: Arc<[Buffer]> = std::mem::take(&mut self.blocks).into();
+        Ok(Collected {
+            rows,
+            runs: std::mem::take(&mut self.runs),
+            key: self.key.as_mut().map(|key| key.finish(&blocks)).transpose()?,
+            value: self.value.as_mut().map(|value| value.finish(&blocks)).transpose()?,
+            headers: self.headers.as_mut().map(HeadersColumn::finish).transpose()?,
+            offsets: take_numbers(&mut self.offsets).into(),
+            timestamps: take_numbers(&mut self.timestamps).into(),
+        })
+    }
+
+    /// Decodes the typed columns of keys and values from row `start` on. Returns them and the number of their rows.
     fn decode(
         &mut self,
-        part: Part,
-        blocks: &Arc<[Buffer]>,
-        headers: Option<&ArrayRef>,
-        runs: &[Run],
-        offsets: &Int64Array,
-    ) -> Result<Option<Decoded>, DecodeError> {
-        let (typed, column) = match part {
-            Part::Key => (&mut self.typed_key, &mut self.key),
-            Part::Value => (&mut self.typed, &mut self.value),
-        };
-        let Some(typed) = typed else { return Ok(None) };
-        let (values, headers) = (finish_binary(column, blocks)?, headers.map(|headers| headers.as_list()));
-        let decoded = match values.as_binary_opt::<i32>() {
-            Some(values) => typed.decode(values, headers),
-            None => typed.decode(values.as_binary_view(), headers),
-        };
-        decoded.map(Some).map_err(|error| match error {
-            Undecodable::Registry(reason) => DecodeError::Registry(reason),
-            Undecodable::Row { row, reason } => {
-                let (topic, partition) = topic_partition_of(runs, row);
-                let offset = offsets.values().get(row).copied().unwrap_or(-1);
-                DecodeError::BadValue { part, topic, partition, offset, reason }
+        all: &Collected,
+        start: usize,
+    ) -> Result<(usize, [Option<Decoded>; 2]), DecodeError> {
+        let headers = all.headers.as_ref().map(|headers| headers.as_list());
+        let [keys, values] = [(&mut self.typed_key, &all.key), (&mut self.typed, &all.value)]
+            .map(|(decoder, bytes)| Some(decoder.as_mut()?.begin(bytes.as_ref()?, headers)));
+        let mut parts = [keys.transpose()?, values.transpose()?];
+        let (mut end, mut bytes) = (if matches!(parts, [None, None]) { all.rows } else { start }, 0);
+        while end < all.rows && bytes < TYPED_BYTES_MAX {
+            for rows in parts.iter_mut().flatten() {
+                bytes += rows.add(end).map_err(|error| all.locate(error, rows.part(), end))?;
             }
+            end += 1;
+        }
+        let [keys, values] = parts.map(|rows| rows.map(RowsInProgress::finish).transpose());
+        Ok((end - start, [keys?, values?]))
+    }
+}
+
+/// The record columns of one or more batches.
+struct Collected {
+    rows: usize,
+    runs: Vec<Run>,
+    key: Option<ArrayRef>,
+    value: Option<ArrayRef>,
+    headers: Option<ArrayRef>,
+    offsets: Int64Array,
+    timestamps: TimestampMillisecondArray,
+}
+
+impl Collected {
+    fn column(&self, column: Column, constants: &mut Constants) -> Option<ArrayRef> {
+        Some(match column {
+            Column::Key => self.key.clone()?,
+            Column::Value => self.value.clone()?,
+            Column::Topic => constants.topics(&self.runs, self.rows),
+            Column::Partition => constants.partitions(&self.runs, self.rows),
+            Column::TimestampType => constants.timestamp_types(&self.runs, self.rows),
+            Column::Offset => Arc::new(self.offsets.clone()),
+            Column::Timestamp => Arc::new(self.timestamps.clone().with_timezone("UTC")),
+            Column::Headers => self.headers.clone()?,
         })
+    }
+
+    /// Adds the position of a row to its error.
+    fn locate(&self, error: Undecodable, part: Part, row: usize) -> DecodeError {
+        match error {
+            Undecodable::Registry(reason) => DecodeError::Registry(reason),
+            Undecodable::Row(reason) => {
+                let (topic, partition) = topic_partition_of(&self.runs, row);
+                DecodeError::BadValue { part, topic, partition, offset: self.offsets.value(row), reason }
+            }
+        }
     }
 }
 
@@ -255,10 +298,6 @@ fn topic_partition_of(runs: &[Run], row: usize) -> (Arc<str>, i32) {
         }
     }
     ("".into(), -1)
-}
-
-fn finish_binary(column: &mut Option<BinaryColumn>, blocks: &Arc<[Buffer]>) -> Result<ArrayRef, ArrowError> {
-    column.as_mut().ok_or_else(absent)?.finish(blocks)
 }
 
 /// Returns the collected numbers and reserves the same capacity for the next batch.

@@ -50,8 +50,7 @@ impl<'a> AvroRows<'a> {
             Some((last, id)) if last == topic => *id,
             _ => {
                 let subject = format!("{}-value", String::from_utf8_lossy(topic));
-                let id = self.registry.register(&subject, &self.schema);
-                let id = id.map_err(|reason| RowProblem::NotRegistered { subject, reason })?;
+                let id = self.registry.register(&subject, &self.schema)?;
                 self.last.insert((topic.to_vec(), id)).1
             }
         };

@@ -97,6 +97,8 @@ pub enum RowProblem {
         subject: String,
         /// The registry's error.
         reason: String,
+        /// Whether the registry has failed or cannot be reached, so that a later attempt may succeed.
+        is_outage: bool,
     },
     /// The value cannot be represented in JSON.
     #[error("{reason}")]

@@ -10,33 +10,33 @@ use super::formats::Datum;
 use super::json::{Json, Value};
 use super::nested::{Lists, Maps, Structs};
 use super::primitives::leaf;
-use super::row::Problems;
+use super::row::RowState;
 
 /// Maximum number of characters of an invalid value in an error message.
 const SHOWN_CHARS: usize = 200;
 
 /// A column that collects values and is then converted to an array.
 pub(super) trait Column: Send {
-    /// Appends the next value, which is not null. Invalid fields inside it become null and are added to `problems`.
+    /// Appends the next value, which is not null. Invalid fields inside it become null and are added to `state`.
     ///
     /// # Errors
     /// The value as a whole is invalid. Part of it may have been appended, and the position of the reader is undefined:
     /// the caller must truncate the column and reset the reader.
-    fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String>;
+    fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String>;
 
     /// Appends a decoded value, which may be null. Fails like [`Column::read`].
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String>;
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String>;
 
     /// Appends a null.
     fn null(&mut self);
 
     /// Appends the next value, which may be null.
-    fn read_or_null(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
+    fn read_or_null(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String> {
         if json.null() {
             self.null();
             return Ok(());
         }
-        self.read(json, problems)
+        self.read(json, state)
     }
 
     /// Returns the number of values.
@@ -51,19 +51,21 @@ pub(super) trait Column: Send {
 
 /// The values of a column, with a placeholder for each null. See [`Column`] for the methods.
 pub(super) trait Values: Send {
-    fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String>;
+    fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String>;
 
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
-        self.convert(datum, problems)
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        self.convert(datum, state)
     }
 
     /// Appends a value of another type through its JSON text, so that all formats convert alike.
     #[cold]
-    fn convert(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
-        match datum.invalid() {
-            Some(reason) => Err(reason.to_owned()),
-            None => self.read(&mut Json::new(&datum.to_json()), problems),
+    fn convert(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        if let Some(reason) = datum.invalid() {
+            return Err(reason.to_owned());
         }
+        let text = datum.to_json();
+        state.add_bytes(text.len())?;
+        self.read(&mut Json::new(&text), state)
     }
 
     /// Appends a placeholder.
@@ -86,17 +88,17 @@ pub(super) fn nullable(values: impl Values + 'static) -> Box<dyn Column> {
 }
 
 impl<V: Values> Column for Nullable<V> {
-    fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
-        self.values.read(json, problems)?;
+    fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String> {
+        self.values.read(json, state)?;
         self.nulls.append_non_null();
         Ok(())
     }
 
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
         if datum.is_null() {
             self.null();
         } else {
-            self.values.put(datum, problems)?;
+            self.values.put(datum, state)?;
             self.nulls.append_non_null();
         }
         Ok(())

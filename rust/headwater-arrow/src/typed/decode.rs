@@ -9,21 +9,17 @@ use arrow_schema::ArrowError;
 
 use super::formats::{Content, Datum, Part, Reader, Writer, framing_hint};
 use super::json::Json;
-use super::row::{Problems, Row};
+use super::row::{Row, RowState, width};
 use super::shape::Comparison;
 use super::{BadRows, TypedValues};
 
 /// Maximum length of an error reason in characters: field names can be long, and a row can have many errors.
 const REASON_CHARS: usize = 300;
 
-/// Why a batch cannot be decoded.
+/// Why a value cannot be decoded.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Undecodable {
-    /// Rows are counted from the first value of the batch.
-    Row {
-        row: usize,
-        reason: String,
-    },
+    Row(String),
     Registry(String),
 }
 
@@ -46,31 +42,23 @@ pub(crate) struct ValueDecoder {
     reader: Reader,
     /// The last writer, and those of its fields that the guard rejects.
     misfits: Option<(Arc<Writer>, Misfits)>,
+    comparison: Comparison,
 }
 
 type Misfits = Vec<(usize, String)>;
 
 /// A sequence of nullable values.
-pub(crate) trait Values {
-    fn count(&self) -> usize;
+trait Values {
     fn get(&self, row: usize) -> Option<&[u8]>;
 }
 
 impl Values for BinaryArray {
-    fn count(&self) -> usize {
-        self.len()
-    }
-
     fn get(&self, row: usize) -> Option<&[u8]> {
         self.is_valid(row).then(|| self.value(row))
     }
 }
 
 impl Values for BinaryViewArray {
-    fn count(&self) -> usize {
-        self.len()
-    }
-
     fn get(&self, row: usize) -> Option<&[u8]> {
         self.is_valid(row).then(|| self.value(row))
     }
@@ -79,76 +67,55 @@ impl Values for BinaryViewArray {
 impl ValueDecoder {
     pub(crate) fn new(typed: &TypedValues, part: Part) -> ValueDecoder {
         let reader = Reader::new(&typed.decoding, part, true);
-        ValueDecoder { typed: typed.clone(), row: None, part, reader, misfits: None }
-    }
-
-    /// Decodes all of `values`. In [`BadRows::Fail`] mode, returns an error for the first invalid row.
-    pub(crate) fn decode(
-        &mut self,
-        values: &impl Values,
-        headers: Option<&ListArray>,
-    ) -> Result<Decoded, Undecodable> {
-        let mut columns = match self.row.take() {
-            Some(row) => row,
-            None => Row::new(&self.typed.fields).map_err(|error| failed(0, &error))?,
-        };
-        let mut errors = StringBuilder::with_capacity(values.count(), 0);
-        let mut raw = BinaryBuilder::with_capacity(values.count(), 0);
-        let (mut problems, mut comparison) = (Problems::default(), Comparison::default());
-        for row in 0..values.count() {
-            let value = values.get(row);
-            let header = headers.and_then(|headers| schema_header(headers, row, self.part));
-            if let Some(value) = value {
-                self.reader.prepare(value, header).map_err(Undecodable::Registry)?;
-            }
-            let reason = match value
-                .map(|value| self.read(&mut columns, value, header, &mut problems, &mut comparison))
-            {
-                Some(Ok(())) => (!problems.is_empty()).then(|| problems.to_string()),
-                Some(Err(reason)) => {
-                    columns.null();
-                    Some(reason)
-                }
-                None => {
-                    columns.null();
-                    None
-                }
-            };
-            match reason.map(shortened) {
-                Some(reason) if self.typed.bad_rows == BadRows::Fail => {
-                    return Err(Undecodable::Row { row, reason });
-                }
-                reason => {
-                    raw.append_option(value.filter(|_| reason.is_some()));
-                    errors.append_option(reason);
-                }
-            }
+        ValueDecoder {
+            typed: typed.clone(),
+            row: None,
+            part,
+            reader,
+            misfits: None,
+            comparison: Comparison::default(),
         }
-        let arrays = columns.finish().map_err(|error| failed(0, &error))?;
-        self.row = Some(columns);
-        Ok(Decoded { columns: arrays, errors: Arc::new(errors.finish()), raw: Arc::new(raw.finish()) })
     }
 
-    /// Adds a row for `value`, and replaces `problems` with those of its fields.
+    /// Begins a batch with some of `values`, which are bytes.
+    pub(crate) fn begin<'a>(
+        &'a mut self,
+        values: &'a dyn Array,
+        headers: Option<&'a ListArray>,
+    ) -> Result<RowsInProgress<'a>, ArrowError> {
+        Ok(RowsInProgress {
+            columns: self.row.take().map_or_else(|| Row::new(&self.typed.fields), Ok)?,
+            width: self.typed.fields.iter().map(width).sum(),
+            errors: StringBuilder::with_capacity(values.len(), 0),
+            raw: BinaryBuilder::with_capacity(values.len(), 0),
+            values: match values.as_binary_opt::<i32>() {
+                Some(values) => values,
+                None => values.as_binary_view(),
+            },
+            headers,
+            state: RowState::default(),
+            decoder: self,
+        })
+    }
+
+    /// Adds a row for `value`, and the problems of its fields to `state`.
     fn read(
         &mut self,
         columns: &mut Row,
         value: &[u8],
         header: Option<&[u8]>,
-        problems: &mut Problems,
-        comparison: &mut Comparison,
+        state: &mut RowState,
     ) -> Result<(), String> {
-        problems.clear();
         match self.reader.read(value, header)? {
             (Content::Json(text), _) => {
                 let (mut json, rows) = (Json::new(&text), columns.rows());
                 let read = columns
-                    .read(&mut json, problems)
+                    .read(&mut json, state)
                     .and_then(|()| json.end().inspect_err(|_| columns.truncate(rows)));
                 read.map_err(|malformed| format!("not a JSON object: {malformed}{}", framing_hint(&text)))?;
                 if let Some(guard) = &self.typed.guard {
-                    guard.compare(&text, comparison);
-                    problems.add_others(&mut comparison.problems);
+                    guard.compare(&text, &mut self.comparison);
+                    state.problems.add_others(&mut self.comparison.problems);
                 }
             }
             (Content::Datum { datum: Datum::Record(names, fields), .. }, Some(writer)) => {
@@ -159,16 +126,68 @@ impl ValueDecoder {
                         &self.misfits.get_or_insert_with(|| (writer.clone(), guard.misfits(declared))).1
                     {
                         if fields.get(*index).is_some_and(|field| !field.is_null()) {
-                            problems.add(&names[*index], reason.clone());
+                            state.problems.add(&names[*index], reason.clone());
                         }
                     }
                 }
-                columns.put(names, &fields, problems);
+                columns.put(names, &fields, state);
             }
             (Content::Datum { datum: Datum::Null, .. }, _) => columns.null(),
             (Content::Datum { .. }, _) => return Err("not a record".to_owned()),
         }
         Ok(())
+    }
+}
+
+/// The typed columns of a batch under construction.
+pub(crate) struct RowsInProgress<'a> {
+    decoder: &'a mut ValueDecoder,
+    values: &'a dyn Values,
+    headers: Option<&'a ListArray>,
+    columns: Row,
+    width: usize,
+    errors: StringBuilder,
+    raw: BinaryBuilder,
+    state: RowState,
+}
+
+impl RowsInProgress<'_> {
+    pub(crate) fn part(&self) -> Part {
+        self.decoder.part
+    }
+
+    /// Adds the value with this index, and returns the size of its row. In [`BadRows::Fail`] mode, a bad value fails.
+    pub(crate) fn add(&mut self, index: usize) -> Result<usize, Undecodable> {
+        let RowsInProgress { decoder, columns, state, .. } = self;
+        let Some(value) = self.values.get(index) else {
+            columns.null();
+            self.raw.append_null();
+            self.errors.append_null();
+            return Ok(self.width);
+        };
+        let header = self.headers.and_then(|headers| schema_header(headers, index, decoder.part));
+        decoder.reader.prepare(value, header).map_err(Undecodable::Registry)?;
+        state.begin(value.len());
+        let reason = match decoder.read(columns, value, header, state) {
+            Ok(()) => (!state.problems.is_empty()).then(|| state.problems.to_string()),
+            Err(reason) => {
+                columns.null();
+                Some(reason)
+            }
+        };
+        match reason.map(shortened) {
+            Some(reason) if decoder.typed.bad_rows == BadRows::Fail => Err(Undecodable::Row(reason)),
+            reason => {
+                self.raw.append_option(reason.is_some().then_some(value));
+                self.errors.append_option(reason);
+                Ok(self.width + state.bytes)
+            }
+        }
+    }
+
+    pub(crate) fn finish(mut self) -> Result<Decoded, ArrowError> {
+        let columns = self.decoder.row.insert(self.columns).finish()?;
+        Ok(Decoded { columns, errors: Arc::new(self.errors.finish()), raw: Arc::new(self.raw.finish()) })
     }
 }
 
@@ -181,11 +200,6 @@ pub(super) fn schema_header(headers: &ListArray, row: usize, part: Part) -> Opti
         let is_id = pairs.column(0).as_string::<i32>().value(index) == part.header();
         pairs.column(1).as_binary::<i32>().get(index).filter(|_| is_id)
     })
-}
-
-/// Converts an Arrow error, which would be a bug in this crate.
-fn failed(row: usize, error: &ArrowError) -> Undecodable {
-    Undecodable::Row { row, reason: error.to_string() }
 }
 
 fn shortened(mut reason: String) -> String {

@@ -186,8 +186,12 @@ impl Inferred {
             self.declare(*part, writer)?;
             writers.insert(0, writer.clone());
             writers.truncate(WRITERS_MAX);
+            if let Content::Json(text) = &content {
+                self.of(*part).compare_value(text, true, comparison);
+            }
         }
-        Ok(bad)
+        let has_invalid_time = std::mem::take(&mut comparison.has_invalid_time);
+        Ok(bad.or_else(|| has_invalid_time.then(|| note("a date or timestamp is not valid"))))
     }
 
     /// Returns whether the text is a valid object.

@@ -35,7 +35,7 @@ mod type_names;
 
 use arrow_schema::Fields;
 pub use ddl::DdlError;
-pub(crate) use decode::{Decoded, Undecodable, ValueDecoder};
+pub(crate) use decode::{Decoded, RowsInProgress, Undecodable, ValueDecoder};
 pub use formats::{Decoding, Definition, Encoding, Envelope, Format, Part, Schemas, TextDecoder};
 pub use infer::{Coverage, InferError, Inferred};
 pub(crate) use names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, output_names, output_type};
@@ -66,13 +66,5 @@ pub(crate) struct TypedValues {
 impl TypedValues {
     pub(crate) fn new(schema: &ValueSchema, bad_rows: BadRows, decoding: Decoding) -> TypedValues {
         TypedValues { fields: schema.fields().clone(), bad_rows, guard: schema.guard.clone(), decoding }
-    }
-}
-
-/// Returns the number of arrays that a null in this field takes space in.
-pub(crate) fn width(field: &arrow_schema::FieldRef) -> usize {
-    match field.data_type() {
-        arrow_schema::DataType::Struct(fields) => 1 + fields.iter().map(width).sum::<usize>(),
-        _ => 1,
     }
 }

@@ -37,16 +37,13 @@ pub(crate) fn output_type(data_type: &DataType) -> DataType {
     })
 }
 
-/// Returns a name for each field that is not in `taken`, which holds folded names, and not used by another field.
+/// Returns a name for each field that is not in `taken`, which holds folded names, and not used by an earlier field.
+/// Later fields do not matter, so a column keeps its meaning when a table gets more fields.
 fn unique_names(fields: &Fields, mut taken: HashSet<String>) -> Vec<String> {
-    let folded: Vec<String> = fields.iter().map(|field| folded(field.name())).collect();
-    // A field keeps its name if no record column has it, even if an earlier field would get the same name with a
-    // prefix.
-    let own: HashSet<&String> = folded.iter().filter(|name| !taken.contains(*name)).collect();
     let mut names = Vec::with_capacity(fields.len());
-    for (field, folded) in fields.iter().zip(&folded) {
-        let (mut name, mut key) = (field.name().clone(), folded.clone());
-        while taken.contains(&key) || (key != *folded && own.contains(&key)) {
+    for field in fields {
+        let (mut name, mut key) = (field.name().clone(), folded(field.name()));
+        while taken.contains(&key) {
             name.insert_str(0, "value_");
             key.insert_str(0, "value_");
         }
@@ -88,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_name_in_use_is_not_given_to_another_field() {
-        assert_eq!(named(&["key", "value_key"]), ["value_value_key", "value_key"]);
+        assert_eq!(named(&["key", "value_key"]), ["value_key", "value_value_key"]);
         assert_eq!(named(&["value_key", "key"]), ["value_key", "value_value_key"]);
     }
 
@@ -100,8 +97,8 @@ mod tests {
             ["value_Partition", "value_KEY", "value_Timestamp_Type", "value_Value_Error"]
         );
         assert_eq!(named(&["id", "ID", "Id"]), ["id", "value_ID", "value_value_Id"]);
-        assert_eq!(named(&["id", "ID", "Value_Id"]), ["id", "value_value_ID", "Value_Id"]);
-        assert_eq!(named(&["Key", "VALUE_KEY"]), ["value_value_Key", "VALUE_KEY"]);
+        assert_eq!(named(&["id", "ID", "Value_Id"]), ["id", "value_ID", "value_Value_Id"]);
+        assert_eq!(named(&["Key", "VALUE_KEY"]), ["value_Key", "value_VALUE_KEY"]);
         assert_eq!(named(&["Straße", "STRASSE", "größe", "GRÖSSE", "GRÖßE"])[4], "value_GRÖßE");
         assert_eq!(named(&["σας", "ΣΑΣ", "İd", "ıD"]), ["σας", "value_ΣΑΣ", "İd", "value_ıD"]);
     }

@@ -11,18 +11,7 @@ use super::columns::{Column, Offsets, Values, column_of, mismatch};
 use super::formats::Datum;
 use super::json::Json;
 use super::primitives::Strings;
-use super::row::{Problems, Row};
-use super::width;
-
-/// The most values in the lists or maps of a column. A null of one byte takes space in every field of a struct.
-const CELLS_MAX: usize = 128 << 20;
-
-fn check_room(elements: usize, width: usize) -> Result<(), String> {
-    if elements.saturating_mul(width) > CELLS_MAX {
-        return Err("too many elements for one batch; read smaller batches".to_owned());
-    }
-    Ok(())
-}
+use super::row::{Row, RowState, width};
 
 /// A column of lists. An invalid element makes the whole list null, as in Spark: omitting it would move the others.
 pub(super) struct Lists<O> {
@@ -44,20 +33,18 @@ impl<O: OffsetSizeTrait> Lists<O> {
 }
 
 impl<O: OffsetSizeTrait> Values for Lists<O> {
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
-        let Datum::List(items) = datum else { return self.convert(datum, problems) };
-        check_room(self.elements.len() + items.len(), self.width)?;
-        items.iter().try_for_each(|item| self.elements.put(item, problems))?;
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let Datum::List(items) = datum else { return self.convert(datum, state) };
+        state.add_bytes(items.len() * self.width)?;
+        items.iter().try_for_each(|item| self.elements.put(item, state))?;
         self.offsets.add(self.elements.len())
     }
 
-    fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
+    fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String> {
         let Some(mut more) = json.open_array() else { return Err(mismatch("an array", &json.value()?)) };
-        let mut count = self.elements.len();
         while more {
-            count += 1;
-            check_room(count, self.width)?;
-            self.elements.read_or_null(json, problems)?;
+            state.add_bytes(self.width)?;
+            self.elements.read_or_null(json, state)?;
             more = json.more_elements()?;
         }
         self.offsets.add(self.elements.len())
@@ -91,17 +78,17 @@ impl Structs {
 }
 
 impl Values for Structs {
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
-        let Datum::Record(names, fields) = datum else { return self.convert(datum, problems) };
-        self.row.put(names, fields, problems);
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let Datum::Record(names, fields) = datum else { return self.convert(datum, state) };
+        self.row.put(names, fields, state);
         Ok(())
     }
 
-    fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
+    fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String> {
         if !json.at_object() {
             return Err(mismatch("an object", &json.value()?));
         }
-        Ok(self.row.read(json, problems)?)
+        Ok(self.row.read(json, state)?)
     }
 
     fn skip(&mut self) {
@@ -135,7 +122,7 @@ impl Maps {
         Ok(Maps {
             entries: entries.clone(),
             pair: pair.clone(),
-            width: width(value),
+            width: width(key) + width(value),
             keys: Strings::new(key.data_type()),
             values: column_of(value)?,
             offsets: Offsets::new(),
@@ -148,23 +135,23 @@ fn no_pair() -> ArrowError {
 }
 
 impl Values for Maps {
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
-        let Datum::Map(entries) = datum else { return self.convert(datum, problems) };
-        check_room(self.keys.len() + entries.len(), self.width)?;
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let Datum::Map(entries) = datum else { return self.convert(datum, state) };
         for (key, value) in entries {
+            state.add_bytes(key.len() + self.width)?;
             self.keys.push_str(key)?;
-            self.values.put(value, problems)?;
+            self.values.put(value, state)?;
         }
         self.offsets.add(self.keys.len())
     }
 
-    fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), String> {
+    fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String> {
         let Some(mut more) = json.open_object() else { return Err(mismatch("an object", &json.value()?)) };
         let start = self.keys.len();
         while more {
-            check_room(self.keys.len() + 1, self.width)?;
+            state.add_bytes(self.width)?;
             self.keys.push(json.name()?)?;
-            self.values.read_or_null(json, problems)?;
+            self.values.read_or_null(json, state)?;
             more = json.more_fields()?;
         }
         let mut seen = HashSet::new();

@@ -32,7 +32,7 @@ use super::columns::{Column, Offsets, Values, mismatch, nullable, shown};
 use super::formats::Datum;
 use super::json::{Json, Text, Value};
 use super::numbers::{integer, is_number, is_whole, not_finite};
-use super::row::Problems;
+use super::row::RowState;
 use super::time_zone::Zone;
 use super::{encoding, type_names};
 
@@ -95,9 +95,7 @@ pub(super) fn leaf(field: &Field) -> Result<Box<dyn Column>, ArrowError> {
         DataType::Decimal128(precision, scale) => decimal::<Decimal128Type>(field, *precision, *scale),
         DataType::Decimal256(precision, scale) => decimal::<Decimal256Type>(field, *precision, *scale),
         DataType::Date32 => primitive::<Date32Type>(data_type, |value| match value {
-            Value::Text(text) => {
-                text.resolve().ok().filter(|text| is_date(text)).and_then(|text| Date32Type::parse(&text))
-            }
+            Value::Text(text) => date(&text.resolve().ok()?),
             Value::Word(word) => encoding::date(word),
             Value::Nested(_) => None,
         }),
@@ -227,9 +225,9 @@ fn native<P: ArrowPrimitiveType>(datum: &Datum<'_>, data_type: &DataType) -> Opt
     }
 }
 
-fn is_date(text: &str) -> bool {
+pub(super) fn date(text: &str) -> Option<i32> {
     let bytes = text.as_bytes();
-    bytes.len() == 10 && bytes[4] == b'-' && bytes[7] == b'-'
+    (bytes.len() == 10 && bytes[4] == b'-' && bytes[7] == b'-').then(|| Date32Type::parse(text))?
 }
 
 impl<P, F> Values for Primitive<P, F>
@@ -237,13 +235,13 @@ where
     P: ArrowPrimitiveType,
     F: Fn(&Value<'_>) -> Option<P::Native> + Send,
 {
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
-        let Some(value) = native::<P>(datum, &self.data_type) else { return self.convert(datum, problems) };
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let Some(value) = native::<P>(datum, &self.data_type) else { return self.convert(datum, state) };
         self.values.push(value);
         Ok(())
     }
 
-    fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
+    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
         let value = json.value()?;
         match (self.read)(&value) {
             Some(value) => self.values.push(value),
@@ -280,7 +278,7 @@ fn take<T>(values: &mut Vec<T>) -> Vec<T> {
 struct Nulls(usize);
 
 impl Values for Nulls {
-    fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
+    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
         Err(mismatch("null", &json.value()?))
     }
 
@@ -300,13 +298,13 @@ impl Values for Nulls {
 struct Booleans(BooleanBufferBuilder);
 
 impl Values for Booleans {
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
-        let Datum::Boolean(value) = datum else { return self.convert(datum, problems) };
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let Datum::Boolean(value) = datum else { return self.convert(datum, state) };
         self.0.append(*value);
         Ok(())
     }
 
-    fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
+    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
         let value = json.value()?;
         match value {
             Value::Word(b"true") => self.0.append(true),
@@ -362,14 +360,14 @@ impl Strings {
 }
 
 impl Values for Strings {
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
         match datum {
-            Datum::Text(text) => self.push_str(text),
-            _ => self.convert(datum, problems),
+            Datum::Text(text) => state.add_bytes(text.len()).and_then(|()| self.push_str(text)),
+            _ => self.convert(datum, state),
         }
     }
 
-    fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
+    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
         if !json.at_text() {
             json.copy_to(&mut self.text)?;
             return self.offsets.add(self.text.len());
@@ -410,16 +408,18 @@ impl Bytes {
 }
 
 impl Values for Bytes {
-    fn put(&mut self, datum: &Datum<'_>, problems: &mut Problems) -> Result<(), String> {
-        match datum {
-            Datum::Bytes(bytes) => self.bytes.extend_from_slice(bytes),
-            Datum::Text(text) => self.bytes.extend_from_slice(text.as_bytes()),
-            _ => return self.convert(datum, problems),
-        }
+    fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
+        let bytes = match datum {
+            Datum::Bytes(bytes) => bytes,
+            Datum::Text(text) => text.as_bytes(),
+            _ => return self.convert(datum, state),
+        };
+        state.add_bytes(bytes.len())?;
+        self.bytes.extend_from_slice(bytes);
         self.offsets.add(self.bytes.len())
     }
 
-    fn read(&mut self, json: &mut Json<'_>, _: &mut Problems) -> Result<(), String> {
+    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
         let value = json.value()?;
         let Value::Text(text) = value else { return Err(mismatch("binary", &value)) };
         if STANDARD.decode_vec(&*text.resolve()?, &mut self.bytes).is_err() {

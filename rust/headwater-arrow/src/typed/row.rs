@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use arrow_array::ArrayRef;
-use arrow_schema::{ArrowError, Fields};
+use arrow_schema::{ArrowError, DataType, FieldRef, Fields};
 
 use super::columns::{Column, column_of};
 use super::formats::{self, Datum};
@@ -13,6 +13,50 @@ use super::json::{Json, Malformed, Text};
 
 /// Maximum number of problems stored per row: a list may have a million elements with one problem each.
 const PROBLEMS_MAX: usize = 8;
+/// The size that a record of any length may have as a row, per byte: that of a list of single digits.
+const GROWTH_USUAL: usize = 8;
+/// How much larger a row may be, per byte and in all. A null of one byte takes space in every field of a struct.
+const GROWTH_MAX: usize = 8 << 10;
+const EXTRA_BYTES_MAX: usize = 64 << 20;
+/// Longer field names count towards the size of each row, because JSON output repeats them.
+const NAME_BYTES_USUAL: usize = 32;
+
+/// Returns the bytes that each value of a field takes, even a null.
+pub(super) fn width(field: &FieldRef) -> usize {
+    let own = match field.data_type() {
+        DataType::Struct(fields) => size_of::<i32>() + fields.iter().map(width).sum::<usize>(),
+        other => other.primitive_width().unwrap_or(size_of::<i32>()),
+    };
+    own + field.name().len().saturating_sub(NAME_BYTES_USUAL)
+}
+
+/// The problems and the size of the row that is being added.
+#[derive(Default)]
+pub(super) struct RowState {
+    pub(super) problems: Problems,
+    /// The size of its elements and decoded strings. Strings of JSON are no larger than the record, and do not count.
+    pub(super) bytes: usize,
+    bytes_max: usize,
+}
+
+impl RowState {
+    /// Begins the row for a record of this length.
+    pub(super) fn begin(&mut self, length: usize) {
+        self.problems.clear();
+        self.bytes = 0;
+        self.bytes_max = GROWTH_USUAL * length + (GROWTH_MAX * (length + 8)).min(EXTRA_BYTES_MAX);
+    }
+
+    /// Accounts for memory before it is allocated.
+    #[inline]
+    pub(super) fn add_bytes(&mut self, bytes: usize) -> Result<(), String> {
+        if bytes > self.bytes_max - self.bytes {
+            return Err("the row would be far larger than the record; select fewer fields".to_owned());
+        }
+        self.bytes += bytes;
+        Ok(())
+    }
+}
 
 /// The errors of the fields in a row.
 #[derive(Default)]
@@ -87,9 +131,9 @@ impl Row {
         self.rows
     }
 
-    /// Reads an object. An invalid field becomes null and is added to `problems`. After an error no row is added.
-    pub(super) fn read(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), Malformed> {
-        let result = self.read_fields(json, problems);
+    /// Reads an object. An invalid field becomes null and is added to `state`. After an error no row is added.
+    pub(super) fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), Malformed> {
+        let result = self.read_fields(json, state);
         match result {
             Ok(()) => self.rows += 1,
             Err(_) => self.truncate(self.rows),
@@ -97,8 +141,8 @@ impl Row {
         result
     }
 
-    /// Adds a decoded record. An invalid field becomes null and is added to `problems`.
-    pub(super) fn put(&mut self, names: &formats::Names, fields: &[Datum<'_>], problems: &mut Problems) {
+    /// Adds a decoded record. An invalid field becomes null and is added to `state`.
+    pub(super) fn put(&mut self, names: &formats::Names, fields: &[Datum<'_>], state: &mut RowState) {
         if !Arc::ptr_eq(names, &self.sources.0) {
             self.sources = (names.clone(), vec![None; self.columns.len()]);
             for (field, name) in names.iter().enumerate() {
@@ -109,29 +153,29 @@ impl Row {
         }
         for ((column, source), name) in self.columns.iter_mut().zip(&self.sources.1).zip(&self.names.ordered)
         {
-            let known = problems.len();
-            match column.put(source.map_or(&Datum::Null, |index| &fields[index]), problems) {
-                Ok(()) if problems.len() == known => {}
-                Ok(()) => problems.add_parent(known, name),
+            let known = state.problems.len();
+            match column.put(source.map_or(&Datum::Null, |index| &fields[index]), state) {
+                Ok(()) if state.problems.len() == known => {}
+                Ok(()) => state.problems.add_parent(known, name),
                 Err(reason) => {
                     column.truncate(self.rows);
                     column.null();
-                    problems.found.truncate(known);
-                    problems.add(name, format!(": {reason}"));
+                    state.problems.found.truncate(known);
+                    state.problems.add(name, format!(": {reason}"));
                 }
             }
         }
         self.rows += 1;
     }
 
-    fn read_fields(&mut self, json: &mut Json<'_>, problems: &mut Problems) -> Result<(), Malformed> {
+    fn read_fields(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), Malformed> {
         let mut more = json.open_object().ok_or_else(|| json.malformed("expected a JSON object"))?;
         let mut guess = 0;
         while more {
             let name = json.name()?;
             match self.names.find(name, guess) {
                 Some(index) => {
-                    self.read_field(index, json, problems)?;
+                    self.read_field(index, json, state)?;
                     guess = index + 1;
                 }
                 None => drop(json.value()?),
@@ -148,20 +192,20 @@ impl Row {
         &mut self,
         index: usize,
         json: &mut Json<'_>,
-        problems: &mut Problems,
+        state: &mut RowState,
     ) -> Result<(), Malformed> {
         let column = &mut self.columns[index];
         let start = json.position();
-        let known = problems.found.len();
+        let known = state.problems.found.len();
         let reason = if column.len() > self.rows {
             " occurs twice".to_owned()
         } else if json.null() {
             column.null();
             return Ok(());
         } else {
-            match column.read(json, problems) {
+            match column.read(json, state) {
                 Ok(()) => {
-                    problems.add_parent(known, self.names.get(index));
+                    state.problems.add_parent(known, self.names.get(index));
                     return Ok(());
                 }
                 Err(reason) => format!(": {reason}"),
@@ -169,8 +213,8 @@ impl Row {
         };
         column.truncate(self.rows);
         column.null();
-        problems.found.truncate(known);
-        problems.add(self.names.get(index), reason);
+        state.problems.found.truncate(known);
+        state.problems.add(self.names.get(index), reason);
         json.rewind(start);
         json.value().map(drop)
     }

@@ -22,7 +22,9 @@ use super::ddl::map_of;
 use super::formats::Scalar;
 use super::json::{Json, Malformed, Text, Value};
 use super::numbers::{Numbers, not_finite};
+use super::primitives::date;
 use super::row::Problems;
+use super::time_zone::Zone;
 use super::type_names;
 
 /// Values nested more deeply than this stay JSON text.
@@ -69,6 +71,8 @@ impl From<Objects> for Vec<(String, Shape)> {
 pub(super) struct Comparison {
     /// Whether the value is invalid, or merging it would change the shape.
     pub(super) is_new: bool,
+    /// Whether it has a text that is not the date or timestamp that a schema declares.
+    pub(super) has_invalid_time: bool,
     /// The fields that the types of the shape cannot hold.
     pub(super) problems: Problems,
     // The indexes of the fields found so far in each enclosing object.
@@ -110,7 +114,7 @@ impl Objects {
 
     /// Compares a value with the shape. With `is_partial`, fields that the shape does not have are no problem.
     pub(super) fn compare_value(&self, value: &[u8], is_partial: bool, result: &mut Comparison) {
-        result.is_new = false;
+        (result.is_new, result.has_invalid_time) = (false, false);
         result.problems.clear();
         result.found.clear();
         let mut json = Json::new(value);
@@ -288,6 +292,13 @@ impl Shape {
             _ => {}
         }
         let value = json.value()?;
+        if let (Shape::Declared(scalar), Value::Text(text)) = (self, value) {
+            result.has_invalid_time |= match scalar {
+                Scalar::Date => text.resolve().is_ok_and(|text| date(&text).is_none()),
+                Scalar::Timestamp { .. } => text.resolve().is_ok_and(|text| Zone::UTC.time(&text).is_none()),
+                _ => false,
+            };
+        }
         let merged = match (self, Shape::of_leaf(value)) {
             (_, Some(Shape::Null)) => return Ok(None),
             (_, None) | (Shape::List(_) | Shape::Object(_), _) => Shape::Mixed,

@@ -12,13 +12,15 @@ use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 pub(super) struct Zone(Option<TimeZone>);
 
 impl Zone {
+    pub(super) const UTC: Zone = Zone(Some(TimeZone::UTC));
+
     /// Parses `UTC`, an offset such as `+02:00`, or a name such as `Europe/Berlin`.
     ///
     /// Names are looked up in the system's time zone database, or in the built-in one if the system has none.
     pub(super) fn parse(name: Option<&str>) -> Result<Zone, ArrowError> {
         let Some(name) = name else { return Ok(Zone(None)) };
         if matches!(name, "UTC" | "Etc/UTC" | "GMT" | "Z") {
-            return Ok(Zone(Some(TimeZone::UTC)));
+            return Ok(Zone::UTC);
         }
         let zone = DateTimeParser::new().parse_time_zone(name);
         zone.map(|zone| Zone(Some(zone))).map_err(|error| ArrowError::ParseError(error.to_string()))

@@ -149,8 +149,7 @@ impl<'a> Decoder<'a, '_> {
             Kind::Text => slot.fill(text(self.bytes()?)?),
             other => slot.fill(self.other(other, depth + 1)?),
         }
-        self.progress.interpret(ty, slot);
-        Ok(())
+        self.progress.interpret(ty, slot)
     }
 
     fn other(&mut self, kind: &'a Kind, depth: usize) -> Read<Datum<'a>> {

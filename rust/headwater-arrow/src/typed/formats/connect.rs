@@ -104,10 +104,10 @@ impl<'a> Decoder<'a, '_> {
             _ => {
                 let value = self.json.value().ok()?;
                 leaf(ty, value)
-                    .unwrap_or_else(|| self.progress.invalid("the type of its schema", value.source()))
+                    .or_else(|| self.progress.invalid("the type of its schema", value.source().into()).ok())?
             }
         };
-        self.progress.interpret(ty, &mut datum);
+        self.progress.interpret(ty, &mut datum).ok()?;
         Some(datum)
     }
 

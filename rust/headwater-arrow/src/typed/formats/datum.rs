@@ -41,8 +41,8 @@ pub(crate) enum Datum<'a> {
     List(Vec<Datum<'a>>),
     Map(Vec<(Cow<'a, str>, Datum<'a>)>),
     Record(&'a Names, Box<[Datum<'a>]>),
-    /// Why the value is not valid for its type. The rest of the record is readable.
-    Invalid(String),
+    /// Why the value is not valid for its type, and its JSON text. The rest of the record is readable.
+    Invalid(Box<(String, Vec<u8>)>),
 }
 
 impl<'a> Datum<'a> {
@@ -81,7 +81,7 @@ impl<'a> Datum<'a> {
     /// Returns the reason of the first invalid value inside.
     pub(crate) fn invalid(&self) -> Option<&str> {
         match self {
-            Datum::Invalid(reason) => Some(reason),
+            Datum::Invalid(invalid) => Some(&invalid.0),
             Datum::List(items) => items.iter().find_map(Datum::invalid),
             Datum::Record(_, fields) => fields.iter().find_map(Datum::invalid),
             Datum::Map(entries) => entries.iter().find_map(|(_, value)| value.invalid()),
@@ -98,7 +98,8 @@ impl<'a> Datum<'a> {
 
     fn write(&self, out: &mut Vec<u8>) {
         match self {
-            Datum::Null | Datum::Invalid(_) => word(out, "null"),
+            Datum::Null => word(out, "null"),
+            Datum::Invalid(invalid) => out.extend_from_slice(&invalid.1),
             Datum::Boolean(value) => word(out, value),
             Datum::Integer(value) => word(out, value),
             Datum::Decimal(digits) => word(out, digits),

@@ -178,19 +178,26 @@ impl Progress {
 
     /// Applies the logical type of `ty`, if it has one.
     #[inline]
-    pub(super) fn interpret(&mut self, ty: &Type, datum: &mut Datum<'_>) {
-        if let Some(logical) = ty.logical {
-            *datum = logical.apply(datum).unwrap_or_else(|| {
-                let expected = logical.scalar().unwrap_or(Scalar::Text).data_type();
-                self.invalid(&type_names::data_type(&expected), &datum.to_json())
-            });
-        }
+    pub(super) fn interpret(&mut self, ty: &Type, datum: &mut Datum<'_>) -> Read<()> {
+        ty.logical.map_or(Ok(()), |logical| self.apply(logical, datum))
+    }
+
+    fn apply(&mut self, logical: Logical, datum: &mut Datum<'_>) -> Read<()> {
+        let Some(applied) = logical.apply(datum) else {
+            let expected = logical.scalar().unwrap_or(Scalar::Text).data_type();
+            *datum = self.invalid(&type_names::data_type(&expected), datum.to_json())?;
+            return Ok(());
+        };
+        *datum = applied;
+        if let Datum::Decimal(digits) = datum { self.spend(digits.len() / CELL_BYTES, 0) } else { Ok(()) }
     }
 
     #[cold]
-    pub(super) fn invalid(&mut self, expected: &str, json: &[u8]) -> Datum<'static> {
+    pub(super) fn invalid(&mut self, expected: &str, json: Vec<u8>) -> Read<Datum<'static>> {
         self.has_invalid = true;
-        Datum::Invalid(format!("expected {expected}, got {:.100}", String::from_utf8_lossy(json)))
+        let reason = format!("expected {expected}, got {:.100}", String::from_utf8_lossy(&json));
+        self.spend((size_of::<(String, Vec<u8>)>() + reason.len() + json.len()).div_ceil(CELL_BYTES), 0)?;
+        Ok(Datum::Invalid(Box::new((reason, json))))
     }
 }
 

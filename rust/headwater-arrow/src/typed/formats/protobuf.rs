@@ -241,8 +241,7 @@ impl<'a> Decoder<'a, '_> {
                 }
             }
         }
-        self.progress.interpret(ty, datum);
-        Ok(())
+        self.progress.interpret(ty, datum)
     }
 }
 

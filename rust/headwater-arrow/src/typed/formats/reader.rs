@@ -35,8 +35,12 @@ pub(crate) struct Reader {
     schemas: BTreeMap<SchemaId, Result<Arc<Schema>, String>>,
     unknown: usize,
     writers: Writers,
+    /// Whether the last valid record had a frame.
+    had_frame: Option<bool>,
 }
 
+/// A schema id, and the bytes that follow it.
+type Frame<'a> = (SchemaId, &'a [u8]);
 type Compiled = Result<Arc<Writer>, String>;
 /// A decoded key or value, and its writer if it has a schema.
 type Found<'a> = (Content<'a>, Option<&'a Arc<Writer>>);
@@ -95,6 +99,7 @@ impl Reader {
             schemas,
             unknown,
             writers,
+            had_frame: None,
         }
     }
 
@@ -102,28 +107,24 @@ impl Reader {
         self.given.as_ref()?.as_ref().ok()
     }
 
-    /// Returns the schema id of a record, and what follows it.
+    /// Returns the schema id of a record, and what follows it. The error is an id that could also be the first fields.
     #[inline]
-    fn frame<'a>(&self, bytes: &'a [u8], header: Option<&'a [u8]>) -> Option<(SchemaId, &'a [u8])> {
-        if self.encoding.format == Format::Json {
-            return None;
+    fn frame<'a>(&self, bytes: &'a [u8], header: Option<&'a [u8]>) -> Result<Option<Frame<'a>>, SchemaId> {
+        let frame = schema_id(header.unwrap_or(bytes)).filter(|_| self.encoding.format != Format::Json);
+        // Avro without a frame can begin like one.
+        let (Some((id, rest)), None, Some(given)) = (frame, header, self.given()) else { return Ok(frame) };
+        let is_known = self.had_frame == Some(true) && matches!(self.schemas.get(&id), Some(Ok(_)));
+        if is_known || given.decode(bytes).is_err() {
+            return Ok(frame);
         }
-        let (id, rest) = schema_id(header.unwrap_or(bytes))?;
-        // Avro without a frame can begin like one. If both readings fit, it is a frame only if an earlier record had it.
-        let is_framed = header.is_some()
-            || self.given().is_none_or(|given| {
-                given.decode(bytes).is_err()
-                    || (matches!(id, SchemaId::Number(1..=USUAL_ID_MAX))
-                        && self.schemas.contains_key(&id)
-                        && given.decode(rest).is_ok())
-            });
-        is_framed.then_some((id, rest))
+        let both_fit = matches!(id, SchemaId::Number(1..=USUAL_ID_MAX)) && given.decode(rest).is_ok();
+        Ok(if both_fit && self.had_frame.ok_or(id)? { frame } else { None })
     }
 
     /// Returns the id that must be looked up before the record is read.
     #[inline]
     pub(super) fn missing(&self, bytes: &[u8], header: Option<&[u8]>) -> Option<SchemaId> {
-        self.frame(bytes, header).map(|(id, _)| id).filter(|id| !self.schemas.contains_key(id))
+        self.frame(bytes, header).ok()?.map(|(id, _)| id).filter(|id| !self.schemas.contains_key(id))
     }
 
     /// Asks the registry. An unknown id makes records bad; any other failure says nothing about them, and is an error.
@@ -154,7 +155,7 @@ impl Reader {
     #[inline]
     pub(crate) fn prepare(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<(), String> {
         match (self.missing(bytes, header), &self.registry) {
-            (Some(id), Some(registry)) => registry.clone().wait(self.look_up(id)),
+            (Some(id), Some(registry)) => registry.clone().wait(self.look_up(id))?,
             _ => Ok(()),
         }
     }
@@ -165,7 +166,10 @@ impl Reader {
         bytes: &'a [u8],
         header: Option<&'a [u8]>,
     ) -> Result<Found<'a>, String> {
-        let Some((id, rest)) = self.frame(bytes, header) else { return self.read_unframed(bytes) };
+        let frame = self.frame(bytes, header).map_err(|id| {
+            format!("its first bytes can be fields or the schema id {id}; start at an earlier record, or use a registry instead of the given schema")
+        })?;
+        let Some((id, rest)) = frame else { return self.read_unframed(bytes) };
         let (schema, stands_in) = match (self.schemas.get(&id), &self.encoding.definition) {
             (Some(Ok(schema)), _) => (schema, ""),
             (_, Some(given)) => (&given.schema, "the given schema in place of "),
@@ -190,13 +194,13 @@ impl Reader {
                 self.output,
             )
         });
-        decode(writer, if header.is_some() { bytes } else { rest.0 })
+        decode(writer, if header.is_some() { bytes } else { rest.0 }).inspect(|_| self.had_frame = Some(true))
     }
 
     fn read_unframed<'a>(&'a mut self, mut bytes: &'a [u8]) -> Result<Found<'a>, String> {
         let (format, output) = (self.encoding.format, self.output);
         if let Some(given) = &self.given {
-            return decode(given, bytes);
+            return decode(given, bytes).inspect(|_| self.had_frame = Some(false));
         }
         if matches!(format, Format::Avro | Format::Protobuf) {
             return Err("no schema id; give an `.avsc` or `.proto` file as the schema, or use the format `auto` if the topic also has JSON".to_owned());
@@ -233,7 +237,7 @@ fn decode<'a>(writer: &'a Compiled, bytes: &'a [u8]) -> Result<Found<'a>, String
 }
 
 #[inline]
-fn schema_id(frame: &[u8]) -> Option<(SchemaId, &[u8])> {
+fn schema_id(frame: &[u8]) -> Option<Frame<'_>> {
     match frame {
         [0, rest @ ..] => {
             rest.split_first_chunk().map(|(id, rest)| (SchemaId::Number(i32::from_be_bytes(*id)), rest))

@@ -10,6 +10,7 @@ use headwater_registry::{Registry, SchemaId};
 use headwater_schema::{Format, Schema};
 use tokio::runtime::Handle;
 
+use crate::send::RowProblem;
 use crate::source::Sources;
 use crate::{Column, Interrupt, Projection, Scan, ScanError, ScanPlan, Uninterrupted};
 
@@ -69,15 +70,13 @@ impl Schemas {
         Ok(Schemas::new(Registry::from_records(records), runtime))
     }
 
-    pub(super) fn wait<T>(
-        &self,
-        request: impl Future<Output = Result<T, impl ToString>>,
-    ) -> Result<T, String> {
+    /// Fails if the wait is interrupted.
+    pub(super) fn wait<T>(&self, request: impl Future<Output = T>) -> Result<T, String> {
         let mut request = Box::pin(request);
         loop {
             match self.shared.runtime.block_on(async { tokio::time::timeout(WAIT_SLICE, &mut request).await })
             {
-                Ok(answer) => return answer.map_err(|error| error.to_string()),
+                Ok(answer) => return Ok(answer),
                 Err(_) => self.interrupt.check().map_err(|reason| reason.to_string())?,
             }
         }
@@ -97,12 +96,16 @@ impl Schemas {
     }
 
     /// Registers an Avro schema and returns its id. Blocking.
-    pub(crate) fn register(&self, subject: &str, text: &str) -> Result<i32, String> {
+    pub(crate) fn register(&self, subject: &str, text: &str) -> Result<i32, RowProblem> {
         let key = (subject.to_owned(), text.to_owned());
         if let Some(id) = self.shared.registered.lock().get(&key) {
             return Ok(*id);
         }
-        let id = self.wait(self.shared.registry.register(subject, Format::Avro, text))?;
+        let failed =
+            |reason, is_outage| RowProblem::NotRegistered { subject: subject.to_owned(), reason, is_outage };
+        let answer = self.wait(self.shared.registry.register(subject, Format::Avro, text));
+        let answer = answer.map_err(|interrupted| failed(interrupted, false))?;
+        let id = answer.map_err(|error| failed(error.to_string(), error.status() >= 500))?;
         let mut registered = self.shared.registered.lock();
         if registered.len() >= CACHED_MAX {
             registered.clear();

@@ -17,6 +17,7 @@ impl TextDecoder {
     }
 
     /// Returns the JSON text or the reason why the record is bad; `None` if the part is null or needs no decoding.
+    /// A field that is not valid for its logical type, such as an infinite date, is shown as it is stored.
     ///
     /// # Errors
     /// The registry has failed.
@@ -35,9 +36,7 @@ impl TextDecoder {
         }
         Ok(match self.reader.read(bytes, header) {
             Ok((Content::Json(text), _)) => (*text != *bytes).then(|| Ok(text.into_owned())),
-            Ok((Content::Datum { datum, .. }, _)) => {
-                Some(datum.invalid().map_or_else(|| Ok(datum.to_json()), |reason| Err(reason.to_owned())))
-            }
+            Ok((Content::Datum { datum, .. }, _)) => Some(Ok(datum.to_json())),
             Err(reason) => Some(Err(reason)),
         })
     }
