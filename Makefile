@@ -48,12 +48,12 @@ test-python: python-setup ## the rest of `make test`
 # comes last, because two processes must not install packages at the same time.
 .PHONY: test-setup python-setup downloads build-rust-tests
 test-setup: | $(PY)
-	@scripts/need java mvn go npm
+	@scripts/need java mvn go npm micromamba
 	@$(MAKE) $(TOGETHER) build-rust-tests downloads
 	@$(MAKE) --no-print-directory .venv/dev.stamp
 python-setup: downloads
 	@$(MAKE) --no-print-directory .venv/dev.stamp
-downloads: .venv/spark.stamp go-clients programs .cache/axe.min.js .cache/s3-server kafka-jars spark-jars
+downloads: .venv/spark.stamp go-clients programs .cache/axe.min.js s3-server kafka-jars spark-jars
 build-rust-tests: | $(PY)
 	@$(STEP) "build of the rust tests" scripts/quietly cargo test --workspace --locked --no-run
 
@@ -212,13 +212,14 @@ sim-parts: ## the same for the log, the controller and a single node
 fuzz: ## fuzz all decoders, for SECONDS=n each
 	@scripts/fuzz $(or $(SECONDS),60) $(TARGETS)
 
-.PHONY: tools kafka-jars spark-jars spark-versions go-clients programs crates licenses
+.PHONY: tools kafka-jars spark-jars spark-versions go-clients s3-server programs crates licenses
 tools: .venv/tools.stamp
 kafka-jars: .cache/kafka-jars.stamp
 spark-jars: .cache/spark-jars.stamp
 spark-versions: .venv/pip.stamp
 	@$(STEP) "other Spark versions" tests/spark/spark.sh versions
 go-clients: .cache/go-clients
+s3-server: .cache/minio.stamp
 programs:
 	@scripts/need-packages kcat curl chromium prometheus promtool initdb mosquitto
 crates: | $(PY)
@@ -283,9 +284,9 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/interop/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o $(CURDIR)/$@
 	@touch $@
 
-.cache/s3-server: $(wildcard tests/lake/s3/*)
-	@scripts/need go
-	@$(STEP) "S3 server" scripts/quietly env CGO_ENABLED=0 go build -C tests/lake/s3 -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o $(CURDIR)/$@
+.cache/minio.stamp:
+	@scripts/need micromamba
+	@$(STEP) "MinIO" scripts/quietly micromamba create --yes --prefix $(CURDIR)/.cache/minio --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
 	@touch $@
 
 .cache/quix.stamp: pyproject.toml .venv/pip.stamp

@@ -25,4 +25,4 @@ with headwater.Broker() as broker, tempfile.TemporaryDirectory() as table:
         producer.produce("flights", '{"distance": 187}')
 
     print(pl.read_delta(table).height, "rows in the table")
-    print(pl.DataFrame(lake.scan("flights", broker, table)).height, "with the log")
+    print(headwater.scan("flights", broker, lake=table).count(), "with the log")

@@ -941,7 +941,7 @@ class Admin:
                 the export stops and removes its files.
 
         Raises:
-            FileExistsError: the target exists and `overwrite` is not set.
+            FileExistsError: the target exists and `overwrite` is not set. `headwater.lake.export` continues it.
             OffsetError: the topic does not hold an offset of `start` or `end`, and `on_data_loss` is "fail".
             MisuseError: the inferred types do not fit an earlier export that cannot or may not be rewritten.
             StorageError: another export is writing the target, or inferring the columns of the same table.
@@ -1044,6 +1044,8 @@ def scan(
     bad_rows: Literal["fail", "column"] | None = None,
     sample: int | None = None,
     config: Mapping[str, Any] | None = None,
+    lake: str | PathLike[str] | None = None,
+    catalog: Any = None,
 ) -> Scan:
     """Returns a topic, or a part of it, as a lazy Arrow stream. Nothing is read until you use the scan.
 
@@ -1096,6 +1098,10 @@ def scan(
             twice. A later value that would have changed the schema is bad.
         config: consumer settings by their Kafka names, with dots or underscores. They apply to clusters.
             This includes those for TLS and SASL, and `config_file`, of which only the settings of connections apply.
+        lake: a table or an export of this topic, as `to` of `headwater.lake.Exporter`. The scan reads its rows, in no
+            particular order, and then the records that it lacks. It uses the formats that the table has stored, and
+            the types of the table, such as microseconds. Deleted records between the two count as data loss.
+        catalog: the Iceberg catalog of `lake`, or its name.
 
     Types: `int`, `long` and other integer types accept whole numbers, also written as `11.0`. `double` also accepts
     `NaN` and `Infinity`, as Python writes them. `binary` expects base64. `string` accepts any other value as its JSON

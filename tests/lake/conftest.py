@@ -6,9 +6,10 @@ import itertools
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import boto3
 import headwater
 import pytest
-from lakes import FORMATS, Lake, s3_server
+from lakes import FORMATS, Lake, Minio
 from server import QUICK_GROUPS
 
 _numbers = itertools.count()
@@ -22,9 +23,10 @@ def broker() -> Iterator[headwater.Broker]:
 
 @pytest.fixture(scope="module")
 def s3() -> Iterator[str]:
-    with s3_server() as variables, pytest.MonkeyPatch.context() as patch:
-        for name, value in variables.items():
+    with Minio() as server, pytest.MonkeyPatch.context() as patch:
+        for name, value in server.variables.items():
             patch.setenv(name, value)
+        boto3.Session().client("s3").create_bucket(Bucket="lake")
         yield "s3://lake"
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+import signal
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 import deltalake
 import duckdb
@@ -20,26 +20,36 @@ import pyarrow.dataset as ds
 from headwater import lake
 from pyarrow.fs import S3FileSystem
 from pyiceberg.table import StaticTable
+from services import Service
 
 FORMATS = ["parquet", "iceberg", "delta"]
-S3_SERVER = Path(__file__).parents[2] / ".cache" / "s3-server"
+S3_SERVER = Path(__file__).parents[2] / ".cache" / "minio" / "bin" / "minio"
 DAY_MS = 86_400_000
 MARCH_1_MS = 1_772_323_200_000
 
 
-@contextmanager
-def s3_server() -> Iterator[dict[str, str]]:
-    """Runs the server of `s3/main.go`, and yields the variables that select it."""
-    with subprocess.Popen([S3_SERVER], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as server:
-        yield {
-            "AWS_ENDPOINT_URL": f"http://{server.stdout.readline().strip()}",
-            "AWS_ACCESS_KEY_ID": "tester",
-            "AWS_SECRET_ACCESS_KEY": "tester-secret",
+class Minio(Service):
+    """An S3 server. `variables` select it."""
+
+    stop_signal = signal.SIGKILL
+
+    def __init__(self) -> None:
+        assert S3_SERVER.exists(), "MinIO is not installed: run `make s3-server`"
+        super().__init__()
+        address, user, password = f"127.0.0.1:{self.port}", "tester", "tester-secret"
+        self.command = [str(S3_SERVER), "server", "data", "--address", address, "--certs-dir", "certs"]
+        settings = {"ROOT_USER": user, "ROOT_PASSWORD": password, "BROWSER": "off", "UPDATE": "off"}
+        own = {f"MINIO_{name}": value for name, value in settings.items()}
+        self.options = {"cwd": self.folder, "env": own | {"HOME": str(self.folder)}}
+        self.variables = {
+            "AWS_ENDPOINT_URL": f"http://{address}",
+            "AWS_ACCESS_KEY_ID": user,
+            "AWS_SECRET_ACCESS_KEY": password,
             "AWS_DEFAULT_REGION": "us-east-1",
-            # The server lacks the optional checksums of newer clients.
-            "AWS_REQUEST_CHECKSUM_CALCULATION": "when_required",
-            "AWS_RESPONSE_CHECKSUM_VALIDATION": "when_required",
         }
+
+    def probe(self) -> None:
+        urlopen(f"http://127.0.0.1:{self.port}/minio/health/cluster").close()
 
 
 @dataclass
@@ -74,7 +84,7 @@ class Lake:
         return self.exporter(**options).run()
 
     def scan(self, **options: Any) -> pa.Table:
-        return pa.table(lake.scan(self.topic, self.target, self.to, **options)).sort_by("n")
+        return pa.table(headwater.scan(self.topic, self.target, lake=self.to, **options)).sort_by("n")
 
     @property
     def is_local(self) -> bool:
@@ -100,7 +110,7 @@ class Lake:
 
     def polars(self) -> pl.LazyFrame:
         if self.format == "parquet":
-            return pl.scan_parquet(f"{self.to}/**/*.parquet", hive_partitioning=True)
+            return pl.scan_parquet(self.to if self.is_local else f"{self.to}/")
         return pl.scan_iceberg(self.to) if self.format == "iceberg" else pl.scan_delta(self.to)
 
     def column(self, name: str = "n") -> list[Any]:
@@ -108,3 +118,5 @@ class Lake:
 
     def check_complete(self) -> None:
         assert self.column() == list(range(self.sent))
+        if self.is_local or self.format == "parquet":
+            assert sorted(self.polars().collect()["n"]) == list(range(self.sent))

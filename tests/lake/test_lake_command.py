@@ -39,6 +39,15 @@ def test_follow_until_a_signal_and_continue_without_options(directory: Lake) -> 
     assert directory.column() == list(range(1, 8))
 
 
+@pytest.mark.parametrize("options", [[], ["--value-format", "json"]])
+def test_the_same_plain_command_continues(directory: Lake, options: list[str]) -> None:
+    for count in (3, 2):
+        directory.send(count)
+        assert json.loads(run(directory, "--json", *options).stdout)["rows"] == count
+    rows = directory.polars().select("partition", "offset").collect().rows()
+    assert sorted(rows) == [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1)]
+
+
 def test_errors_name_the_flags(directory: Lake) -> None:
     directory.export()
     directory.send(4)

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 from botocore.client import BaseClient
-from headwater import StorageError, lake
+from headwater import Admin, StorageError, lake
 from headwater.lake._files import Commit
 from lakes import FORMATS, Lake
 
@@ -83,9 +83,14 @@ def check_after_crash(table: Lake, earlier: list[int]) -> list[int]:
     return numbers
 
 
-def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
+@pytest.mark.parametrize("first", [*FORMATS, pytest.param("single export", marks=pytest.mark.slow)])
+def test_power_fails_at_each_step(new_lake: Callable[..., Lake], tmp_path: Path, first: str) -> None:
+    local = new_lake(first if first in FORMATS else "parquet")
     local.send([{"amount": 1}] * 2)
-    local.export()
+    if first in FORMATS:
+        local.export()
+    else:
+        Admin(local.target).export(local.topic, local.to, value_format="json")
     local.send([{"amount": 0.5}] * 2)
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
         patch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
@@ -93,7 +98,7 @@ def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
         disk.watch(patch)
         local.export(merge=True)
     disk.restore(disk.crash())
-    local.check_complete()
+    assert local.column() == [0, 1, 2, 3]
     assert len(disk.images) > 5
     for image in disk.images:
         disk.restore(image)
@@ -175,7 +180,7 @@ def kill_two_exporters(table: Lake, rounds: int) -> None:
     table.export(merge=True)
     table.check_complete()
     assert lake.describe(table.to).files == 2
-    assert not list(Path(table.to).glob("_headwater/*/*"))
+    assert {path.name for path in Path(table.to).glob("_headwater/*/*")} <= {"table.parquet", "reserved"}
 
 
 def test_random_kills(directory: Lake) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import warnings
 from collections.abc import Callable
 from datetime import datetime, timezone
 
@@ -24,6 +26,16 @@ def test_a_forgotten_registry_is_an_error(directory: Lake) -> None:
             with pytest.raises(MisuseError, match=r"schema_registry .* pass it again"):
                 directory.export(value_format="avro")
     assert directory.column() == [0, 1]
+
+
+def test_each_bad_record_is_reported_once(directory: Lake, recwarn: pytest.WarningsRecorder) -> None:
+    warnings.simplefilter("always", RuntimeWarning)
+    for bad in (2, 0, 1):
+        directory.send(1)
+        with headwater.Producer(directory.target) as producer:
+            producer.produce_many(directory.topic, ["{"] * bad)
+        directory.export()
+    assert re.findall(r"JSON objects: (\d+)", str([str(each.message) for each in recwarn])) == ["2", "1"]
 
 
 def test_a_stored_pair_of_schemas(directory: Lake) -> None:

@@ -32,6 +32,15 @@ def test_the_slower_of_two_exporters_adds_nothing(anywhere: Lake, caplog: pytest
     anywhere.check_complete()
 
 
+def test_two_exporters_create_a_directory_with_different_folders(directory: Lake) -> None:
+    directory.send(4)
+    with pytest.raises(headwater.MisuseError, match="created with partition_by None"):
+        directory.export(partition_by="timestamp", progress=before_the_commit(directory.export))
+    directory.send(1)
+    directory.export()
+    directory.check_complete()
+
+
 def test_an_exporter_that_is_older_than_all_iceberg_versions(
     new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import json
+import os
 import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from datetime import date
 from pathlib import Path
@@ -14,13 +17,28 @@ from pyspark.sql import SparkSession
 pytestmark = pytest.mark.slow
 
 JARS = Path(__file__).parents[2] / ".cache" / "lake-jars"
+# The newest Spark for which Iceberg has a data source; `make spark-versions` installs it.
+ICEBERG_SPARK = JARS.with_name("pyspark-4.1.4")
+READ_ICEBERG = """
+import sys
+from pyspark.sql import SparkSession
+
+settings = {"spark.driver.extraClassPath": sys.argv[1], "spark.driver.host": "127.0.0.1", "spark.ui.enabled": "false"}
+with SparkSession.builder.master("local[1]").config(map=settings).getOrCreate() as spark:
+    table = spark.read.format("iceberg").load(sys.argv[2]).where("timestamp_day = '2026-03-01'")
+    print(*table.select("n", "amount", "tags").sort("n").toJSON().collect())
+"""
+
+
+@pytest.fixture(scope="module", autouse=True)
+def jars() -> None:
+    fetch = ["mvn", "-q", "-B", "-f", Path(__file__).with_name("pom.xml"), "dependency:copy-dependencies"]
+    groups = "-DincludeGroupIds=org.apache.iceberg,io.delta,io.unitycatalog"
+    subprocess.run([*fetch, groups, f"-DoutputDirectory={JARS}"], check=True)
 
 
 @pytest.fixture(scope="module")
 def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SparkSession]:
-    fetch = ["mvn", "-q", "-B", "-f", Path(__file__).with_name("pom.xml"), "dependency:copy-dependencies"]
-    groups = "-DincludeGroupIds=org.apache.iceberg,io.delta,io.unitycatalog"
-    subprocess.run([*fetch, groups, f"-DoutputDirectory={JARS}"], check=True)
     settings = {
         "spark.driver.extraClassPath": f"{JARS}/*",
         "spark.driver.extraJavaOptions": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
@@ -56,11 +74,18 @@ def test_spark_reads_a_table_that_has_changed(spark: SparkSession, new_lake: Cal
     assert [row.n for row in table.where("timestamp = '2026-03-02' AND amount > 1").collect()] == [1]
 
 
-def test_the_java_library_reads_an_iceberg_table(spark: SparkSession, new_lake: Callable[..., Lake]) -> None:
-    # Iceberg has no data source for this version of Spark yet.
-    iceberg = spark._jvm.org.apache.iceberg
-    table = iceberg.hadoop.HadoopTables().load(with_changes(new_lake("iceberg")))
-    first_day = iceberg.expressions.Expressions.equal("timestamp_day", "2026-03-01")
-    records = iceberg.data.IcebergGenerics.read(table).where(first_day).build().iterator()
-    rows = [(row.getField("n"), row.getField("amount"), list(row.getField("tags") or ())) for row in records]
-    assert sorted(rows) == [(0, 20, []), (2, 0.5, []), (3, None, ["new"])]
+def test_spark_restores_and_compacts_a_delta_table(spark: SparkSession, new_lake: Callable[..., Lake]) -> None:
+    delta = new_lake("delta")
+    spark.sql(f"RESTORE delta.`{with_changes(delta)}` TO VERSION AS OF 1")
+    spark.sql(f"OPTIMIZE delta.`{delta.to}`")
+    assert delta.scan(end=date(2026, 3, 2))["n"].to_pylist() == [0, 2, 3]
+    assert delta.export(merge=True).records == 1
+    delta.check_complete()
+
+
+def test_spark_reads_an_iceberg_table(new_lake: Callable[..., Lake], tmp_path: Path) -> None:
+    assert ICEBERG_SPARK.exists(), "run `make spark-versions`"
+    command = [sys.executable, "-c", READ_ICEBERG, next(JARS.glob("iceberg-*")), with_changes(new_lake("iceberg"))]
+    variables = os.environ | {"PYTHONPATH": str(ICEBERG_SPARK), "SPARK_HOME": str(ICEBERG_SPARK / "pyspark")}
+    rows = map(json.loads, subprocess.check_output(command, env=variables, cwd=tmp_path).split())
+    assert list(rows) == [{"n": 0, "amount": 20}, {"n": 2, "amount": 0.5}, {"n": 3, "tags": ["new"]}]

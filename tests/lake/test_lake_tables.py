@@ -17,8 +17,6 @@ import pytest
 from headwater import MisuseError, lake
 from lakes import Lake
 
-pytestmark = pytest.mark.filterwarnings("ignore:Iceberg scan planning")
-
 
 def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
     assert lake.describe(anywhere.to) is None
@@ -121,7 +119,7 @@ def test_limits_start_new_files(directory: Lake, monkeypatch: pytest.MonkeyPatch
 def test_following_merges_only_similar_files(directory: Lake) -> None:
     directory.send(1000)
     directory.export()
-    (large,) = Path(directory.to).rglob("*.parquet")
+    (large,) = Path(directory.to).rglob("part-*.parquet")
     with directory.exporter(merge=True, commit_records=1):
         directory.send(10)
     assert large.exists()
@@ -134,19 +132,20 @@ def test_history_and_tail_are_one_table(local: Lake) -> None:
     offsets = local.export().offsets
     headwater.Admin(local.target).delete_records({(local.topic, 0): offsets[0]})
     local.send([{"new": 1}] * 4)
-    union = lake.scan(local.topic, local.target, local.to, columns=["n", "topic", "new"])
+    union = headwater.scan(local.topic, local.target, lake=local.to, columns=["n", "topic", "new"])
+    assert union.count() == 10
     local.send(1)
     local.export()
     expected = [(n, local.topic, 1 if n >= 6 else None) for n in range(10)]
     assert duckdb.sql('FROM "union" ORDER BY n').fetchall() == sorted(pl.DataFrame(union).rows()) == expected
-    assert (union.count(), union.table_offsets, union.end_offsets) == (10, {0: 3, 1: 3}, {0: 5, 1: 5})
-    assert pa.table(lake.scan(local.topic, local.target, local.to, columns=["topic"])).num_rows == 11
+    assert (union.count(), union.end_offsets) == (10, {0: 5, 1: 5})
+    assert pa.table(headwater.scan(local.topic, local.target, lake=local.to, columns=["topic"])).num_rows == 11
 
 
 def test_bytes_a_start_and_selected_partitions(directory: Lake) -> None:
     directory.send(6, days=range(6))
     directory.export(value_format=None, start=date(2026, 3, 3), partitions=[1])
-    rows = pa.table(lake.scan(directory.topic, directory.target, directory.to))
+    rows = pa.table(headwater.scan(directory.topic, directory.target, lake=directory.to))
     assert rows["value"].to_pylist() == [b'{"n": 3}', b'{"n": 5}']
     assert rows["headers"][0].as_py() == [{"key": "h", "value": b"v"}]
 
@@ -156,7 +155,7 @@ def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
     with pytest.raises(MisuseError, match="cannot partition by `n`"):
         directory.export(partition_by="n")
     directory.export(value_schema=pa.schema({"n": pa.int64()}), config={"client.id": "secret"})
-    assert "secret" not in Path(directory.to, "_headwater/table.json").read_text()
+    assert b"secret" not in next(Path(directory.to).rglob("table.parquet")).read_bytes()
     for options, message in [
         ({"format": "delta"}, "has the format parquet"),
         ({"partition_by": "timestamp"}, "created with partition_by None"),

@@ -10,7 +10,8 @@ set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 SPARK_CACHE=${SPARK_CACHE:-$here/../../.cache}
 PYTHON=${PYTHON:-python}
-OTHER_SPARKS=(4.0.5 4.3.0)
+# tests/lake reads Iceberg tables with 4.1.
+OTHER_SPARKS=(4.0.5 4.1.4 4.3.0)
 
 fetch_jars() { # only jars that pyspark lacks: a second slf4j or zstd would shadow Spark's
   [ -f "$SPARK_CACHE/spark-jars/.complete" ] && return 0

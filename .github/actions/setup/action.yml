@@ -13,6 +13,11 @@ runs:
       with:
         go-version-file: tests/interop/go/go.mod
         cache-dependency-path: tests/interop/go/go.sum
+    - name: Install micromamba
+      shell: bash
+      run: |
+        "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
+        sudo ln -s "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
     - name: Install Rust
       shell: bash
       run: |

@@ -5,10 +5,13 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, NamedTuple
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
-from headwater._headwater import Record
+from headwater._headwater import Consumer, Record
 from headwater.errors import HeadwaterError, TransactionError
+
+if TYPE_CHECKING:
+    from headwater.lake import BadRecord
 
 BATCH_RECORDS_MAX = 5000
 BATCH_BYTES_MAX = 8 << 20
@@ -23,7 +26,7 @@ class BadRecordError(PipelineError):
     """A sink cannot store a record. It goes to the dead-letter topic, or else stops the pipeline."""
 
 
-def place(record: Record) -> str:
+def place(record: Record | BadRecord) -> str:
     return f"topic `{record.topic}`, partition {record.partition}, offset {record.offset}"
 
 
@@ -66,11 +69,13 @@ class Context(NamedTuple):
         name: the name of the pipeline.
         position: the position that was stored in the cluster when this attempt started; empty at first.
         warn: logs a message and shows it in the status.
+        consumer: creates a consumer of the cluster from further settings. The connector must close it.
     """
 
     name: str
     position: Mapping[str, Any]
     warn: Callable[[str], None]
+    consumer: Callable[..., Consumer] = Consumer
 
 
 @dataclass(kw_only=True)

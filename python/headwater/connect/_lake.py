@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import inspect
 import os
+from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from headwater._headwater import scan
 from headwater.connect._connector import Connector, PipelineError
-from headwater.connect._transfer import await_topic
+from headwater.connect._transfer import Output, await_topic, dead_letter
 from headwater.connect._worker import Worker
 from headwater.errors import ConfigError
+
+if TYPE_CHECKING:
+    from headwater.lake import BadRecord
 
 
 @dataclass(kw_only=True)
 class LakeSink(Connector):
     """Appends a topic to a Parquet, Iceberg or Delta table, exactly once. The table stores the offsets.
+
+    With `dead_letter`, records that cannot be decoded go to that topic, at least once, and not into the table.
 
     Attributes:
         topic: the topic to read. The sink waits until it exists.
@@ -31,10 +37,8 @@ class LakeSink(Connector):
     options: dict[str, Any] = field(default_factory=dict, repr=False)
 
     def __post_init__(self) -> None:
-        if self.dead_letter is not None:
-            raise ConfigError(
-                'a lake sink has no `dead_letter`\nhint: the option `bad_rows = "column"` keeps bad records'
-            )
+        if self.dead_letter is not None and "bad_rows" in self.options:
+            raise ConfigError("`dead_letter` and the option `bad_rows` both handle bad records\nhint: remove one")
 
     def check(self, name: str) -> None:
         _check_options(self.options)
@@ -55,15 +59,30 @@ def _check_options(options: dict[str, Any]) -> None:
     from headwater import lake
 
     parameters = [*inspect.signature(lake.Exporter).parameters.values(), *inspect.signature(scan).parameters.values()]
-    known = {each.name for each in parameters if each.kind is each.KEYWORD_ONLY} - {"end"}
+    known = {each.name for each in parameters if each.kind is each.KEYWORD_ONLY}
+    known -= {"end", "lake", "on_bad_records"}
     if unknown := options.keys() - known:
         raise ConfigError(f"unknown option `{min(unknown)}`\nhint: the options are {', '.join(sorted(known))}")
 
 
 def run_lake(sink: LakeSink, worker: Worker) -> None:
+    _check_options(sink.options)
+    if sink.dead_letter is None:
+        _export(sink, worker)
+        return
+
+    def send(records: list[BadRecord]) -> None:
+        output.send([dead_letter(record, record.error) for record in records])
+        output.commit()
+
+    with closing(Output(worker)) as output:
+        output.take_over()
+        _export(sink, worker, on_bad_records=send)
+
+
+def _export(sink: LakeSink, worker: Worker, **options: Any) -> None:
     from headwater import lake
 
-    _check_options(sink.options)
     counted = 0
 
     def report(progress: lake.Progress) -> None:
@@ -72,7 +91,7 @@ def run_lake(sink: LakeSink, worker: Worker) -> None:
         worker.status.offsets = {str(partition): offset for partition, offset in progress.offsets.items()}
         counted = progress.records
 
-    options: dict[str, Any] = {"config": worker.cluster.config or None, **sink.options, "progress": report}
+    options |= {"config": worker.cluster.config or None, **sink.options, "progress": report}
     while await_topic(worker, sink.topic):
         counted = 0
         exporter = lake.Exporter(sink.topic, worker.cluster.target, sink.to, **options)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from headwater._headwater import Consumer, Record
 from headwater.connect._cluster import CLOSE_SECONDS_MAX, positions_topic, put
@@ -23,6 +23,9 @@ from headwater.connect._json import to_bytes
 from headwater.connect._worker import TEXT_LENGTH_MAX, Worker
 from headwater.errors import HeadwaterError, OffsetError
 
+if TYPE_CHECKING:
+    from headwater.lake import BadRecord
+
 POLL_SECONDS = 0.2
 BUFFER_BYTES_MAX = 8 << 20
 # Room for headers and framing. With the default `record_bytes_max`, the sum is Kafka's default limit.
@@ -35,7 +38,7 @@ def transactional_id(name: str) -> str:
     return f"headwater-connect-{name}"
 
 
-class _Output:
+class Output:
     """Writes the records, dead letters and position of a pipeline in transactions."""
 
     def __init__(self, worker: Worker, partitions: int | None = None, transaction_seconds: int = 60) -> None:
@@ -57,7 +60,7 @@ class _Output:
         worker, topic = self._worker, positions_topic(self._worker.name)
         worker.cluster.create(topic)
         self._producer.init_transactions()
-        return Context(worker.name, worker.cluster.read(topic), worker.warn)
+        return Context(worker.name, worker.cluster.read(topic), worker.warn, worker.cluster.consumer)
 
     def _begin(self) -> None:
         if not self._is_open:
@@ -113,8 +116,18 @@ class _Output:
             self._producer.close(CLOSE_SECONDS_MAX)
 
 
+def dead_letter(record: Record | BadRecord, error: str) -> Message:
+    reason = f"{place(record)}: {error}"
+    origin = [("headwater.partition", str(record.partition)), ("headwater.offset", str(record.offset))]
+    headers = [*record.headers, *origin]
+    size = sum(len(name.encode()) + len(value or b"") + _HEADER_FRAMING_BYTES for name, value in record.headers)
+    if size > _HEADERS_BYTES_MAX:
+        headers = [*origin, ("headwater.truncated", "headers")]
+    return Message(record.topic, record.value, record.key, headers, error=reason)
+
+
 def run_source(source: Source, worker: Worker) -> None:
-    output = _Output(worker, source.partitions, source.transaction_seconds_max)
+    output = Output(worker, source.partitions, source.transaction_seconds_max)
     with closing(output), closing(source.read(output.take_over())) as batches:
         for batch in batches:
             # Not at the end of the loop: the source must resume to acknowledge what was committed.
@@ -148,7 +161,7 @@ def run_sink(sink: Sink, worker: Worker) -> None:
     if not await_topic(worker, sink.topic):
         return
     consumer = worker.cluster.consumer(auto_offset_reset="none", fetch_max_bytes=BUFFER_BYTES_MAX)
-    with consumer, closing(_Output(worker)) as output, closing(sink):
+    with consumer, closing(Output(worker)) as output, closing(sink):
         delivery = _Delivery(sink, worker, consumer, output)
         worker.progress(0)
         try:
@@ -161,7 +174,7 @@ def run_sink(sink: Sink, worker: Worker) -> None:
 class _Delivery:
     """Hands the records of all partitions to a sink."""
 
-    def __init__(self, sink: Sink, worker: Worker, consumer: Consumer, output: _Output) -> None:
+    def __init__(self, sink: Sink, worker: Worker, consumer: Consumer, output: Output) -> None:
         self._sink, self._worker, self._consumer, self._output = sink, worker, consumer, output
         context = output.take_over()
         stored = sink.open(context)
@@ -209,13 +222,7 @@ class _Delivery:
         return parsed
 
     def _reject(self, record: Record, error: BadRecordError) -> None:
-        reason = f"{place(record)}: {error}"
-        origin = [("headwater.partition", str(record.partition)), ("headwater.offset", str(record.offset))]
-        headers = [*record.headers, *origin]
-        size = sum(len(name.encode()) + len(value or b"") + _HEADER_FRAMING_BYTES for name, value in record.headers)
-        if size > _HEADERS_BYTES_MAX:
-            headers = [*origin, ("headwater.truncated", "headers")]
-        self._output.send([Message(record.topic, record.value, record.key, headers, error=reason)])
+        self._output.send([dead_letter(record, str(error))])
 
     def _write(self, parsed: list[tuple[Record, Any]], offsets: dict[str, int]) -> None:
         # Dead letters are committed before the position moves past them.

@@ -45,7 +45,7 @@ def _as_flag(argument: re.Match[str]) -> str:
 
 
 def _exporter(arguments: dict[str, Any]) -> Exporter:
-    options = {name: value for name, value in (arguments["options"] | arguments["values"]).items() if value is not None}
+    options = {name: value for name, value in (arguments["options"] | arguments["scan"]).items() if value is not None}
     if arguments["start"] != [None, None]:
         options["start"] = tuple(arguments["start"])
     connection = arguments["connection"]

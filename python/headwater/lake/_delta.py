@@ -1,10 +1,12 @@
 """A Delta table. deltalake reads its log and computes checkpoints; the entries of the log are written here.
 
-A commit through deltalake could not change files, columns and table properties together, and it would not wait for a
-local disk. An entry is a few lines of JSON, and creating its file is the commit.
+deltalake 1.7 does reject the slower of two writers. But it never syncs an entry, and one that a power failure has cut
+off makes the table unreadable. It also cannot commit files together with a property, and it drops the new columns of an
+append; `test_lake_maintenance.py` shows both failures. An entry is a few lines of JSON, and creating it is the commit.
 
 The offsets are `txn` actions, which survive checkpoints and `OPTIMIZE`. The rest of the state is a table property. It
-rarely changes, which matters because such a change aborts the transactions of all other writers.
+rarely changes, which matters because such a change aborts the transactions of all other writers. `RESTORE` resets
+the property but not the `txn` actions, so the offsets then come from the restored version.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from typing import IO, Any
 from urllib.parse import unquote
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from headwater._extras import require
 from headwater._headwater import __version__
@@ -32,6 +35,9 @@ deltalake = require("deltalake", "delta")
 
 LOG = "_delta_log"
 CHECKPOINT_COMMITS = 100
+ENGINE = "headwater/"
+# A `txn` whose version is the number of rows after the last export.
+ROWS_APPLICATION = "headwater:rows"
 # The features of the protocol that ask nothing more of this writer.
 WRITER_FEATURES = {"appendOnly", "invariants", "timestampNtz"}
 # The columns that have bounds in every file. The table must name them: deltalake skips a file that lacks the bounds of
@@ -60,7 +66,7 @@ class DeltaTable(Table):
         if unquote(store.location) != store.location:
             raise MisuseError(f"deltalake cannot read a table at `{store.location}`; choose a path without `%`")
         self.name, self.scratch, self._store = store.location, store.scratch, store
-        self._version = -1
+        self._version, self._rows = -1, 0
         self._metadata: Action = {}
 
     @contextmanager
@@ -79,8 +85,9 @@ class DeltaTable(Table):
         read = self._store.read
         if self.state and read(_entry(self._version)) and not read(_entry(self._version + 1)):
             return
+        self.state, self.gap, self._rows = None, None, 0
         if not self._store.names(LOG, "0"):
-            self.state, self._version, self._metadata = None, -1, {}
+            self._version, self._metadata = -1, {}
             return
         with self._loaded(None) as table:
             metadata = table.metadata()
@@ -103,10 +110,38 @@ class DeltaTable(Table):
         state = State.from_json(stored)
         if table.schema().to_json() != _schema(state):
             raise self.unsupported("another program has changed its columns")
+        self._rows = pc.sum(pa.table(table.get_add_actions())["num_records"]).as_py() or 0
+        version, is_certain = self._version_with_offsets(table.version())
+        if version != table.version():
+            with self._loaded(version) as restored:
+                table = restored
+        if not is_certain:
+            self.check_rows(self._rows, table.transaction_version(ROWS_APPLICATION))
         offsets = {partition: table.transaction_version(_application(state, partition)) for partition in state.offsets}
         if None in offsets.values():
             raise self.unsupported("its offsets have been removed")
         return replace(state, offsets=offsets)
+
+    def _version_with_offsets(self, newest: int) -> tuple[int, bool]:
+        """Returns the version whose offsets match the rows, and whether the log reaches back to its export.
+
+        Each program describes the target of a `RESTORE` in its own way, and perhaps as a local time. So this undoes
+        entries until the files are those after the `RESTORE` again.
+        """
+        found = newest
+        differing: set[str] = set()
+        for version in range(newest, -1, -1):
+            if (entry := self._store.read(_entry(version))) is None:
+                return newest, False
+            actions = [json.loads(line) for line in entry.splitlines() if line]
+            about: Action = next((action["commitInfo"] for action in actions if "commitInfo" in action), {})
+            if differing or about.get("operation") == "RESTORE":
+                files = (action.get("add") or action.get("remove") for action in actions)
+                differing ^= {unquote(file["path"]) for file in files if file}
+                found = version - 1
+            elif str(about.get("engineInfo")).startswith(ENGINE):
+                return found, True
+        return newest, False
 
     def recover(self) -> None:
         """A commit is a single write."""
@@ -134,7 +169,7 @@ class DeltaTable(Table):
         self._store.claim(self.format)
         now_ms, is_merge = time.time_ns() // 1_000_000, state == self.state
         operation = "OPTIMIZE" if is_merge else "STREAMING UPDATE"
-        about = {"timestamp": now_ms, "operation": operation, "engineInfo": f"headwater/{__version__}"}
+        about = {"timestamp": now_ms, "operation": operation, "engineInfo": ENGINE + __version__}
         actions: list[Action] = [{"commitInfo": about | {"operationParameters": {}}}]
         metadata = self._metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "configuration": {}}
         stored = replace(state, offsets=dict.fromkeys(state.offsets, 0)).to_json()
@@ -146,6 +181,8 @@ class DeltaTable(Table):
             metadata = metadata | {"configuration": skipping | metadata["configuration"] | {STATE_PROPERTY: stored}}
             actions += _definition(state, metadata)
         actions += [{"txn": {"appId": _application(state, at), "version": end}} for at, end in state.offsets.items()]
+        rows = self._rows + sum(file.added_rows for file in files)
+        actions.append({"txn": {"appId": ROWS_APPLICATION, "version": rows}})
         for file in files:
             path = state.folder(file.day) + file.name
             day = {state.day_column: file.day and file.day.isoformat()} if state.day_column else {}
@@ -158,6 +195,7 @@ class DeltaTable(Table):
         lines = "".join(f"{json.dumps(action)}\n" for action in actions)
         self._store.write_if(_entry(self._version + 1), lines.encode(), None)
         self.state, self._version, self._metadata = state, self._version + 1, metadata
+        self._rows, self.gap = rows, None
         if self._version and self._version % CHECKPOINT_COMMITS == 0:
             self._checkpoint()
 

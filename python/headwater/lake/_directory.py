@@ -1,13 +1,16 @@
 """A plain directory of Parquet files, whose readers take every `*.parquet` and know nothing of commits.
 
-    _headwater/table.json           offsets, the list of files, and what the last commit publishes
-    _headwater/staged/7-…           files of commit 7, under names that readers skip
+    _headwater/timestamp_day=…/table.parquet   the manifest: offsets, files, and what the last commit publishes
+    _headwater/staged/7-…                      files of commit 7, under names that readers skip
     timestamp_day=2026-03-01/part-….parquet
 
-Replacing `table.json` is the commit. Only then do the files get their names, so readers never see an uncommitted
+Replacing the manifest is the commit. Only then do the files get their names, so readers never see an uncommitted
 record. Any writer completes this step before it makes the next commit, and repeating it does no harm.
 
 A table without days has the single folder `topic=NAME`, so that a merge can exchange a whole folder atomically.
+
+Given a directory, Polars reads every file that is not empty, and rejects other formats. So the manifest is the footer
+of a Parquet file without rows, which has the columns of the table and a folder like those of the other files.
 """
 
 from __future__ import annotations
@@ -24,12 +27,15 @@ from posixpath import basename, dirname
 from typing import IO, Any
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 
 from headwater._headwater import exchange_paths
-from headwater.lake._store import OWN_FOLDER, LocalStore, Store, sync
-from headwater.lake._table import DataFile, NewFile, State, Table
+from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished, sync
+from headwater.lake._table import ConflictError, DataFile, NewFile, State, Table
 
-MANIFEST = f"{OWN_FOLDER}/table.json"
+MANIFEST = "table.parquet"
+MANIFEST_KEY = b"headwater.table"
+REPLACED_EXPORT = "single"
 STAGED = f"{OWN_FOLDER}/staged"
 
 
@@ -42,9 +48,14 @@ class ParquetDirectory(Table):
         self._stored: bytes | None = None
         self._manifest: dict[str, Any] = {}
 
+    def _manifest_folders(self) -> list[str]:
+        return [f"{OWN_FOLDER}/{name}/" for name in self._store.names(OWN_FOLDER) if "=" in name]
+
     def refresh(self) -> None:
-        self._stored = self._store.read(MANIFEST)
-        self._manifest = json.loads(self._stored) if self._stored else {"commit": 0, "files": {}}
+        manifests = (self._store.read(folder + MANIFEST) for folder in self._manifest_folders())
+        self._stored, self._manifest = next(filter(None, manifests), None), {"commit": 0, "files": {}}
+        if self._stored:
+            self._manifest = json.loads(pq.read_metadata(pa.BufferReader(self._stored)).metadata[MANIFEST_KEY])
         self.state = State.from_json(self._manifest["state"]) if self._stored else None
 
     def files(self) -> list[DataFile]:
@@ -62,13 +73,15 @@ class ParquetDirectory(Table):
 
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
         self._store.claim(self.format)
+        if self._stored is None:
+            self._reserve(_manifest_folder(state))
         number = self._manifest["commit"] + 1
         replaced = {old.path for file in files for old in file.replaces}
         listed = {path: entry for path, entry in self._manifest["files"].items() if path not in replaced}
         staged = {}
         with self._store.locked():
             for file in files:
-                path = (state.folder(file.day) or f"topic={state.topic}/") + file.name
+                path = _folder(state, file.day) + file.name
                 # A file that only gets other columns keeps its name, which replaces it atomically on S3 too.
                 path = file.replaces[0].path if len(file.replaces) == 1 else path
                 listed[path] = (file.day and file.day.isoformat(), file.rows, file.size)
@@ -76,13 +89,33 @@ class ParquetDirectory(Table):
                 self._store.upload(file.local, staged[path])
             manifest = {"commit": number, "state": state.to_json(), "files": listed}
             manifest |= {"staged": staged, "replaced": sorted(replaced)}
-            self._store.write_if(MANIFEST, json.dumps(manifest).encode(), self._stored)
+            self._write_manifest(state, manifest)
         self.refresh()
         self.recover()
+
+    def _reserve(self, folder: str) -> None:
+        """Of two exporters that create the table with different folders, at least one sees that of the other."""
+        self._store.write(f"{folder}reserved", b"")
+        if self._manifest_folders() == [folder]:
+            return
+        self.refresh()
+        raise ConflictError if self.state else self.unsupported("an export with other partitions has begun it")
+
+    def _write_manifest(self, state: State, manifest: dict[str, Any]) -> None:
+        content = pa.BufferOutputStream()
+        with pq.ParquetWriter(content, self.begin(state)) as writer:
+            writer.add_key_value_metadata({MANIFEST_KEY: json.dumps(manifest)})
+        self._store.write_if(_manifest_folder(state) + MANIFEST, content.getvalue().to_pybytes(), self._stored)
 
     def recover(self) -> None:
         if self.state is None:
             return
+        if isinstance(self._store, LocalStore):
+            remove_unfinished(self._store.root / OWN_FOLDER)
+            if (replaced := self._store.beside(REPLACED_EXPORT)).exists():
+                # Its writer may have been killed between the exchange and the sync.
+                sync(replaced.parent)
+                shutil.rmtree(replaced, ignore_errors=True)
         with self._store.locked():
             # Files with a higher number belong to a commit that another writer is preparing.
             names = self._store.names(STAGED)
@@ -114,12 +147,17 @@ class ParquetDirectory(Table):
             self._store.move(staged[path], path)
 
 
-def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], removed: set[str]) -> None:
-    """Builds the next content of a folder from hard links, and exchanges the two.
+def _folder(state: State, day: date | None) -> str:
+    return state.folder(day) or f"topic={state.topic}/"
 
-    The copy lies next to the table, because readers of `**/*.parquet` also look into hidden folders.
-    """
-    copy = store.root.with_name(f".{store.root.name}.headwater-merge")
+
+def _manifest_folder(state: State) -> str:
+    return f"{OWN_FOLDER}/{_folder(state, None)}"
+
+
+def _exchange_folder(store: LocalStore, folder: str, staged: dict[str, str], removed: set[str]) -> None:
+    """Builds the next content of a folder from hard links, and exchanges the two."""
+    copy = store.beside("merge")
     kept = {f"{folder}/{name}" for name in store.names(folder)} - removed
     shutil.rmtree(copy, ignore_errors=True)
     try:

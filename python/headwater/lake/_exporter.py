@@ -12,8 +12,8 @@ from typing import Any
 
 import pyarrow as pa
 
-from headwater._headwater import Scan
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
+from headwater.lake._bad_records import OnBadRecords, read_good
 from headwater.lake._columns import check_no_new_text, retyped
 from headwater.lake._days import check_partitioning
 from headwater.lake._files import committing
@@ -43,6 +43,7 @@ class Exporter:
     Args:
         target: a `Broker`, the address of any Kafka-compatible cluster, or a stopped broker's directory as a `Path`.
         to: a directory, `s3://BUCKET/PREFIX`, or `NAMESPACE.TABLE` in a `catalog`. S3 uses the `AWS_*` variables.
+            A directory from `Admin.export` is continued too; its files are rewritten once.
         format: "parquet", "iceberg" or "delta"; default: that of the existing table, or "parquet".
         catalog: a pyiceberg `Catalog`, or the name of one in `.pyiceberg.yaml`. An Iceberg table works without one.
         partition_by: a column with timestamps, dates or ISO 8601 text, or with milliseconds since 1970 if its name ends
@@ -52,6 +53,8 @@ class Exporter:
             the first retained record. An existing table continues from its own offsets.
         on_data_loss: what to do if records were deleted before they were exported, or the topic was recreated. "warn"
             issues a `RuntimeWarning` and continues with the records that exist.
+        on_bad_records: a function that gets lists of the records that cannot be decoded, which then stay out of the
+            table. It is called before the commit, so it gets each record at least once. Replaces `bad_rows`.
         commit_interval: seconds between two commits while following.
         commit_records: maximum number of records in one commit. A larger lag is committed without waiting.
         merge: merge small files: all at the end of a single run, and ten of similar size at a time while following.
@@ -78,6 +81,7 @@ class Exporter:
         partition_by: str | None = None,
         start: Any = None,
         on_data_loss: OnDataLoss = "fail",
+        on_bad_records: OnBadRecords | None = None,
         commit_interval: float = 60.0,
         commit_records: int = 2_000_000,
         merge: bool = False,
@@ -88,6 +92,9 @@ class Exporter:
         for name, value in (("commit_interval", commit_interval), ("commit_records", commit_records)):
             if not value > 0:
                 raise MisuseError(f"{name} expects a positive number, got {value}")
+        if on_bad_records and options.get("bad_rows"):
+            raise MisuseError("bad_rows does not apply if bad records are set aside; remove it")
+        self._on_bad_records = on_bad_records
         self.progress = Progress(0, 0, 0, 0, None, {})
         self._source = Source(topic, target, on_data_loss, options)
         self._table = open_table(to, format, catalog)
@@ -185,13 +192,16 @@ class Exporter:
             self._table.recover()
             state = self._table.state or self._source.first_state(self._start, self._partition_by)
             check_unchanged("partition_by", state.partition_by, self._partition_by)
-            state, ends = self._source.compare(state)
+            state, ends = self._source.compare(state, self._table.gap)
             self._report(lag=sum(ends.values()) - sum(state.offsets.values()), offsets=state.offsets, uncommitted=0)
             return state, ends
 
     def _catch_up(self, *, is_following: bool) -> None:
         with self._working:
             state, goal = self._look()
+            if self._needs_commit(state, goal) and self._table.make_writable(self._zstd_level):
+                logger.info("rewrote the single export `%s` as a table", self._table.name)
+                state, goal = self._look()
             conflicts = 0
             while not self._is_stopped and self._needs_commit(state, ends := self._next_ends(state.offsets, goal)):
                 try:
@@ -219,13 +229,19 @@ class Exporter:
 
     def _needs_commit(self, state: State, ends: dict[int, int]) -> bool:
         if stored := self._table.state:
-            return (stored.topic_id, stored.offsets) != (state.topic_id, ends)
+            return bool(self._table.gap) or (stored.topic_id, stored.offsets) != (state.topic_id, ends)
         # Fields that are named in the options may only be known from the first record on.
         names_fields = "columns" in state.options or state.partition_by not in (None, "timestamp")
         return ends != state.offsets or not names_fields
 
-    def _commit(self, before: State, ends: dict[int, int]) -> None:
+    def _read(self, before: State, ends: dict[int, int]) -> tuple[Iterator[pa.RecordBatch], State]:
+        if self._on_bad_records and before.options.keys() & {"value_format", "key_format", "envelope"}:
+            return read_good(self._source, before, ends, self._on_bad_records)
         records, state = self._source.read(before, ends)
+        return batches(records), state
+
+    def _commit(self, before: State, ends: dict[int, int]) -> None:
+        records, state = self._read(before, ends)
         check_partitioning(state)
         if not has_declared_types(state.options):
             check_no_new_text(before.schema, state.schema)
@@ -252,8 +268,8 @@ class Exporter:
             uncommitted=0,
         )
 
-    def _counted(self, records: Scan) -> Iterator[pa.RecordBatch]:
-        for batch in batches(records):
+    def _counted(self, records: Iterator[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
+        for batch in records:
             yield batch
             self._report(uncommitted=self.progress.uncommitted + len(batch))
 

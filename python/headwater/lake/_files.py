@@ -31,7 +31,7 @@ READ_ROWS_MAX = 65_536
 def read(table: Table, file: DataFile, schema: pa.Schema) -> Iterator[pa.RecordBatch]:
     """Yields the rows of a file with the columns of `schema`."""
     assert table.state is not None
-    constants = {"topic": table.state.topic, table.state.day_column: file.day}
+    constants = {"topic": table.state.topic, "partition": file.partition, table.state.day_column: file.day}
     with table.open(file) as source:
         # Without threads: those of pyarrow could still hold the Python file when the interpreter exits.
         parquet = pq.ParquetFile(source, pre_buffer=False, buffer_size=1 << 16)

@@ -8,7 +8,8 @@ from typing import Any, NamedTuple, get_args
 from headwater._extras import require
 from headwater.errors import MisuseError
 from headwater.lake._directory import ParquetDirectory
-from headwater.lake._store import FORMAT_FILE, OWN_FOLDER, Store, store_at
+from headwater.lake._single import SingleExport
+from headwater.lake._store import OWN_FOLDER, LocalStore, Store, store_at
 from headwater.lake._table import Format, State, Table
 
 Location = str | os.PathLike[str]
@@ -62,12 +63,16 @@ def open_table(location: Location, format: Format | None, catalog: Any) -> Table
 def _in_store(store: Store, format: Format | None) -> Table:
     # In this order, because another exporter may be creating the table: it writes the format first.
     others = sorted(set(store.names("")) - {OWN_FOLDER, "lost+found"})
-    found = (store.read(FORMAT_FILE) or b"").decode()
-    if others and not found:
-        what = "a single export, which cannot be continued" if others[0].startswith("partition=") else f"`{others[0]}`"
-        raise MisuseError(f"`{store.location}` contains {what}; choose a new or empty directory for the table")
+    found = store.format()
+    is_single = not found and isinstance(store, LocalStore) and any(name.startswith("partition=") for name in others)
+    if is_single:
+        found = "parquet"
+    elif others and not found:
+        raise MisuseError(f"`{store.location}` contains `{others[0]}`; choose a new or empty directory for the table")
     if found and format and found != format:
         raise MisuseError(f"the table `{store.location}` has the format {found}, not {format}")
+    if is_single:
+        return SingleExport(store)
     if (found or format) == "delta":
         from headwater.lake._delta import DeltaTable
 

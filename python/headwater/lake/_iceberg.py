@@ -76,6 +76,7 @@ class IcebergTable(Table):
                 table = catalog.load() if isinstance(catalog, DirectoryCatalog) else catalog.load_table(self.name)
             except (exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
                 table = None
+        self.gap = None
         self._table, self.state = table, self._read_state(table) if table else None
 
     def _read_state(self, table: PyIcebergTable) -> State:
@@ -83,9 +84,16 @@ class IcebergTable(Table):
             raise self.unsupported("another program has created it")
         history = ancestors_of(table.current_snapshot(), table.metadata)
         positions = (snapshot.summary[POSITION_PROPERTY] for snapshot in history if snapshot.summary)
-        position = json.loads(next(filter(None, positions), table.properties[POSITION_PROPERTY]))
-        if position.pop("layout") != [table.metadata.current_schema_id, table.metadata.default_spec_id]:
+        last, in_history = json.loads(table.properties[POSITION_PROPERTY]), next(filter(None, positions), None)
+        if last["layout"] != [table.metadata.current_schema_id, table.metadata.default_spec_id]:
             raise self.unsupported("another program has changed its columns or its partitioning")
+        position = json.loads(in_history) if in_history else last
+        (schema_id, _), rows = position.pop("layout"), position.pop("rows")
+        # A rollback keeps the newest columns, and the old files have no values for one whose type has changed.
+        if set(table.schemas().get(schema_id, table.schema()).field_ids) - set(table.schema().field_ids):
+            raise self.unsupported("it was rolled back to a snapshot in which a column had another type")
+        if not in_history:
+            self.check_rows(_rows(table), rows)
         return State.from_json(table.properties[STATE_PROPERTY], **position)
 
     def recover(self) -> None:
@@ -153,7 +161,8 @@ class IcebergTable(Table):
             self._catalog.store.claim(self.format)
         transaction, metadata = self._transaction, self._transaction.table_metadata
         layout = [metadata.current_schema_id, metadata.default_spec_id]
-        position = json.dumps({"topic_id": state.topic_id, "offsets": state.offsets, "layout": layout})
+        rows = _rows(self._table) + sum(file.added_rows for file in files)
+        position = json.dumps({"topic_id": state.topic_id, "offsets": state.offsets, "layout": layout, "rows": rows})
         replaced = [self._files[old.path] for file in files for old in file.replaces]
         with self._errors():
             update = transaction.update_snapshot({POSITION_PROPERTY: position})
@@ -175,6 +184,11 @@ class IcebergTable(Table):
         output = self._transaction._table.io.new_output(f"{location}/{path}")
         with file.local.open("rb") as source, output.create() as target:
             shutil.copyfileobj(source, target)
+
+
+def _rows(table: PyIcebergTable | None) -> int:
+    snapshot = table.current_snapshot() if table else None
+    return int(snapshot.summary["total-records"] or 0) if snapshot and snapshot.summary else 0
 
 
 def _with_synced_files(catalog: Catalog | str) -> Catalog:

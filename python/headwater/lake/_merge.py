@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from datetime import date
 from typing import Any
 
+from headwater.errors import OffsetError
 from headwater.lake._files import FILE_BYTES_MAX, committing
 from headwater.lake._formats import Location, open_existing
 from headwater.lake._table import ConflictError, DataFile, Table
@@ -43,6 +44,10 @@ def merge_files(table: Table, zstd_level: int, *, only_similar: bool) -> int:
         groups = list(_groups(table.files(), only_similar))
         if table.state is None or not groups:
             return replaced
+        if table.gap:
+            raise OffsetError(f'{table.gap}; an export with on_data_loss="warn" accepts this')
+        if table.make_writable(zstd_level):
+            continue
         try:
             with committing(table, table.state, zstd_level) as commit:
                 while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:

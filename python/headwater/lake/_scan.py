@@ -3,86 +3,158 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from dataclasses import replace
+from functools import cached_property
+from itertools import chain
+from typing import Any, NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from headwater.errors import MisuseError, StorageError
+from headwater._headwater import Scan
+from headwater.errors import HeadwaterError, MisuseError, StorageError
 from headwater.lake._columns import convert
 from headwater.lake._files import read
 from headwater.lake._formats import Location, open_existing
-from headwater.lake._source import OnDataLoss, Source, batches
-from headwater.lake._table import State, Table
+from headwater.lake._selection import Bound, Selection
+from headwater.lake._source import Source, batches
+from headwater.lake._table import DataFile, State, Table
+
+RECORD_COLUMNS = ("topic", "partition", "offset", "timestamp", "timestamp_type", "headers")
+KEY_COLUMNS = ("key", "key_error", "key_raw")
+
+
+class _Parts(NamedTuple):
+    table: Table
+    files: list[DataFile]
+    tail: Scan
+    # The state of a table that had the tail too.
+    whole: State
 
 
 class UnionScan:
-    """An Arrow stream from `lake.scan`, for `pyarrow.table`, `polars.DataFrame`, `duckdb` and others.
+    """Answers for a `Scan` with `lake=`; see `rust/headwater-python/src/scan.rs`. Its first use fixes the rows."""
 
-    Reading it again returns the same rows; create a new scan to see newer records.
+    def __init__(self, topic: str, target: Any, location: Location, catalog: Any, **options: Any) -> None:
+        self.failure: HeadwaterError | None = None
+        self._location, self._catalog = location, catalog
+        self._columns: list[str] | None = options.pop("columns")
+        self._batch_size: int = options["batch_size"]
+        self._selection = Selection(Bound(*options.pop("start")), Bound(*options.pop("end")), options.pop("partitions"))
+        self._source = Source(topic, target, options.pop("on_data_loss"), options, self._selection)
 
-    Attributes:
-        columns: the names of the columns.
-        table_offsets: the offset of each partition at which the table ends and the log takes over.
-        end_offsets: the offset at which each partition ends.
-    """
+    @cached_property
+    def _parts(self) -> _Parts:
+        table, state = open_existing(self._location, self._catalog)
+        files = sorted(table.files(), key=lambda file: file.path)
+        state, ends = self._source.compare(state, table.gap)
+        self._check_selection(ends)
+        _fields(state.schema, self._selection.columns)
+        firsts = {}
+        for partition, offset in state.offsets.items():
+            wanted = self._selection.offsets(partition)
+            ends[partition] = min(ends[partition], wanted.stop)
+            firsts[partition] = min(max(offset, wanted.start), ends[partition])
+        return _Parts(table, files, *self._source.read(replace(state, offsets=firsts), ends))
 
-    def __init__(self, table: Table, state: State, source: Source, columns: Sequence[str] | None) -> None:
-        self._table, self._files = table, sorted(table.files(), key=lambda file: file.path)
-        self._tail, whole = source.read(*source.compare(state))
-        self.columns: list[str] = whole.schema.names if columns is None else list(columns)
-        self.table_offsets: dict[int, int] = state.offsets
-        self.end_offsets: dict[int, int] = whole.offsets
-        for name in self.columns:
-            if name not in whole.schema.names:
-                raise MisuseError(f"unknown column `{name}`; available columns: {', '.join(whole.schema.names)}")
-        self._schema = pa.schema(whole.schema.field(name) for name in self.columns)
+    def _check_selection(self, ends: dict[int, int]) -> None:
+        start, end, topic = self._selection.start, self._selection.end, self._source.topic
+        if unknown := {*(self._selection.partitions or ()), *start.named, *end.named} - ends.keys():
+            raise MisuseError(f"the table has no partition {min(unknown)}; it follows the partitions {sorted(ends)}")
+        if any(wanted.start > wanted.stop for wanted in map(self._selection.offsets, ends)):
+            raise MisuseError("the start lies after the end")
+        named = [*start.named.items(), *end.named.items()]
+        if isinstance(start.offsets, int):
+            named.append((max(ends, key=ends.__getitem__), start.offsets))
+        beyond = [(at, offset) for at, offset in named if offset > ends[at]]
+        self._source.report(
+            [f"{topic}-{at}: there is no offset {offset}, it ends at {ends[at]}" for at, offset in beyond]
+        )
 
-    def _batches(self) -> Iterator[pa.RecordBatch]:
-        for file in self._files:
+    @cached_property
+    def _paths(self) -> dict[str, list[str]]:
+        schema = self._parts.whole.schema
+        return {name: _path(schema, name) for name in _selected(schema.names, self._columns)}
+
+    @cached_property
+    def schema(self) -> pa.Schema:
+        return self._project(pa.RecordBatch.from_pylist([], self._parts.whole.schema)).schema
+
+    def _project(self, rows: pa.RecordBatch) -> pa.RecordBatch:
+        columns = {
+            name: pc.struct_field(rows[top], inner) if inner else rows[top]
+            for name, (top, *inner) in self._paths.items()
+        }
+        return pa.record_batch(columns) if columns else rows.select([])
+
+    def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
+        table, files, _, whole = self._parts
+        schema = _fields(whole.schema, [*names, *selection.columns])
+        for file in files:
+            if whole.partition_by == "timestamp" and file.day and not selection.has_day(file.day):
+                continue
             try:
-                yield from read(self._table, file, self._schema)
+                yield from map(selection.apply, read(table, file, schema))
             except FileNotFoundError:
                 raise StorageError(f"`{file.path}` was merged or deleted after the scan began; scan again") from None
-        for batch in batches(self._tail):
-            yield convert(batch, self._schema, {})
+
+    def _batches(self) -> Iterator[pa.RecordBatch]:
+        whole = self._parts.whole.schema
+        # A batch without columns would lose its number of rows.
+        needed = _fields(whole, [path[0] for path in self._paths.values()] or whole.names[:1])
+        tail = (convert(rows, needed, {}) for rows in batches(self.tail()))
+        try:
+            for rows in map(self._project, chain(self._history(self._selection, needed.names), tail)):
+                yield from (rows.slice(first, self._batch_size) for first in range(0, len(rows), self._batch_size))
+        except HeadwaterError as error:
+            self.failure = error
+            raise
+
+    def stream(self, requested_schema: object | None) -> object:
+        return pa.RecordBatchReader.from_batches(self.schema, self._batches()).__arrow_c_stream__(requested_schema)
+
+    def tail(self) -> Scan:
+        return self._parts.tail
 
     def count(self) -> int:
-        """Returns the number of records, without reading the files."""
-        return sum(file.rows for file in self._files) + self._tail.count()
+        if self._selection.columns:
+            return sum(map(len, self._history(self._selection, []))) + self.tail().count()
+        return sum(file.rows for file in self._parts.files) + self.tail().count()
 
-    def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
-        return pa.RecordBatchReader.from_batches(self._schema, self._batches()).__arrow_c_stream__(requested_schema)
+    def end_offsets(self) -> dict[int, int]:
+        start, end, partitions = self._selection.start, self._selection.end, self._selection.partitions
+        ends = {at: offset for at, offset in self.tail().end_offsets.items() if partitions is None or at in partitions}
+        if end.time_ms is not None:
+            left_out = Selection(Bound(start.offsets, end.time_ms), Bound(end.offsets), partitions)
+            for rows in self._history(left_out, ["partition", "offset"]):
+                for first in pa.table(rows).group_by("partition").aggregate([("offset", "min")]).to_pylist():
+                    ends[first["partition"]] = min(ends[first["partition"]], first["offset_min"])
+        return ends
 
-    def __arrow_c_schema__(self) -> object:
-        return self._schema.__arrow_c_schema__()
 
-    def __repr__(self) -> str:
-        return f"UnionScan({self._table.name!r}, {self._tail!r})"
+def _fields(schema: pa.Schema, names: Sequence[str]) -> pa.Schema:
+    if missing := set(names) - set(schema.names):
+        raise MisuseError(f"the table was exported without the column `{min(missing)}`, which this selection needs")
+    return pa.schema(field for field in schema if field.name in names)
 
 
-def scan(
-    topic: str,
-    target: Any,
-    table: Location,
-    *,
-    catalog: Any = None,
-    columns: Sequence[str] | None = None,
-    on_data_loss: OnDataLoss = "fail",
-    **options: Any,
-) -> UnionScan:
-    """Returns the rows of a table, followed by the records that it does not have yet, each exactly once.
+def _selected(available: list[str], columns: list[str] | None) -> list[str]:
+    """Follows the rules of the log: `value` stands for all fields, and fields come with the reports of bad rows."""
+    if columns is None:
+        return available
+    fields = [name for name in available if name not in RECORD_COLUMNS + KEY_COLUMNS]
+    names = [each for name in columns for each in (fields if name == "value" and fields else [name])]
+    parts = {"key" if name.split(".")[0] in KEY_COLUMNS else "value" for name in names if name not in RECORD_COLUMNS}
+    for part in sorted(parts, reverse=True):
+        if not {*(reports := (f"{part}_error", f"{part}_raw"))} & {*names}:
+            names += [name for name in reports if name in available]
+    return names
 
-    The records are decoded with the options that the table has stored, and may add columns or widen types. The rows of
-    the table are in no particular order, and lack the column `NAME_day`. The scan changes nothing.
 
-    Args:
-        target, table, catalog: as `target`, `to` and `catalog` of `Exporter`.
-        columns: the columns to return, in this order; default: all.
-        on_data_loss: "warn" accepts a gap between the table and the log.
-        options: arguments of `headwater.scan` that the table does not store, such as `config` and `schema_registry`.
-
-    Raises:
-        OffsetError: the log does not continue where the table ends, and `on_data_loss` is "fail".
-        MisuseError: the table does not exist, or follows another topic.
-    """
-    return UnionScan(*open_existing(table, catalog), Source(topic, target, on_data_loss, options), columns)
+def _path(schema: pa.Schema, name: str) -> list[str]:
+    path, type = [name] if name in schema.names else name.split("."), pa.struct(schema)
+    for step in path:
+        if not pa.types.is_struct(type) or type.get_field_index(step) < 0:
+            raise MisuseError(f"unknown column `{name}`; available columns: {', '.join(schema.names)}")
+        type = type.field(step).type
+    return path

@@ -10,32 +10,38 @@ from typing import Any, Literal
 
 import pyarrow as pa
 
+from headwater._export_options import REQUIRED, to_json
 from headwater._headwater import Scan, scan
 from headwater.errors import MisuseError, OffsetError
 from headwater.lake._columns import unfilled, widen
+from headwater.lake._selection import EVERYTHING, Selection, overlap
 from headwater.lake._table import State
 
 OnDataLoss = Literal["fail", "warn"]
 
-# Options that may hold secrets, or that do not affect the table.
-NOT_STORED = ("config", "batch_size")
 # Options that a later export may change. Any other change would mix two meanings in one table.
 CHANGEABLE = ("value_schema", "key_schema", "bad_rows", "sample", "columns", "schema_registry")
-# Stands for an option that has no JSON form or is secret, which every export must therefore pass.
-REQUIRED = {"required": True}
 ERROR_COLUMNS = ("value_error", "value_raw", "key_error", "key_raw")
 GAPS_SHOWN_MAX = 8
 
 
 class Source:
-    def __init__(self, topic: str, target: Any, on_data_loss: OnDataLoss, options: dict[str, Any]) -> None:
+    def __init__(
+        self,
+        topic: str,
+        target: Any,
+        on_data_loss: OnDataLoss,
+        options: dict[str, Any],
+        selection: Selection = EVERYTHING,
+    ) -> None:
         if on_data_loss not in ("fail", "warn"):
             raise MisuseError(f'on_data_loss expects "fail" or "warn", got {on_data_loss!r}')
         for name in options.keys() & {"start", "end"}:
             raise MisuseError(f"`{name}` does not apply here: the table decides which records are read")
         self.topic, self.on_data_loss, self._target = topic, on_data_loss, target
         self._given = {name: value for name, value in options.items() if value is not None}
-        self._stored = {name: _storable(name, value) for name, value in self._given.items() if name not in NOT_STORED}
+        self._stored: dict[str, Any] = json.loads(to_json(options))
+        self._selection = selection
 
     def _scan(self, stored: dict[str, Any], **bounds: Any) -> Scan:
         # JSON has turned the pair of a schema file and columns into a list.
@@ -61,14 +67,14 @@ class Source:
                 check_unchanged(name, state.options.get(name), value)
         return state.options | self._stored
 
-    def compare(self, state: State) -> tuple[State, dict[int, int]]:
+    def compare(self, state: State, table_gap: str | None) -> tuple[State, dict[int, int]]:
         """Returns the state to continue from, after any gap that the user accepts, and the ends of the partitions."""
         options = self._options(state)
         topic_id, ranges = self._scan(options)._extent()
         ends = {partition: end for partition, (_, end) in ranges.items()}
         is_shorter = any(offset > ends.get(partition, -1) for partition, offset in state.offsets.items())
         is_recreated = topic_id != state.topic_id if topic_id and state.topic_id else is_shorter
-        gaps, offsets = [], {}
+        gaps, offsets = [table_gap] if table_gap else [], {}
         if is_recreated:
             stood = ",".join(f"{partition}:{offset}" for partition, offset in state.offsets.items())
             gaps.append(
@@ -77,18 +83,19 @@ class Source:
             )
         for partition, (first, end) in ranges.items():
             offset, name = 0 if is_recreated else state.offsets.get(partition, 0), f"{self.topic}-{partition}"
-            if offset < first:
+            if overlap(range(offset, first), self._selection.offsets(partition)):
                 gaps.append(f"{name}: offsets {offset} to {first - 1} were deleted before they were exported")
             elif offset > end:
                 gaps.append(f"{name}: the log has lost offsets {end} to {offset - 1}, which the table has")
             offsets[partition] = min(max(offset, first), end)
-        if gaps:
-            self._report(gaps)
+        self.report(gaps)
         if not is_recreated and state.offsets.keys() - offsets.keys():
             raise OffsetError(f"the broker does not list all partitions of `{self.topic}` yet", retriable=True)
         return replace(state, topic_id=topic_id, offsets=offsets, options=options), ends
 
-    def _report(self, gaps: list[str]) -> None:
+    def report(self, gaps: list[str]) -> None:
+        if not gaps:
+            return
         more = [f"and {len(gaps) - GAPS_SHOWN_MAX} more"] if len(gaps) > GAPS_SHOWN_MAX else []
         message = "; ".join(gaps[:GAPS_SHOWN_MAX] + more)
         if self.on_data_loss == "fail":
@@ -97,19 +104,34 @@ class Source:
 
     def read(self, state: State, ends: dict[int, int]) -> tuple[Scan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
-        records = self._scan(state.options, start=state.offsets, end=ends)
+        records = self._scan(
+            state.options, start=self._selection.start.at(state.offsets), end=self._selection.end.at(ends)
+        )
         topic_id, ranges = records._extent()
         if topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read")
         if inference := records._infer_after(state.inference):
-            # Without the growing count, the text only changes when the fields do.
-            inference = json.dumps(json.loads(inference) | {"records": 1})
+            # Without the growing counts, the text only changes when the fields do.
+            seen = json.loads(inference)
+            inference = json.dumps(seen | {"records": 1, "bad": min(seen["bad"], 1), "first_bad": ""})
         offsets = state.offsets | {partition: end for partition, (_, end) in ranges.items()}
         schema = widen(state.schema, pa.schema(records))
         if names := [name for name in unfilled(schema, pa.schema(records)) if name not in ERROR_COLUMNS]:
             message = f"the chosen schema or columns leave out fields of the table, so new rows lack {', '.join(names)}"
             warnings.warn(message, RuntimeWarning, stacklevel=1)
         return records, replace(state, offsets=offsets, schema=schema, inference=inference or state.inference)
+
+    def undecoded(self, state: State, partition: int, offsets: range) -> Scan:
+        return scan(
+            self.topic,
+            self._target,
+            partitions=[partition],
+            start=offsets.start,
+            end=offsets.stop,
+            columns=["offset", "key", "value", "headers"],
+            isolation_level=state.options.get("isolation_level"),
+            config=self._given.get("config"),
+        )
 
 
 def check_unchanged(name: str, stored: object, given: object) -> None:
@@ -120,16 +142,6 @@ def check_unchanged(name: str, stored: object, given: object) -> None:
 def has_declared_types(options: dict[str, Any]) -> bool:
     """Whether a schema or a database decides the types, so that a single stray value cannot change them."""
     return options.get("value_format") in ("avro", "protobuf") or bool(options.keys() & {"value_schema", "envelope"})
-
-
-def _storable(name: str, value: object) -> object:
-    # Without it, the ids would be looked up in the cluster's registry, where they stand for other schemas.
-    if name == "schema_registry":
-        return REQUIRED
-    try:
-        return json.loads(json.dumps(value))
-    except TypeError:
-        return REQUIRED
 
 
 def batches(records: Scan) -> Iterator[pa.RecordBatch]:

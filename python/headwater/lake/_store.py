@@ -20,7 +20,8 @@ from headwater.lake._table import ConflictError
 
 # Readers of all three formats skip a folder whose name starts with an underscore.
 OWN_FOLDER = "_headwater"
-# Names the format of the table. `headwater export` looks for it too.
+# Names the format of the table; empty for Parquet, because Polars only skips empty files.
+# `headwater export` looks for it too.
 FORMAT_FILE = f"{OWN_FOLDER}/format"
 
 
@@ -68,17 +69,22 @@ class Store(ABC):
             return file.read()
         return None
 
+    def format(self) -> str | None:
+        content = self.read(FORMAT_FILE)
+        return None if content is None else content.decode() or "parquet"
+
     def claim(self, format: str) -> None:
         """Reserves the location for one format, and checks that the store rejects conflicting writes."""
         if self._is_claimed:
             return
+        content = b"" if format == "parquet" else format.encode()
         with suppress(ConflictError):
-            self.write_if(FORMAT_FILE, format.encode(), None)
-        if self.read(FORMAT_FILE) != format.encode():
+            self.write_if(FORMAT_FILE, content, None)
+        if self.read(FORMAT_FILE) != content:
             raise MisuseError(f"`{self.location}` holds a table of another format than {format}")
         for wrong in (None, b"another content"):
             with suppress(ConflictError):
-                self.write_if(FORMAT_FILE, format.encode(), wrong)
+                self.write_if(FORMAT_FILE, content, wrong)
                 raise StorageError(
                     f"the server of `{self.location}` ignores conditional writes, so records could be exported twice; "
                     "upgrade it, or use an Iceberg catalog"
@@ -119,7 +125,7 @@ def make_directory(path: Path) -> None:
 
 
 @contextmanager
-def _locked(directory: Path, flags: int = 0) -> Iterator[None]:
+def locked_directory(directory: Path, flags: int = 0) -> Iterator[None]:
     with _descriptor(directory) as descriptor:
         fcntl.flock(descriptor, fcntl.LOCK_EX | flags)
         try:
@@ -129,16 +135,21 @@ def _locked(directory: Path, flags: int = 0) -> Iterator[None]:
             fcntl.flock(descriptor, fcntl.LOCK_UN)
 
 
+def remove_unfinished(parent: Path) -> None:
+    """Removes the scratch directories of killed processes, which hold no lock."""
+    for other in parent.glob("headwater-unfinished-*"):
+        with suppress(OSError), locked_directory(other, fcntl.LOCK_NB):
+            shutil.rmtree(other)
+
+
 @contextmanager
 def scratch_directory(parent: Path | None) -> Iterator[Path]:
-    """Yields a directory for unfinished files, and removes those of killed processes, which hold no lock."""
+    """Yields a directory for unfinished files, and removes those of killed processes."""
     parent = parent or Path(tempfile.gettempdir())
     make_directory(parent)
-    for other in parent.glob("headwater-unfinished-*"):
-        with suppress(OSError), _locked(other, fcntl.LOCK_NB):
-            shutil.rmtree(other)
+    remove_unfinished(parent)
     path = Path(tempfile.mkdtemp(prefix="headwater-new-", dir=parent))
-    with _locked(path):
+    with locked_directory(path):
         path = path.rename(parent / f"headwater-unfinished-{uuid.uuid4().hex}")
         try:
             yield path
@@ -151,6 +162,10 @@ class LocalStore(Store):
         self.root = root
         self.location = str(root)
         self.scratch = root / OWN_FOLDER
+
+    def beside(self, purpose: str) -> Path:
+        """Returns a hidden path next to the table. Inside it, readers of `**/*.parquet` would find the files."""
+        return self.root.with_name(f".{self.root.name}.headwater-{purpose}")
 
     def open(self, path: str) -> IO[bytes]:
         return (self.root / path).open("rb")
@@ -203,7 +218,7 @@ class LocalStore(Store):
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        with _locked(self.root / OWN_FOLDER):
+        with locked_directory(self.root / OWN_FOLDER):
             # The last holder may have been killed between a rename and its sync.
             sync(self.root / OWN_FOLDER)
             yield

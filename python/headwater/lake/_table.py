@@ -91,6 +91,8 @@ class DataFile:
     day: date | None
     rows: int
     size: int
+    # Set if the file lacks this column, as in a single export.
+    partition: int | None = None
 
 
 @dataclass(frozen=True)
@@ -106,6 +108,10 @@ class NewFile:
     @property
     def name(self) -> str:
         return f"part-{self.local.name}.parquet"
+
+    @property
+    def added_rows(self) -> int:
+        return self.rows - sum(old.rows for old in self.replaces)
 
     def bounds(self, schema: pa.Schema) -> Iterator[tuple[pa.Field, int, int, int]]:
         """Yields the minimum, the maximum and the number of nulls of the integer, date and timestamp columns."""
@@ -132,6 +138,8 @@ class Table(ABC):
     name: str
     # As of the last `refresh`; None if the table does not exist.
     state: State | None = None
+    # Says why the table may lack rows from before its offsets. The next commit clears it.
+    gap: str | None = None
     # A directory for unfinished files on the file system of the table; None for the temporary directory.
     scratch: Path | None = None
 
@@ -158,6 +166,18 @@ class Table(ABC):
     @abstractmethod
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
         """Stores both durably and atomically, or raises `ConflictError`."""
+
+    def make_writable(self, zstd_level: int) -> bool:
+        """Prepares the table for its first `begin`. Returns whether this has changed and reloaded it."""
+        return False
+
+    def check_rows(self, found: int, committed: int) -> None:
+        """Notices a rollback that the history no longer shows."""
+        if found != committed:
+            self.gap = (
+                f"the table `{self.name}` has {found} rows instead of {committed}, and its history has expired, so it "
+                "may have been rolled back to unknown offsets"
+            )
 
     def unsupported(self, reason: str) -> MisuseError:
         return MisuseError(f"cannot use the table `{self.name}`: {reason}; export to a new table")

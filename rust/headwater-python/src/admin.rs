@@ -506,6 +506,8 @@ impl Admin {
         self.owner.check("Admin")?;
         let (key, value) = ((key_format, key_schema), (value_format, value_schema));
         let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample };
+        let given = crate::lake::scan_options(py, &table, partitions.as_deref(), isolation_level)?;
+        let stored_options = Some(export::stored_options(&given)?);
         let table =
             table.read(py, |given| LastRegistry::default().get(given, self.inner.client()).map(Some))?;
         let request = export::Request {
@@ -513,7 +515,13 @@ impl Admin {
             to: &to,
             plan: selection::plan(py, topic, start, end, partitions, on_data_loss)?,
             config: ReadConfig::like(py, self.inner.client(), isolation_level)?,
-            options: ExportOptions { table, overwrite, widen_earlier, ..ExportOptions::default() },
+            options: ExportOptions {
+                table,
+                overwrite,
+                widen_earlier,
+                stored_options,
+                ..ExportOptions::default()
+            },
         };
         export::run(py, &self.target, request, progress)
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use headwater_arrow::{BytesLayout, ExportError, ExportOptions, ExportReport, ScanError, ScanPlan, export};
 use headwater_env::Env;
 use pyo3::prelude::*;
+use pyo3::types::PyDict;
 
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
 use crate::hints::with_hint;
@@ -21,6 +22,11 @@ pub(crate) struct Request<'a> {
     pub(crate) plan: ScanPlan,
     pub(crate) config: ReadConfig,
     pub(crate) options: ExportOptions,
+}
+
+/// Returns the form in which an export stores these arguments of `scan`.
+pub(crate) fn stored_options(options: &Bound<'_, PyDict>) -> PyResult<String> {
+    options.py().import("headwater._export_options")?.call_method1("to_json", (options,))?.extract()
 }
 
 /// Exports a topic of `target`.
@@ -74,8 +80,8 @@ impl IntoPyErr for ExportError {
             Self::Scan(error) => error.into_py_err(py),
             Self::Exists { .. } => {
                 let hint = format!(
-                    "{message}; pass overwrite=True to replace it, or use headwater.lake.export for a table that \
-                     later exports continue"
+                    "{message}; pass overwrite=True to replace it, or call headwater.lake.export(topic, target, to) to \
+                     add the records that it lacks"
                 );
                 pyo3::exceptions::PyFileExistsError::new_err(hint)
             }

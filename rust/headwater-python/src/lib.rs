@@ -27,6 +27,7 @@ mod errors;
 mod export;
 mod hints;
 mod inspect;
+mod lake;
 mod listener;
 mod offset_spec;
 mod open_producers;

@@ -19,7 +19,7 @@ use crate::runtime::OwnerProcess;
 use crate::sources::{self, ReadConfig};
 use crate::values::{self, InferredSchema, TableArguments};
 use crate::wait::without_gil;
-use crate::{capsule, hints, selection, signals};
+use crate::{capsule, hints, lake, selection, signals};
 
 /// Default and maximum number of rows of an Arrow batch.
 pub(crate) const ROWS: usize = 65_536;
@@ -37,6 +37,8 @@ pub(crate) struct Scan {
     plan: ScanPlan,
     table: TableOptions,
     config: ReadConfig,
+    /// With `lake=`, the `UnionScan` of `headwater.lake` that answers instead.
+    union: Option<Py<PyAny>>,
     /// What earlier scans have inferred, if this one continues them.
     earlier: OnceLock<Inferred>,
     // These are set when they are first needed.
@@ -58,7 +60,7 @@ type Failure = Arc<Mutex<Option<ScanError>>>;
 #[pyo3(signature = (
     topic, target, *, start=None, end=None, partitions=None, on_data_loss="fail", isolation_level=None, columns=None,
     batch_size=65_536, value_format=None, value_schema=None, bad_rows=None, sample=None, config=None,
-    key_format=None, key_schema=None, envelope=None, schema_registry=None
+    key_format=None, key_schema=None, envelope=None, schema_registry=None, lake=None, catalog=None
 ))]
 #[expect(clippy::too_many_arguments, reason = "the options of a scan")]
 pub(crate) fn scan(
@@ -81,6 +83,8 @@ pub(crate) fn scan(
     key_schema: Option<&Bound<'_, PyAny>>,
     envelope: Option<&str>,
     schema_registry: Option<&Bound<'_, PyAny>>,
+    lake: Option<Py<PyAny>>,
+    catalog: Option<Py<PyAny>>,
 ) -> PyResult<Scan> {
     if batch_size == 0 || batch_size > ROWS {
         return Err(misuse(py, &format!("batch_size expects a number from 1 to {ROWS}, got {batch_size}")));
@@ -89,7 +93,21 @@ pub(crate) fn scan(
     let plan = ScanPlan { limits, ..selection::plan(py, &topic, start, end, partitions, on_data_loss)? };
     let (key, value) = ((key_format, key_schema), (value_format, value_schema));
     let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample };
-    let config = ReadConfig::read(target.bind(py), config, isolation_level)?;
+    let (settings, config) = (config, ReadConfig::read(target.bind(py), config, isolation_level)?);
+    if let Some(location) = lake {
+        let options = lake::scan_options(py, &table, plan.partitions.as_deref(), isolation_level)?;
+        options.set_item("start", lake::bound(py, &plan.start)?)?;
+        options.set_item("end", lake::bound(py, &plan.end)?)?;
+        options.set_item("on_data_loss", on_data_loss)?;
+        options.set_item("batch_size", batch_size)?;
+        options.set_item("config", settings.map(Bound::as_unbound))?;
+        let class = py.import("headwater.lake._scan")?.getattr("UnionScan")?;
+        let union = Some(class.call((&topic, &target, location, catalog), Some(&options))?.unbind());
+        return Ok(Scan { union, ..Scan::new(py, topic, target, plan, TableOptions::default(), config)? });
+    }
+    if catalog.is_some() {
+        return Err(misuse(py, "catalog needs the name of a table, as in lake=\"NAMESPACE.TABLE\""));
+    }
     let table = table.read(py, |given| sources::registry(given, target.bind(py), &config))?;
     Scan::new(py, topic, target, plan, table, config)
 }
@@ -142,7 +160,20 @@ impl Scan {
         let projection = known.map(OnceLock::from).unwrap_or_default();
         let (earlier, extent, inferred, failure) = Default::default();
         let owner = OwnerProcess::current();
-        Ok(Scan { topic, target, plan, table, config, earlier, extent, inferred, projection, failure, owner })
+        Ok(Scan {
+            topic,
+            target,
+            plan,
+            table,
+            config,
+            union: None,
+            earlier,
+            extent,
+            inferred,
+            projection,
+            failure,
+            owner,
+        })
     }
 
     /// Opens the sources for one pass over the records, and returns the plan with their extent.
@@ -193,8 +224,16 @@ impl Scan {
         if self.earlier.get().is_none() {
             values::print_schema(py, &self.topic, inferred, coverage)?;
         }
-        values::warn(py, &self.table.warnings(inferred))?;
+        values::warn(py, &self.new_warnings(inferred))?;
         Ok(self.projection.get_or_init(|| projection))
+    }
+
+    /// Returns the warnings of inference, without what the earlier scans have reported.
+    fn new_warnings(&self, inferred: &Inferred) -> Vec<String> {
+        let (mut earlier, mut own) = (self.earlier.get().cloned().unwrap_or_default(), inferred.clone());
+        own.bad -= std::mem::take(&mut earlier.bad);
+        let reported = self.table.warnings(&earlier);
+        self.table.warnings(&own).into_iter().filter(|warning| !reported.contains(warning)).collect()
     }
 }
 
@@ -206,6 +245,9 @@ impl Scan {
         py: Python<'py>,
         requested_schema: Option<&Bound<'py, PyCapsule>>,
     ) -> PyResult<Bound<'py, PyCapsule>> {
+        if let Some(union) = &self.union {
+            return Ok(union.bind(py).call_method1("stream", (requested_schema,))?.cast_into()?);
+        }
         let projection = match capsule::requested(requested_schema)? {
             Some(requested) => self.projection(py)?.with_requested(&requested),
             None => self.projection(py)?.clone(),
@@ -214,6 +256,9 @@ impl Scan {
     }
 
     fn count(&self, py: Python<'_>) -> PyResult<usize> {
+        if let Some(union) = &self.union {
+            return union.bind(py).call_method0("count")?.extract();
+        }
         let nothing = Projection::new(&[], BytesLayout::Binary).map_err(|error| error.into_py_err(py))?;
         let mut scan = self.begin(py, nothing)?;
         let rows = std::iter::from_fn(|| scan.next_batch().transpose()).map(|batch| Ok(batch?.num_rows()));
@@ -222,6 +267,9 @@ impl Scan {
 
     #[getter]
     fn end_offsets(&self, py: Python<'_>) -> PyResult<BTreeMap<i32, i64>> {
+        if let Some(union) = &self.union {
+            return union.bind(py).call_method0("end_offsets")?.extract();
+        }
         if self.extent.get().is_none() {
             self.open(py, BytesLayout::Binary)?;
         }
@@ -252,21 +300,33 @@ impl Scan {
 
     /// Returns the exception for the last failure of a stream. Libraries that read the stream only get its message.
     fn _failure<'py>(&self, py: Python<'py>) -> Option<Bound<'py, PyAny>> {
+        if let Some(union) = &self.union {
+            return union.bind(py).getattr("failure").ok();
+        }
         let failure = self.failure.lock().take();
         failure.map(|error| error.into_py_err(py).into_value(py).into_bound(py).into_any())
     }
 
     fn __arrow_c_schema__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
+        if let Some(union) = &self.union {
+            return Ok(union.bind(py).getattr("schema")?.call_method0("__arrow_c_schema__")?.cast_into()?);
+        }
         capsule::schema(py, self.projection(py)?.schema())
     }
 
     #[getter]
     fn columns(&self, py: Python<'_>) -> PyResult<Vec<String>> {
+        if let Some(union) = &self.union {
+            return union.bind(py).getattr("schema")?.getattr("names")?.extract();
+        }
         Ok(self.projection(py)?.names().map(str::to_owned).collect())
     }
 
     #[getter]
     fn value_schema(&self, py: Python<'_>) -> PyResult<Option<InferredSchema>> {
+        if let Some(union) = &self.union {
+            return union.bind(py).call_method0("tail")?.cast_into::<Scan>()?.get().value_schema(py);
+        }
         self.projection(py)?;
         Ok(match &self.table.fields {
             None => None,

@@ -59,6 +59,8 @@ pub struct ExportOptions {
     pub row_group_rows: usize,
     /// Maximum size of a row group in bytes, encoded but not compressed, as far as known (default: 128 MiB).
     pub row_group_bytes: usize,
+    /// The options with which `headwater.lake` continues the export, as JSON (default: it cannot be continued).
+    pub stored_options: Option<String>,
 }
 
 impl Default for ExportOptions {
@@ -70,6 +72,7 @@ impl Default for ExportOptions {
             zstd_level: 1,
             row_group_rows: 1 << 20,
             row_group_bytes: 128 << 20,
+            stored_options: None,
         }
     }
 }
@@ -277,6 +280,8 @@ impl<D: Disk> Job<'_, D> {
             topic_id: topic_id.to_string(),
             partition: scan.partition(),
             range: scan.range(),
+            // An end time leaves out records inside the range, so no offset marks the end of such an export.
+            options: self.options.stored_options.clone().filter(|_| self.plan.end.time_ms.is_none()),
         };
         let folder = partition_folder(origin.partition);
         let directory = self.staging.create_folder(&folder)?;

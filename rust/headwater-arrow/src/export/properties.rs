@@ -23,6 +23,8 @@ pub(super) struct Origin {
     pub(super) topic_id: String,
     pub(super) partition: i32,
     pub(super) range: Range<i64>,
+    /// See [`ExportOptions::stored_options`].
+    pub(super) options: Option<String>,
 }
 
 /// How the columns of a file were inferred.
@@ -46,6 +48,7 @@ impl Origin {
             topic_id: get("topic.id").unwrap_or_default().to_owned(),
             partition: get("partition")?.parse().ok()?,
             range: get("offset.start")?.parse().ok()?..get("offset.end")?.parse().ok()?,
+            options: get("options").map(str::to_owned),
         };
         Some((origin, get("inference").and_then(|text| serde_json::from_str(text).ok())))
     }
@@ -61,6 +64,7 @@ impl Origin {
         ];
         let inference = inference.and_then(|inference| serde_json::to_string(inference).ok());
         let entries = entries.into_iter().chain(inference.map(|text| ("inference", text)));
+        let entries = entries.chain(self.options.clone().map(|text| ("options", text)));
         entries.map(|(key, value)| KeyValue::new(format!("headwater.{key}"), value)).collect()
     }
 }

@@ -46,9 +46,9 @@ use crate::values::ValueFlags;
 /// Inferred columns match those of the topic's other exports in the same parent directory. If the directories are named
 /// like `day=1` and `day=2`, earlier exports are rewritten when a field is new or needs a wider type.
 ///
-/// With `--follow`, `--format` or another option for tables, or with an `s3://` target, the target is a table that stores
-/// its offsets and options. Every later export to it continues where the last one ended, and adds each record exactly
-/// once, also after a crash. This needs `pip install 'headwater[lake]'`, or the extras `iceberg`, `delta` and `s3`.
+/// A second export to the same target continues where the first one ended, and turns it into a table. So does every
+/// later one: a table gets each record exactly once, also after a crash. `--follow`, `--format` or an `s3://` target
+/// create a table at once. Tables need `pip install 'headwater[lake]'`, or the extras `iceberg`, `delta` and `s3`.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater export flights --to flights.parquet",
@@ -163,6 +163,7 @@ impl Export {
                 overwrite: self.overwrite,
                 widen_earlier: self.widen_earlier,
                 zstd_level: self.zstd_level,
+                stored_options: Some(self.stored_options()),
                 ..ExportOptions::default()
             },
             progress: self.progress(),
@@ -371,7 +372,7 @@ fn export_failure(error: ExportError) -> Failure {
         ExportError::Scan(ScanError::Interrupted(Interruption::Cancelled)) => return Failure::Interrupted,
         ExportError::Scan(ScanError::Reversed) | ExportError::Columns(_) => return Failure::usage(error),
         ExportError::Exists { .. } => {
-            "`--overwrite` replaces it; a new target with `--format parquet` is a table that later exports continue"
+            "`--overwrite` replaces it; without `--start`, `--end` and `--widen-earlier`, an earlier export is continued"
         }
         ExportError::Scan(ScanError::UnknownPartitions { .. }) => {
             "`headwater topic describe` shows the partitions"

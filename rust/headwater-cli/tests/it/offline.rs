@@ -66,7 +66,7 @@ fn a_topic_is_exported_from_a_server_and_from_its_directory() {
     assert!(names.contains(&PathBuf::from("partition=0/part-00000.parquet")), "{names:?}");
     assert!(names.contains(&PathBuf::from("partition=1/part-00000.parquet")), "{names:?}");
 
-    let failed = server.run(&["export", "t", "--to", online_text]);
+    let failed = server.run(&["export", "t", "--to", online_text, "--start", "0"]);
     assert_eq!(failed.code, Some(1));
     assert!(failed.stderr.contains("hint: `--overwrite` replaces it"), "{failed:?}");
     let part =

@@ -45,6 +45,31 @@ impl Export {
         self.lake != LakeFlags::default()
             || self.target.to_string_lossy().starts_with("s3://")
             || RealDisk.exists(&self.target.join(TABLE_MARKER)).unwrap_or(false)
+            || self.continues_single_export()
+    }
+
+    fn continues_single_export(&self) -> bool {
+        let is_plain = !self.overwrite && !self.widen_earlier && self.start.is_empty() && self.end.is_empty();
+        let entries = RealDisk.read_dir(&self.target).unwrap_or_default();
+        is_plain && entries.iter().any(|entry| entry.name.starts_with("partition="))
+    }
+
+    /// Returns the options that choose records and columns, with the names that Python's `scan` has for them.
+    fn scan_options(&self) -> serde_json::Value {
+        let mut options = self.values.for_python();
+        options["partitions"] = json!((!self.partitions.is_empty()).then_some(&self.partitions));
+        options["columns"] = json!((!self.columns.is_empty()).then_some(&self.columns));
+        options["isolation_level"] = json!(self.isolation_level);
+        options
+    }
+
+    /// Returns them without secrets, as `headwater/_export_options.py` does.
+    pub(super) fn stored_options(&self) -> String {
+        let mut options = self.scan_options();
+        if !options["schema_registry"].is_null() {
+            options["schema_registry"] = json!({"required": true});
+        }
+        options.to_string()
     }
 
     pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
@@ -75,7 +100,7 @@ impl Export {
             "follow": self.lake.follow,
             "json": self.json,
             "quiet": self.quiet,
-            "values": self.values.for_python(),
+            "scan": self.scan_options(),
             "options": {
                 "format": self.lake.format,
                 "catalog": self.lake.catalog,
@@ -83,14 +108,16 @@ impl Export {
                 "commit_interval": self.lake.commit_interval,
                 "commit_records": self.lake.commit_records,
                 "merge": self.lake.merge,
-                "partitions": plan.partitions,
-                "columns": (!self.columns.is_empty()).then_some(&self.columns),
                 "on_data_loss": matches!(self.on_data_loss, DataLossMode::Warn).then_some("warn"),
-                "isolation_level": self.isolation_level,
                 "zstd_level": self.zstd_level,
             },
         });
-        let name = if self.lake.follow { "headwater export --follow" } else { "headwater export --format" };
+        let name = match (self.lake.follow, &self.lake.format) {
+            (true, _) => "headwater export --follow",
+            (false, Some(_)) => "headwater export --format",
+            (false, None) if self.continues_single_export() => "headwater export --to EARLIER_EXPORT",
+            (false, None) => "headwater export --to TABLE",
+        };
         Ok(PythonCommand::new(name, "headwater.lake._cli", &arguments))
     }
 }

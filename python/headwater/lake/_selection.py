@@ -1,0 +1,101 @@
+"""The rows of a table that the bounds and the partitions of a scan select."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import date
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+LONG_MAX = 2**63 - 1
+DAY_MS = 86_400_000
+
+
+class Bound(NamedTuple):
+    """A start or an end, as Rust has parsed it."""
+
+    offsets: int | dict[int, int] | None = None
+    time_ms: int | None = None
+
+    @property
+    def named(self) -> dict[int, int]:
+        """The offsets that are given for single partitions."""
+        return self.offsets if isinstance(self.offsets, dict) else {}
+
+    def offset(self, partition: int, default: int) -> int:
+        return self.offsets if isinstance(self.offsets, int) else self.named.get(partition, default)
+
+    def at(self, offsets: dict[int, int]) -> tuple[dict[int, int], str | None]:
+        """Returns the argument of `scan` for this time and other offsets."""
+        return offsets, None if self.time_ms is None else f"@{self.time_ms}"
+
+
+@dataclass(frozen=True)
+class Selection:
+    start: Bound
+    end: Bound
+    partitions: Sequence[int] | None
+
+    def offsets(self, partition: int) -> range:
+        if self.partitions is not None and partition not in self.partitions:
+            return range(0)
+        return range(self.start.offset(partition, 0), self.end.offset(partition, LONG_MAX))
+
+    @property
+    def microseconds(self) -> range:
+        first, end = self.start.time_ms, self.end.time_ms
+        return range(
+            -LONG_MAX if first is None else _long(first * 1000), LONG_MAX if end is None else _long(end * 1000)
+        )
+
+    @property
+    def columns(self) -> list[str]:
+        """The columns that `apply` needs."""
+        needs = {
+            "partition": self.partitions is not None or self.start.named or self.end.named,
+            "offset": (self.start.offsets, self.end.offsets) != (None, None),
+            "timestamp": (self.start.time_ms, self.end.time_ms) != (None, None),
+        }
+        return [name for name, is_needed in needs.items() if is_needed]
+
+    def has_day(self, day: date) -> bool:
+        first = (day - date(1970, 1, 1)).days * DAY_MS * 1000
+        return bool(overlap(self.microseconds, range(first, first + DAY_MS * 1000)))
+
+    def apply(self, rows: pa.RecordBatch) -> pa.RecordBatch:
+        if self.partitions is not None:
+            rows = rows.filter(pc.is_in(rows["partition"], pa.array(self.partitions, pa.int32())))
+        if "offset" in self.columns:
+            first, end = _offsets(rows, self.start, 0), _offsets(rows, self.end, LONG_MAX)
+            rows = rows.filter(_between(rows["offset"], first, end))
+        if "timestamp" in self.columns:
+            # A table has null for a time that is too late for microseconds.
+            times = rows["timestamp"].cast(pa.int64()).fill_null(LONG_MAX - 1)
+            rows = rows.filter(_between(times, self.microseconds.start, self.microseconds.stop))
+        return rows
+
+
+EVERYTHING = Selection(Bound(), Bound(), None)
+
+
+def overlap(one: range, other: range) -> range:
+    return range(max(one.start, other.start), min(one.stop, other.stop))
+
+
+def _long(number: int) -> int:
+    return min(max(number, -LONG_MAX), LONG_MAX)
+
+
+def _between(values: pa.Array, first: pa.Array | int, end: pa.Array | int) -> pa.Array:
+    return pc.and_(pc.greater_equal(values, first), pc.less(values, end))
+
+
+def _offsets(rows: pa.RecordBatch, bound: Bound, default: int) -> pa.Array | int:
+    """Returns the offset that a bound has for each row, or for all."""
+    if not bound.named:
+        return bound.offset(0, default)
+    places = pc.index_in(rows["partition"], pa.array(list(bound.named), pa.int32()))
+    return pa.array(list(bound.named.values())).take(places).fill_null(default)

@@ -1,0 +1,112 @@
+"""Other programs roll a table back, compact it and delete its history."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pyarrow as pa
+import pytest
+from deltalake import DeltaTable
+from deltalake.exceptions import DeltaError
+from headwater import MisuseError, OffsetError, lake
+from lakes import Lake
+from pyiceberg.catalog.sql import SqlCatalog
+
+NewLake = Callable[..., Lake]
+
+
+def with_four_versions(table: Lake, **options: object) -> Lake:
+    for value in ({"amount": 1}, {"amount": 0.5}, {}, {"new": 1}):
+        table.send([value] * 2)
+        table.export(**options)
+    return table
+
+
+@pytest.mark.parametrize(("versions", "removed"), [([0], 6), ([2], 2), ([1, 3], 0), ([1, 3, 4], 4)])
+def test_delta_restore_moves_the_offsets(new_lake: NewLake, versions: list[int], removed: int) -> None:
+    delta = with_four_versions(new_lake("delta"))
+    running = delta.exporter()
+    for version in versions:
+        DeltaTable(delta.to).restore(version)
+    DeltaTable(delta.to).optimize.compact()
+    DeltaTable(delta.to).create_checkpoint()
+    assert delta.scan()["n"].to_pylist() == list(range(8))
+    assert running.run().records == removed
+    assert delta.export().commits == 0
+    delta.check_complete()
+
+
+def test_deleted_rows_stay_deleted(new_lake: NewLake) -> None:
+    delta = with_four_versions(new_lake("delta"))
+    DeltaTable(delta.to).delete("n = 7")
+    delta.send(1)
+    assert delta.export().records == 1
+    expire_delta_log(delta)
+    assert delta.export().commits == 0
+
+
+def expire_delta_log(delta: Lake) -> None:
+    table = DeltaTable(delta.to)
+    table.alter.set_table_description("maintained")
+    table.create_checkpoint()
+    for entry in sorted(Path(delta.to).glob("_delta_log/*.json"))[:-1]:
+        entry.unlink()
+
+
+def check_is_a_gap(table: Lake, **options: object) -> None:
+    for action in (table.export, table.scan):
+        with pytest.raises(OffsetError, match="has 6 rows instead of 8"):
+            action(**options)
+    with pytest.warns(RuntimeWarning, match="may have been rolled back"):
+        table.export(on_data_loss="warn", **options)
+    assert table.export(**options).commits == 0
+
+
+def test_a_delta_restore_that_the_log_no_longer_shows(new_lake: NewLake) -> None:
+    delta = with_four_versions(new_lake("delta"))
+    DeltaTable(delta.to).restore(2)
+    expire_delta_log(delta)
+    with pytest.raises(OffsetError):
+        lake.merge(delta.to)
+    check_is_a_gap(delta)
+
+
+def test_iceberg_rollback_and_expiry(directory: Lake, tmp_path: Path) -> None:
+    catalog = SqlCatalog("test", uri=f"sqlite:///{tmp_path}/catalog.db", warehouse=tmp_path.as_uri())
+    iceberg = with_four_versions(Lake(directory.target, directory.topic, "shop.orders", "iceberg"), catalog=catalog)
+    table = catalog.load_table(iceberg.to)
+    ids = [snapshot.snapshot_id for snapshot in table.snapshots()]
+
+    def go_to(version: int) -> None:
+        table.refresh().manage_snapshots().set_current_snapshot(ids[version]).commit()
+
+    def compact_and_expire() -> None:
+        table.refresh().overwrite(table.scan().to_arrow())
+        old = {snapshot.snapshot_id for snapshot in table.snapshots()[:-1]} - {ids[2]}
+        table.maintenance.expire_snapshots().by_ids(list(old)).commit()
+
+    go_to(0)
+    with pytest.raises(MisuseError, match="a column had another type"):
+        iceberg.export(catalog=catalog)
+    go_to(2)
+    assert iceberg.export(catalog=catalog).records == 2
+    compact_and_expire()
+    assert iceberg.export(catalog=catalog).commits == 0
+    assert iceberg.scan(catalog=catalog)["new"].to_pylist() == [None] * 6 + [1, 1]
+    go_to(2)
+    compact_and_expire()
+    check_is_a_gap(iceberg, catalog=catalog)
+
+
+def test_why_deltalake_does_not_commit(new_lake: NewLake) -> None:
+    """If a new version of deltalake fails this test, see whether it can replace the commit in `_delta.py`."""
+    delta = new_lake("delta")
+    delta.export()
+    wider = pa.schema(DeltaTable(delta.to).schema().to_arrow()).append(pa.field("new", pa.int64()))
+    DeltaTable(delta.to).create_write_transaction([], "append", wider)
+    assert "new" not in DeltaTable(delta.to).schema().to_arrow().names
+    entry = max(Path(delta.to).glob("_delta_log/*.json"))
+    entry.write_bytes(entry.read_bytes()[:20])
+    with pytest.raises(DeltaError):
+        DeltaTable(delta.to)

@@ -1,0 +1,67 @@
+"""A scan of a table and the log returns what a scan of the whole log has returned."""
+
+from __future__ import annotations
+
+from datetime import date
+from typing import Any
+
+import headwater
+import pyarrow as pa
+import pytest
+from headwater import MisuseError, OffsetError
+from lakes import MARCH_1_MS, Lake
+
+SELECTIONS: list[dict[str, Any]] = [
+    {},
+    {"partitions": [1], "columns": ["n"]},
+    {"start": 2, "end": 8, "columns": ["value", "offset"]},
+    {"start": {0: 1, 1: 7}, "end": {0: 3}, "columns": ["user.id", "n"]},
+    {"start": date(2026, 3, 2), "end": date(2026, 3, 3)},
+    {"start": (3, f"@{MARCH_1_MS + 1}"), "partitions": [0], "columns": ["offset"]},
+    {"end": 0, "columns": ["n"]},
+]
+
+
+def contents(scan: headwater.Scan) -> object:
+    return scan.columns, sorted(map(repr, pa.table(scan).to_pylist())), scan.count(), scan.end_offsets
+
+
+def test_columns_partitions_and_bounds(local: Lake) -> None:
+    topic = headwater.Topic(local.topic, local.target)
+    local.send([{"user": {"id": 7}}, {}, {"user": {"id": 8}}] * 4, days=[0, 2, 1])
+    local.export(partition_by="timestamp")
+    local.send(8, days=[1, 0, 2])
+    expected = [contents(topic.scan(value_format="json", **selection)) for selection in SELECTIONS]
+    headwater.Admin(local.target).delete_records({(local.topic, 0): 6, (local.topic, 1): 4})
+    assert [contents(topic.scan(lake=local.to, **selection)) for selection in SELECTIONS] == expected
+    assert {len(batch) for batch in topic.to_arrow(lake=local.to, batch_size=1).to_batches()} == {1}
+    assert topic.scan(lake=local.to).value_schema.names == ["n", "user"]
+
+
+def test_only_a_gap_inside_the_bounds_is_an_error(directory: Lake) -> None:
+    directory.send(4)
+    directory.export()
+    directory.send(6)
+    headwater.Admin(directory.target).delete_records({(directory.topic, 0): 4})
+    for selection, count in [({"end": 2}, 4), ({"start": 4}, 2), ({"partitions": [1]}, 5)]:
+        assert len(directory.scan(**selection)) == count
+    for selection in ({"end": 3}, {"start": 3}, {"start": 6}, {"end": {0: 1, 1: 6}}):
+        with pytest.raises(OffsetError):
+            directory.scan(**selection)
+
+
+def test_mistakes(directory: Lake) -> None:
+    directory.send(2)
+    directory.export(columns=["n", "partition"], partitions=[0], value_schema="n long")
+    for selection, message in [
+        ({"start": 1}, "without the column `offset`"),
+        ({"partitions": [1]}, "has no partition 1"),
+        ({"start": 1, "end": 0}, "after the end"),
+        ({"columns": ["n.x"]}, "unknown column"),
+        ({"value_format": "avro"}, "created with value_format"),
+    ]:
+        with pytest.raises(MisuseError, match=message):
+            directory.scan(**selection)
+    directory.send([{"n": "text"}])
+    with pytest.raises(headwater.CorruptRecordError):
+        headwater.Topic(directory.topic, directory.target).to_polars(lake=directory.to)

@@ -1,0 +1,90 @@
+"""The lake sink of `headwater.connect`: dead letters, and kills of the runner and the broker."""
+
+from __future__ import annotations
+
+import random
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import headwater
+import pytest
+from cluster import until
+from headwater import connect, lake
+from lakes import FORMATS, Lake
+from pipelines import Pipeline
+from server import QUICK_GROUPS, Server
+
+RUN = "import sys; from headwater import connect; connect.run(sys.argv[1], connect.load(sys.argv[2]))"
+
+
+@pytest.mark.parametrize("schema", [None, "n long"])
+def test_bad_records_go_to_the_dead_letter_topic(directory: Lake, schema: str | None) -> None:
+    pipeline = Pipeline(directory.target, directory.topic)
+    options = {"value_format": "json", "value_schema": schema, "key_format": "json"}
+    sink = connect.LakeSink(topic=directory.topic, to=directory.to, dead_letter=pipeline.dead, options=options)
+    with headwater.Producer(directory.target) as producer:
+        producer.send(directory.topic, "{", key='{"id": 1}', partition=1, headers=[("trace", b"7")]).result()
+        directory.send(4)
+        producer.produce(directory.topic, '{"n": -1}', key=b"\xff", partition=1)
+    for counts in [(4, 2), (0, 0)]:
+        status = pipeline.run(sink)
+        assert (status.records, status.dead_letters) == counts
+    directory.check_complete()
+    assert "value_error" not in directory.read().column_names
+    letters = pipeline.records(pipeline.dead)
+    assert [(letter.key, letter.value) for letter in letters] == [(b'{"id": 1}', b"{"), (b"\xff", b'{"n": -1}')]
+    headers = dict(letters[0].headers)
+    assert headers["trace"] == b"7"
+    assert b"partition 1, offset 0: " in headers["headwater.error"]
+
+
+def test_no_commit_before_the_bad_records_are_taken(directory: Lake) -> None:
+    directory.send([{}, {"n": "text"}])
+    with pytest.raises(ZeroDivisionError):
+        directory.export(value_schema="n long", on_bad_records=lambda _: 1 / 0)
+    taken: list[lake.BadRecord] = []
+    assert directory.export(value_schema="n long", on_bad_records=taken.extend).records == 1
+    assert [record.value for record in taken] == [b'{"n": "text"}']
+
+
+@pytest.mark.slow
+def test_runner_and_broker_are_killed(tmp_path: Path) -> None:
+    chance, file, bad = random.Random(28), tmp_path / "pipelines.toml", set()
+    file.write_text(
+        "".join(
+            f'[{name}]\ntype="lake-sink"\ntopic="numbers"\nto="{tmp_path / name}"\ndead_letter="{name}-dead"\n'
+            f'interval=0.05\noptions={{format="{name}", value_format="json", commit_records=15}}\n'
+            for name in FORMATS
+        )
+    )
+    with Server(tmp_path / "data", *(f"{name}={value}" for name, value in QUICK_GROUPS.items())) as server:
+        table = Lake(server.bootstrap, "numbers", str(tmp_path / "delta"), "delta").create_topic()
+
+        def exported() -> int:
+            return getattr(lake.describe(table.to), "records", 0)
+
+        def await_the_middle_of_an_export() -> None:
+            before = exported()
+            for _ in range(4):
+                table.send(14)
+                bad.add(value := b"bad %d" % table.sent)
+                Pipeline(server.bootstrap, table.topic).send((None, value))
+            until(lambda: exported() > before, lambda: connect.status(server.bootstrap))
+            time.sleep(chance.uniform(0, 0.1))
+
+        for kills_broker in (False, True, False):
+            with subprocess.Popen([sys.executable, "-c", RUN, server.bootstrap, file]) as runner:
+                try:
+                    await_the_middle_of_an_export()
+                    if kills_broker:
+                        server.kill()
+                        server.start()
+                        await_the_middle_of_an_export()
+                finally:
+                    runner.kill()
+        connect.run(server.bootstrap, connect.load(file), until_caught_up=True)
+        for name in FORMATS:
+            Lake(server.bootstrap, table.topic, str(tmp_path / name), name, table.sent).check_complete()
+            assert {letter.value for letter in Pipeline(server.bootstrap, f"{name}-dead").records()} == bad
