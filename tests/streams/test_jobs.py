@@ -127,7 +127,7 @@ def test_a_compacted_changelog_and_expired_offsets(broker: Broker) -> None:
     # https://github.com/faust-streaming/faust/issues/176, https://github.com/quixio/quix-streams/issues/1017
     job, result = totals(broker)
     with job.start():
-        eager = {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 0}
+        eager = {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 0, "min.compaction.lag.ms": 0}
         Admin(broker).alter_config("job-changelog", eager)
         for _ in range(5):
             add(broker, 1)
@@ -326,7 +326,7 @@ def test_a_key_in_two_partitions_is_reported(broker: Broker) -> None:
     add(broker, 1, "abcd")
     Admin(broker).create_partitions("one", 2)
     add(broker, 1, "abcd")
-    with pytest.raises(MisuseError, match=r"(?s)'d' is in the partitions \[0, 1\].*key_by"):
+    with pytest.raises(MisuseError, match=r"(?s)'d' in topic `one`, partition 0.*key_by"):
         totals(broker)[0].catch_up()
     with pytest.raises(MisuseError, match="new topic"):
         streams.Job("other", broker).table("one", EVENTS, key="k").state()

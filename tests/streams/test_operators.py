@@ -113,7 +113,7 @@ def test_deduplication_compares_like_polars(values: list) -> None:
 
 
 def test_a_sum_does_not_wrap_around() -> None:
-    with pytest.raises(streams.StateError, match="64 bits"):
+    with pytest.raises(streams.StateError, match="overflows"):
         keyed().agg(v=streams.sum("v")).test(events(("a", 0, 2**62), ("a", 0, 2**62)))
 
 

@@ -45,25 +45,33 @@ def recipe(aggregate: Aggregate, name: str, schema: pl.Schema) -> Recipe:
     if function == "count":
         return Recipe([present], [own.sum()], own)
     if function == "sum" and is_number:
-        wide = pl.Float64() if dtype.is_float() else pl.Int64()
-        total = value.cast(pl.Decimal(38, dtype.scale) if isinstance(dtype, pl.Decimal) else wide)
-        # A sum of 64-bit integers would wrap around silently.
-        return Recipe([total], [own.cast(pl.Int128).sum().cast(wide) if dtype.is_integer() else own.sum()], own)
+        return _sum(value, own, dtype)
     if function == "mean" and is_number:
-        number = pl.col(f"@count {name}")
-        partials = [value.cast(pl.Float64), present.alias(f"@count {name}")]
+        number = pl.col(f"@@count {name}")
+        partials = [value.cast(pl.Float64), present.alias(f"@@count {name}")]
         return Recipe(partials, [own.sum(), number.sum()], pl.when(number > 0).then(own / number))
     if function in ("min", "max") and not dtype.is_nested():
         return Recipe([value], [own.min() if function == "min" else own.max()], own)
     if function in ("first", "last"):
-        rank = pl.col(f"@rank {name}")
+        rank = pl.col(f"@@rank {name}")
         return Recipe(
             [pl.struct(TIME, *ORIGIN, value).alias(name)],
             [own.get(rank.arg_min() if function == "first" else rank.arg_max())],
             own.struct.field(name),
-            prepare=(own.arg_sort().arg_sort().alias(f"@rank {name}"),),
+            prepare=(own.arg_sort().arg_sort().alias(f"@@rank {name}"),),
         )
     raise MisuseError(f"cannot compute `{aggregate}` of the type {dtype}")
+
+
+def _sum(value: pl.Expr, own: pl.Expr, dtype: pl.DataType) -> Recipe:
+    """Sums of integers and decimals wrap around silently, so each has a cast that fails instead."""
+    if isinstance(dtype, pl.Decimal):
+        widest = pl.Decimal(38, dtype.scale)
+        fits = own.cast(pl.Float64).sum().cast(widest).is_not_null()
+        return Recipe([value.cast(widest)], [pl.when(fits).then(own.sum())], own)
+    if dtype.is_float():
+        return Recipe([value.cast(pl.Float64)], [own.sum()], own)
+    return Recipe([value.cast(pl.Int64)], [own.cast(pl.Int128).sum().cast(pl.Int64)], own)
 
 
 def count(column: str | None = None) -> Aggregate:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict
+from typing import Literal
 
 import polars as pl
 
@@ -44,13 +45,14 @@ def changes(task: Task) -> Iterator[pl.DataFrame]:
 class Restoration:
     """Reads the state of some tasks, a batch at a time, so that the instance can take part in rebalances meanwhile.
 
-    It reads committed records up to the end of the log, not just to the last stable offset. That waits for an open
-    transaction of the previous owner, which may still commit.
+    It waits until the last stable offset has reached the current end of the log, because an open transaction of the
+    previous owner may still commit. It then reads up to that offset: the end of the log can be inside a transaction.
     """
 
     def __init__(self, admin: Admin, settings: Settings, plan: Plan, partitions: Sequence[int]) -> None:
-        self._topic, self._plan = settings.changelog, plan
+        self._admin, self._topic, self._plan = admin, settings.changelog, plan
         self._ends = offsets(admin, self._topic, partitions)
+        self._unstable = set(partitions)
         self.tasks = {partition: Task(plan, partition) for partition in partitions}
         stores = {name: storable(_value_type(schema)) for name, schema in plan.stores.items()}
         self._schema = pl.Schema({"note": pl.String(), **stores})
@@ -66,15 +68,25 @@ class Restoration:
             value_schema=self._schema,
             bad_rows="column",
         )
+        # After the poll, so that the batch has no record beyond an end that may still move.
+        self._settle_ends()
         if len(batch):
             records = pl.DataFrame(batch).cast({"key": pl.String})
             for (partition,), part in records.partition_by("partition", as_dict=True).items():
                 self._apply(self.tasks[partition], part.filter(pl.col("offset") < self._ends[partition]))
         positions = {each.partition: position.offset for each, position in self._consumer.positions().items()}
-        return all(positions.get(partition, 0) >= end for partition, end in self._ends.items())
+        return not self._unstable and all(positions.get(partition, 0) >= end for partition, end in self._ends.items())
 
     def close(self) -> None:
         self._consumer.close()
+
+    def _settle_ends(self) -> None:
+        if self._unstable:
+            latest: dict[tuple[str, int], Literal["latest"]] = {(self._topic, p): "latest" for p in self._unstable}
+            for each, stable in self._admin.find_offsets(latest, isolation_level="read_committed").items():
+                if stable and stable.offset >= self._ends[each.partition]:
+                    self._ends[each.partition] = stable.offset
+                    self._unstable.remove(each.partition)
 
     def _apply(self, task: Task, records: pl.DataFrame) -> None:
         notes = dict(records.select("key", "note").drop_nulls().iter_rows())

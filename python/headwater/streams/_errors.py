@@ -8,7 +8,7 @@ RESET_HINT = "hint: call `job.reset()` to delete the state and read the input ag
 
 
 class RecordError(HeadwaterError):
-    """A record is invalid, or a transformation failed for it. The exception of your function is the `__cause__`.
+    """A record is invalid, cannot be written, or made a transformation fail, whose exception is the `__cause__`.
 
     Attributes:
         topic: where the record was read, with `partition` and `offset`; None for the result of an aggregation.

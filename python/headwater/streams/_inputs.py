@@ -25,10 +25,10 @@ from headwater.streams._rows import (
 )
 from headwater.streams._store import ID, UNTIL
 
-TOMBSTONE = "@tombstone"
+TOMBSTONE = "@@tombstone"
 DEBEZIUM_OPERATION = "__op"
 # The columns of the client, and their names in the records that a source receives. The fields follow.
-RECORD_COLUMNS = {"key": KEY, "partition": "@partition", "offset": "@offset", "timestamp": TIME}
+RECORD_COLUMNS = {"key": KEY, "partition": "@@partition", "offset": "@@offset", "timestamp": TIME}
 _CHUNK_BYTES_MAX = 512 << 10
 
 
@@ -84,17 +84,20 @@ class Source(Node):
         return rows.select(*self.schema, when.alias(TIME), when.cum_max().clip(clock).alias(CLOCK), KEY, *ORIGIN)
 
     def require_default_partitioner(self, rows: pl.DataFrame, count: int) -> None:
-        """Raises an error if a row is in another partition than its partners in other topics."""
-        if len(wrong := rows.filter(partitions_of(rows, self.key, count) != rows["@partition"])):
+        """Raises an error if a row may be in another partition than the other rows of its key.
+
+        Accepting any partitioner would require the partition of every key that any instance has ever read.
+        """
+        if len(wrong := rows.filter(partitions_of(rows, self.key, count) != rows["@@partition"])):
             key, topic, partition, offset = wrong.select(*self.key, *ORIGIN).row(0)
             raise MisuseError(
-                f"the topics are not partitioned alike: the key {key!r} in topic `{topic}`, partition {partition}, "
-                f"offset {offset} is not where Kafka's default partitioner (murmur2) puts it\n"
-                f"hint: call `key_by({self.key[0]!r})` on this stream"
+                f"the input and the state are not partitioned alike: the key {key!r} in topic `{topic}`, "
+                f"partition {partition}, offset {offset} is not where Kafka's default partitioner (murmur2) puts it\n"
+                f"hint: call `key_by({self.key[0]!r})` on this stream, and reset the job"
             )
 
     def _valid(self, records: pl.DataFrame, output: Output, checks: Sequence[pl.Expr]) -> pl.DataFrame:
-        columns = [pl.lit(self.topic).alias("@topic")]
+        columns = [pl.lit(self.topic).alias("@@topic")]
         for name in self.key:
             key = pl.lit(self._keys(records[KEY], name))
             is_wrong = key.is_null() | (key != pl.col(name)) if name in self.fields else key.is_null()
@@ -109,7 +112,7 @@ class Source(Node):
             return checked
         # Dead letters get the fields as they were read, also one that contradicts the key.
         bad = checked.with_columns(records[self.fields.names()]).drop_nulls(REASON).drop(TOMBSTONE)
-        for rows in bad.with_columns(pl.col(RAW).is_null().alias("@kind")).partition_by("@kind", include_key=False):
+        for rows in bad.with_columns(pl.col(RAW).is_null().alias("@@kind")).partition_by("@@kind", include_key=False):
             output.reject(rows.drop(RAW) if rows[RAW].has_nulls() else rows)
         return checked.filter(pl.col(REASON).is_null())
 
@@ -137,7 +140,7 @@ class TableSource(Source):
 
     @property
     def store_schema(self) -> pl.Schema:
-        return pl.Schema({**self.schema, ID: pl.String(), UNTIL: pl.Int64()})
+        return pl.Schema({**self.schema, "@@partition": pl.Int32(), ID: pl.String(), UNTIL: pl.Int64()})
 
     def changes(self, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         """Returns the valid records, for `Store.replay`."""
@@ -165,8 +168,8 @@ class Repartition(Node):
         if rows.is_empty():
             return {}
         rows = rows.with_columns(unsigned_zero(pl.col(name)) for name in self.key if self.schema[name].is_float())
-        rows = rows.with_columns(record_key(self.key), partitions_of(rows, self.key, count).alias("@to"))
-        parts = rows.partition_by("@to", as_dict=True, include_key=False)
+        rows = rows.with_columns(record_key(self.key), partitions_of(rows, self.key, count).alias("@@to"))
+        parts = rows.partition_by("@@to", as_dict=True, include_key=False)
         return {partition: list(_encoded(part)) for (partition,), part in parts.items()}
 
     def rows(self, chunks: pl.Series) -> pl.DataFrame:

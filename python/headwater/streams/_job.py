@@ -36,8 +36,8 @@ class Job:
     Args:
         name: the consumer group, and the prefix of the transactional ids and the internal topics.
         target: a `Broker`, or the address of any Kafka-compatible cluster. `Stream.test` needs none.
-        dead_letters: a topic for records that are invalid or make a transformation fail, with the headers `reason`,
-            `topic`, `partition` and `offset`. By default they stop the job with a `RecordError`.
+        dead_letters: a topic for records that are invalid, make a transformation fail or cannot be written, with the
+            headers `reason`, `topic`, `partition` and `offset`. By default they stop the job with a `RecordError`.
         idle: after this long without a record, a partition no longer keeps windows open. Its event time then follows
             the other partitions, or the wall clock if all are silent, at a distance of `idle`. By default only records
             move event time.
@@ -97,13 +97,16 @@ class Job:
         Args:
             schema: the fields of the values, like `"origin string, delay long"`; see `value_schema` of `scan`.
             key: the name of a column for the record's key, which makes `key_by` unnecessary. Keys are text, or JSON
-                objects with just this field. The column is a string unless the schema makes it an integer.
+                objects with just this field. The column is a string unless the schema makes it an integer. Operators
+                with state require each key in the partition that Kafka's Java producer chooses for its text.
             time: the column with the event time: a timestamp, a date, or a `long` with milliseconds since 1970;
                 default: the record's timestamp.
             future: in a stream that feeds windows, a record that is further ahead of the wall clock is invalid.
             decoding: `value_format` (default: "json"), `key_format`, `envelope` and `schema_registry`, as in `scan`.
         """
         fields, decoding = self._fields(topic, schema, key, decoding)
+        if topic == self._settings.dead_letters:
+            raise MisuseError(f"the job would read its own dead letters from `{topic}`\nhint: use another topic")
         future_ms = milliseconds("future", future)
         source = Source(f"stream {topic}", topic, fields, decoding, key=key, time_column=time, future_ms=future_ms)
         return Stream(self, source)
@@ -159,7 +162,7 @@ class Job:
             progress: show the progress in notebooks and terminals.
 
         Raises:
-            RecordError: a record is invalid or made a transformation fail. Its batch is not committed.
+            RecordError: a record is invalid, made a transformation fail or cannot be written. Its batch is discarded.
             StateError: the state is too large, or was stored by a different job.
             OffsetError: input was deleted before it was read.
             MisuseError: as in `start`.

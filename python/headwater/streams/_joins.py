@@ -10,10 +10,11 @@ import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams._node import Node, Step
-from headwater.streams._rows import CLOCK, ORIGIN, TIME, identity
+from headwater.streams._rows import CLOCK, KEY, ORIGIN, TIME, identity
 from headwater.streams._store import BUCKET, ID, UNTIL
 
-_UNMATCHED, _RIGHT_TIME = "@unmatched", "@right time"
+_UNMATCHED, _RIGHT_TIME = "@@unmatched", "@@right time"
+_CELL_BYTES = 8
 
 
 class _Join(Node):
@@ -85,14 +86,14 @@ class WindowJoin(_Join):
         if len(rights := self._on_time(step, batches[1])):
             rights = rights.drop_nulls(self.parents[1].key)
             probes = self._probes(rights, self.parents[1], self._after_ms)
-            pairs = self._pairs(left_store.find(probes[BUCKET]), self._as_right(probes))
+            pairs = self._pairs(step, left_store.find(probes[BUCKET]), self._as_right(probes))
             left_store.add(left_store.take(pairs.filter(_UNMATCHED)).with_columns(pl.lit(False).alias(_UNMATCHED)))
             right_store.add(self._rights(rights))
             results.append(pairs)
         if len(lefts := self._on_time(step, batches[0])):
             lefts = self._lefts(lefts)
             probes = self._probes(lefts, self.parents[0], self._before_ms)
-            pairs = self._pairs(probes, right_store.find(probes[BUCKET]).drop(ID, UNTIL, *self.key))
+            pairs = self._pairs(step, probes, right_store.find(probes[BUCKET]).drop(ID, UNTIL, *self.key))
             left_store.add(lefts.with_columns(pl.col(_UNMATCHED) & ~pl.col(ID).is_in(pairs[ID].implode())))
             results.append(pairs)
         right_store.expire(step.watermark)
@@ -117,7 +118,15 @@ class WindowJoin(_Join):
     def _probes(self, rows: pl.DataFrame, side: Node, back_ms: int) -> pl.DataFrame:
         return pl.concat(rows.with_columns(self._bucket(side, back_ms, shift)) for shift in (0, 1))
 
-    def _pairs(self, lefts: pl.DataFrame, rights: pl.DataFrame) -> pl.DataFrame:
+    def _pairs(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> pl.DataFrame:
+        pair_bytes = (lefts.width + rights.width) * _CELL_BYTES
+        if len(lefts) * len(rights) * pair_bytes > step.state_bytes_max:
+            sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY)).join(rights.group_by(BUCKET).len(), on=BUCKET)
+            sizes = sizes.select(pl.col("len").cast(pl.Int64) * pl.col("len_right"), KEY)
+            if len(sizes):
+                most, key = sizes.top_k(1, by="len").row(0)
+                what = f"one batch of `{self.name}`, with {most:,} pairs of the key {key!r}"
+                step.require_memory(int(sizes["len"].sum()) * pair_bytes, what, "use a shorter `within` or a finer key")
         distance = pl.col(_RIGHT_TIME) - pl.col(TIME)
         return lefts.join(rights, on=BUCKET).filter(distance.is_between(-self._before_ms, self._after_ms))
 

@@ -9,16 +9,25 @@ from dataclasses import dataclass, field
 import polars as pl
 
 from headwater.errors import MisuseError
-from headwater.streams._errors import RecordError
-from headwater.streams._rows import HIDDEN, KEY, ORIGIN, START, empty
+from headwater.streams._errors import RecordError, StateError
+from headwater.streams._rows import HIDDEN, KEY, ORIGIN, PREFIX, START, empty
 from headwater.streams._store import Store
 
-REASON, RAW = "@reason", "@raw"
+REASON, RAW = "@@reason", "@@raw"
+
+
+def record_error(rows: pl.DataFrame, hint: str) -> RecordError:
+    """Returns the error for the first of these rows, which have a `REASON`."""
+    topic, partition, offset, reason = rows.select(*ORIGIN, REASON).row(0)
+    where = f"topic `{topic}`, partition {partition}, offset {offset}" if topic else "an aggregated row"
+    error = RecordError(f"{where}: {reason}\nhint: {hint}")
+    error.topic, error.partition, error.offset = topic, partition, offset
+    return error
 
 
 @dataclass
 class Output:
-    """The records of one transaction, by topic. Their columns are named after the arguments of `send_arrow`."""
+    """The records of one transaction, by topic. Their columns are arguments of `send_arrow`, or `ORIGIN`."""
 
     dead_letters: str | None = None
     records: list[tuple[str, pl.DataFrame]] = field(default_factory=list)
@@ -27,7 +36,7 @@ class Output:
     def write(self, topic: str, rows: pl.DataFrame, **columns: pl.Expr) -> None:
         """Writes the visible columns as JSON, unless `columns` has another value."""
         defaults = {"key": pl.col(KEY), "value": pl.struct(pl.exclude(*HIDDEN, REASON))}
-        self.records.append((topic, rows.select(**defaults | columns)))
+        self.records.append((topic, rows.select(*ORIGIN, **defaults | columns)))
 
     def late(self, rows: pl.DataFrame, topic: str | None) -> None:
         """Reports late rows."""
@@ -38,12 +47,11 @@ class Output:
     def reject(self, rows: pl.DataFrame, cause: BaseException | None = None) -> None:
         """Writes rows with a `REASON` to the dead-letter topic, or raises an error for the first."""
         if self.dead_letters is None:
-            topic, partition, offset, reason = rows.select(*ORIGIN, REASON).row(0)
-            where = f"topic `{topic}`, partition {partition}, offset {offset}" if topic else "an aggregated row"
-            error = RecordError(f"{where}: {reason}\nhint: `Job(..., dead_letters=TOPIC)` sets such records aside")
-            error.topic, error.partition, error.offset = topic, partition, offset
-            raise error from cause
-        headers = [pl.struct(key=pl.lit(name[1:]), value=pl.col(name).cast(pl.String)) for name in (REASON, *ORIGIN)]
+            raise record_error(rows, "`Job(..., dead_letters=TOPIC)` sets such records aside") from cause
+        headers = [
+            pl.struct(key=pl.lit(name.removeprefix(PREFIX)), value=pl.col(name).cast(pl.String))
+            for name in (REASON, *ORIGIN)
+        ]
         value = {"value": pl.col(RAW)} if RAW in rows else {}
         self.write(self.dead_letters, rows, headers=pl.concat_list(headers), **value)
         self.counts["bad"] += len(rows)
@@ -55,8 +63,17 @@ class Step:
 
     output: Output
     stores: Mapping[str, Store]
+    state_bytes_max: int
     # Holds for all inputs of the operator, after this batch.
     watermark: int = START
+
+    def require_memory(self, size_bytes: int, what: str, remedy: str) -> None:
+        """Stops an operator that multiplies rows. The check of the whole state after the step would be too late."""
+        if size_bytes > self.state_bytes_max:
+            raise StateError(
+                f"{size_bytes:,} bytes are needed for {what}, but `state_bytes_max` is {self.state_bytes_max:,}\n"
+                f"hint: raise the limit, or {remedy}"
+            )
 
 
 class Node:
@@ -77,7 +94,7 @@ class Node:
     span_ms = delay_ms = 0
 
     def __init__(self, label: str, parents: Sequence[Node], schema: pl.Schema, key: tuple[str, ...]) -> None:
-        if reserved := [name for name in schema if name in HIDDEN]:
+        if reserved := [name for name in schema if name.startswith(PREFIX)]:
             raise MisuseError(f"the column name `{reserved[0]}` is reserved")
         self.label, self.parents, self.schema, self.key = label, parents, schema, key
         self.is_updates: bool = any(parent.is_updates for parent in parents)

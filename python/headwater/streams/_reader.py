@@ -3,58 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 import polars as pl
 
 from headwater._headwater import Admin, scan
-from headwater.errors import MisuseError, OffsetError
+from headwater.errors import AuthorizationError, MisuseError, OffsetError
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._inputs import RECORD_COLUMNS, TOMBSTONE, Repartition, Source, TableSource
 from headwater.streams._node import RAW, REASON, Output
 from headwater.streams._rows import KEY
-from headwater.streams._store import Store
+from headwater.streams._store import ID, Store
 from headwater.streams._task import Task
 from headwater.streams._topics import Settings, log, offsets
 
-_SAMPLED_KEYS_PER_PARTITION = 256
-
-
-class _KeySample:
-    """Notices keys that are in several partitions. Computing their place instead would rule out other partitioners."""
-
-    def __init__(self, node: Source | Repartition) -> None:
-        self._node = node
-        self._places = pl.DataFrame(schema={KEY: pl.Binary, "@partition": pl.Int32})
-
-    def check(self, records: pl.DataFrame) -> None:
-        places = records[self._places.columns]
-        known = pl.concat([self._places, self._first(places)]).unique(maintain_order=True)
-        self._places = self._first(known)
-        moved = places.join(self._places, on=KEY).filter(pl.col("@partition") != pl.col("@partition_right"))
-        if len(moved):
-            key, *partitions = moved.row(0)
-            remedy = f"call `key_by({self._node.key[0]!r})` on this stream, and reset the job"
-            if isinstance(self._node, TableSource):
-                remedy = "write the current rows to a new topic, and use that as the table"
-            raise MisuseError(
-                f"the key {key.decode(errors='replace')!r} is in the partitions {sorted(partitions)} of "
-                f"`{self._node.topic}`: the topic has grown, or its producers use different partitioners\n"
-                f"hint: {remedy}"
-            )
-
-    @staticmethod
-    def _first(places: pl.DataFrame) -> pl.DataFrame:
-        return places.group_by("@partition").head(_SAMPLED_KEYS_PER_PARTITION)[places.columns]
-
 
 class Reader:
-    """Reads some partitions of one input. `is_keyed` means that results depend on each key having one partition."""
+    """Reads some partitions of one input."""
 
-    def __init__(self, settings: Settings, node: Source | Repartition, *, is_keyed: bool, on_gap: str = "none") -> None:
+    def __init__(self, settings: Settings, node: Source | Repartition, *, on_gap: str = "none") -> None:
         self.node, self._settings = node, settings
         self.consumer = settings.consumer(auto_offset_reset=on_gap)
         self._paused: set[int] = set()
-        self._sample = _KeySample(node) if is_keyed else None
 
     def assign(self, admin: Admin, tasks: Iterable[Task]) -> None:
         """Continues at the checkpoints of these tasks, after checking that the topic still has those offsets."""
@@ -99,26 +69,24 @@ class Reader:
             return {}
         records = pl.DataFrame(batch)
         if isinstance(node, Source):
-            key_errors = ["@key reason", "@key raw"] if node.decoding.get("key_format") else []
+            key_errors = ["@@key reason", "@@key raw"] if node.decoding.get("key_format") else []
             records.columns = [*RECORD_COLUMNS.values(), *node.fields, REASON, RAW, *key_errors]
             if key_errors:
-                key = pl.coalesce(pl.col(KEY).cast(pl.Binary), "@key raw")
-                reason = pl.coalesce(REASON, "invalid key: " + pl.col("@key reason"))
+                key = pl.coalesce(pl.col(KEY).cast(pl.Binary), "@@key raw")
+                reason = pl.coalesce(REASON, "invalid key: " + pl.col("@@key reason"))
                 records = records.with_columns(key, reason).drop(key_errors)
-            if self._sample:
-                self._sample.check(records)
             records = self._mark_tombstones(records, node)
         else:
             records = records.rename(RECORD_COLUMNS)
-        return {partition: part for (partition,), part in records.partition_by("@partition", as_dict=True).items()}
+        return {partition: part for (partition,), part in records.partition_by("@@partition", as_dict=True).items()}
 
     def _mark_tombstones(self, records: pl.DataFrame, source: Source) -> pl.DataFrame:
         """A tombstone and a value whose fields are all null decode alike, so this reads such records again as bytes."""
         records = records.with_columns(pl.all_horizontal(pl.col(*source.fields, REASON).is_null()).alias(TOMBSTONE))
         if not records[TOMBSTONE].any():
             return records
-        doubtful = records.filter(TOMBSTONE).group_by("@partition")
-        start, end = (dict(doubtful.agg(bound).iter_rows()) for bound in (pl.min("@offset"), pl.max("@offset") + 1))
+        doubtful = records.filter(TOMBSTONE).group_by("@@partition")
+        start, end = (dict(doubtful.agg(bound).iter_rows()) for bound in (pl.min("@@offset"), pl.max("@@offset") + 1))
         raw = scan(
             source.topic,
             self._settings.target,
@@ -133,7 +101,7 @@ class Reader:
             values = pl.DataFrame(raw).drop_nulls("value").rename(RECORD_COLUMNS, strict=False)
         except Exception as error:
             raise raw._failure() or error from None
-        place = pl.struct("@partition", "@offset")
+        place = pl.struct("@@partition", "@@offset")
         return records.with_columns(pl.col(TOMBSTONE) & ~place.is_in(values.select(place).to_series().implode()))
 
 
@@ -143,9 +111,14 @@ class TableReader(Reader):
     def __init__(self, settings: Settings, table: TableSource, admin: Admin) -> None:
         self._table = table
         self._topic_id, self._count = self._describe(admin)
-        super().__init__(settings, table, is_keyed=self._count > 1, on_gap="earliest")
+        super().__init__(settings, table, on_gap="earliest")
         self.store = Store(table.store_schema)
         self.consumer.assign((table.topic, partition) for partition in range(self._count))
+        if any(offsets(admin, table.topic, range(self._count), "earliest").values()):
+            with suppress(AuthorizationError):
+                if admin.describe_config(table.topic)["cleanup.policy"].value == "delete":
+                    message = "job %s: the table %s may lack rows, because its topic is not compacted and lost records"
+                    log.warning(message, settings.name, table.topic)
 
     def current(self, admin: Admin) -> TableReader:
         """Returns this reader, or a new one if the topic was recreated or has grown."""
@@ -159,9 +132,24 @@ class TableReader(Reader):
         """Applies everything that is committed now. Yields after each batch."""
         ends = self.consumer.end_offsets(self.consumer.assignment())
         while any(self.consumer.position(partition) < end for partition, end in ends.items()):
-            for records in self.poll(timeout=0.02).values():
-                self.store.replay(self._table.changes(records, output))
+            if batches := self.poll(timeout=0.02):
+                changes = self._table.changes(pl.concat(batches.values()), output)
+                if self._count > 1:
+                    self._require_one_partition_per_key(changes)
+                self.store.replay(changes)
             yield
+
+    def _require_one_partition_per_key(self, changes: pl.DataFrame) -> None:
+        """Partitions have no common order, so a key in two of them has no latest value."""
+        columns = [*self._table.key, "@@partition"]
+        places = pl.concat([self.store.find(changes[ID])[columns], changes[columns]]).unique()
+        if len(moved := places.filter(pl.col(self._table.key).is_duplicated())):
+            key, partitions = moved.group_by(self._table.key).all().row(0)
+            raise MisuseError(
+                f"the key {key!r} is in the partitions {sorted(partitions)} of `{self._table.topic}`: the topic has "
+                "grown, or its producers use different partitioners\n"
+                "hint: write the current rows to a new topic, and use that as the table"
+            )
 
     def _describe(self, admin: Admin) -> tuple[str, int]:
         topic = admin.describe_topic(self._table.topic)

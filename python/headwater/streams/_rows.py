@@ -19,8 +19,10 @@ from headwater.errors import MisuseError
 
 Duration = str | timedelta
 
-TIME, CLOCK, KEY = "@time", "@clock", "@key"
-ORIGIN = ("@topic", "@partition", "@offset")
+# Starts the name of every internal column. A single `@` is common in JSON, as in `@id`.
+PREFIX = "@@"
+TIME, CLOCK, KEY = "@@time", "@@clock", "@@key"
+ORIGIN = ("@@topic", "@@partition", "@@offset")
 HIDDEN = pl.Schema(
     zip((TIME, CLOCK, KEY, *ORIGIN), (pl.Int64, pl.Int64, pl.Binary, pl.String, pl.Int32, pl.Int64), strict=True)
 )

@@ -11,11 +11,10 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
-from typing import Any
 
 import polars as pl
 
-from headwater._headwater import Admin, Producer
+from headwater._headwater import Admin
 from headwater._types import GroupMetadata, OffsetAndMetadata
 from headwater.errors import HeadwaterError
 from headwater.streams._changelog import Restoration, changes
@@ -25,13 +24,17 @@ from headwater.streams._node import Node, Output
 from headwater.streams._reader import Reader, TableReader
 from headwater.streams._store import Store
 from headwater.streams._task import Plan, Task
-from headwater.streams._topics import RECORD_BYTES_MAX, Settings, log, offsets
+from headwater.streams._topics import Settings, log, offsets
+from headwater.streams._transforms import Sink
+from headwater.streams._writer import Writer
 
 # The metadata of a committed offset that tells other instances that its task has closed its windows.
 CLOSED = "windows closed"
 _IDLE_CHECK_SECONDS = 0.5
 _OUTAGE_SECONDS = 2
 _SILENCE_WARNING_MS = 60_000
+# Tables are also read without a batch. Otherwise compaction could remove a tombstone before it is applied.
+_TABLE_READ_SECONDS = 5
 
 
 class Session:
@@ -49,21 +52,14 @@ class Session:
         self._newest_since: dict[tuple[Node, int], tuple[int, float]] = {}
         self._idle_checked_at = 0.0
         self._has_warned = False
-        self._readers: dict[Node, Reader] = {
-            node: Reader(settings, node, is_keyed=node in plan.keyed) for node in plan.inputs
-        }
+        self._readers: dict[Node, Reader] = {node: Reader(settings, node) for node in plan.inputs}
         self._tables = [TableReader(settings, table, admin) for table in plan.tables]
-        self._producer = Producer(
-            settings.target,
-            transactional_id=instance,
-            transaction_timeout_ms=settings.timeout_ms,
-            max_request_size=RECORD_BYTES_MAX,
-            **settings.config,
-        )
+        self._tables_read_at = time.monotonic()
+        self._writer = Writer(settings, instance, {node.label for node in plan.nodes if isinstance(node, Sink)})
 
     def close(self) -> None:
         with suppress(HeadwaterError), ExitStack() as clients:
-            clients.callback(self._producer.close, 1)
+            clients.callback(self._writer.producer.close, 1)
             clients.callback(self._end_restoration)
             for reader in (*self._readers.values(), *self._tables):
                 clients.callback(reader.consumer.close)
@@ -80,7 +76,7 @@ class Session:
         if missing := partitions - self.tasks.keys():
             if self._restoration is None:
                 # Ends the transaction that the previous session of this instance may have left open.
-                self._producer.init_transactions()
+                self._writer.producer.init_transactions()
                 self._restoration = Restoration(self._admin, self._settings, self._plan, sorted(missing))
             if self._restoration.poll():
                 self.tasks |= self._restoration.tasks
@@ -103,7 +99,7 @@ class Session:
             if close_windows and not task.has_closed_windows:
                 task.close_windows()
                 self._due.add(task.partition)
-        if not self._due:
+        if not self._due and time.monotonic() < self._tables_read_at + _TABLE_READ_SECONDS:
             return None
         output = Output(self._settings.dead_letters)
         self._tables = [table.current(self._admin) for table in self._tables]
@@ -112,9 +108,15 @@ class Session:
                 self._require_memory()
                 if self._stop.is_set():
                     return None
+        self._tables_read_at = time.monotonic()
+        if output.records:
+            self._due |= self.tasks.keys()
+        if not self._due:
+            return None
+        tables = {table.node.name: table.store for table in self._tables}
         tasks, self._due = [self.tasks[partition] for partition in sorted(self._due)], set()
         for task in tasks:
-            task.step(records[task.partition], {table.node.name: table.store for table in self._tables}, output)
+            task.step(records[task.partition], tables, output, self._settings.state_bytes_max)
             output.records += [(self._settings.changelog, changed) for changed in changes(task)]
         self._require_memory()
         self._commit(output, tasks, member)
@@ -122,6 +124,16 @@ class Session:
 
     def lag(self) -> int:
         return sum(self._readers[node].lag(p) or 0 for p in self.tasks for node in self._plan.sources)
+
+    def waiting_for(self) -> tuple[str, ...]:
+        """Returns the partitions that are read to their end, but at least a window behind the others in event time."""
+        distance_ms = self._plan.span_ms + (self._settings.idle_ms or 0)
+        return tuple(
+            f"{source.topic}-{partition}"
+            for source in self._plan.peers
+            for partition, task in sorted(self.tasks.items())
+            if task.clock(source) + distance_ms <= task.newest(source) and not self._readers[source].lag(partition)
+        )
 
     def stores(self) -> Iterator[tuple[str, Store]]:
         for task in (self.tasks | (self._restoration.tasks if self._restoration else {})).values():
@@ -164,15 +176,7 @@ class Session:
             for node in task.inputs
         }
         positions |= {(self._settings.tasks, task.partition): OffsetAndMetadata(0) for task in tasks}
-        with self._producer.transaction():
-            for topic, records in output.records:
-                if len(records):
-                    columns: dict[str, Any] = {name: name for name in records.columns}
-                    self._producer.send_arrow(topic, records, **columns)
-            # The order matters. The group accepts the offsets only from the current owner of the tasks. By then the
-            # records are in the changelog, so the next owner sees the open transaction and waits for its outcome.
-            self._producer.flush()
-            self._producer.send_offsets_to_transaction(positions, member)
+        self._writer.commit(output, positions, member)
 
     def _align(self) -> None:
         """Pauses partitions that are ahead of one with a backlog. This changes no result, but keeps the state small."""

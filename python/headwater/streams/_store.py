@@ -12,7 +12,7 @@ import polars as pl
 
 # Every row has a unique id, and the watermark at which it expires. Rows are found by their bucket, or else their id.
 # The id of a row with a bucket is `BUCKET#SUFFIX`, so that the key of a tombstone is enough to find the row.
-ID, UNTIL, BUCKET = "@id", "@until", "@bucket"
+ID, UNTIL, BUCKET = "@@id", "@@until", "@@bucket"
 
 _RUN_GROWTH = 4
 _RUN_ROWS_MIN = 1024

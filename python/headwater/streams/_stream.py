@@ -37,6 +37,7 @@ class Stream:
 
     def __init__(self, job: Job, node: Node) -> None:
         self._job, self._node = job, node
+        self._outputs: list[tuple[str, list[str]]] = []
         job._add(node)
 
     def __repr__(self) -> str:
@@ -213,16 +214,23 @@ class Stream:
         """
         names = [key] if isinstance(key, str) else list(key or ())
         require_columns(self.schema, [*names, timestamp] if timestamp else names)
+        if (topic, names) in self._outputs:
+            raise MisuseError(f"this stream would write each row to `{topic}` twice\nhint: call `to` only once")
         columns = {"key": record_key(names)} if names else {}
         if timestamp:
+            if self.schema[timestamp] not in (pl.Datetime, pl.Int64):
+                raise MisuseError(
+                    f"the timestamp `{timestamp}` has the type {self.schema[timestamp]}\nhint: cast it to `Datetime`"
+                )
             columns["timestamp"] = pl.col(timestamp)
         self._job._add(Sink(self._node, topic, columns))
+        self._outputs.append((topic, names))
 
     def state(self) -> pl.DataFrame:
         """Returns the committed state of all instances, which it reads from the changelog. The job need not run.
 
         That is the current results of `agg` (with windows: of the open ones), the rows of both sides that a `join`
-        keeps, or the rows that `deduplicate` remembers.
+        keeps, or the rows that `deduplicate` remembers. Each partition is shown as of one commit.
         """
         node, settings = self._node, self._job._settings
         if not node.stores:

@@ -14,7 +14,7 @@ from headwater.streams._node import Node, Output, Step
 from headwater.streams._rows import CLOCK, END, KEY, START, TIME
 from headwater.streams._store import Store
 
-_FORMAT = "1"
+_FORMAT = "2"
 
 
 class Plan:
@@ -33,14 +33,16 @@ class Plan:
         self.tables = [node for node in nodes if isinstance(node, TableSource)]
         self.sources = [node for node in nodes if isinstance(node, Source) and node not in self.tables]
         self.repartitions = [node for node in nodes if isinstance(node, Repartition)]
-        self.inputs: list[Source | Repartition] = [*self.sources, *self.repartitions]
+        self.inputs: list[Source | Repartition] = sorted([*self.sources, *self.repartitions], key=nodes.index)
         self.count = max((partitions[node.topic] for node in self.sources), default=1)
         self.partitions: dict[Node, int] = {
             node: partitions.get(node.topic, self.count) for node in (*self.inputs, *self.tables)
         }
         self.stores = {name: schema for node in nodes for name, schema in node.stores.items()}
         self.keyed = {each for node in nodes if node.stores for each in node.inputs() if self.partitions[each] > 1}
-        self.copartitioned = {each for node in nodes if node.stores for each in self._copartitioned(node)}
+        for node in nodes:
+            if node.stores:
+                self._require_equal_counts(node)
         windows = [node.lineage() for node in nodes if node.span_ms]
         self.timed = {node for lineage in windows for node in lineage}
         self.peers = {
@@ -64,7 +66,7 @@ class Plan:
             parts.append(f"{self.partitions[node]} partitions")
         return "; ".join(parts)
 
-    def _copartitioned(self, node: Node) -> list[Node]:
+    def _require_equal_counts(self, node: Node) -> None:
         inputs = node.inputs()
         if len({self.partitions[each] for each in inputs}) > 1:
             counts = ", ".join(f"`{each.label}` has {self.partitions[each]}" for each in inputs)
@@ -73,7 +75,6 @@ class Plan:
                 f"the topics of `{node.label}` are not partitioned alike: {counts} partitions\n"
                 f"hint: call `key_by` on the stream of {fewer}"
             )
-        return inputs if len(inputs) > 1 else []
 
 
 @dataclass
@@ -127,10 +128,10 @@ class Task:
         self.has_closed_windows = True
 
     def step(
-        self, records: Mapping[Node, pl.DataFrame], tables: Mapping[str, Store], output: Output
+        self, records: Mapping[Node, pl.DataFrame], tables: Mapping[str, Store], output: Output, state_bytes_max: int
     ) -> dict[Node, pl.DataFrame]:
         """Processes records of any of the inputs. Returns the rows that have left each node."""
-        step = Step(output, {**self.stores, **tables})
+        step = Step(output, {**self.stores, **tables}, state_bytes_max)
         rows: dict[Node, pl.DataFrame] = {}
         watermarks: dict[Node, int] = {}
         for node in self.plan.nodes:
@@ -151,7 +152,7 @@ class Task:
     def _read(self, source: Source, records: pl.DataFrame, output: Output) -> pl.DataFrame:
         rows = source.rows(records, output, clock=self.clock(source), is_timed=source in self.plan.timed)
         if len(rows):
-            if source in self.plan.copartitioned:
+            if source in self.plan.keyed:
                 source.require_default_partitioner(rows, self.plan.partitions[source])
             self.checkpoint.clocks[source.name] = rows[CLOCK][-1]
             self._hear({source.name: rows.select(pl.max(TIME)).item()})

@@ -32,7 +32,7 @@ def run(
 
     def step(records: dict[Node, pl.DataFrame]) -> None:
         output = Output(settings.dead_letters)
-        results.append(task.step(records, tables, output)[node])
+        results.append(task.step(records, tables, output, settings.state_bytes_max)[node])
         sent = dict(output.records)
         if moved := [each for each in plan.repartitions if each.topic in sent]:
             step({each: sent[each.topic].rename({"key": KEY}) for each in moved})
@@ -55,8 +55,8 @@ def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: Plan) -> 
         *(pl.col(name).cast(dtype) for name, dtype in source.fields.items()),
         record_key(source.key) if source.key else pl.lit(None, pl.Binary).alias(KEY),
         (pl.col("timestamp") if has_timestamp else pl.lit(0, pl.Int64)).alias(TIME),
-        pl.lit(0, pl.Int32).alias("@partition"),
-        pl.int_range(pl.len()).alias("@offset"),
+        pl.lit(0, pl.Int32).alias("@@partition"),
+        pl.int_range(pl.len()).alias("@@offset"),
         pl.lit(None, pl.String).alias(REASON),
         pl.lit(None, pl.Binary).alias(RAW),
         pl.lit(False).alias(TOMBSTONE),

@@ -20,6 +20,8 @@ log = logging.getLogger("headwater.streams")
 
 RECORD_BYTES_MAX = 8 << 20
 _FETCH_BYTES_MAX = 4 << 20
+# How long `Stream.state` can read before compaction may remove a row that was replaced meanwhile.
+_SNAPSHOT_MS = 60_000
 # Small segments, because neither compaction nor the deletion of records frees the active one.
 _INTERNAL = {"segment.bytes": 32 << 20, "max.message.bytes": RECORD_BYTES_MAX}
 
@@ -95,11 +97,13 @@ def create_topics(admin: Admin, settings: Settings, plan: Plan) -> None:
             f"the group `{settings.name}` has offsets, but the topic `{settings.changelog}` does not exist: it was "
             f"deleted, or the group belongs to another program\n{RESET_HINT}"
         )
-    outputs = [settings.tasks, settings.dead_letters, *(topic for node in plan.nodes for topic in node.topics)]
+    outputs = [settings.tasks, *(topic for node in plan.nodes for topic in node.topics)]
     configs: dict[str, dict[str, Any]] = {topic: {} for topic in outputs if topic}
     for node in plan.repartitions:
         configs[node.topic] = {**_INTERNAL, "cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1}
-    configs[settings.changelog] = {**_INTERNAL, "cleanup.policy": "compact"}
+    configs[settings.changelog] = {**_INTERNAL, "cleanup.policy": "compact", "min.compaction.lag.ms": _SNAPSHOT_MS}
+    if settings.dead_letters:
+        configs[settings.dead_letters] = {"max.message.bytes": RECORD_BYTES_MAX}
     replicas = max(len(admin.describe_topic(node.topic).partitions[0].replicas) for node in plan.sources)
     for topic in sorted(configs.keys() - existing):
         with _ignoring("TOPIC_ALREADY_EXISTS"):

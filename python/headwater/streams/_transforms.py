@@ -21,10 +21,10 @@ def require_row_wise(schema: pl.Schema, expressions: Iterable[pl.Expr | str]) ->
     The optimizer moves a filter before exactly those expressions that work row by row. `Expr.meta` cannot tell, because
     it does not know the schema.
     """
-    rows = pl.DataFrame(schema={**schema, "@probe": pl.Boolean()}).clear(2).lazy()
+    rows = pl.DataFrame(schema={**schema, "@@probe": pl.Boolean()}).clear(2).lazy()
     for expression in expressions:
         try:
-            plan = rows.with_columns(pl.struct(expression).alias("@result")).filter("@probe").explain()
+            plan = rows.with_columns(pl.struct(expression).alias("@@result")).filter("@@probe").explain()
         except pl.exceptions.PolarsError:
             # A selector has matched the extra column, or the mistake shows again with the empty batch.
             continue
@@ -69,18 +69,27 @@ class Transform(Node):
         self._function = function
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        (rows,) = batches
+        failed: list[pl.DataFrame] = []
+        result = self._apply(step, batches[0], failed)
+        if failed:
+            # Sending each row separately could outlast the transaction, at every attempt.
+            step.output.reject(pl.concat(failed, rechunk=True))
+        return result
+
+    def _apply(self, step: Step, rows: pl.DataFrame, failed: list[pl.DataFrame]) -> pl.DataFrame:
         try:
             return self._checked(self._function(rows))
         except (MisuseError, MemoryError):
             raise
-        except Exception as error:
+        except (Exception, pl.exceptions.PanicException) as error:
             if len(rows) == 1:
                 reason = f"`{self.label}` raised {type(error).__name__}: {error}"[:_REASON_CHARACTERS_MAX]
-                step.output.reject(rows.with_columns(pl.lit(reason).alias(REASON)), error)
+                failed.append(rows.with_columns(pl.lit(reason).alias(REASON)))
+                if step.output.dead_letters is None:
+                    step.output.reject(failed[0], error)
                 return self.empty
         half = len(rows) // 2
-        return pl.concat([self.process(step, [rows[:half]]), self.process(step, [rows[half:]])])
+        return pl.concat([self._apply(step, rows[:half], failed), self._apply(step, rows[half:], failed)])
 
     def _checked(self, result: pl.DataFrame) -> pl.DataFrame:
         if result.is_empty():

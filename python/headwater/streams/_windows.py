@@ -13,7 +13,7 @@ from headwater.streams._node import Node, Step
 from headwater.streams._rows import CLOCK, END, HIDDEN, ORIGIN, TIME, identity, record_key
 from headwater.streams._store import ID, UNTIL, Store
 
-_START = "@start"
+_START = "@@start"
 # Hopping windows copy a row once for each of its windows.
 COPIES_MAX = 1_000_000
 
@@ -64,9 +64,11 @@ class Aggregation(Node):
             except pl.exceptions.InvalidOperationError as error:
                 raise StateError(
                     f"cannot compute `{self.name}`: {str(error).splitlines()[0]}\n"
-                    "hint: if a sum exceeds 64 bits, cast its column to a decimal or a float, and reset the job"
+                    "hint: if a sum overflows, cast its column to a wider decimal or a float, and reset the job"
                 ) from error
             store.add(partials)
+            if window and window.every_ms < window.size_ms:
+                step.require_memory(store.size_bytes, f"the windows of `{self.name}`", "use a longer `every`")
             updates.append(partials)
         closed = store.expire(step.watermark)
         results = pl.concat([closed.clear(), *updates]) if self.is_updates else closed
@@ -135,11 +137,11 @@ class Deduplication(Node):
         return rows.with_columns(identity(self.schema, self._columns, *period).alias(ID), until.alias(UNTIL))
 
     def _without_neighbours(self, rows: pl.DataFrame, store: Store) -> pl.DataFrame:
-        rows = rows.with_row_index("@arrival", 1)
-        probes = pl.concat(self._identified(rows, shift).select(ID, CLOCK, "@arrival") for shift in (-1, 1))
-        stored = store.find(probes[ID]).select(ID, CLOCK, pl.lit(0, pl.get_index_type()).alias("@arrival"))
+        rows = rows.with_row_index("@@arrival", 1)
+        probes = pl.concat(self._identified(rows, shift).select(ID, CLOCK, "@@arrival") for shift in (-1, 1))
+        stored = store.find(probes[ID]).select(ID, CLOCK, pl.lit(0, pl.get_index_type()).alias("@@arrival"))
         copies = probes.join(pl.concat([stored, rows[probes.columns]]), on=ID).filter(
-            pl.col("@arrival_right") < pl.col("@arrival"),
+            pl.col("@@arrival_right") < pl.col("@@arrival"),
             (pl.col(CLOCK) - pl.col(f"{CLOCK}_right")).abs() <= self.span_ms,
         )
-        return rows.join(copies, on="@arrival", how="anti", maintain_order="left")
+        return rows.join(copies, on="@@arrival", how="anti", maintain_order="left")

@@ -22,6 +22,7 @@ from headwater.streams._topics import Settings, create_topics, log, make_plan, o
 _POLL_SECONDS = 0.01
 _RETRY_SECONDS = 0.5
 _MAINTENANCE_SECONDS = 30
+_WAITING_WARNING_MS = 10_000
 # A rebalance or a timeout makes the broker reject a transaction. This many in a row have a lasting cause.
 _REJECTIONS_MAX = 10
 
@@ -41,6 +42,7 @@ class Progress:
         lag: offsets that it has yet to read in its partitions of the streams.
         state_rows: rows in its state, including tables.
         state_bytes: their estimated size.
+        waiting_for: its partitions, like "orders-2", that keep windows open because they lack newer events.
     """
 
     status: str = "stopped"
@@ -53,6 +55,7 @@ class Progress:
     lag: int = 0
     state_rows: int = 0
     state_bytes: int = 0
+    waiting_for: tuple[str, ...] = ()
 
     def _repr_html_(self) -> str:
         values = asdict(self)
@@ -86,6 +89,8 @@ class Worker(threading.Thread):
         self._has_joined = False
         self._counts: Counter[str] = Counter()
         self._rejections = 0
+        self._waiting_since: dict[str, float] = {}
+        self._warned_of: set[str] = set()
 
     def run(self) -> None:
         atexit.register(self.stop, self._settings.timeout_ms / 1000)
@@ -211,8 +216,23 @@ class Worker(threading.Thread):
             lag=session.lag(),
             state_rows=sum(map(len, stores)),
             state_bytes=sum(store.size_bytes for store in stores),
+            waiting_for=session.waiting_for(),
             **self._counts,
         )
+        self._warn_of_open_windows(after_ms=_WAITING_WARNING_MS + (self._settings.idle_ms or 0))
+
+    def _warn_of_open_windows(self, *, after_ms: int) -> None:
+        now = time.monotonic()
+        self._waiting_since = {each: self._waiting_since.get(each, now) for each in self.progress.waiting_for}
+        overdue = {each for each, since in self._waiting_since.items() if now - since >= after_ms / 1000}
+        if overdue - self._warned_of:
+            self._warned_of |= overdue
+            log.warning(
+                "job %s: windows stay open until newer events arrive in %s; `Job(..., idle=...)` limits the wait for "
+                "silent partitions, and `catch_up(close_windows=True)` ends it",
+                self._settings.name,
+                ", ".join(sorted(overdue)),
+            )
 
     def _pursue_goals(self, session: Session) -> Iterator[None]:
         """Follows the current records through the graph. Yields when it needs a step, and ends if the plan changes."""
@@ -231,6 +251,7 @@ class Worker(threading.Thread):
                         yield from self._await_end(session, node, goal)
                     goal.is_closing = False
                 session.purge()
+                self._warn_of_open_windows(after_ms=0)
                 goal.reached.set()
             yield
 
