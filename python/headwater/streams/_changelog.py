@@ -69,7 +69,7 @@ class Restoration:
             bad_rows="column",
         )
         # After the poll, so that the batch has no record beyond an end that may still move.
-        self._settle_ends()
+        self._find_stable_ends()
         if len(batch):
             records = pl.DataFrame(batch).cast({"key": pl.String})
             for (partition,), part in records.partition_by("partition", as_dict=True).items():
@@ -80,7 +80,7 @@ class Restoration:
     def close(self) -> None:
         self._consumer.close()
 
-    def _settle_ends(self) -> None:
+    def _find_stable_ends(self) -> None:
         if self._unstable:
             latest: dict[tuple[str, int], Literal["latest"]] = {(self._topic, p): "latest" for p in self._unstable}
             for each, stable in self._admin.find_offsets(latest, isolation_level="read_committed").items():
