@@ -1,6 +1,6 @@
 """Runs Debezium in Kafka Connect, and reads what it wrote for `table.sql` and `changes.sql`.
 
-`python -m debezium`, in `tests/`, writes the recording again. It has one record per line, and each schema only once.
+`python -m debezium`, in `tests/`, writes the recordings again. They have one record per line, and each schema once.
 """
 
 from __future__ import annotations
@@ -71,23 +71,30 @@ def source(database: Database, *, schemas: bool) -> dict[str, object]:
     }
 
 
-@contextmanager
-def kafka_connect(folder: Path, bootstrap: str, connector: Mapping[str, object], *options: str) -> Iterator[Java]:
-    """Runs the connector named `source` or `sink` in a standalone worker. `options` are for the JVM."""
-    plugin, pom = PLUGINS / str(connector["name"]), HERE / f"{connector['name']}.xml"
+def _plugin(name: object) -> str:
+    """Downloads what the Maven file with this name lists, and returns the directory."""
+    plugin, pom = PLUGINS / str(name), HERE / f"{name}.xml"
     stamp = plugin / ".complete"
     if not stamp.exists() or stamp.stat().st_mtime < pom.stat().st_mtime:
         copy = ["dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={plugin}/lib"]
         subprocess.run(["mvn", "-q", "-B", "-f", pom, *copy], check=True)
         stamp.touch()
+    return str(plugin)
+
+
+@contextmanager
+def kafka_connect(
+    folder: Path, bootstrap: str, connector: Mapping[str, object], *options: str, converter: str | None = None
+) -> Iterator[Java]:
+    """Runs the connector named `source` or `sink` in a standalone worker. `options` are for the JVM."""
     worker = {
         "bootstrap.servers": bootstrap,
         "listeners": f"http://127.0.0.1:{free_port()}",
         "key.converter": "org.apache.kafka.connect.json.JsonConverter",
         "value.converter": "org.apache.kafka.connect.json.JsonConverter",
         "offset.storage.file.filename": folder / "offsets",
-        "plugin.discovery": "service_load",
-        "plugin.path": plugin,
+        "plugin.discovery": "only_scan" if converter else "service_load",
+        "plugin.path": ",".join(_plugin(name) for name in (connector["name"], converter) if name),
     }
     files = {folder / "worker.properties": worker, folder / "connector.properties": connector}
     folder.mkdir(exist_ok=True)
@@ -100,18 +107,30 @@ def kafka_connect(folder: Path, bootstrap: str, connector: Mapping[str, object],
 
 def record(folder: Path, database: Database, *, schemas: bool) -> list[dict[str, Any]]:
     """Returns what Debezium writes now, in the form of `recorded`."""
+    with headwater.Broker() as broker:
+        return [parsed(record) for record in capture(folder, database, broker, source(database, schemas=schemas))]
+
+
+def capture(
+    folder: Path,
+    database: Database,
+    broker: headwater.Broker,
+    connector: Mapping[str, object],
+    converter: str | None = None,
+) -> list[headwater.Record]:
+    """Creates and changes the table while the connector runs, and returns its records."""
     database(TABLE)
     records: list[headwater.Record] = []
-    with headwater.Broker() as broker, headwater.Consumer(broker, TOPIC) as consumer:
+    with headwater.Consumer(broker, TOPIC) as consumer:
         headwater.Admin(broker).create_topic(TOPIC, partitions=1)
 
         def has(count: int) -> bool:
             records.extend(consumer.poll(timeout=0.1))
             return len(records) >= count
 
-        with kafka_connect(folder, broker.bootstrap_servers, source(database, schemas=schemas)) as worker:
+        with kafka_connect(folder, broker.bootstrap_servers, connector, converter=converter) as worker:
             worker.until(lambda: has(1))
             for change in CHANGES:
                 database(change)
             worker.until(lambda: has(RECORD_COUNT))
-    return [parsed(record) for record in records]
+    return records

@@ -1,4 +1,4 @@
-"""Writes the recording."""
+"""Writes the recordings."""
 
 import json
 import tempfile
@@ -6,10 +6,11 @@ from pathlib import Path
 
 from services import Postgres
 
-from debezium import RECORDING, record
+from debezium import RECORDING, avro, record
 
 with tempfile.TemporaryDirectory() as folder, Postgres() as postgres:
     records = record(Path(folder), postgres.create_database("shop"), schemas=True)
+    avro.RECORDING.write_text(avro.record(Path(folder, "avro"), postgres.create_database("avro")))
 current = {}
 for line in records:
     line["schemas"] = {}
