@@ -120,10 +120,10 @@ class Postgres(Service):
 
 
 class Mosquitto(Service):
-    """An MQTT broker that keeps its sessions across a clean restart."""
+    """An MQTT broker that keeps its sessions across a clean restart. `more` has lines of its configuration."""
 
-    def __init__(self) -> None:
+    def __init__(self, *more: str) -> None:
         super().__init__()
         settings = f"listener {self.port} 127.0.0.1\nallow_anonymous true\npersistence true\nmax_queued_messages 0\n"
-        (self.folder / "config").write_text(settings)
+        (self.folder / "config").write_text(settings + "".join(f"{line}\n" for line in more))
         self.command = [program("mosquitto"), "-c", "config"]

@@ -2,6 +2,9 @@
 
 import os
 import shutil
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import date
 from decimal import Decimal
@@ -10,10 +13,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from cluster import until
+from headwater._secure import Secrets
 from headwater.connect import FileSource, LakeSink, LogSource, MqttSource, PipelineError, _files
 from paho.mqtt import publish
 from pipelines import interrupted
-from services import Mosquitto
+from services import Mosquitto, program
 
 
 def append(path, text):
@@ -103,6 +107,51 @@ def test_mqtt_messages_are_acknowledged_only_after_they_are_stored(pipeline):
         assert pipeline.records()[-1].key == b"rooms/b"
         source.reset(pipeline.name)
         assert "lost the session" in pipeline.run(source).warnings[0]
+
+
+@pytest.mark.parametrize("qos", [pytest.param(0, marks=pytest.mark.slow), 1])
+def test_mqtt_catches_up_under_traffic_but_not_before_its_backlog(pipeline, qos, monkeypatch):
+    monkeypatch.setattr("headwater.connect._mqtt._UNACKNOWLEDGED_MAX", 20)
+    done = threading.Event()
+    with Mosquitto("set_tcp_nodelay true") as server, ThreadPoolExecutor() as pool:
+
+        def send():
+            while not done.wait(0.02):
+                publish.single("a", "-1", qos, hostname="127.0.0.1", port=server.port)
+
+        source = MqttSource(url=f"mqtt://127.0.0.1:{server.port}", filters=["a"], topic=pipeline.name)
+        pipeline.run(source)
+        publish.multiple([("a", str(number), 1) for number in range(2000)], "127.0.0.1", server.port)
+        traffic = pool.submit(send)
+        try:
+            pipeline.run(source)
+        finally:
+            done.set()
+        traffic.result()
+    assert [value for value in pipeline.values() if value >= 0] == list(range(2000))
+
+
+def test_mqtt_with_tls_and_a_login(pipeline, tmp_path):
+    server = Mosquitto("certfile node.pem", "keyfile node.pem", "password_file users", "allow_anonymous false")
+    shutil.copyfile(Secrets(tmp_path, "127.0.0.1").key_file, server.folder / "node.pem")
+    login, ca_file = {"username": "ada", "password": "s3cret"}, str(tmp_path / "ca.pem")
+    subprocess.run([program("mosquitto_passwd"), "-c", "-b", "users", *login.values()], check=True, **server.options)
+    source = MqttSource(
+        url=f"mqtts://127.0.0.1:{server.port}", filters=["a"], topic=pipeline.name, ca_file=ca_file, **login
+    )
+    with server:
+        pipeline.run(source)
+        publish.single("a", "x" * 50_000, 1, False, "127.0.0.1", server.port, auth=login, tls={"ca_certs": ca_file})
+        assert pipeline.run(source).records == 1
+        for wrong, problem in [
+            ({"password": "other"}, "rejected the login"),
+            ({"username": None, "password": None}, "rejected the login"),
+            ({"ca_file": None}, "not trusted"),
+            ({"url": f"mqtts://127.1:{server.port}"}, "not trusted.*mismatch"),
+            ({"ca_file": "missing.pem"}, "`ca_file`"),
+        ]:
+            with pytest.raises(PipelineError, match=problem):
+                pipeline.run(replace(source, **wrong))
 
 
 @pytest.mark.parametrize("banner", ["start", "x" * 5000], ids=["short", "long"])

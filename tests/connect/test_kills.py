@@ -1,4 +1,4 @@
-"""Kills runner, database and broker at random while data flows, and compares both ends."""
+"""Kills runner, database, broker and Mosquitto at random while data flows, and compares both ends."""
 
 import random
 import signal
@@ -24,7 +24,7 @@ cdc = {type="postgres-source", url="${PG}", tables=["accounts", "events"], parti
 poll = {type="sql-source", url="${PG}", table="events", increasing="id", topic="polled", interval=0.2}
 log = {type="log-source", path="${FOLDER}/app.log", topic="lines"}
 files = {type="file-source", path="${FOLDER}", pattern="*.jsonl", topic="rows", stable_seconds=0}
-mqtt = {type="mqtt-source", url="${MQTT}", filters=["#"], topic="sensors"}
+mqtt = {type="mqtt-source", url="${MQTT}", filters=["a"], topic="sensors"}
 accounts = {type="sql-sink", url="${PG}", topic="cdc.public.accounts", table="copy", mode="upsert"}
 events = {type="sql-sink", url="sqlite:///${FOLDER}/db", topic="cdc.public.events", table="events"}
 polled = {type="sql-sink", url="${PG}", topic="polled", table="polled"}
@@ -43,7 +43,7 @@ def change_rows(pg, done, seed):
                 insert into accounts values ({three}, 0) on conflict (id) do update set n = accounts.n + 1""")
 
 
-def write_numbers(folder, mqtt, done):
+def write_numbers(folder, mqtt, mqtt_is_up, done):
     count = 0
     while not done.wait(0.1):
         with (folder / "app.log").open("a") as log:
@@ -52,9 +52,17 @@ def write_numbers(folder, mqtt, done):
             (folder / "app.log").rename(folder / f"app.log.{count}")
         (folder / "next").write_text(str(count))
         (folder / "next").rename(folder / f"{count}.jsonl")
-        publish.single("a", str(count), qos=1, hostname="127.0.0.1", port=mqtt.port)
+        with mqtt_is_up:
+            publish.single("a", str(count), qos=1, hostname="127.0.0.1", port=mqtt.port)
         count += 1
     return list(range(count))
+
+
+def kill_mosquitto(mqtt):
+    # Mosquitto acknowledges a message before it saves it. Once it has served another client, it has done both.
+    publish.single("other", qos=1, hostname="127.0.0.1", port=mqtt.port)
+    mqtt.kill()
+    mqtt.start()
 
 
 def start_cluster(kind, folder, stack):
@@ -70,12 +78,16 @@ def start_cluster(kind, folder, stack):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "faults"),
-    [("headwater", ["runner", "database", "broker"] * 3 + ["takeover"]), ("kafka", ["runner", "database", "takeover"])],
+    [
+        ("headwater", ["runner", "database", "broker"] * 3 + ["mqtt", "mqtt", "takeover"]),
+        ("kafka", ["runner", "database", "takeover"]),
+    ],
 )
 def test_both_ends_are_equal(tmp_path, monkeypatch, kind, faults):
     draw, done, file = random.Random(28), threading.Event(), tmp_path / "pipelines.toml"
     file.write_text(PIPELINES)
-    with Postgres() as postgres, Mosquitto() as mqtt, ThreadPoolExecutor() as pool, ExitStack() as stack:
+    mqtt, mqtt_is_up = Mosquitto("autosave_on_changes true", "autosave_interval 1"), threading.Lock()
+    with Postgres() as postgres, mqtt, ThreadPoolExecutor() as pool, ExitStack() as stack:
         bootstrap, restart_broker = start_cluster(kind, tmp_path / "broker", stack)
         pg = postgres.create_database("shop")
         pg("create table accounts (id int primary key, n int); create table events (id serial primary key)")
@@ -85,7 +97,7 @@ def test_both_ends_are_equal(tmp_path, monkeypatch, kind, faults):
         connect.run(bootstrap, connect.load(file, "mqtt"), until_caught_up=True)
         stack.callback(done.set)
         writers = [pool.submit(change_rows, pg, done, seed) for seed in (0, 1)]
-        writers.append(pool.submit(write_numbers, tmp_path, mqtt, done))
+        writers.append(pool.submit(write_numbers, tmp_path, mqtt, mqtt_is_up, done))
 
         def start_runner():
             process = stack.enter_context(subprocess.Popen([sys.executable, "-c", RUN, bootstrap, file]))
@@ -101,6 +113,9 @@ def test_both_ends_are_equal(tmp_path, monkeypatch, kind, faults):
             if fault == "database":
                 postgres.kill()
                 postgres.start()
+            elif fault == "mqtt":
+                with mqtt_is_up:
+                    kill_mosquitto(mqtt)
             elif fault == "broker":
                 restart_broker()
             else:

@@ -65,14 +65,17 @@ def test_restarts_in_the_snapshot_and_among_changes_with_one_lsn(pipeline, pg, s
     assert changes(pipeline) == [("r" if number <= 25 else "c", number) for number in range(1, 62)]
 
 
-def test_an_interrupted_long_snapshot_misses_no_deletion(pipeline, pg, source, monkeypatch):
+def test_an_interrupted_long_snapshot_continues_and_misses_no_change(pipeline, pg, source, monkeypatch):
     monkeypatch.setattr(_postgres, "SNAPSHOT_COMMIT_SECONDS", 0)
-    pg("insert into t select generate_series(1, 25)")
-    source.retries = 0
+    pg("insert into t select generate_series(25, 1, -1)")
+    pg("create table earlier (id int primary key); insert into earlier values (1)")
+    source.retries, source.tables = 0, ["earlier", "t"]
     with pytest.raises(PipelineError, match="interrupted"):
         pipeline.run(interrupted(source, 1))
-    pg("delete from t where id = 1")
-    assert "rows are repeated" in pipeline.run(source).warnings[0]
+    pg("delete from t where id = 1; update t set id = 0 where id = 25")
+    assert "snapshot continues" in pipeline.run(source).warnings[0]
+    assert changes(pipeline) == [*(("r", number) for number in range(1, 25)), ("d", 1), ("d", 25), ("c", 0)]
+    assert len(pipeline.records(f"{pg.name}.public.earlier")) == 1
     copy(pipeline, pg)
     assert pg("select id from copy order by 1") == pg("select id from t order by 1")
 
@@ -130,6 +133,7 @@ def test_a_lost_or_recreated_slot_is_an_error(pipeline, pg, source):
 
 def test_truncated_and_recreated_tables_are_reported(pipeline, pg, source):
     pipeline.run(source)
+    source.truncates = False
     pg("truncate t")
     assert "truncated" in pipeline.run(source).warnings[0]
     pg("drop table t; create table t (id int primary key)")

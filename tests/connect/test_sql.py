@@ -169,11 +169,27 @@ def test_a_locked_table_is_reported_and_retried(pipeline, pg, monkeypatch):
     assert pg("select * from t") == [(None, 1)]
 
 
-def test_the_sink_says_that_it_cannot_read_avro(pipeline, tmp_path):
+def test_the_sink_asks_for_the_format_of_avro(pipeline, tmp_path):
     pipeline.send((None, b"\0\0\0\0\x01\x80\x01"))
     sink = SqlSink(url=f"sqlite:///{tmp_path}/db", topic=pipeline.name, table="t")
-    with pytest.raises(PipelineError, match="offset 0: this sink reads only JSON") as raised:
+    with pytest.raises(PipelineError, match=r"offset 0: .*\nhint: set `value_format`") as raised:
         pipeline.run(sink)
     assert "dead_letter" not in str(raised.value)
     sink.dead_letter = pipeline.dead
     assert pipeline.run(sink).dead_letters == 1
+
+
+@pytest.mark.parametrize("ties_max", [3, 100])
+def test_a_full_batch_among_rows_that_are_read_again(sql, monkeypatch, ties_max):
+    monkeypatch.setattr(_sql_source, "BATCH_BYTES_MAX", 1)
+    monkeypatch.setattr(_sql_source, "TIES_MAX", ties_max)
+    sql("create table t (id int primary key, at int default 0)")
+    source, position, sent = SqlSource(url=sql.url, table="t", increasing="at", topic="t"), {}, []
+    for rows in ("(2), (4), (6)", "(1), (3), (7)"):
+        sql(f"insert into t (id) values {rows}")
+        for _ in range(4):
+            with closing(source.read(Context("t", position, pytest.fail))) as batches:
+                batch = next(each for each in batches if each.messages or each.caught_up)
+            position = batch.position or position
+            sent += [message.key["id"] for message in batch.messages]
+    assert sent == [2, 4, 6, 1, 3, 7]

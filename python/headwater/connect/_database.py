@@ -10,24 +10,27 @@ import re
 import sqlite3
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 from headwater._extras import require
-from headwater.connect._connector import Batch, Connector, Context
+from headwater.connect._connector import BATCH_BYTES_MAX, Batch, Connector, Context
 from headwater.connect._json import document, dumps
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]
+Selected = Generator[tuple[str, list[Any]], None, None]
 
 # Stands for a parameter in SQL. Unlike `?` and `%s`, it cannot occur in a name.
 MARK = "\0"
 _SQLITE = "sqlite:///"
 _LOCK_SECONDS_MAX = 10
 _WARN_SECONDS = 10
+_FETCH_ROWS_MAX = 500
 _CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
 # The text of values must not depend on the settings of the server.
 _SESSION = (
@@ -116,8 +119,12 @@ class Database(ABC):
         """Returns the columns of the primary key."""
 
     @abstractmethod
-    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> list[tuple[str, list[Any]]]:
-        """Returns each row as JSON, with its values of `order` in a form that works as parameters."""
+    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
+        """Yields each row as JSON, with its values of `order` in a form that works as parameters. Close it soon."""
+
+    def first(self, table: str, order: Sequence[str], rest: str = "") -> list[Any]:
+        """Returns the values of `order` in the first row; nothing if there is no row."""
+        return [value for _, values in self.select(table, order, f"{rest} limit 1") for value in values]
 
     @abstractmethod
     def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
@@ -159,13 +166,14 @@ class Sqlite(Database):
             name for (name,) in self.execute(f"select name from pragma_table_info({MARK}) where pk order by pk", table)
         ]
 
-    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> list[tuple[str, list[Any]]]:
-        cursor = self.execute(f"select * from {quote_table(table)} {rest}", *parameters)
-        names = [column[0] for column in cursor.description]
-        rows = [dict(zip(names, values, strict=True)) for values in cursor.fetchall()]
-        if any(isinstance(row[name], bytes) for row in rows for name in order):
-            raise ConfigError("`increasing` and `key` cannot be BLOB columns")
-        return [(dumps(row), [row[name] for name in order]) for row in rows]
+    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
+        with closing(self.execute(f"select * from {quote_table(table)} {rest}", *parameters)) as cursor:
+            names = [column[0] for column in cursor.description]
+            for values in cursor:
+                row = dict(zip(names, values, strict=True))
+                if any(isinstance(row[name], bytes) for name in order):
+                    raise ConfigError("`increasing` and `key` cannot be BLOB columns")
+                yield dumps(row), [row[name] for name in order]
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
         # `where` keeps the parser from reading `on conflict` as part of a join.
@@ -244,10 +252,31 @@ class Postgres(Database):
             and attrelid = indrelid and attnum = number order by place"""
         return [name for (name,) in self.execute(sql, quote_table(table))]
 
-    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> list[tuple[str, list[Any]]]:
+    def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
         texts = ", ".join(f"{quote(name)}::text" for name in order)
-        sql = f"select row_to_json(t.*)::text, array[{texts}] from {quote_table(table)} t {rest}"
-        return list(self.execute(sql, *parameters))
+        sql = f"select array[row_to_json(t.*)::text, {texts}] from (select * from {quote_table(table)} {rest}) t"
+        self.execute("begin")
+        try:
+            yield from ((row[0], row[1:]) for row in self.arrays(sql, *parameters))
+        finally:
+            if not self.connection.closed:
+                self.execute("rollback")
+
+    def arrays(self, query: str, *parameters: Any) -> Iterator[list[Any]]:
+        """Yields the one column of a query, and holds at most `BATCH_BYTES_MAX` and a row. Needs a transaction.
+
+        A cursor can only fetch by count, so each large row is followed by nulls in proportion to its size. Choosing the
+        count from earlier rows would fail where large rows follow small ones.
+        """
+        self.execute(
+            f"""set local jit = off; declare arrays no scroll cursor for
+            select case when filler = 0 then texts end from ({query} offset 0) as query(texts),
+            generate_series(0, pg_column_size(texts) / {BATCH_BYTES_MAX // _FETCH_ROWS_MAX}) as filler""",
+            *parameters,
+        )
+        while rows := self.execute(f"fetch {_FETCH_ROWS_MAX} from arrays").fetchall():
+            yield from (texts for (texts,) in rows if texts is not None)
+        self.execute("close arrays")
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
         documents = [name for name, kind in types.items() if kind in ("json", "jsonb")]

@@ -27,6 +27,9 @@ from headwater.connect._json import dumps, loads, to_bytes
 from headwater.errors import ConfigError
 
 _FORMATS = {".csv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}
+# Few, because the metadata hides skew, and counts a large value only once however many rows repeat it.
+_PARQUET_ROWS_MAX = 64
+_PARQUET_BUFFER_BYTES = 64 << 10
 _TYPES: dict[str, Callable[[str], object]] = {"int": int, "float": float, "json": loads}
 
 
@@ -165,8 +168,14 @@ class FileSource(Source):
                     yield Message(self.topic, dumps(fields), error=str(error))
 
     def _parquet(self, file: BinaryIO) -> Iterator[Message]:
-        for batch in require("pyarrow.parquet", "lake").ParquetFile(file).iter_batches(BATCH_RECORDS_MAX):
-            yield from (self._message(row, dumps(row)) for row in batch.to_pylist())
+        reader = require("pyarrow.parquet", "lake").ParquetFile(
+            file, buffer_size=_PARQUET_BUFFER_BYTES, pre_buffer=False
+        )
+        for index in range(reader.num_row_groups):
+            group = reader.metadata.row_group(index)
+            count = min(_PARQUET_ROWS_MAX, 1 + BATCH_BYTES_MAX * group.num_rows // max(1, group.total_byte_size))
+            for batch in reader.iter_batches(count, [index], use_threads=False):
+                yield from (self._message(row, dumps(row)) for row in batch.to_pylist())
 
 
 def _version(stat: os.stat_result) -> list[int]:

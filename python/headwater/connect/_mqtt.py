@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import socket
+import ssl
 import time
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any
@@ -24,7 +26,11 @@ from headwater.errors import ConfigError
 _PORTS = {"mqtt": 1883, "mqtts": 8883}
 _POLL_SECONDS = 0.2
 _REPLY_SECONDS_MAX = 30
+_UNACKNOWLEDGED_MAX = BATCH_RECORDS_MAX
 _NEVER_EXPIRES = 0xFFFFFFFF
+# Bad user name or password, and not authorized.
+_LOGIN_REJECTED = (0x86, 0x87)
+_UNUSED_FILTER = "headwater/unused"
 
 
 @dataclass(kw_only=True)
@@ -70,10 +76,8 @@ class MqttSource(Source):
             session.subscribe(self.filters)
             yield Batch(position={"filters": self.filters})
             while True:
-                received = session.receive()
-                yield Batch(
-                    [Message(self.topic, each.payload, each.topic) for each in received], caught_up=not received
-                )
+                received, caught_up = session.receive()
+                yield Batch([Message(self.topic, each.payload, each.topic) for each in received], caught_up=caught_up)
                 for each in received:
                     session.client.ack(each.mid, each.qos)
 
@@ -91,17 +95,35 @@ class _Session:
         self._received: list[Any] = []
         self._received_bytes = 0
         self._replies: list[Any] = []
+        self._unsubscribed = 0
+        self._in_flight_max = 1
+        self._backlog_at = time.monotonic()
         self.client = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, client_id, protocol=mqtt.MQTTv5, manual_ack=True)
         self.client.on_message = self._on_message
         self.client.on_connect = self.client.on_subscribe = lambda *reply: self._replies.append(reply[2:4])
+        self.client.on_unsubscribe = self._on_unsubscribe
         self.client.username_pw_set(source.username, source.password)
         if url.scheme == "mqtts":
-            self.client.tls_set(source.ca_file)
+            try:
+                self.client.tls_set(source.ca_file)
+            except OSError as error:
+                raise ConfigError(f"cannot read certificates from `ca_file`: {error}") from None
         properties = mqtt.Properties(mqtt.PacketTypes.CONNECT)
         properties.SessionExpiryInterval = _NEVER_EXPIRES if keep else 0
-        properties.ReceiveMaximum = BATCH_RECORDS_MAX
-        self.client.connect(url.hostname, url.port or _PORTS[url.scheme], clean_start=not keep, properties=properties)
+        properties.ReceiveMaximum = _UNACKNOWLEDGED_MAX
+        try:
+            self.client.connect(
+                url.hostname, url.port or _PORTS[url.scheme], clean_start=not keep, properties=properties
+            )
+        except ssl.SSLCertVerificationError as error:
+            raise ConfigError(
+                f"the certificate of the MQTT broker is not trusted: {error.verify_message}\n"
+                "hint: set `ca_file` to its authority, and use a host name that the certificate has"
+            ) from None
+        self.client.socket().setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         flags, reason = self._reply()
+        if reason.value in _LOGIN_REJECTED:
+            raise ConfigError(f"the MQTT broker rejected the login: {reason}\nhint: check `username` and `password`")
         if reason.is_failure:
             raise ConnectionError(f"the MQTT broker rejected the connection: {reason}")
         self.is_resumed: bool = flags.session_present
@@ -110,16 +132,22 @@ class _Session:
         self._received.append(message)
         self._received_bytes += len(message.payload)
 
+    def _on_unsubscribe(self, _client: object, _data: object, request: int, *_: object) -> None:
+        self._unsubscribed = request
+
     def _step(self, seconds: float) -> None:
         if (code := self.client.loop(seconds)) and not self._replies:
             raise ConnectionError(f"MQTT: {self._mqtt.error_string(code)}")
 
-    def _reply(self) -> Any:
+    def _wait(self, is_done: Callable[[], object]) -> None:
         deadline = time.monotonic() + _REPLY_SECONDS_MAX
-        while not self._replies:
+        while not is_done():
             if time.monotonic() > deadline:
                 raise TimeoutError(f"no reply from the MQTT broker within {_REPLY_SECONDS_MAX} s")
             self._step(_POLL_SECONDS)
+
+    def _reply(self) -> Any:
+        self._wait(lambda: self._replies)
         return self._replies.pop()
 
     def subscribe(self, filters: list[str]) -> None:
@@ -132,18 +160,34 @@ class _Session:
             if reason.value != 1:
                 raise PipelineError(f"the MQTT broker does not grant QoS 1 for `{each}`: {reason}")
 
-    def receive(self) -> list[Any]:
-        """Waits briefly for a message, and returns those that have arrived."""
+    def _is_full(self) -> bool:
+        return len(self._received) >= BATCH_RECORDS_MAX or self._received_bytes >= BATCH_BYTES_MAX
+
+    def _drain(self) -> bool:
+        """Reads what the broker sends before it answers a request, and returns whether it may have more.
+
+        MQTT does not tell the length of a queue, and a pause never comes under traffic. But a broker with a backlog
+        sends as many unacknowledged messages as it ever does. A marker message would need the right to publish.
+        """
+        _, request = self.client.unsubscribe(_UNUSED_FILTER)
+        self._wait(lambda: self._unsubscribed == request or self._is_full())
+        in_flight = sum(each.qos > 0 for each in self._received)
+        self._in_flight_max = max(self._in_flight_max, in_flight)
+        return self._is_full() or in_flight == self._in_flight_max
+
+    def receive(self) -> tuple[list[Any], bool]:
+        """Waits briefly for a message. Returns those that have arrived, and whether the broker has no older ones."""
+        if self._drain():
+            self._backlog_at = time.monotonic()
+        # A broker may need a moment to load more of its queue.
+        caught_up = time.monotonic() - self._backlog_at >= _POLL_SECONDS
         deadline = time.monotonic() + _POLL_SECONDS
-        while len(self._received) < BATCH_RECORDS_MAX and self._received_bytes < BATCH_BYTES_MAX:
-            count, left = len(self._received), max(0, deadline - time.monotonic())
-            self._step(0 if count else left)
-            if len(self._received) == count and (count or not left):
-                break
+        while not self._received and (left := deadline - time.monotonic()) > 0:
+            self._step(left)
         received, self._received, self._received_bytes = self._received, [], 0
-        return received
+        return received, caught_up
 
     def close(self) -> None:
         self.client.disconnect()
         # The callbacks form a cycle that would keep the client's sockets open.
-        self.client.on_message = self.client.on_connect = self.client.on_subscribe = None
+        self.client.on_message = self.client.on_connect = self.client.on_subscribe = self.client.on_unsubscribe = None

@@ -4,10 +4,11 @@ The entry `phase` of the position tells a restart what to do:
 
     (none)     nothing was created, so a slot with our name belongs to someone else
     snapshot   no row was committed: create the slot again, which gives a snapshot that matches it exactly
-    partial    a long snapshot committed some rows: keep the slot, which has their deletions, and read all rows again
+    partial    a long snapshot committed some rows: keep the slot, which has their changes, and continue after `row`
     stream     continue at the entry `at`
 
-The entry `tables` has the OID of each table, because a name can move to another table.
+The entry `tables` has the OID of each table, because a name can move to another table. `layout TABLE` is what
+`_layout` compares with the catalog.
 """
 
 from __future__ import annotations
@@ -17,11 +18,10 @@ import zlib
 from collections.abc import Generator, Iterator
 from contextlib import closing
 from dataclasses import dataclass
-from functools import partial
 from itertools import chain, pairwise
-from typing import Literal
+from typing import Any, Literal
 
-from headwater.connect._change_events import Events, topic_name, transaction_fields
+from headwater.connect._change_events import Events, Options, topic_name, transaction_at
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
     BATCH_RECORDS_MAX,
@@ -32,12 +32,12 @@ from headwater.connect._connector import (
     Source,
 )
 from headwater.connect._database import MARK, DatabaseConnector, Postgres, await_transactions, quote_table
+from headwater.connect._layout import breaking_changes, other_changes, read_layout
 from headwater.connect._pgoutput import Column, Relation, Values
 from headwater.connect._replication import Stream
 from headwater.errors import ConfigError
 
 SNAPSHOT_COMMIT_SECONDS = 600
-_FETCH_ROWS_MAX = 500
 _VERIFY_SECONDS = 10
 _RELEASE_SECONDS_MAX = 10
 _WRITERS = "select pid, transactionid::text from pg_locks where locktype = 'transactionid' and granted and pid > 0"
@@ -60,6 +60,9 @@ class PostgresSource(DatabaseConnector, Source):
         snapshot: False sends only the changes after the first start.
         publication: an existing publication. None creates one, for which the user must own the tables.
         on_data_loss: "warn" continues if something else has advanced or recreated the replication slot.
+        on_schema_change: "warn" continues after a change that has no events: a renamed or rewritten column, a new key,
+            a detached partition, or an attached one with rows.
+        truncates: False only warns about `TRUNCATE`. Its event has no key, so a compacted topic rejects it.
     """
 
     tables: list[str]
@@ -68,6 +71,8 @@ class PostgresSource(DatabaseConnector, Source):
     snapshot: bool = True
     publication: str | None = None
     on_data_loss: Literal["fail", "warn"] = "fail"
+    on_schema_change: Literal["fail", "warn"] = "fail"
+    truncates: bool = True
     interval: float = 0.0
 
     lag_unit = "bytes"
@@ -121,6 +126,7 @@ class PostgresSource(DatabaseConnector, Source):
 
     def read(self, context: Context) -> Generator[Batch, None, None]:
         slot, phase, at = _slot(context.name), context.position.get("phase"), context.position.get("at", [])
+        self._layouts = {name: entry for name, entry in context.position.items() if name.startswith("layout ")}
         with self._open() as database, self._open(replication=True) as replication:
             if phase is None and database.value(f"select 1 from pg_replication_slots where slot_name = {MARK}", slot):
                 raise PipelineError(
@@ -140,17 +146,52 @@ class PostgresSource(DatabaseConnector, Source):
             else:
                 self._resume(database, context, slot)
             if phase == "partial":
-                context.warn("a long snapshot was interrupted and starts again, so rows are repeated")
                 yield from self._snapshot(database, context, at, None)
-            sql = f"select pubinsert and pubupdate and pubdelete from pg_publication where pubname = {MARK}"
+            sql = f"""select pubinsert and pubupdate and pubdelete and pubtruncate
+                from pg_publication where pubname = {MARK}"""
             if database.value(sql, self.publication) is False:
-                context.warn(f"the publication `{self.publication}` leaves out inserts, updates or deletes")
-            stream, verify_at = Stream(context, partial(self._events, database, context), at), 0.0
-            for batch in stream.batches(database, replication, slot, self.publication or slot):
-                yield batch
-                if batch.caught_up and time.monotonic() >= verify_at:
-                    self._verify(database, slot)
-                    verify_at = time.monotonic() + _VERIFY_SECONDS
+                context.warn(f"the publication `{self.publication}` leaves out inserts, updates, deletes or truncates")
+            yield from self._stream(database, replication, context, at)
+
+    def _stream(self, database: Postgres, replication: Postgres, context: Context, at: list[int]) -> Iterator[Batch]:
+        slot, verify_at, compare_at = _slot(context.name), 0.0, 0.0
+
+        def events(relation: Relation) -> Events | None:
+            # The server describes a table again before its first change after `ALTER TABLE`.
+            described.add(relation.oid)
+            return self._events(database, context, relation)
+
+        described: set[int] = set()
+        confirmed = int(database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT}", slot))
+        stream = Stream(events, {**context.position, "at": at}, confirmed)
+        for batch in stream.batches(database, replication, slot, self.publication or slot):
+            if time.monotonic() >= compare_at:
+                described.update(self._oids.values())
+                compare_at = time.monotonic() + _VERIFY_SECONDS
+            if layouts := self._compare_layouts(database, context, described):
+                yield Batch(position=layouts)
+            described.clear()
+            yield batch
+            if batch.caught_up and time.monotonic() >= verify_at:
+                self._verify(database, slot)
+                verify_at = time.monotonic() + _VERIFY_SECONDS
+
+    def _compare_layouts(self, database: Postgres, context: Context, oids: set[int]) -> dict[str, Any]:
+        """Reports the schema changes of these tables, and returns the entries of the position that change."""
+        changed = {}
+        for table, oid in self._oids.items():
+            old = self._layouts.get(entry := f"layout {table}")
+            if oid not in oids or not (new := read_layout(database, oid)) or new == old:
+                continue
+            if changes := ", and ".join(breaking_changes(database, oid, old or new, new)):
+                problem = f"in `{table}`, {changes}; this has no events, so copies of the table may be wrong"
+                if self.on_schema_change == "fail":
+                    raise PipelineError(f'{problem}\n{START_AGAIN}, and `on_schema_change = "warn"` continues')
+                context.warn(problem)
+            for change in other_changes(database, oid, old or new, new):
+                context.warn(f"in `{table}`, {change}")
+            changed[entry] = self._layouts[entry] = new
+        return changed
 
     def _resume(self, database: Postgres, context: Context, slot: str) -> None:
         self._oids = context.position["tables"]
@@ -175,8 +216,16 @@ class PostgresSource(DatabaseConnector, Source):
             if oid == relation.oid:
                 schema, _, name = table.partition(".")
                 relation = relation._replace(schema=schema, name=name)
-                return Events(database, context, self.topic_prefix or context.name, self.schemas, relation)
+                row_filter = self._published(database, table).get("rowfilter") or "true"
+                options = Options(self.topic_prefix or context.name, self.schemas, self.truncates, row_filter)
+                return Events(database, context, options, relation)
         return None
+
+    def _published(self, database: Postgres, table: str) -> dict[str, Any]:
+        # As JSON, because column lists and row filters only exist since PostgreSQL 15.
+        sql = f"""select to_json(p) from pg_publication_tables p
+            where pubname = {MARK} and schemaname || '.' || tablename = {MARK}"""
+        return database.value(sql, self.publication, table) or {}
 
     def _snapshot(self, database: Postgres, context: Context, at: list[int], exported: str | None) -> Iterator[Batch]:
         database.execute("begin isolation level repeatable read, read only")
@@ -186,9 +235,12 @@ class PostgresSource(DatabaseConnector, Source):
         database.execute("set local row_security = off; set local idle_in_transaction_session_timeout = 0")
         # A table that is rewritten before we reach it would appear empty.
         database.execute(f"lock {', '.join(map(quote_table, self._tables))} in access share mode")
+        yield Batch(position=self._compare_layouts(database, context, set(self._oids.values())), commit=False)
         number = database.value("select txid_snapshot_xmax(txid_current_snapshot()) % 4294967296")
-        transaction = transaction_fields(time.time_ns() // 1000, number, at[0] - 1)
-        rows = (row for table in self._tables if self.snapshot for row in self._rows(database, context, table))
+        transaction = transaction_at(time.time_ns() // 1000, number, at[0] - 1)
+        first = context.position.get("row", {}).get("table", "")
+        tables = [table for table in self._tables if self.snapshot and table >= first]
+        rows = (row for table in tables for row in self._rows(database, context, table))
         messages, size, began = [], 0, time.monotonic()
         for row, following in pairwise(chain(rows, [None])):
             assert row is not None
@@ -197,17 +249,14 @@ class PostgresSource(DatabaseConnector, Source):
             size += len(messages[-1].value)
             if len(messages) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
                 is_due = time.monotonic() - began >= SNAPSHOT_COMMIT_SECONDS
-                yield Batch(messages, {"phase": "partial", "at": at} if is_due else None, commit=is_due)
+                last = {"table": events.table, "key": events.key_texts(values)}
+                yield Batch(messages, {"phase": "partial", "at": at, "row": last} if is_due else None, commit=is_due)
                 messages, size, began = [], 0, time.monotonic() if is_due else began
         database.execute("commit")
-        yield Batch(messages, {"phase": "stream", "at": at})
+        yield Batch(messages, {"phase": "stream", "at": at, "row": None})
 
     def _rows(self, database: Postgres, context: Context, table: str) -> Iterator[tuple[Events, Values]]:
-        name = quote_table(table)
-        # As JSON, because column lists and row filters only exist since PostgreSQL 15.
-        sql = f"""select to_json(p) from pg_publication_tables p
-            where pubname = {MARK} and schemaname || '.' || tablename = {MARK}"""
-        published = database.value(sql, self.publication, table) or {}
+        name, published = quote_table(table), self._published(database, table)
         sql = f"""select attname, atttypid, atttypmod, attgenerated from pg_attribute
             where attrelid = {MARK}::regclass and attnum > 0 and not attisdropped order by attnum"""
         columns = []
@@ -219,14 +268,16 @@ class PostgresSource(DatabaseConnector, Source):
         schema, _, short_name = table.partition(".")
         events = self._events(database, context, Relation(self._oids[table], schema, short_name, columns, []))
         assert events is not None
-        only = (
-            "only" if database.value(f"select relkind = 'r' from pg_class where oid = {MARK}::regclass", name) else ""
-        )
-        where = published.get("rowfilter") or "true"
-        database.execute(f"declare snapshot no scroll cursor for {events.select()} {only} {name} where {where}")
-        while rows := database.execute(f"fetch {_FETCH_ROWS_MAX} from snapshot").fetchall():
-            yield from ((events, row) for row in rows)
-        database.execute("close snapshot")
+        last, after = context.position.get("row", {}), {}
+        if last.get("table") == table:
+            if events.key and list(last["key"]) == events.key:
+                after = last["key"]
+                context.warn("an interrupted snapshot continues, so its other rows already include later changes")
+            else:
+                context.warn(
+                    f"the snapshot of `{table}` was interrupted and has no key to continue at, so rows are repeated"
+                )
+        yield from ((events, row) for row in events.rows(after))
 
 
 def _oid(database: Postgres, table: str) -> int:

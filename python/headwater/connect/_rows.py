@@ -16,9 +16,10 @@ from headwater.connect._postgres_types import EPOCH, UNAVAILABLE
 
 Convert = Callable[[Any], Any]
 
+EVENT_FIELDS = {"op", "source", "after"}
 _BYTES = UNAVAILABLE.encode()
 _BASE64 = b64encode(_BYTES).decode()
-_PLACEHOLDERS = (UNAVAILABLE, _BASE64, [UNAVAILABLE], [_BASE64], list(_BYTES))
+_PLACEHOLDERS = (UNAVAILABLE, _BASE64, [UNAVAILABLE], [_BASE64], list(_BYTES), _BYTES, [_BYTES])
 _PAYLOAD = b',"payload":'
 
 
@@ -98,6 +99,20 @@ class Parsed(NamedTuple):
     unchanged: tuple[str, ...] = ()
 
 
+def to_row(value: Any, types: dict[str, str]) -> Parsed:
+    """Takes the row out of a change event. Other objects are rows themselves."""
+    if not isinstance(value, dict):
+        raise ValueError("expected a JSON object")
+    if not ("op" in value and "source" in value and ("after" in value or "before" in value)):
+        return Parsed(value, types)
+    if (op := value["op"]) not in ("r", "c", "u", "d", "t"):
+        raise ValueError(f"unsupported change event `{op}`")
+    row = {} if op == "t" else dict(value["before" if op == "d" else "after"])
+    unchanged = tuple([name for name, item in row.items() if item in _PLACEHOLDERS])
+    row.update(dict.fromkeys(unchanged))
+    return Parsed(row, types, op, unchanged)
+
+
 class Parser:
     """Parses keys or values. A schema is most of a record, so it is only parsed when it differs from the last one."""
 
@@ -107,21 +122,12 @@ class Parser:
         self._converters: list[tuple[str, Convert]] = []
 
     def __call__(self, data: bytes) -> Parsed:
-        row = self._payload(data)
-        if not isinstance(row, dict):
-            raise ValueError("expected a JSON object")
-        op = None
-        unchanged: tuple[str, ...] = ()
-        if "op" in row and "source" in row and ("after" in row or "before" in row):
-            if (op := row["op"]) not in ("r", "c", "u", "d"):
-                raise ValueError(f"unsupported change event `{op}`")
-            row = dict(row["before" if op == "d" else "after"])
-            unchanged = tuple([name for name, value in row.items() if value in _PLACEHOLDERS])
-            row.update(dict.fromkeys(unchanged))
+        parsed = to_row(self._payload(data), self._types)
+        row = parsed.row
         for name, convert in self._converters:
             if row.get(name) is not None:
                 row[name] = convert(row[name])
-        return Parsed(row, self._types, op, unchanged)
+        return parsed
 
     def _payload(self, data: bytes) -> Any:
         if self._prefix and data.startswith(self._prefix) and data.endswith(b"}"):
@@ -131,7 +137,7 @@ class Parser:
         if not (isinstance(value, dict) and value.keys() == {"schema", "payload"}):
             return value
         fields = {each["field"]: each for each in (value["schema"] or {}).get("fields", [])}
-        if fields.keys() >= {"op", "source", "after"}:
+        if fields.keys() >= EVENT_FIELDS:
             fields = {each["field"]: each for each in fields["after"]["fields"]}
         for name, schema in fields.items():
             self._types[name], convert = _type(schema)

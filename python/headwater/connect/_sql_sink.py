@@ -10,37 +10,55 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from headwater._extras import require
 from headwater._headwater import Record
 from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, Sink, place
 from headwater.connect._database import MARK, Database, DatabaseConnector, Postgres, marks, quote, quote_table
+from headwater.connect._decoding import Decoder, Format, Part, names_schema
 from headwater.connect._json import dumps, loads
-from headwater.connect._rows import Parsed, Parser, inferred_type
-from headwater.errors import ConfigError, TransactionError
+from headwater.connect._rows import Parsed, Parser, inferred_type, to_row
+from headwater.errors import ConfigError, HeadwaterError, TransactionError
 
 _NAME_BYTES_MAX = 63
 
 
 @dataclass(kw_only=True)
 class SqlSink(DatabaseConnector, Sink):
-    """Writes JSON objects or Debezium's change events to a table, exactly once. Creates the table and adds columns.
+    """Writes records or Debezium's change events to a table, exactly once. Creates the table and adds columns.
 
     Attributes:
         url: `sqlite:///relative/path`, `sqlite:////absolute/path` or `postgresql://user@host:port/database`.
         password: the password for PostgreSQL.
         table: the name of the table, in PostgreSQL also `schema.table`.
         mode: "append" adds a row per record, with a column `__op` for change events, and skips tombstones. "upsert"
-            replaces the row with the same key, and deletes it for a tombstone or a delete event.
+            replaces the row with the same key, and deletes it for a tombstone or a delete event. A truncate event
+            deletes all rows.
         key: the key columns for "upsert"; by default the primary key of the table, or else the fields of the record
             key. Their values come from the record's value, or else its key, which may be plain text for one column.
+        value_format: the format of values that name a schema of a registry, which needs the extra `lake`. Other values
+            are always read as JSON.
+        key_format: the same for keys; None is `value_format`.
+        schema_registry: as in `headwater.scan`; None is the registry of the cluster.
     """
 
     table: str
     mode: Literal["append", "upsert"] = "append"
     key: list[str] = field(default_factory=list)
+    value_format: Format = "json"
+    key_format: Format | None = None
+    schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)
 
     def __post_init__(self) -> None:
         if self.key and self.mode == "append":
             raise ConfigError('`key` needs `mode = "upsert"`')
+        if self.schema_registry and not self._formats:
+            raise ConfigError('`schema_registry` needs a `value_format`, such as "avro"')
+
+    @property
+    def _formats(self) -> dict[Part, Format]:
+        """The parts of a record that may need a decoder."""
+        formats: dict[Part, Format] = {"key": self.key_format or self.value_format, "value": self.value_format}
+        return {part: name for part, name in formats.items() if name != "json"}
 
     @property
     def _positions(self) -> str:
@@ -48,6 +66,8 @@ class SqlSink(DatabaseConnector, Sink):
         return f"{schema}{dot}headwater_positions"
 
     def check(self, name: str) -> None:
+        if self._formats:
+            require("pyarrow", "lake")
         if self._is_new_file():
             return
         with closing(self._connect()) as database:
@@ -81,6 +101,9 @@ class SqlSink(DatabaseConnector, Sink):
     def open(self, context: Context) -> Mapping[str, Any]:
         database = self._database = self._connect(create=True)
         self._context, self._keys, self._values = context, Parser(), Parser()
+        self._decoders = {
+            part: Decoder(context.consumer, part, name, self.schema_registry) for part, name in self._formats.items()
+        }
         self._key = (self.key or database.primary_key(self.table)) if self.mode == "upsert" else []
         positions, first = quote_table(self._positions), dumps({"table": self.table, "columns": [], "position": {}})
         database.begin()
@@ -100,23 +123,31 @@ class SqlSink(DatabaseConnector, Sink):
     def close(self) -> None:
         if database := vars(self).pop("_database", None):
             database.close()
+        for decoder in vars(self).pop("_decoders", {}).values():
+            decoder.close()
 
     def parse(self, record: Record) -> Parsed | None:
         value = record.value
-        if value and value[0] == 0:
-            problem = "this sink reads only JSON, but the value seems to start with a schema id, as Avro does"
+        if value and value[0] == 0 and self.value_format == "json":
+            problem = "the value is not JSON, and seems to start with a schema id"
             if self.dead_letter is not None:
                 raise BadRecordError(problem)
             # Without the advice to set `dead_letter`, which would divert the whole topic.
-            raise PipelineError(f"{place(record)}: {problem}\nhint: convert the topic to JSON, or use a `lake-sink`")
+            raise PipelineError(f'{place(record)}: {problem}\nhint: set `value_format` to "avro" or "protobuf"')
         try:
-            parsed = Parsed({}, {}, "d") if value is None else self._values(value)
+            if "value" in self._decoders and names_schema(record, "value"):
+                parsed = to_row(*self._decoders["value"](record))
+            else:
+                parsed = Parsed({}, {}, "d") if value is None else self._values(value)
             if parsed.op and parsed.row and not parsed.types:
                 self._context.warn("change events without schemas: decimals and times are stored as they are encoded")
             if self.mode == "upsert":
-                return self._with_key(parsed, record)
+                return parsed if parsed.op == "t" else self._with_key(parsed, record)
+        except HeadwaterError:
+            # Some are also a `ValueError`, but say nothing about the record.
+            raise
         except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError) as error:
-            raise BadRecordError(f"cannot read the record as a row of JSON: {error}") from None
+            raise BadRecordError(f"cannot read the record as a row: {error}") from None
         if value is None:
             self._context.warn('tombstones are skipped; `mode = "upsert"` deletes their rows')
             return None
@@ -128,7 +159,13 @@ class SqlSink(DatabaseConnector, Sink):
         if self._key and None not in map(parsed.row.get, self._key):
             return parsed
         data, key = record.key, Parsed({}, {})
-        if data is not None and data.startswith(b"{"):
+        if "key" in self._decoders and names_schema(record, "key"):
+            content, types = self._decoders["key"](record)
+            if isinstance(content, dict):
+                key = Parsed(content, types)
+            elif len(self._key) == 1:
+                key = Parsed({self._key[0]: content}, {self._key[0]: types[""]})
+        elif data is not None and data.startswith(b"{"):
             key = self._keys(data)
         elif data is not None and len(self._key) == 1:
             key.row[self._key[0]] = data.decode()
@@ -148,6 +185,14 @@ class SqlSink(DatabaseConnector, Sink):
             # First, so that it locks out other runners before the table is touched.
             self._replace_state(self._state)
             table = _Table(database, self.table, self._key, loads(self._state)["columns"])
+            if self.mode == "upsert" and (truncates := [at for at, each in enumerate(changes) if each.op == "t"]):
+                if len(position["offsets"]) > 1:
+                    raise BadRecordError(
+                        "cannot apply a truncate event, because several partitions do not tell which rows came before "
+                        "it; use a topic with one partition, or rebuild the table from a new snapshot"
+                    )
+                table.clear()
+                changes = changes[truncates[-1] + 1 :]
             table.extend([each for each in changes if each.op != "d" or self.mode == "append"])
             is_complete = table.upsert(changes) if self.mode == "upsert" else table.insert(changes)
             state = dumps({"table": self.table, "columns": list(table.types), "position": position})
@@ -185,6 +230,10 @@ class _Table:
             for name in (*key, *written)
             if database.fold(name) in self._existing
         }
+
+    def clear(self) -> None:
+        if self._existing:
+            self._database.execute(f"delete from {self._name}")
 
     def extend(self, changes: list[Parsed]) -> None:
         """Creates the table or adds columns. A field that has no type and was always null has to wait."""

@@ -13,13 +13,30 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any
 
-from headwater.connect._connector import BATCH_RECORDS_MAX, START_AGAIN, Batch, Context, Message, PipelineError, Source
-from headwater.connect._database import MARK, Database, DatabaseConnector, await_transactions, marks, quote, quote_table
+from headwater.connect._connector import (
+    BATCH_BYTES_MAX,
+    BATCH_RECORDS_MAX,
+    START_AGAIN,
+    Batch,
+    Context,
+    Message,
+    PipelineError,
+    Source,
+)
+from headwater.connect._database import (
+    MARK,
+    Database,
+    DatabaseConnector,
+    Selected,
+    await_transactions,
+    marks,
+    quote,
+    quote_table,
+)
 from headwater.connect._json import loads
 from headwater.errors import ConfigError
 
 TIES_MAX = 1000
-assert TIES_MAX < BATCH_RECORDS_MAX, "a batch must get past the rows that are read again"
 
 
 @dataclass(kw_only=True)
@@ -46,7 +63,7 @@ class SqlSource(DatabaseConnector, Source):
 
     def check(self, name: str) -> None:
         with closing(self._connect()) as database:
-            database.select(self.table, self._order(database), "limit 1")
+            database.first(self.table, self._order(database))
 
     def _order(self, database: Database) -> list[str]:
         """Returns the increasing column, followed by the key."""
@@ -65,51 +82,84 @@ class SqlSource(DatabaseConnector, Source):
             if position["of"] != [self.table, *order]:
                 raise PipelineError(f"`table`, `increasing` or `key` has changed since the last run\n{START_AGAIN}")
             while True:
-                if database.select(self.table, order, f"where {column} is null limit 1"):
+                if database.first(self.table, order, f"where {column} is null"):
                     context.warn(f"rows whose `{self.increasing}` is null are not read")
-                newest = database.select(
-                    self.table, order, f"where {column} is not null order by {column} desc limit 1"
-                )
-                if newest:
+                if newest := database.first(self.table, order, f"where {column} is not null order by {column} desc"):
                     yield from await_transactions(database.open_transactions, context)
-                    position = yield from self._read_to(database, order, position, newest[0][1][0], context)
+                    position = yield from self._read_to(database, order, position, newest[0], context)
                 yield Batch(caught_up=True)
 
     def _read_to(
         self, database: Database, order: list[str], position: dict[str, Any], ceiling: Any, context: Context
     ) -> Generator[Batch, None, dict[str, Any]]:
-        column, left = quote(self.increasing), None
+        column, left, progress = quote(self.increasing), None, _Progress(position)
+        repeats_ties = bool(position.get("ties"))
         while True:
-            last, ties = position.get("last"), position.get("ties")
             where, parameters = f"where {column} <= {MARK}", [ceiling]
-            if last:
+            if last := progress.last:
                 where, parameters = f"{where} and {column} >= {MARK}", [ceiling, last[0]]
-            if last and not ties:
+            if last and not repeats_ties:
                 where, parameters = f"{where} and ({quote(*order)}) > ({marks(len(order))})", parameters + last
-            rows = database.select(
-                self.table, order, f"{where} order by {quote(*order)} limit {BATCH_RECORDS_MAX}", *parameters
-            )
-            if last and not rows and ceiling != last[0]:
-                context.warn(f"the largest `{self.increasing}` fell below {last[0]}; new rows below that are not read")
-            seen = set(ties or ())
-            new = [text for text, at in rows if not (last and at[0] == last[0] and _digest(text) in seen)]
+            rest = f"{where} order by {quote(*order)} limit {BATCH_RECORDS_MAX + len(progress.sent)}"
+            with closing(database.select(self.table, order, rest, *parameters)) as rows:
+                new, is_full = progress.take(rows)
             if not new:
+                if last and last is progress.last and left is None and ceiling != last[0]:
+                    context.warn(
+                        f"the largest `{self.increasing}` fell below {last[0]}; new rows below that are not read"
+                    )
                 return position
-            if len(rows) < BATCH_RECORDS_MAX:
-                left = len(new)
+            if not is_full:
+                left = 0
             elif left is None:
-                (left,) = database.execute(
-                    f"select count(*) from {quote_table(self.table)} {where}", *parameters
-                ).fetchone()
-            left = max(0, left - len(new))
-            end = rows[-1][1]
-            tied = [text for text, at in rows if at[0] == end[0]]
-            has_too_many = len(tied) > TIES_MAX or (last and not ties and last[0] == end[0])
-            position = position | {"last": end, "ties": None if has_too_many else list(map(_digest, tied))}
+                sql = f"select count(*) from {quote_table(self.table)} {where}"
+                (left,) = database.execute(sql, *parameters).fetchone()
+            left, position, repeats_ties = max(0, left - len(new)), position | progress.position(), False
             keys = ({name: row[name] for name in order[1:]} for row in map(loads, new))
             yield Batch(
                 [Message(self.topic, *pair) for pair in zip(new, keys, strict=True)], {"rows": position}, lag=left
             )
+            if not is_full:
+                return position
+
+
+class _Progress:
+    """The last row that a round has passed, and the digests of the rows that have the same increasing value."""
+
+    def __init__(self, position: dict[str, Any]) -> None:
+        self.last: list[Any] = position.get("last", [])
+        # The rows up to `last`; None if they are too many to read again.
+        self._ties: list[str] | None = [] if position.get("ties") else None
+        # The rows that an earlier round has sent, and this one has not passed yet.
+        self.sent = {*(position.get("ties") or ()), *position.get("sent", ())}
+
+    def take(self, rows: Selected) -> tuple[list[str], bool]:
+        """Returns a batch of the rows that were not sent before, and whether it is full."""
+        new: list[str] = []
+        size, ties_from, is_full = 0, 0, False
+        for text, at in rows:
+            if at[:1] != self.last[:1]:
+                self._ties, self.sent, ties_from = [], set(), len(new)
+            self.last = at
+            if self.sent and (digest := _digest(text)) in self.sent:
+                self.sent.remove(digest)
+                if self._ties is not None:
+                    self._ties.append(digest)
+                continue
+            new.append(text)
+            size += len(text)
+            if is_full := len(new) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
+                break
+        else:
+            self.sent.clear()
+        if self._ties is not None and len(self._ties) + len(new) - ties_from + len(self.sent) <= TIES_MAX:
+            self._ties += map(_digest, new[ties_from:])
+        else:
+            self._ties = None
+        return new, is_full
+
+    def position(self) -> dict[str, Any]:
+        return {"last": self.last, "ties": self._ties and list(self._ties), "sent": sorted(self.sent)}
 
 
 def _digest(row: str) -> str:

@@ -1,0 +1,84 @@
+"""Real Debezium events in Avro, in a scan and in the SQL sink, and the records of Confluent's serializers."""
+
+import json
+from datetime import datetime
+
+import debezium
+import headwater
+import pyarrow as pa
+import pytest
+from confluent_kafka.schema_registry import SchemaRegistryClient, header_schema_id_serializer
+from confluent_kafka.schema_registry.avro import AvroSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
+from debezium import avro
+from headwater.connect import SqlSink
+from pipelines import Pipeline
+from protos import message_class
+
+
+def scanned(pipeline, records, format):
+    pipeline.send(*records)
+    options = {"value_format": format, "key_format": format, "envelope": "debezium", "bad_rows": "column"}
+    table = pa.table(headwater.scan(pipeline.name, pipeline.target, columns=["key", "value"], **options))
+    varying = ["__source_ts_ms", "value_error", "value_raw"]
+    # As text, because NaN differs from itself.
+    rows = [
+        {name: bool(each) if name in varying else repr(each) for name, each in row.items()} for row in table.to_pylist()
+    ]
+    return table.schema, rows
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.parametrize("is_live", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_a_scan_reads_debezium_in_avro_like_its_json(pipeline, broker, tmp_path, request, is_live):
+    recording = avro.record(tmp_path, request.getfixturevalue("pg")) if is_live else None
+    schema, rows = scanned(pipeline, avro.replay(broker, pipeline.name, recording), "avro")
+    events = [(event["key"], event["value"]) for event in debezium.recorded(schemas=True)]
+    expected_schema, expected = scanned(Pipeline(broker, f"{pipeline.name}-json"), events, "json")
+    assert (schema, len(rows), rows[0]["price"]) == (expected_schema, debezium.RECORD_COUNT, "Decimal('12.34')")
+    assert rows == expected
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_debezium_in_avro_rebuilds_the_table(pipeline, broker, sql, pg):
+    for statement in (debezium.TABLE, *debezium.CHANGES):
+        pg(statement)
+    records = avro.replay(broker, pipeline.name)
+    sink = SqlSink(
+        url=sql.url, topic=pipeline.name, table="copy", mode="upsert", value_format="avro", dead_letter=pipeline.dead
+    )
+    for part in (records[:10], records[10:]):
+        pipeline.send(*part)
+        pipeline.run(sink)
+    columns = "id, big, wide, flag, name, cast(price as text), cast(amount as text), cast(day as text), story, added"
+    if sql is pg:
+        columns += ", raw, clock, clock_ms, moment, moment_ms, instant, numbers, words"
+    assert sql(f"select {columns} from copy order by id") == pg(f"select {columns} from things order by id")
+    # Row 7 has infinite times.
+    assert [record.value for record in pipeline.records(pipeline.dead)] == [records[12][1], records[14][1]]
+
+
+def test_protobuf_with_ids_in_headers_and_plain_avro_keys(pipeline, broker, pg, tmp_path):
+    text = 'syntax = "proto3"; message M { int64 timestamp = 1; map<string, int32> tags = 2; }'
+    message = message_class(tmp_path / "m.proto", text, "M")
+    with headwater.Admin(broker) as admin, SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
+        admin.create_topic(pipeline.name, partitions=3)
+        values = ProtobufSerializer(message, registry, {"schema.id.serializer": header_schema_id_serializer})
+        keys = AvroSerializer(registry, json.dumps("long"))
+        with headwater.Producer(broker, key_serializer=keys, value_serializer=values) as producer:
+            for key, value in [(1, message(timestamp=5, tags={"a": 1})), (2, message()), (3, message()), (3, None)]:
+                producer.produce(pipeline.name, value, key=key, partition=key % 3)
+    formats = {"value_format": "protobuf", "key_format": "avro", "schema_registry": broker.schema_registry_url}
+    pipeline.run(SqlSink(url=pg.url, topic=pipeline.name, table="t", mode="upsert", key=["id"], **formats))
+    assert pg('select id, "timestamp", tags from t order by id') == [(1, 5, {"a": 1}), (2, 0, {})]
+
+
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+def test_a_topic_that_moves_from_json_to_avro(pipeline, broker, pg):
+    pipeline.send((None, {"n": 1}), (None, b"\0\0\0\x70\0unknown"))
+    with headwater.Producer(broker) as producer:
+        table = pa.table({"n": [2], "at": pa.array([1001], pa.timestamp("ns"))})
+        producer.send_arrow(pipeline.name, table, value_format="avro")
+    sink = SqlSink(url=pg.url, topic=pipeline.name, table="t", value_format="avro", dead_letter=pipeline.dead)
+    assert pipeline.run(sink).dead_letters == 1
+    assert pg("select * from t") == [(1, None), (2, datetime(1970, 1, 1, microsecond=1))]
