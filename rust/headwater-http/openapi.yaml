@@ -947,7 +947,7 @@ components:
     schema_offset: {name: offset, in: query, description: "How many items to skip.", schema: {type: string}}
     schema_limit: {name: limit, in: query, description: "How many items to return.", schema: {type: string}}
     schema_normalize: {name: normalize, in: query, description: "`true` sorts everything whose order has no meaning.", schema: {type: string}}
-    schema_format: {name: format, in: query, description: "`serialized` returns Protobuf as a file descriptor in base64.", schema: {type: string}}
+    schema_format: {name: format, in: query, description: "`serialized` returns Protobuf as a file descriptor in base64, and `resolved` returns Avro with the types of its references.", schema: {type: string}}
     schema_permanent: {name: permanent, in: query, description: "`true` removes what is already deleted.", schema: {type: string}}
     schema_key: {name: key, in: query, description: "The name of a property.", schema: {type: string}}
     schema_value: {name: value, in: query, description: "Its value.", schema: {type: string}}

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import base64
 import json
+import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 from server import Server, free_port
@@ -99,3 +102,46 @@ def test_a_large_protobuf_file_is_compiled_without_positions(rest):
     fields = "".join(f"optional int32 f{number} = {number} [deprecated = true];" for number in range(1, 2000))
     assert register_proto(rest, "large", f"message A {{ {fields} }}").ok
     assert "Invalid schema: name 'A.f1'" in register_proto(rest, "large", f"message A {{ {fields * 2} }}").text
+
+
+def avro_record(name, kind, **more):
+    return {"type": "record", "name": name, "fields": [{"name": "f", "type": kind, **more}]}
+
+
+def test_a_default_with_exponentially_many_readings(rest):
+    default = json.loads('{"f":' * 60 + "1" + "}" * 60)
+    schema = avro_record("A", ["A", avro_record("B", ["A", "B"])], default=default)
+    assert "too complex" in rest.fails(422, "POST", "/subjects/d/versions", {"schema": json.dumps(schema)})["message"]
+
+
+def test_resolving_a_long_chain_of_types(rest):
+    chain = [avro_record(f"T{number}", f"T{number - 1}" if number else "int") for number in range(2000)]
+    rest.call("POST", "/subjects/chain/versions", {"schema": json.dumps(chain)})
+    references = [{"name": "chain", "subject": "chain", "version": 1}]
+    rest.call("POST", "/subjects/end/versions", {"schema": '"T1999"', "references": references})
+    assert "nested" in rest.fails(422, "GET", "/subjects/end/versions/1?format=resolved")["message"]
+
+
+def test_a_body_with_many_values(rest):
+    assert "values" in rest.fails(422, "POST", "/subjects/s", {"metadata": [{}] * 20_000})["message"]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_concurrent_schemas_take_turns(tmp_path):
+    body = {"schemaType": "JSON", "schema": json.dumps({"examples": [{"": 0}] * 60_000})}
+    server = Server(tmp_path).start()
+
+    def check(_):
+        return Rest(server.http_url).send("POST", "/compatibility/subjects/s/versions", body).ok
+
+    def peak_after(calls):
+        with ThreadPoolExecutor(20) as pool:
+            assert any(list(pool.map(check, range(calls)))) == (calls > 0)
+        return int(Path(f"/proc/{server.pid}/status").read_text().partition("VmHWM:")[2].split()[0])
+
+    try:
+        idle, one, many = map(peak_after, (0, 1, 20))
+    finally:
+        server.kill()
+    assert many - idle < 8 * (one - idle)

@@ -46,11 +46,14 @@ CHANGES = [
     (proto("int32 price = 1;"), proto("sint32 price = 1;"), "FIELD_SCALAR_KIND_CHANGED", False),
     (proto("map<string, int32> price = 1;"), proto("map<string, Order> price = 1;"), "FIELD_KIND_CHANGED", False),
     (proto("bool a = 1; int32 price = 2;"), proto("oneof o { bool a = 1; int64 price = 2; }"), "MOVED_TO_ONEOF", True),
+    (proto("oneof o { bool a = 1; bool price = 2; }"), proto("oneof p { bool a = 1; }"), "ONEOF_FIELD_REMOVED", True),
+    (proto("oneof o { bool a = 1; } bool price = 2;"), proto("oneof o { bool a = 1; bool price = 2; }"), "ONEOF", True),
     (proto("message price {}"), proto(""), "MESSAGE_REMOVED", True),
     (js(NUMBER), js({"type": "integer"}), "TYPE_NARROWED", True),
     (js(), js(NUMBER), "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", True),
     (js(NUMBER, additionalProperties=False), js(additionalProperties=False), "REMOVED_FROM_CLOSED", True),
     (js(NUMBER), js(NUMBER, required=["price"]), "REQUIRED_ATTRIBUTE_ADDED", True),
+    (js({"minContains": 2}), js({"minContains": 3}), "MIN_CONTAINS_INCREASED", True),
     (js({"maximum": 5}), js({"exclusiveMaximum": 5}), "MAXIMUM_DECREASED", True),
     (js({"oneOf": [{"type": "null"}, NUMBER]}), js(NUMBER), "TYPE_CHANGED", True),
     (js({"items": {"enum": [1, 2]}}), js({"items": {"const": 1}}), "ENUM_ARRAY_NARROWED", True),
@@ -64,7 +67,8 @@ def test_a_rejection_names_the_field(rest, old, new, problem, reversible):
     rest.call("POST", path, old)
     assert rest.call("POST", f"/compatibility{path}/1", old) == {"is_compatible": True}
     message = rest.fails(409, "POST", path, new)["message"]
-    assert "price" in message
+    assert "price" in message.partition("{oldSchemaVersion: 1}, {oldSchema: ")[0]
+    assert "{compatibility: 'BACKWARD'}" in message
     assert problem in message
     rest.call("PUT", f"/config/{subject}", {"compatibility": "FORWARD"})
     assert rest.send("POST", path, new).ok == reversible
@@ -123,7 +127,14 @@ def test_protobuf_is_the_same_as_text_and_as_descriptor(rest, schema, kept):
         (avro("Money"), "field `price`: unknown type `Money`"),
         ({"schema": "[" * 100_000}, "recursion limit"),
         (proto("Money price = 1;"), "Money"),
-        (proto("", "import 'Cargo.toml';"), "not found"),
+        (proto("Money price = 1;", "import 'Cargo.toml';"), "'Cargo.toml' not found"),
+        (proto("option (confluent.message_meta) = 1;"), "confluent.message_meta"),
+        ({"schemaType": "PROTOBUF", "schema": 'edition = "2023";'}, "editions are not supported"),
+        ({"schemaType": "XML", "schema": "<a/>"}, "unknown schema type"),
+        ({}, "Empty schema"),
+        (avro("int", default=2**31), "`price`: the default 2147483648 does not fit"),
+        (avro(["null", "Order"], default={"price": 1}), "does not fit"),
+        (enum("A", namespace="my-shop"), "invalid name `my-shop`"),
         (proto("message A {" * 500 + "}" * 500), "recursion limit"),
         (proto("option (a) = " + "{a" * 5000 + "}" * 5000 + ";"), "parts"),
         (js({"type": "money"}), "price` has an invalid `type`"),
@@ -132,6 +143,50 @@ def test_protobuf_is_the_same_as_text_and_as_descriptor(rest, schema, kept):
 )
 def test_invalid_schemas(rest, schema, reason):
     assert reason in rest.fails(422, "POST", "/subjects/invalid/versions", schema)["message"]
+
+
+def test_checks_can_be_turned_off(rest):
+    path, invalid = "/subjects/unchecked/versions", avro("string", default=None)
+    assert "does not fit" in rest.call("POST", f"/compatibility{path}?verbose=true", invalid)["messages"][0]
+    rest.call("PUT", "/config/unchecked", {"validateNewSchemas": False})
+    first = rest.call("POST", path, invalid)
+    rest.call("PUT", "/config/unchecked", {"validateNewSchemas": None})
+    assert rest.call("POST", path, invalid) == first
+    rest.fails(422, "POST", path, avro("string", default=1))
+    rest.fails(409, "POST", path, avro(["null", "int"], default=1))
+    rest.call("POST", f"{path}?force=true", avro(["null", "int"], default=1))
+
+
+def referring(rest, schema, name, target):
+    rest.call("POST", f"/subjects/{(subject := str(uuid4()))}/versions", target)
+    return {**schema, "references": [{"name": name, "subject": subject, "version": 1}]}
+
+
+def test_avro_with_resolved_references(rest):
+    money = {"type": "fixed", "name": "Money", "namespace": "bank", "size": 8}
+    prices = {"type": "array", "items": "bank.Money"}
+    schema = referring(rest, avro(["bank.Money", prices], a=1, b=2), "bank.Money", {"schema": json.dumps(money)})
+    registered = rest.call("POST", "/subjects/resolved/versions", schema)
+    resolved = avro([money, prices], b=2, a=1)
+    assert rest.get(f"/schemas/ids/{registered['id']}/schema", format="resolved") == json.loads(resolved["schema"])
+    assert rest.call("POST", "/subjects/resolved", resolved)["id"] == registered["id"]
+
+
+def test_undefined_options_are_kept(rest):
+    options = ['(confluent.field_meta) = { doc: "d" }', "(rules).min = -1.5", '(unit) = "€"']
+    schema = proto(f"option (table) = {{a: 1}}; int32 i = 1 [{','.join(options)}];", "import 'rules.proto';")
+    first = rest.call("POST", path := "/subjects/options/versions", schema)
+    text = rest.get(f"{path}/1")["schema"]
+    assert all(part in text for part in [*options, "option (table) = { a", "rules.proto"])
+    assert rest.call("POST", path, {**schema, "schema": text}) == first
+
+
+def test_an_imported_message_may_change_its_file_and_its_package(rest):
+    for package, kind, status in [("a", "int32", 200), ("b", "int64", 200), ("c", "string", 409)]:
+        imported = proto(f"{kind} price = 1;", f"package {package};")
+        schema = referring(rest, proto(f"{package}.Order o = 1;", "import 'a.proto';"), f"{package}.proto", imported)
+        assert rest.send("POST", "/subjects/moved/versions", schema).status_code == status
+    assert "b.proto" not in rest.get("/subjects/moved/versions/2")["schema"]
 
 
 def test_a_comparison_has_a_limit(rest):

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import json
+import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 
 import headwater
 import pytest
 import requests
 from cluster import Cluster, until
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
 from playwright.sync_api import expect
+from server import free_port
 from server import headwater as command
 from web.browser import launch, open_console
-from web.rest import Rest
+from web.rest import Rest, console
 
 COMPACTED = {"cleanup.policy": "compact"}
 
@@ -76,6 +79,68 @@ def test_deletion(rest):
     assert rest.records("_schemas")[0]["key"] == '{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}'
 
 
+def test_a_deleted_subject_keeps_its_settings_and_can_return(rest):
+    register(rest, "s", "a")
+    rest.call("PUT", "/config/s", {"compatibility": "FULL"})
+    rest.call("DELETE", "/subjects/s")
+    assert register(rest, "s", "a") == 1
+    assert rest.get("/subjects/s/versions", deleted=True) == [2]
+    assert rest.get("/config/s") == {"compatibilityLevel": "FULL"}
+    for query in ("", "?permanent=true"):
+        rest.call("DELETE", f"/subjects/s{query}")
+    assert code(rest, "GET", "/config/s") == 40408
+
+
+def test_aliases(rest):
+    register(rest, "s", "a")
+    rest.call("PUT", "/config/other", {"alias": "s"})
+    assert register(rest, "other", "b") == rest.get("/subjects/s/versions/2")["id"]
+    assert not rest.call("POST", "/compatibility/subjects/other/versions", {"schema": '"int"'})["is_compatible"]
+    rest.call("PUT", "/config/other", {"alias": None})
+    assert code(rest, "GET", "/subjects/other/versions") == 40401
+
+
+def test_metadata_and_rules(rest):
+    path, rule = "/subjects/s/versions", {"name": "positive", "type": "CEL", "mode": "WRITE"}
+    register(rest, "s", "a", metadata={"properties": {"team": "sales"}})
+    assert code(rest, "POST", path, {"ruleSet": {"migrationRules": [rule]}}) == 42210
+    change = {"version": 2, "ruleSet": {"domainRules": [rule]}}
+    second = rest.call("POST", path, change)
+    assert json.loads(second["schema"]) == json.loads(record("a"))
+    assert second["metadata"] == {"properties": {"team": "sales", "confluent:version": "2"}}
+    assert code(rest, "POST", path, change) == 42201
+    assert [one["version"] for one in rest.get("/schemas", ruleType="CEL")] == [2]
+    assert register(rest, "s", "a") == 2
+
+
+def test_only_the_default_context_exists(rest):
+    register(rest, ":.:s", "a")
+    assert rest.get("/subjects") == ["s"]
+    for status, path in [(422, "/subjects/:.eu:s/versions"), (404, "/contexts/.eu/subjects/s/versions")]:
+        assert "contexts are not supported" in rest.fails(status, "POST", path, {"schema": '"int"'})["message"]
+
+
+def test_accepted_media_types(rest):
+    rest.fails(406, "GET", "/subjects", headers={"Accept": "text/*"})
+    assert rest.call("GET", "/subjects", headers={"Accept": "text/html, */*;q=0.8"}) == []
+
+
+def test_a_client_tries_each_url(rest):
+    register(rest, "orders", "a")
+    down = f"http://127.0.0.1:{free_port()}"
+    assert b"orders" in command("schema", "list", "--schema-registry", f"{down},{rest.url}").stdout
+    assert b"cannot reach" in command("schema", "list", "--schema-registry", down, check=False).stderr
+
+
+@pytest.mark.slow
+def test_the_url_of_a_cluster_outlives_a_node():
+    with headwater.Cluster() as cluster, SchemaRegistryClient({"url": cluster.schema_registry_url}) as client:
+        assert client.register_schema("s", Schema(record("a"), "AVRO")) == 1
+        cluster.kill(cluster.leader("_schemas"))
+        assert client.register_schema("s", Schema(record("b"), "AVRO")) == 2
+        assert client.get_versions("s") == [1, 2]
+
+
 def test_modes(rest):
     rest.call("PUT", "/mode", {"mode": "IMPORT"})
     assert register(rest, "s", "a", id=70, version=4) == 70
@@ -85,6 +150,9 @@ def test_modes(rest):
     rest.call("PUT", "/mode/s", {"mode": "READWRITE"})
     assert register(rest, "s", "b") == 71
     assert rest.get("/subjects/s/versions") == [4, 5]
+    assert rest.get("/schemas/ids/70", subject="s")["version"] == 4
+    rest.call("DELETE", "/mode?recursive=true")
+    assert code(rest, "GET", "/mode/s") == 40409
 
 
 def test_the_topic_of_another_registry_is_read_only(rest):
@@ -154,6 +222,24 @@ def test_concurrent_writers_a_killed_leader_and_compaction(tmp_path):
             assert {json.loads(one["schema"])["fields"][0]["name"]: one["id"] for one in stored} == ids
             assert [one["version"] for one in stored] == list(range(1, 61))
         assert register(Rest(leader.http_url), "s", "last") == 62
+
+
+@pytest.mark.slow
+def test_concurrent_writers_after_their_producer_id_has_expired():
+    with headwater.Broker(config={"log.retention.check.interval.ms": 50}) as broker, ExitStack() as stack:
+        consoles = [stack.enter_context(console("-b", broker.bootstrap_servers)) for _ in range(3)]
+        writers = [Rest(url, auth=("token", token)) for url, token in consoles]
+        admin, ids = AdminClient({"bootstrap.servers": broker.bootstrap_servers}), []
+        for first in (0, 9, 18):
+            # The long time is back before the race, so that the id cannot expire in the middle of a write.
+            for millis in ("1", "86400000"):
+                entry = ConfigEntry("producer.id.expiration.ms", millis, incremental_operation=AlterConfigOpType.SET)
+                resource = ConfigResource("broker", str(*admin.list_topics().brokers), incremental_configs=[entry])
+                admin.incremental_alter_configs([resource])[resource].result()
+                time.sleep(0.5)
+            with ThreadPoolExecutor(3) as pool:
+                ids += pool.map(lambda n: register(writers[n % 3], "s", f"f{n}"), range(first, first + 9))
+        assert sorted(ids) == writers[0].get("/subjects/s/versions") == list(range(1, 28))
 
 
 def test_command_line(broker, tmp_path):

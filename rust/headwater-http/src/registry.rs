@@ -15,6 +15,8 @@ use crate::request::{Body, OTHER_BODY_BYTES_MAX, header};
 /// The form of another site can send none of them.
 const BODY_TYPES: [&str; 4] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json", "application/octet-stream"];
+/// The JSON values in a body. Each can take a hundred times as much memory as its text.
+const VALUES_MAX: usize = 10_000;
 
 /// Answers any call of the registry.
 pub(crate) async fn serve(
@@ -25,21 +27,50 @@ pub(crate) async fn serve(
     let method = if http.method() == Method::HEAD { "GET" } else { http.method().as_str() };
     let mut request =
         headwater_registry::Request { query, ..headwater_registry::Request::at(method, http.uri().path()) };
-    let accepted = header(http.headers(), "accept").unwrap_or_default();
-    let media_type = BODY_TYPES[..3].iter().find(|one| accepted.contains(**one)).unwrap_or(&MEDIA_TYPE);
+    let media_type = answer_type(header(http.headers(), "accept").unwrap_or_default())?;
+    // Counts against the memory for requests while the call waits for its turn.
+    let body;
     if matches!(*http.method(), Method::POST | Method::PUT) {
-        let body = Body::read(http, OTHER_BODY_BYTES_MAX).await?;
-        if !BODY_TYPES.contains(&&*body.media_type) {
-            return Err(body.wrong_type().hint("send `Content-Type: application/json`"));
-        }
-        request.body =
-            parse_json(body.parse::<&RawValue>()?.get().as_bytes()).map_err(Error::unprocessable)?;
+        body = Body::read(http, OTHER_BODY_BYTES_MAX).await?;
+        request.body = parse(&body)?;
     }
     Ok(match call.registry().call(request).await? {
         // The text of a schema.
-        Value::String(text) => ([(CONTENT_TYPE, *media_type)], text).into_response(),
-        answer => ([(CONTENT_TYPE, *media_type)], answer.to_string()).into_response(),
+        Value::String(text) => ([(CONTENT_TYPE, media_type)], text).into_response(),
+        answer => ([(CONTENT_TYPE, media_type)], answer.to_string()).into_response(),
     })
+}
+
+fn answer_type(accepted: &str) -> Result<&'static str> {
+    let accepted = accepted.to_ascii_lowercase();
+    let takes_any = accepted.is_empty()
+        || accepted.split(',').any(|one| one.trim().trim_start_matches("application/").starts_with('*'));
+    let named = BODY_TYPES[..3].iter().copied().find(|one| accepted.contains(one));
+    named.or(takes_any.then_some(MEDIA_TYPE)).ok_or_else(|| {
+        Error::new(StatusCode::NOT_ACCEPTABLE, "NOT_ACCEPTABLE", "HTTP 406 Not Acceptable")
+            .hint("send `Accept: application/json`")
+    })
+}
+
+fn parse(body: &Body) -> Result<Value> {
+    if !BODY_TYPES.contains(&&*body.media_type) {
+        let message = "HTTP 415 Unsupported Media Type";
+        return Err(Error::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", message)
+            .hint("send `Content-Type: application/json`"));
+    }
+    let json = parse_json(body.parse::<&RawValue>()?.get().as_bytes()).map_err(Error::unprocessable)?;
+    if count(&json) > VALUES_MAX {
+        return Err(Error::unprocessable(format!("the body has more than {VALUES_MAX} values")));
+    }
+    Ok(json)
+}
+
+fn count(json: &Value) -> usize {
+    1 + match json {
+        Value::Array(items) => items.iter().map(count).sum::<usize>(),
+        Value::Object(members) => members.values().map(count).sum(),
+        _ => 0,
+    }
 }
 
 impl From<headwater_registry::Error> for Error {
@@ -51,6 +82,10 @@ impl From<headwater_registry::Error> for Error {
             }
             404 => ("NOT_FOUND", "`GET /subjects?deleted=true` lists all subjects"),
             409 => ("INCOMPATIBLE_SCHEMA", "change the schema, or the compatibility of the subject"),
+            _ if cause.is_referenced() => (
+                "INVALID_REQUEST",
+                "first delete the schemas that `referencedby?deleted=true` lists for this version",
+            ),
             500.. => ("REGISTRY_UNAVAILABLE", "try again; `headwater doctor` finds what has failed"),
             _ => ("INVALID_REQUEST", "correct the request as the message says"),
         };

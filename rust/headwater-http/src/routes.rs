@@ -128,6 +128,10 @@ async fn route(app: &App, mut request: Request<Incoming>) -> Result<Response> {
         return Err(Error::new(StatusCode::NOT_FOUND, "NOT_FOUND", "this server has no consumer instances")
             .hint("read with `GET /api/v1/topics/TOPIC/records?group=GROUP`, and then commit the offsets"));
     }
+    if request.uri().path().starts_with("/contexts/") {
+        return Err(Error::new(StatusCode::NOT_FOUND, "NOT_FOUND", "schema contexts are not supported")
+            .hint("remove `/contexts/NAME` from the URL"));
+    }
     // Handlers without parameters would ignore `?preview=true`, and make the change.
     let takes_query =
         request.method().is_safe() || request.method() == "DELETE" && request.uri().path() == "/api/v1/acls";

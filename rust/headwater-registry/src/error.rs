@@ -23,6 +23,7 @@ pub struct Error {
 pub(crate) enum Code {
     BadRequest = 400,
     UnknownPath = 404,
+    /// The newest versions of Confluent send 40901, but its clients and other registries expect this.
     Incompatible = 409,
     InvalidBody = 422,
     Denied = 40301,
@@ -43,6 +44,7 @@ pub(crate) enum Code {
     Referenced = 42206,
     InvalidSubject = 42208,
     TooLarge = 42209,
+    InvalidRules = 42210,
     Store = 50001,
     Timeout = 50002,
 }
@@ -66,6 +68,11 @@ impl Error {
     /// Returns whether the registry works, but does not have the schema, the subject or the version.
     pub fn is_not_found(&self) -> bool {
         self.code / 100 == 404
+    }
+
+    /// Returns whether a version cannot be deleted, because another one refers to it.
+    pub fn is_referenced(&self) -> bool {
+        self.code == Code::Referenced as u32
     }
 
     /// Returns whether a schema cannot be parsed.

@@ -7,8 +7,8 @@ use headwater_schema::{IMPORTS_MAX, Import, Schema, TEXT_BYTES_MAX};
 use crate::error::{Code, Error, Result};
 use crate::records::{Content, Reference};
 
-pub(crate) struct Imports<'a> {
-    root: &'a Content,
+pub(crate) struct Imports {
+    root: Content,
     /// A stack, for a depth-first search.
     open: Vec<Step>,
     seen: BTreeSet<Reference>,
@@ -21,8 +21,8 @@ enum Step {
     Complete(Import),
 }
 
-impl<'a> Imports<'a> {
-    pub(crate) fn of(root: &'a Content) -> Self {
+impl Imports {
+    pub(crate) fn of(root: Content) -> Self {
         let open = root.references.iter().rev().cloned().map(Step::LookUp).collect();
         Self { root, open, seen: BTreeSet::new(), complete: Vec::new(), bytes: 0 }
     }

@@ -72,15 +72,23 @@ impl fmt::Display for SchemaId {
 #[derive(Clone)]
 pub struct Registry(Arc<dyn Backend>);
 
-type Answer<'a> = std::pin::Pin<Box<dyn Future<Output = Result<Value>> + Send + 'a>>;
+type Answer<'a, T = Value> = std::pin::Pin<Box<dyn Future<Output = Result<T>> + Send + 'a>>;
 
 trait Backend: Send + Sync {
     fn answer(&self, request: Request) -> Answer<'_>;
+
+    fn compile(&self, imports: Imports) -> Answer<'_, Schema> {
+        Box::pin(async { imports.parse() })
+    }
 }
 
 impl Backend for Topic {
     fn answer(&self, request: Request) -> Answer<'_> {
         Box::pin(self.call(request))
+    }
+
+    fn compile(&self, imports: Imports) -> Answer<'_, Schema> {
+        Box::pin(self.blocking(true, || imports.parse()))
     }
 }
 
@@ -93,7 +101,7 @@ impl Backend for Remote {
 impl Backend for State {
     fn answer(&self, request: Request) -> Answer<'_> {
         Box::pin(async move {
-            let decision = api::decide(self, &request)?;
+            let decision = api::decide(self, &request, &|| true)?;
             if decision.records.is_empty() {
                 Ok(decision.reply)
             } else {
@@ -162,8 +170,7 @@ impl Registry {
     }
 
     async fn resolve(&self, answer: &Value) -> Result<Arc<Schema>> {
-        let content = expected(answer)?;
-        let mut imports = Imports::of(&content);
+        let mut imports = Imports::of(expected(answer)?);
         while let Some(reference) = imports.missing() {
             let request = Request::new(
                 "GET",
@@ -172,7 +179,7 @@ impl Registry {
             let found = self.call(request.with_flag("deleted", true)).await;
             imports.add(reference, found.and_then(|answer| expected(&answer)))?;
         }
-        imports.parse().map(Arc::new)
+        self.0.compile(imports).await.map(Arc::new)
     }
 }
 

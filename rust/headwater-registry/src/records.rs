@@ -96,6 +96,7 @@ impl Version {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Content {
+    #[serde(default, deserialize_with = "or_default")]
     pub(crate) schema: String,
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "is_default")]
     pub(crate) schema_type: Format,

@@ -135,7 +135,7 @@ impl State {
     }
 
     pub(crate) fn parse(&self, content: &Content) -> Result<Schema> {
-        let mut imports = Imports::of(content);
+        let mut imports = Imports::of(content.clone());
         while let Some(reference) = imports.missing() {
             let found = self.version(&reference.subject, Some(reference.version), true);
             imports.add(reference, found.map(|version| version.content.clone()))?;

@@ -18,6 +18,7 @@ use headwater_client::{Admin, ClientError, ErrorCode, FetchedPartition, Isolatio
 use headwater_env::sync::Mutex;
 use headwater_record::{BatchBuilder, Compression, TopicPartition, Uuid, batches};
 use serde_json::{Value, json};
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
 use crate::api::{self, Decision};
@@ -32,6 +33,8 @@ const FETCH_BYTES: i32 = 1 << 20;
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause while a new topic, or the batch of another writer, is not visible yet.
 const PAUSE: Duration = Duration::from_millis(20);
+/// How many calls compile schemas at a time. A compiled schema can be hundreds of times as large as its text.
+const COMPILES_MAX: usize = 2;
 const ISOLATION: IsolationLevel = IsolationLevel::ReadUncommitted;
 
 /// What has been read of one cluster's `_schemas`. Users can share it, because each call still reads with its own login.
@@ -42,6 +45,15 @@ pub struct Cache {
     replaying: tokio::sync::Mutex<()>,
     /// The writers of one process take turns instead of racing.
     writing: tokio::sync::Mutex<()>,
+    compilers: Compilers,
+}
+
+struct Compilers(Arc<Semaphore>);
+
+impl Default for Compilers {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(COMPILES_MAX)))
+    }
 }
 
 #[derive(Clone, Default)]
@@ -117,9 +129,27 @@ impl Topic {
     }
 
     async fn decide(&self, snapshot: &Snapshot, request: &Arc<Request>) -> Result<Decision> {
+        // Once this future is dropped, the work ends before the next schema.
+        let (caller, _waiting) = oneshot::channel::<()>();
         let (state, request) = (snapshot.state.clone(), Arc::clone(request));
-        let decision = self.admin.client().runtime().blocking(move || api::decide(&state, &request)).await;
-        decision.ok_or(ClientError::Closed)?
+        self.blocking(api::compiles(&request), move || api::decide(&state, &request, &|| !caller.is_closed()))
+            .await
+    }
+
+    /// Runs `work` on another thread. If it compiles schemas, it waits for its turn first.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        compiles: bool,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let permit =
+            if compiles { Arc::clone(&self.cache.compilers.0).acquire_owned().await.ok() } else { None };
+        let outcome = self.admin.client().runtime().blocking(move || {
+            // The work may outlive its caller.
+            let _permit = permit;
+            work()
+        });
+        outcome.await.ok_or(ClientError::Closed)?
     }
 
     /// Returns a state with all writes that were acknowledged before this call.

@@ -41,9 +41,9 @@ pub(crate) fn members(text: &str) -> Vec<(String, &str)> {
 }
 
 /// Returns an array with `print` applied to each item.
-pub(crate) fn map_items(text: &str, print: impl Fn(&str) -> String) -> String {
+pub(crate) fn map_items<'a>(text: &'a str, mut print: impl FnMut(&'a str) -> String) -> String {
     let items: Vec<&RawValue> = serde_json::from_str(text).unwrap_or_default();
-    format!("[{}]", items.iter().map(|item| print(item.get())).collect::<Vec<_>>().join(","))
+    format!("[{}]", items.into_iter().map(|item| print(item.get())).collect::<Vec<_>>().join(","))
 }
 
 pub(crate) fn object(members: impl IntoIterator<Item = (String, String)>) -> String {

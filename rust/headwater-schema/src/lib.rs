@@ -113,7 +113,11 @@ impl Schema {
 
     /// Checks for mistakes that do not prevent reading, but that a new schema must not have.
     pub fn validate(&self) -> Result<(), InvalidSchema> {
-        if let Self::Json(schema) = self { schema.validate() } else { Ok(()) }
+        match self {
+            Self::Avro(schema) => avro::validate(schema),
+            Self::Protobuf(_) => Ok(()),
+            Self::Json(schema) => schema.validate(),
+        }
     }
 
     /// Returns its language.

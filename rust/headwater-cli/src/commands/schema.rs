@@ -255,7 +255,9 @@ impl With<File> {
         if answer["is_compatible"] == true {
             return self.print(session, &answer, "compatible").await;
         }
-        let reasons: Vec<String> = answer["messages"].as_array().into_iter().flatten().map(text).collect();
+        let mut reasons: Vec<String> =
+            answer["messages"].as_array().into_iter().flatten().map(text).collect();
+        reasons.retain(|reason| !reason.starts_with("{oldSchema:"));
         self.print(session, &answer, &reasons.join("\n")).await?;
         Err(Failure::new(format!("the schema is incompatible with `{}`", self.own.subject)))
     }

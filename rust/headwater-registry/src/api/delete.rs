@@ -29,7 +29,9 @@ impl Call<'_> {
         };
         self.check_writable(Some(subject))?;
         versions.iter().try_for_each(|version| self.check_unreferenced(version, Some(subject)))?;
-        records.extend(self.tombstones_of_settings(subject));
+        if is_permanent {
+            records.extend(self.tombstones_of_settings(subject));
+        }
         write(records, versions.iter().map(|one| one.version).collect::<Vec<_>>())
     }
 
@@ -45,7 +47,7 @@ impl Call<'_> {
         };
         self.check_writable(Some(subject))?;
         self.check_unreferenced(version, None)?;
-        if self.state.of_subject(subject, is_permanent).count() == 1 {
+        if is_permanent && self.state.of_subject(subject, true).count() == 1 {
             records.extend(self.tombstones_of_settings(subject));
         }
         write(records, version.version)
@@ -53,17 +55,13 @@ impl Call<'_> {
 
     /// Checks that no schema needs `target`, except those of a subject that is deleted with it.
     fn check_unreferenced(&self, target: &Version, except: Option<&str>) -> Result<()> {
-        let counts = |one: &&Version| (target.deleted || !one.deleted) && Some(&*one.subject) != except;
-        let Some(Version { subject, version, deleted, .. }) = self.state.referring_to(target).find(counts)
-        else {
+        let counts = |one: &Version| (target.deleted || !one.deleted) && Some(&*one.subject) != except;
+        if !self.state.referring_to(target).any(counts) {
             return Ok(());
-        };
+        }
         Code::Referenced.fail(format_args!(
-            "One or more references exist to the schema: version {version} of `{subject}` uses version {} of `{}`; \
-             delete it {}first",
-            target.version,
-            target.subject,
-            if *deleted { "permanently " } else { "" },
+            "One or more references exist to the schema {{magic=1,keytype=SCHEMA,subject={},version={}}}.",
+            target.subject, target.version,
         ))
     }
 

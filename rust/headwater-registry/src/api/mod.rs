@@ -1,5 +1,7 @@
 //! Confluent's REST API as a pure function: a state and a request give the records to write and the reply.
 
+mod candidate;
+mod contract;
 mod delete;
 mod read;
 mod register;
@@ -32,14 +34,20 @@ fn write(records: Vec<Record>, reply: impl Serialize) -> Result<Decision> {
 struct Call<'a> {
     state: &'a State,
     request: &'a Request,
+    is_awaited: &'a dyn Fn() -> bool,
 }
 
-pub(crate) fn decide(state: &State, request: &Request) -> Result<Decision> {
-    let mut path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+/// Returns whether [`decide`] may compile schemas for this request.
+pub(crate) fn compiles(request: &Request) -> bool {
+    request.method == "POST" || !request.parameter("format").is_empty()
+}
+
+pub(crate) fn decide(state: &State, request: &Request, is_awaited: &dyn Fn() -> bool) -> Result<Decision> {
+    let mut path: Vec<&str> = request.path.iter().map(|segment| unqualified(segment)).collect();
     if let ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..] = &mut *path {
         *subject = settings::alias(state, subject).unwrap_or(subject);
     }
-    let decision = Call { state, request }.route(&path)?;
+    let decision = Call { state, request, is_awaited }.route(&path)?;
     let takes_over = request.method == "PUT" && path == ["mode"] && request.flag("force");
     if state.is_foreign && !decision.records.is_empty() && !takes_over {
         return Code::NotPermitted.fail(
@@ -51,10 +59,15 @@ pub(crate) fn decide(state: &State, request: &Request) -> Result<Decision> {
 }
 
 impl Call<'_> {
+    /// Ends a loop over versions once the caller has stopped waiting.
+    fn check_awaited(&self) -> Result<()> {
+        if (self.is_awaited)() { Ok(()) } else { Code::Timeout.fail("the call was cancelled") }
+    }
+
     #[rustfmt::skip]
     fn route(&self, path: &[&str]) -> Result<Decision> {
         // The subject of a setting, if any.
-        let scope = path.get(1).copied();
+        let scope = path.get(1).copied().filter(|subject| !subject.is_empty());
         match (&*self.request.method, path) {
             ("GET", ["contexts"]) => self.page(["."]),
             ("GET", ["schemas"]) => self.schemas(),
@@ -101,7 +114,20 @@ fn version_number(text: &str) -> Result<Option<i32>> {
     }
 }
 
+/// Removes the name of the default context, which is the only one.
+fn unqualified(subject: &str) -> &str {
+    subject.strip_prefix(":.:").unwrap_or(subject)
+}
+
 fn check_subject(subject: &str) -> Result<()> {
+    if subject.starts_with(":.") {
+        return Code::InvalidSubject.fail(format_args!(
+            "`{subject}` names a context, and contexts are not supported; remove `:.NAME:`"
+        ));
+    }
+    if ["__GLOBAL", "__EMPTY"].contains(&subject) {
+        return Code::InvalidSubject.fail(format_args!("the subject `{subject}` is reserved"));
+    }
     if (1..=SUBJECT_BYTES_MAX).contains(&subject.len()) && !subject.contains(char::is_control) {
         return Ok(());
     }

@@ -6,7 +6,7 @@ use headwater_schema::{Format, Schema};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{Call, Decision, reply, version_number};
+use super::{Call, Decision, reply, unqualified, version_number};
 use crate::error::{Code, Result};
 use crate::records::Version;
 
@@ -35,7 +35,7 @@ impl Call<'_> {
     /// Returns the versions that the parameters select.
     fn listed(&self) -> impl Iterator<Item = &Version> {
         // `:*:` selects all contexts.
-        let prefix = self.request.parameter("subjectPrefix").trim_start_matches(":*:");
+        let prefix = unqualified(self.request.parameter("subjectPrefix")).trim_start_matches(":*:");
         let (deleted, live) = (self.wants_deleted(), !self.wants_only_deleted());
         self.state
             .all()
@@ -48,7 +48,13 @@ impl Call<'_> {
                 .latest(&one.subject, self.wants_deleted())
                 .is_ok_and(|latest| latest.version == one.version)
         };
-        self.page(self.listed().filter(|one| !self.request.flag("latestOnly") || is_latest(one)))
+        let rule_type = self.request.parameter("ruleType");
+        let has_rule = |one: &Version| {
+            let lists = one.content.rule_set.as_object().into_iter().flatten();
+            lists.filter_map(|(_, rules)| rules.as_array()).flatten().any(|rule| rule["type"] == rule_type)
+        };
+        let listed = self.listed().filter(|one| rule_type.is_empty() || has_rule(one));
+        self.page(listed.filter(|one| !self.request.flag("latestOnly") || is_latest(one)))
     }
 
     pub(super) fn subjects(&self) -> Result<Decision> {
@@ -111,7 +117,7 @@ impl Call<'_> {
         self.page(
             self.state
                 .referring_to(target)
-                .filter(|one| !one.deleted)
+                .filter(|one| !one.deleted || self.wants_deleted())
                 .map(|one| one.id)
                 .collect::<BTreeSet<_>>(),
         )
@@ -125,8 +131,8 @@ impl Call<'_> {
             {
                 Ok(schema.serialized())
             }
-            ("resolved", Format::Avro) if !content.references.is_empty() => {
-                Code::BadRequest.fail("`format=resolved` is not supported; request each reference")
+            ("resolved", Format::Avro) if let Schema::Avro(schema) = self.state.parse(content)? => {
+                Ok(schema.resolved()?)
             }
             _ => Ok(content.schema.clone()),
         }
@@ -142,6 +148,10 @@ impl Call<'_> {
         let mut answer = json!(version.content);
         answer["schema"] = self.text(version)?.into();
         answer["guid"] = json!(version.guid);
+        if self.request.parameter("subject") == version.subject {
+            answer["subject"] = json!(version.subject);
+            answer["version"] = version.version.into();
+        }
         if self.request.flag("fetchMaxId") {
             answer["maxId"] = self.state.max_id.into();
         }

@@ -1,33 +1,34 @@
 //! The calls that receive a schema: register it, look it up, or check its compatibility.
 
-use std::collections::BTreeSet;
-
-use headwater_schema::{Direction, Format, Schema, protobuf};
+use headwater_schema::{Direction, Format, Schema};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::candidate::Candidate;
 use super::settings::LEVEL;
-use super::{Call, Decision, check_subject, reply, version_number, write};
+use super::{Call, Decision, check_subject, contract, reply, version_number, write};
 use crate::error::{Code, Result};
 use crate::imports::dangling;
 use crate::records::{Content, Version, guid_text};
 use crate::state::STATE_BYTES_MAX;
 
-/// The schema of a request.
-struct Candidate {
-    /// What would be stored.
-    content: Content,
-    schema: Schema,
-    /// Whether an existing version only needs the same normalized form to count as this schema.
-    matches_normalized: bool,
-}
+/// How many characters of the old schema an explanation quotes.
+const QUOTE_MAX: usize = 500;
 
 impl Call<'_> {
     pub(super) fn look_up(&self, subject: &str) -> Result<Decision> {
         let with_deleted = self.request.flag("deleted");
         self.state.latest(subject, with_deleted)?;
-        let found = self.matching(subject, &self.candidate(subject)?, with_deleted).first().copied();
-        self.describe(found.ok_or_else(|| Code::UnknownSchema.error("Schema not found"))?)
+        let unknown = || Code::UnknownSchema.error("Schema not found");
+        if !self.has_schema() {
+            return Err(unknown());
+        }
+        let candidate = self.candidate(subject)?;
+        let all = self.matching(subject, &candidate, with_deleted)?;
+        let found = all.iter().find(|one| self.is_as_sent(one));
+        self.describe(
+            found.or_else(|| all.iter().find(|one| candidate.has_contract_of(one))).ok_or_else(unknown)?,
+        )
     }
 
     /// Compares with one version, or with those that a registration would be compared with.
@@ -41,9 +42,17 @@ impl Call<'_> {
             Some(None) => earlier.truncate(1),
             None => {}
         }
-        let candidate = self.candidate(subject)?;
-        candidate.schema.validate()?;
-        let messages = self.problems(subject, &candidate, earlier)?;
+        if !self.has_schema() {
+            return Code::InvalidSchema.fail("Empty schema");
+        }
+        let outcome = self.candidate(subject).and_then(|candidate| {
+            self.validate(subject, &candidate.schema)?;
+            self.problems(subject, &candidate, earlier)
+        });
+        let messages = match outcome {
+            Err(error) if error.is_invalid_schema() && self.request.flag("verbose") => vec![error.message],
+            outcome => outcome?,
+        };
         match self.request.flag("verbose") {
             true => reply(json!({"is_compatible": messages.is_empty(), "messages": messages})),
             false => reply(json!({"is_compatible": messages.is_empty()})),
@@ -52,22 +61,19 @@ impl Call<'_> {
 
     pub(super) fn register(&self, subject: &str) -> Result<Decision> {
         check_subject(subject)?;
-        let (candidate, is_import) = (self.candidate(subject)?, self.mode(Some(subject)) == "IMPORT");
+        let (mut candidate, is_import) = (self.candidate(subject)?, self.mode(Some(subject)) == "IMPORT");
         // Clients send -1 or 0 to leave the choice to the registry.
         let id = self.number("id")?.filter(|id| *id > 0 || (is_import && *id == 0));
-        let number = self.number("version")?.filter(|number| *number > 0);
-        let answer = |one: &Version| json!({"id": one.id, "guid": one.guid, "version": one.version});
-        let is_requested =
-            |one: &&Version| id.is_none_or(|id| id == one.id) && number.is_none_or(|own| own == one.version);
-        if let Some(existing) = self.matching(subject, &candidate, false).into_iter().find(is_requested) {
-            return reply(answer(existing));
+        let requested = self.number("version")?.filter(|number| *number != 0);
+        if let Some(existing) = self.existing(subject, &candidate, id, requested)? {
+            return reply(self.answer(existing)?);
         }
         self.check_writable(Some(subject))?;
         if self.state.bytes > STATE_BYTES_MAX {
             return Code::TooLarge.fail("the registry is full; delete unused subjects permanently");
         }
         let next = successor(self.state.latest(subject, true).map_or(0, |latest| latest.version));
-        let number = number.map_or(next.clone(), Ok)?;
+        let number = requested.filter(|number| *number > 0).map_or(next.clone(), Ok)?;
         match (id, is_import) {
             (Some(id), true) => self.check_import(subject, number, id, &candidate)?,
             (Some(_), false) => {
@@ -81,6 +87,9 @@ impl Call<'_> {
             }
             _ => self.check_new(subject, &candidate)?,
         }
+        if !is_import && (requested.is_some() || contract::has_number(&candidate.content)) {
+            contract::set_number(&mut candidate.content, number);
+        }
         let (id, guid) = self.identify(&candidate.content, id)?;
         let version = Version {
             subject: subject.into(),
@@ -90,7 +99,62 @@ impl Call<'_> {
             content: candidate.content,
             ..Version::default()
         };
-        write(vec![version.record(false)], answer(&version))
+        // The new version replaces deleted ones with the same schema.
+        let replaced = self.state.of_subject(subject, true).filter(|old| {
+            old.deleted
+                && old.id == id
+                && old.version < number
+                && self.state.referring_to(old).next().is_none()
+        });
+        let records = [version.record(false)].into_iter().chain(replaced.map(|old| (old.key(), None)));
+        write(records.collect(), self.answer(&version)?)
+    }
+
+    /// Returns the version that makes a registration unnecessary.
+    fn existing(
+        &self,
+        subject: &str,
+        new: &Candidate,
+        id: Option<i32>,
+        number: Option<i32>,
+    ) -> Result<Option<&Version>> {
+        let config = self.config(Some(subject));
+        let has_defaults = ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"]
+            .iter()
+            .any(|name| config.get(name).is_some());
+        let is_as_sent = |one: &Version| self.has_schema() && !has_defaults && self.is_as_sent(one);
+        let latest = self.state.latest(subject, false).map_or(0, |latest| latest.version);
+        let mut all = self.matching(subject, new, false)?;
+        all.retain(|one| id.is_none_or(|id| id == one.id));
+        all.sort_by_key(|one| !is_as_sent(one));
+        Ok(all.into_iter().find(|one| match number {
+            None => is_as_sent(one) || new.has_contract_of(one),
+            Some(..0) => one.version == latest && is_as_sent(one),
+            // Without an id, a number asks for a new version that no other client has added yet.
+            Some(number) => one.version == number && id.is_some() && self.is_as_sent(one),
+        }))
+    }
+
+    /// Repeats the schema only if the registry may have added to it, because clients replace their own with it.
+    fn answer(&self, version: &Version) -> Result<Value> {
+        let Version { id, guid, content, .. } = version;
+        if content.metadata.is_null()
+            && content.rule_set.is_null()
+            && self.request.parameter("format").is_empty()
+        {
+            return Ok(json!({"id": id, "guid": guid, "version": version.version}));
+        }
+        Ok(self.describe(version)?.reply)
+    }
+
+    fn validate(&self, subject: &str, schema: &Schema) -> Result<()> {
+        match schema.validate() {
+            Err(_) if self.config(Some(subject))["validateNewSchemas"] == false => Ok(()),
+            Err(error) if schema.format() == Format::Avro => Code::InvalidSchema.fail(format_args!(
+                "Invalid schema: {error}; to accept it, set `validateNewSchemas` to false"
+            )),
+            outcome => Ok(outcome?),
+        }
     }
 
     fn number(&self, name: &str) -> Result<Option<i32>> {
@@ -98,54 +162,16 @@ impl Call<'_> {
         number.or_else(|error| Code::InvalidBody.fail(format_args!("invalid `{name}`: {error}")))
     }
 
-    fn candidate(&self, subject: &str) -> Result<Candidate> {
-        let content = Content::deserialize(&self.request.body);
-        let mut content =
-            content.or_else(|error| Code::InvalidBody.fail(format_args!("invalid request: {error}")))?;
-        for reference in content.references.iter_mut().filter(|reference| reference.version == -1) {
-            reference.version =
-                self.state.latest(&reference.subject, false).map_err(|_| dangling(reference))?.version;
-        }
-        let (schema, config) = (self.state.parse(&content)?, self.config(Some(subject)));
-        let normalizes = self.request.flag("normalize") || config["normalize"] == true;
-        // A descriptor has lost the spelling of its `.proto` file, which someone else may have registered.
-        let is_descriptor =
-            content.schema_type == Format::Protobuf && protobuf::is_serialized(&content.schema);
-        content.schema = if normalizes { schema.normalized() } else { schema.text().to_owned() };
-        // Avro's references may depend on their order.
-        if normalizes && content.schema_type != Format::Avro {
-            content.references.sort();
-        }
-        let previous =
-            self.state.latest(subject, false).map(|latest| latest.content.clone()).unwrap_or_default();
-        content.metadata = inherit("Metadata", content.metadata, previous.metadata, &config)?;
-        content.rule_set = inherit("RuleSet", content.rule_set, previous.rule_set, &config)?;
-        Ok(Candidate { content, schema, matches_normalized: normalizes || is_descriptor })
-    }
-
-    /// Returns the versions that already have this schema, the newest first.
-    fn matching(&self, subject: &str, candidate: &Candidate, with_deleted: bool) -> Vec<&Version> {
-        let (new, form) = (&candidate.content, usize::from(candidate.matches_normalized));
-        let hash = forms(&candidate.schema)[form];
-        let is_same = |version: &&Version| {
-            let old = &version.content;
-            let hashes = || version.forms.get_or_init(|| self.state.parse(old).ok().as_ref().map(forms));
-            old.schema_type == new.schema_type
-                && BTreeSet::from_iter(&old.references) == BTreeSet::from_iter(&new.references)
-                && (self.request.body["metadata"].is_null() || old.metadata == new.metadata)
-                && (self.request.body["ruleSet"].is_null() || old.rule_set == new.rule_set)
-                && (old.schema == new.schema || hashes().is_some_and(|hashes| hashes[form] == hash))
-        };
-        self.state.of_subject(subject, with_deleted).rev().filter(is_same).collect()
-    }
-
     fn check_new(&self, subject: &str, candidate: &Candidate) -> Result<()> {
         // Readers get the printed text, not the one of the request.
-        self.state.parse(&candidate.content)?.validate()?;
+        self.validate(subject, &self.state.parse(&candidate.content)?)?;
         for reference in &candidate.content.references {
             self.state
                 .version(&reference.subject, Some(reference.version), false)
                 .map_err(|_| dangling(reference))?;
+        }
+        if self.request.flag("force") {
+            return Ok(());
         }
         let problems =
             self.problems(subject, candidate, self.state.of_subject(subject, false).rev().collect())?;
@@ -153,8 +179,9 @@ impl Call<'_> {
             return Ok(());
         }
         Code::Incompatible.fail(format_args!(
-            "Schema being registered is incompatible with an earlier schema for subject \"{subject}\": {}",
-            problems.join("; ")
+            "Schema being registered is incompatible with an earlier schema for subject \"{subject}\", \
+             details: [{}]",
+            problems.join(", ")
         ))
     }
 
@@ -205,6 +232,7 @@ impl Call<'_> {
         for Version { version, content, .. } in
             earlier.iter().take(if level.ends_with("_TRANSITIVE") { usize::MAX } else { 1 })
         {
+            self.check_awaited()?;
             let old = self.state.parse(content).or_else(|error| {
                 Code::InvalidSchema.fail(format_args!("cannot compare with version {version}: {error}"))
             })?;
@@ -212,8 +240,12 @@ impl Call<'_> {
                 directions.iter().flat_map(|direction| new.schema.problems(&old, *direction, is_lenient));
             let mut messages: Vec<String> = problems.map(|problem| problem.to_string()).collect();
             if !messages.is_empty() {
-                messages
-                    .push(format!("the old schema is version {version}, and the compatibility is {level}"));
+                let cut = if content.schema.chars().nth(QUOTE_MAX).is_some() { "..." } else { "" };
+                messages.extend([
+                    format!("{{oldSchemaVersion: {version}}}"),
+                    format!("{{oldSchema: '{:.QUOTE_MAX$}{cut}'}}", content.schema),
+                    format!("{{compatibility: '{level}'}}"),
+                ]);
                 return Ok(messages);
             }
         }
@@ -221,42 +253,8 @@ impl Call<'_> {
     }
 }
 
-fn forms(schema: &Schema) -> [md5::Digest; 2] {
-    [md5::compute(schema.text()), md5::compute(schema.normalized())]
-}
-
 fn successor(number: i32) -> Result<i32> {
     number
         .checked_add(1)
         .ok_or_else(|| Code::NotPermitted.error("the highest id or version is already in use"))
-}
-
-/// Returns the metadata or the rules of a new version: its own or the previous ones, merged with the settings.
-fn inherit(name: &str, own: Value, previous: Value, config: &Value) -> Result<Value> {
-    let own = match own {
-        Value::Null => previous,
-        Value::Object(_) => own,
-        _ => return Code::InvalidBody.fail("`metadata` and `ruleSet` must be objects"),
-    };
-    let mut merged = config[format!("default{name}")].clone();
-    merge(&mut merged, &own);
-    merge(&mut merged, &config[format!("override{name}")]);
-    Ok(merged)
-}
-
-fn merge(base: &mut Value, top: &Value) {
-    match (base, top) {
-        (_, Value::Null) => {}
-        (Value::Object(base), Value::Object(top)) => {
-            top.iter().for_each(|(key, value)| merge(base.entry(key).or_insert(Value::Null), value));
-        }
-        (Value::Array(base), Value::Array(top)) => {
-            // A rule replaces the one with the same name.
-            let name = |item: &Value| item.get("name").unwrap_or(item).to_string();
-            let replaced: BTreeSet<String> = top.iter().map(name).collect();
-            base.retain(|item| !replaced.contains(&name(item)));
-            base.extend_from_slice(top);
-        }
-        (base, top) => *base = top.clone(),
-    }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Call, Decision, check_subject, reply, write};
+use super::{Call, Decision, check_subject, contract, reply, write};
 use crate::error::{Code, Result};
 use crate::records::Key;
 use crate::state::{Settings, State};
@@ -38,9 +38,7 @@ impl Call<'_> {
         scope.map(check_subject).transpose()?;
         let mut stored = Value::Object(own(&self.state.configs, scope).cloned().unwrap_or_default());
         let mut changes = Map::new();
-        for (name, value) in
-            self.request.body.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null())
-        {
+        for (name, value) in self.request.body.as_object().into_iter().flatten() {
             let value = checked_setting(name, value)?;
             stored[if name == "compatibility" { LEVEL } else { name }] = value.clone();
             changes.insert(name.clone(), value);
@@ -85,6 +83,9 @@ impl Call<'_> {
 
     pub(super) fn set_mode(&self, scope: Scope) -> Result<Decision> {
         scope.map(check_subject).transpose()?;
+        if self.request.body.get("mode").is_some_and(Value::is_null) {
+            return write(vec![(Key::Mode { subject: scope.map(str::to_owned) }, None)], json!({}));
+        }
         let mode = one_of(&self.request.body["mode"], &MODES, Code::InvalidMode, "mode")?;
         let has_schemas =
             self.state.all().any(|one| !one.deleted && scope.is_none_or(|own| own == one.subject));
@@ -98,8 +99,12 @@ impl Call<'_> {
 
     pub(super) fn delete_mode(&self, scope: Scope) -> Result<Decision> {
         check_present(&self.state.modes, scope)?;
+        let mut subjects = vec![scope.map(str::to_owned)];
+        if scope.is_none() && self.request.flag("recursive") {
+            subjects.extend(self.state.modes.keys().filter(|subject| subject.is_some()).cloned());
+        }
         write(
-            vec![(Key::Mode { subject: scope.map(str::to_owned) }, None)],
+            subjects.into_iter().map(|subject| (Key::Mode { subject }, None)).collect(),
             json!({"mode": self.mode(scope)}),
         )
     }
@@ -123,14 +128,23 @@ fn check_present(settings: &Settings, scope: Scope) -> Result<()> {
 
 fn checked_setting(name: &str, value: &Value) -> Result<Value> {
     match (name, value) {
-        ("compatibility" | LEVEL, _) => one_of(value, &LEVELS, Code::InvalidLevel, "compatibility level"),
+        // Removes the setting.
+        (_, Value::Null) => Ok(Value::Null),
+        ("defaultRuleSet" | "overrideRuleSet", Value::Object(_)) => {
+            contract::check_rules(value).map(|()| value.clone())
+        }
+        ("compatibility" | LEVEL, _) => one_of(value, &LEVELS, Code::InvalidLevel, "compatibility level")
+            .or_else(|_| {
+                Code::InvalidLevel.fail(
+                    "Invalid compatibility level. Valid values are none, backward, forward, full, \
+                 backward_transitive, forward_transitive, and full_transitive",
+                )
+            }),
         ("compatibilityPolicy", _) => one_of(value, &POLICIES, Code::InvalidLevel, "compatibility policy"),
-        ("normalize", Value::Bool(_))
+        ("normalize" | "validateNewSchemas", Value::Bool(_))
         | ("validateFields" | "validateRules", Value::Bool(false))
         | ("alias" | "compatibilityGroup", Value::String(_))
-        | ("defaultMetadata" | "overrideMetadata" | "defaultRuleSet" | "overrideRuleSet", Value::Object(_)) => {
-            Ok(value.clone())
-        }
+        | ("defaultMetadata" | "overrideMetadata", Value::Object(_)) => Ok(value.clone()),
         _ => Code::InvalidBody.fail(format_args!("unsupported setting `{name}` with the value {value}")),
     }
 }

@@ -3,9 +3,11 @@
 mod compare;
 mod parse;
 mod print;
+mod validate;
 
 pub(crate) use compare::compare;
 use serde_json::{Map, Value};
+pub(crate) use validate::validate;
 
 use crate::{Import, InvalidSchema, check_size, json_text};
 
@@ -18,6 +20,7 @@ pub struct Schema {
     pub named: Vec<Named>,
     pub(crate) text: String,
     pub(crate) source_bytes: usize,
+    imports: Vec<Import>,
 }
 
 /// A type at one place of a schema.
@@ -125,7 +128,13 @@ impl Schema {
             parser.document(&import.text).map_err(|error| error.within("reference", &import.name))?;
         }
         let root = parser.document(text)?;
-        Ok(Self { root, source_bytes, named: parser.named, text: print::canonical(text.trim(), "") })
+        Ok(Self {
+            root,
+            source_bytes,
+            named: parser.named,
+            text: print::canonical(text),
+            imports: imports.to_vec(),
+        })
     }
 
     /// Returns the attributes of a type, whether it is named or not.
@@ -133,8 +142,13 @@ impl Schema {
         if let Kind::Named(index) = ty.kind { &self.named[index].properties } else { &ty.properties }
     }
 
+    /// Returns a text that needs no imports, because it defines each type where it is first used.
+    pub fn resolved(&self) -> Result<String, InvalidSchema> {
+        print::resolved(&self.text, &self.imports)
+    }
+
     pub(crate) fn normalized(&self) -> String {
-        print::canonical(&json_text::compact(&self.text, true), "")
+        print::canonical(&json_text::compact(&self.text, true))
     }
 }
 

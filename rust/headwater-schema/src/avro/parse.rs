@@ -10,7 +10,7 @@ use crate::{InvalidSchema, invalid, json_text};
 /// The size of all full names together. Each repeats its namespace, so they can be much larger than the text.
 const NAME_BYTES_MAX: usize = 16 << 20;
 /// The attributes that the model has its own place for.
-const STRUCTURE: [&str; 9] =
+pub(super) const STRUCTURE: [&str; 9] =
     ["type", "name", "namespace", "aliases", "fields", "symbols", "size", "items", "values"];
 
 type Result<T> = std::result::Result<T, InvalidSchema>;
@@ -165,7 +165,7 @@ fn strings(json: &Value, key: &str) -> Result<Vec<String>> {
 }
 
 /// Accepts the letters of all scripts, as Avro's Java library does.
-fn check_name(name: &str) -> Result<()> {
+pub(super) fn check_name(name: &str) -> Result<()> {
     let starts_well = name.starts_with(|first: char| first.is_alphabetic() || first == '_');
     if starts_well && name.chars().all(|one| one.is_alphanumeric() || one == '_') {
         return Ok(());

@@ -133,7 +133,7 @@ impl<'a> Comparison<'a> {
         if keyword == "oneOf"
             && branches.len() > 1
             && written.get("oneOf").is_none()
-            && written.get("anyOf").is_some()
+            && written.list("anyOf").is_some_and(|earlier| earlier.len() > 1)
         {
             return self.report.differs("COMBINED_TYPE_CHANGED", path, "`oneOf`", "`anyOf`");
         }

@@ -6,13 +6,15 @@ use regex::RegexBuilder;
 use serde_json::Value;
 
 use super::compare::Comparison;
-use super::scalars::{ALL, OBJECT, STRING};
+use super::scalars::{ALL, OBJECT, STRING, types_of};
 use super::{ANY, Node};
 use crate::compatibility::child;
 
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 /// What compiling a pattern counts against the limit of a comparison.
 const PATTERN_STEPS: usize = 20_000;
+/// The same for matching one byte of a name.
+const MATCH_STEPS: usize = 4;
 
 impl<'a> Comparison<'a> {
     pub(super) fn check_object(&mut self, read: Node<'a>, written: Node<'a>, path: &str) {
@@ -23,7 +25,11 @@ impl<'a> Comparison<'a> {
         self.check_other_properties(read, written, path);
         let ((reader, writer), required) = (self.report.sides, names(&written.value["required"]));
         for name in names(&read.value["required"]).difference(&required) {
-            if read.value["properties"][name].get("default").is_none() {
+            // Like Confluent, ignores a name that both versions leave out of their `properties`.
+            let is_unknown = [read, written]
+                .iter()
+                .all(|one| one.get("properties").is_some_and(|all| all.get(name).is_none()));
+            if !is_unknown && read.value["properties"][name].get("default").is_none() {
                 let problem = format_args!(
                     "is required in {reader} and has no default, but can be missing in {writer}"
                 );
@@ -34,7 +40,12 @@ impl<'a> Comparison<'a> {
         for (name, needed) in keywords.iter().flat_map(|keyword| read.members(keyword)) {
             let mut earlier = keywords.iter().filter_map(|keyword| written.get(keyword)?.get(name));
             let earlier = earlier.find(|one| one.value.is_array() == needed.value.is_array()).unwrap_or(ANY);
-            self.check(needed, earlier, OBJECT, path);
+            self.check(
+                needed,
+                earlier,
+                if types_of(earlier.value) & OBJECT == 0 { ALL } else { OBJECT },
+                path,
+            );
             let (needed, earlier) = (names(needed.value), names(earlier.value));
             self.report.spend(needed.len() + earlier.len());
             for other in needed.difference(&earlier).filter(|other| !required.contains(*other)) {
@@ -89,7 +100,8 @@ impl<'a> Comparison<'a> {
     fn schemas_of(&mut self, name: &str, object: Node<'a>, in_doubt: bool) -> Vec<Node<'a>> {
         let mut schemas = Vec::from_iter(object.get("properties").and_then(|all| all.get(name)));
         for (pattern, schema) in object.members("patternProperties") {
-            if !self.report.spend(if self.patterns.contains_key(pattern) { 1 } else { PATTERN_STEPS }) {
+            let compiling = if self.patterns.contains_key(pattern) { 0 } else { PATTERN_STEPS };
+            if !self.report.spend(compiling + MATCH_STEPS * (1 + name.len())) {
                 break;
             }
             let compile = || RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build().ok();
@@ -127,6 +139,10 @@ impl<'a> Comparison<'a> {
             self.check(*read, *written, ALL, &format!("{path}[{index}]"));
         }
         self.check(rest, written_rest, ALL, &format!("{path}[]"));
+        // Like Confluent, compares this keyword even where it has no effect.
+        if let (Some(read), Some(written)) = (read.get("additionalItems"), written.get("additionalItems")) {
+            self.check(read, written, ALL, &format!("{path}[]"));
+        }
         match (read.get("contains"), written.get("contains")) {
             (Some(read), Some(written)) => self.check(read, written, ALL, &format!("{path}[]")),
             (Some(_), None) => self.report.differs("CONTAINS_ADDED", path, "one", "no `contains`"),

@@ -20,13 +20,15 @@ pub(super) const OBJECT: Types = 1 << 6;
 pub(super) const ALL: Types = (1 << 7) - 1;
 
 /// For each bound: the types that it applies to, and the problem if it is added, or made tighter.
-const BOUNDS: [(&str, Types, &str, &str); 8] = [
+const BOUNDS: [(&str, Types, &str, &str); 10] = [
     ("maximum", NUMBERS, "MAXIMUM_ADDED", "MAXIMUM_DECREASED"),
     ("minimum", NUMBERS, "MINIMUM_ADDED", "MINIMUM_INCREASED"),
     ("maxLength", STRING, "MAX_LENGTH_ADDED", "MAX_LENGTH_DECREASED"),
     ("minLength", STRING, "MIN_LENGTH_ADDED", "MIN_LENGTH_INCREASED"),
     ("maxItems", ARRAY, "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED"),
     ("minItems", ARRAY, "MIN_ITEMS_ADDED", "MIN_ITEMS_INCREASED"),
+    ("maxContains", ARRAY, "MAX_CONTAINS_ADDED", "MAX_CONTAINS_DECREASED"),
+    ("minContains", ARRAY, "MIN_CONTAINS_ADDED", "MIN_CONTAINS_INCREASED"),
     ("maxProperties", OBJECT, "MAX_PROPERTIES_ADDED", "MAX_PROPERTIES_DECREASED"),
     ("minProperties", OBJECT, "MIN_PROPERTIES_ADDED", "MIN_PROPERTIES_INCREASED"),
 ];
@@ -98,8 +100,6 @@ pub(super) fn compare(read: &Value, written: &Value, types: Types, path: &str, r
         ("multipleOf", NUMBERS, is_multiple, "MULTIPLE_OF_ADDED", "MULTIPLE_OF_CHANGED"),
         ("pattern", STRING, false, "PATTERN_ADDED", "PATTERN_CHANGED"),
         ("uniqueItems", ARRAY, read["uniqueItems"] == false, "UNIQUE_ITEMS_ADDED", "UNIQUE_ITEMS_ADDED"),
-        ("minContains", ARRAY, false, "MIN_CONTAINS_ADDED", "MIN_CONTAINS_CHANGED"),
-        ("maxContains", ARRAY, false, "MAX_CONTAINS_ADDED", "MAX_CONTAINS_CHANGED"),
     ] {
         let Some(read) = read.get(keyword).filter(|_| types & applies_to != 0 && !is_implied) else {
             continue;

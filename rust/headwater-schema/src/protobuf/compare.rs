@@ -17,19 +17,21 @@ pub(crate) fn compare(reader: &Schema, writer: &Schema, report: &mut Report) {
             format_args!("the package `{written}`"),
         );
     }
-    let (mut open, mut seen) = (VecDeque::from_iter(writer.file.messages()), BTreeSet::new());
-    while let Some(written) = open.pop_front() {
-        if written.is_map_entry() || !seen.insert(written.full_name().to_owned()) {
+    let mut open = VecDeque::new();
+    let own = writer.file.parent_pool().all_messages().filter(|one| one.parent_file() == writer.file);
+    for written in own.filter(|one| !one.is_map_entry()) {
+        let side = report.sides.0;
+        match reader.file.parent_pool().get_message_by_name(written.full_name()) {
+            Some(read) => open.push_back((read, written)),
+            None => report.add("MESSAGE_REMOVED", written.full_name(), format_args!("is missing in {side}")),
+        }
+    }
+    let mut seen = BTreeSet::new();
+    while let Some((read, written)) = open.pop_front().filter(|_| report.spend(1)) {
+        if !seen.insert([&read, &written].map(|one| one.full_name().to_owned())) {
             continue;
         }
-        let Some(read) = reader.file.parent_pool().get_message_by_name(written.full_name()) else {
-            let side = report.sides.0;
-            report.add("MESSAGE_REMOVED", written.full_name(), format_args!("is missing in {side}"));
-            continue;
-        };
-        if written.parent_file() == writer.file {
-            open.extend(written.child_messages());
-        }
+        report.spend(read.fields().len() + written.fields().len());
         for field in written.fields() {
             open.extend(
                 read.get_field(field.number())
@@ -41,13 +43,13 @@ pub(crate) fn compare(reader: &Schema, writer: &Schema, report: &mut Report) {
     }
 }
 
-/// Compares the types of two fields. Returns the writer's message type if its fields must be compared as well.
+/// Compares the types of two fields. Returns their message types if the fields of these must be compared as well.
 fn types(
     read: &FieldDescriptor,
     written: &FieldDescriptor,
     path: &str,
     report: &mut Report,
-) -> Option<MessageDescriptor> {
+) -> Option<(MessageDescriptor, MessageDescriptor)> {
     let kind = match (read.kind(), written.kind()) {
         _ if read.is_group() != written.is_group() || read.is_map() != written.is_map() => {
             "FIELD_KIND_CHANGED"
@@ -58,8 +60,8 @@ fn types(
             types(&entry.get_field(1)?, &old.get_field(1)?, path, report);
             return types(&entry.get_field(2)?, &old.get_field(2)?, path, report);
         }
-        (Kind::Message(one), Kind::Message(other)) if one.full_name() == other.full_name() => {
-            return Some(other);
+        (Kind::Message(one), Kind::Message(other)) if local_name(&one) == local_name(&other) => {
+            return Some((one, other));
         }
         (Kind::Message(_), Kind::Message(_)) => "FIELD_NAMED_TYPE_CHANGED",
         (Kind::Message(_), _) | (_, Kind::Message(_)) => "FIELD_KIND_CHANGED",
@@ -75,6 +77,11 @@ fn types(
     };
     report.differs(kind, path, name(read), format_args!("the type {}", name(written)));
     None
+}
+
+/// Returns the name without the package, which may change for an imported message.
+fn local_name(message: &MessageDescriptor) -> &str {
+    message.full_name()[message.package_name().len()..].trim_start_matches('.')
 }
 
 /// Returns the same type for all types that can read each other.
@@ -114,11 +121,14 @@ fn required(read: &MessageDescriptor, written: &MessageDescriptor, report: &mut 
 fn oneofs(read: &MessageDescriptor, written: &MessageDescriptor, report: &mut Report) {
     let (reader, writer) = report.sides;
     let names: BTreeSet<String> = read.oneofs().map(|oneof| oneof.name().to_owned()).collect();
-    for oneof in written.oneofs().filter(|oneof| !oneof.is_synthetic() && names.contains(oneof.name())) {
-        for field in oneof
-            .fields()
-            .filter(|field| read.get_field(field.number()).as_ref().and_then(oneof_of).is_none())
-        {
+    let remains = |oneof: &OneofDescriptor| {
+        names.contains(oneof.name())
+            || oneof
+                .fields()
+                .any(|field| read.get_field(field.number()).as_ref().and_then(oneof_of).is_some())
+    };
+    for oneof in written.oneofs().filter(|oneof| !oneof.is_synthetic() && remains(oneof)) {
+        for field in oneof.fields().filter(|field| read.get_field(field.number()).is_none()) {
             let name = oneof.name();
             report.add(
                 "ONEOF_FIELD_REMOVED",

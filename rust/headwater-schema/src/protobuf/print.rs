@@ -9,19 +9,20 @@ use prost_reflect::{
     MessageDescriptor, ServiceDescriptor, Syntax, Value,
 };
 
+use super::files::Source;
 use super::{items, type_name};
 
 const FIELD_NUMBER_MAX: i64 = (1 << 29) - 1;
 
 /// Prints `file` with the order and the type names of `written`. Without it, prints the normalized form: sorted, and
 /// with full names.
-pub(super) fn file(file: &FileDescriptor, written: Option<&FileDescriptorProto>) -> String {
-    let (proto, printer) = (file.file_descriptor_proto(), Printer { syntax: file.syntax(), written });
+pub(super) fn file(file: &FileDescriptor, source: &Source, written: Option<&FileDescriptorProto>) -> String {
+    let (proto, printer) = (file.file_descriptor_proto(), Printer { syntax: file.syntax(), source, written });
     let mut head = format!("syntax = \"proto{}\";\n", if file.syntax() == Syntax::Proto2 { 2 } else { 3 });
     if !file.package_name().is_empty() {
         head += &format!("package {};\n", file.package_name());
     }
-    let imports = proto.dependency.iter().zip(0..).map(|(name, index)| {
+    let imports = proto.dependency.iter().take(source.import_count).zip(0..).map(|(name, index)| {
         let public = if proto.public_dependency.contains(&index) { "public " } else { "" };
         format!("import {public}{};\n", quoted(name.as_bytes()))
     });
@@ -31,18 +32,19 @@ pub(super) fn file(file: &FileDescriptor, written: Option<&FileDescriptorProto>)
     sections([
         head,
         printer.ordered(imports, String::clone).concat(),
-        option_lines(&file.options()),
+        printer.option_lines(&[], &file.options()),
         messages
             .map(|one| printer.message(&one))
             .chain(file.enums().map(|one| printer.enumeration(&one)))
             .collect(),
         file.extensions().map(|one| printer.extension(&one)).collect(),
-        file.services().map(|one| service(&one)).collect(),
+        file.services().map(|one| printer.service(&one)).collect(),
     ])
 }
 
 struct Printer<'a> {
     syntax: Syntax,
+    source: &'a Source,
     written: Option<&'a FileDescriptorProto>,
 }
 
@@ -80,14 +82,17 @@ impl Printer<'_> {
         let oneofs = message.oneofs().filter(|oneof| !oneof.is_synthetic()).map(|oneof| {
             let fields = self.ordered(oneof.fields(), FieldDescriptor::number);
             let fields = fields.iter().map(|field| self.field(field)).collect();
-            block(&format!("oneof {}", oneof.name()), &sections([option_lines(&oneof.options()), fields]))
+            block(
+                &format!("oneof {}", oneof.name()),
+                &sections([self.option_lines(oneof.path(), &oneof.options()), fields]),
+            )
         });
         let inclusive = |range: std::ops::Range<u32>| i64::from(range.start)..=i64::from(range.end) - 1;
         let enums = message.child_enums().map(|one| self.enumeration(&one));
         sections([
             self.ranges("reserved", message.reserved_ranges().map(inclusive), FIELD_NUMBER_MAX)
                 + &self.reserved_names(message.reserved_names()),
-            option_lines(&message.options()),
+            self.option_lines(message.path(), &message.options()),
             fields,
             oneofs.collect(),
             self.ranges("extensions", message.extension_ranges().map(inclusive), FIELD_NUMBER_MAX),
@@ -122,14 +127,17 @@ impl Printer<'_> {
             }
             _ => format!("{}{}", self.label(proto), name(field)),
         };
-        self.declaration(&ty, proto, &field.kind(), &field.options())
+        self.declaration(&ty, proto, &field.kind(), self.options(field.path(), &field.options()))
     }
 
     fn extension(&self, extension: &ExtensionDescriptor) -> String {
         let (proto, kind) = (extension.field_descriptor_proto(), extension.kind());
         let ty = format!("{}{}", self.label(proto), type_name(&kind));
         let head = format!("extend .{}", extension.containing_message().full_name());
-        block(&head, &self.declaration(&ty, proto, &kind, &extension.options()))
+        block(
+            &head,
+            &self.declaration(&ty, proto, &kind, self.options(extension.path(), &extension.options())),
+        )
     }
 
     fn label(&self, field: &FieldDescriptorProto) -> &'static str {
@@ -150,9 +158,8 @@ impl Printer<'_> {
         ty: &str,
         field: &FieldDescriptorProto,
         kind: &Kind,
-        own: &DynamicMessage,
+        mut options: Vec<String>,
     ) -> String {
-        let mut options = options(own);
         options.extend(field.default_value.as_ref().map(|default| match kind {
             Kind::String => format!("default = {}", quoted(default.as_bytes())),
             Kind::Bytes => format!("default = \"{default}\""),
@@ -175,13 +182,22 @@ impl Printer<'_> {
         // The first value is the default, so it stays first.
         let values = self.ordered(values.enumerate(), |(index, value)| (*index > 0, value.number()));
         let values = values.iter().map(|(_, value)| {
-            format!("{} = {}{};\n", value.name(), value.number(), bracketed(&options(&value.options())))
+            format!(
+                "{} = {}{};\n",
+                value.name(),
+                value.number(),
+                bracketed(&self.options(value.path(), &value.options()))
+            )
         });
         let ranges =
             enumeration.reserved_ranges().map(|range| i64::from(*range.start())..=i64::from(*range.end()));
         let reserved = self.ranges("reserved", ranges, i32::MAX.into())
             + &self.reserved_names(enumeration.reserved_names());
-        let body = sections([reserved, option_lines(&enumeration.options()), values.collect()]);
+        let body = sections([
+            reserved,
+            self.option_lines(enumeration.path(), &enumeration.options()),
+            values.collect(),
+        ]);
         block(&format!("enum {}", enumeration.name()), &body)
     }
 
@@ -198,37 +214,38 @@ impl Printer<'_> {
         self.ordered(names.map(|name| format!("reserved {};\n", quoted(name.as_bytes()))), String::clone)
             .concat()
     }
-}
 
-fn service(service: &ServiceDescriptor) -> String {
-    let side = |streams, message: MessageDescriptor| {
-        format!("({}.{})", if streams { "stream " } else { "" }, message.full_name())
-    };
-    let methods = service.methods().map(|method| {
-        let input = side(method.is_client_streaming(), method.input());
-        let head = format!(
-            "rpc {} {input} returns {}",
-            method.name(),
-            side(method.is_server_streaming(), method.output())
-        );
-        let options = option_lines(&method.options());
-        if options.is_empty() { format!("{head};\n") } else { block(&head, &options) }
-    });
-    block(
-        &format!("service {}", service.name()),
-        &sections([option_lines(&service.options()), methods.collect()]),
-    )
-}
+    fn service(&self, service: &ServiceDescriptor) -> String {
+        let side = |streams, message: MessageDescriptor| {
+            format!("({}.{})", if streams { "stream " } else { "" }, message.full_name())
+        };
+        let methods = service.methods().map(|method| {
+            let input = side(method.is_client_streaming(), method.input());
+            let head = format!(
+                "rpc {} {input} returns {}",
+                method.name(),
+                side(method.is_server_streaming(), method.output())
+            );
+            let options = self.option_lines(method.path(), &method.options());
+            if options.is_empty() { format!("{head};\n") } else { block(&head, &options) }
+        });
+        block(
+            &format!("service {}", service.name()),
+            &sections([self.option_lines(service.path(), &service.options()), methods.collect()]),
+        )
+    }
 
-/// Returns `name = value` for each option, sorted by name.
-fn options(options: &DynamicMessage) -> Vec<String> {
-    let mut all = assignments(options, |name| format!("({name})"));
-    all.sort_by(|(one, _), (other, _)| one.cmp(other));
-    all.iter().map(|(name, value)| format!("{name} = {value}")).collect()
-}
+    /// Returns `name = value` for each option, sorted by name.
+    fn options(&self, path: &[i32], options: &DynamicMessage) -> Vec<String> {
+        let mut all = assignments(options, |name| format!("({name})"));
+        all.extend(self.source.undefined.get(path).into_iter().flatten().cloned());
+        all.sort_by(|(one, _), (other, _)| one.cmp(other));
+        all.iter().map(|(name, value)| format!("{name} = {value}")).collect()
+    }
 
-fn option_lines(own: &DynamicMessage) -> String {
-    options(own).iter().map(|option| format!("option {option};\n")).collect()
+    fn option_lines(&self, path: &[i32], own: &DynamicMessage) -> String {
+        self.options(path, own).iter().map(|option| format!("option {option};\n")).collect()
+    }
 }
 
 fn bracketed(options: &[String]) -> String {
@@ -276,7 +293,7 @@ fn literal(value: &Value, kind: &Kind) -> String {
     }
 }
 
-fn quoted(bytes: &[u8]) -> String {
+pub(super) fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from('"');
     for chunk in bytes.utf8_chunks() {
         for one in chunk.valid().chars() {
