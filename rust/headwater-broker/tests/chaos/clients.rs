@@ -10,6 +10,7 @@ mod connection;
 mod consumers;
 mod old_versions;
 mod producers;
+mod schemas;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -68,6 +69,7 @@ enum Workload {
     Arbitrary,
     Changes,
     Probes,
+    Schemas,
     /// Some clients of the other workloads use old versions of the protocol.
     OldVersions,
     /// Consumers name a rack. If the nodes have racks, they then read from followers.
@@ -75,7 +77,7 @@ enum Workload {
 }
 
 /// The workloads, with the percentage of the runs that have them.
-const WORKLOADS: [(Workload, u64); 14] = [
+const WORKLOADS: [(Workload, u64); 15] = [
     (Workload::Pairs, 40),
     (Workload::Compaction, 50),
     (Workload::OneAck, 50),
@@ -88,6 +90,7 @@ const WORKLOADS: [(Workload, u64); 14] = [
     (Workload::Arbitrary, 30),
     (Workload::Changes, 25),
     (Workload::Probes, 30),
+    (Workload::Schemas, 25),
     (Workload::OldVersions, 30),
     (Workload::Racks, 50),
 ];
@@ -140,6 +143,12 @@ pub(super) enum Event {
         partition: TopicPartition,
         before: i64,
     },
+    SchemaRegistered {
+        id: i64,
+        schema: String,
+    },
+    /// The id and the schema of each version, read after the last registration of a writer.
+    SchemasListed(Vec<(i64, String)>),
     Reached(Milestone),
 }
 
@@ -243,6 +252,9 @@ impl Client {
                 env.spawn("admin of the changing topic", new().change_topics()),
             ],
             Workload::Probes => vec![env.spawn("sender of probes", new().send_probes())],
+            Workload::Schemas => {
+                (0..3).map(|writer| env.spawn("schema registry", new().register_schemas(writer))).collect()
+            }
             Workload::Racks => Vec::new(),
             Workload::OldVersions => {
                 old_versions::start(self);
@@ -263,6 +275,7 @@ impl Client {
             Workload::ExactlyOnce => Some(self.topic(COPIES, &[segment_ms()])),
             Workload::Bursts => Some(self.topic(BURSTS, &[segment_ms()])),
             Workload::Changes => Some(self.topic(CHANGING, &[segment_ms()])),
+            Workload::Schemas => Some(self.schemas_topic()),
             Workload::LargeBatches => {
                 let codec = ("compression.type", pick(&self.env, &["producer", "producer", "lz4"]));
                 Some(self.topic(BULK, &[("segment.bytes", "1048576"), codec]))

@@ -42,6 +42,8 @@ milestones! {
     /// A node answered a consumer that did not know whether it is the leader.
     ProbeAnswered,
     RedirectedToFollower,
+    /// A schema registry has failed, and another one has continued its registration.
+    RegistrationRepeated,
 }
 
 impl Milestone {

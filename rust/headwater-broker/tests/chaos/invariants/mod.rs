@@ -14,6 +14,7 @@ mod positions_never_move_back;
 mod records_are_copied_once;
 mod replicas_are_identical;
 mod requests_are_answered;
+mod schemas_keep_their_ids;
 mod settings_take_effect;
 mod the_cluster_comes_to_rest;
 mod transactions_are_atomic;
@@ -65,6 +66,7 @@ pub(super) fn all(env: &SimEnv, plan: Plan) -> Vec<Box<dyn Invariant>> {
         Box::<records_are_copied_once::RecordsAreCopiedOnce>::default(),
         Box::<positions_never_move_back::PositionsNeverMoveBack>::default(),
         Box::<deleted_records_stay_deleted::DeletedRecordsStayDeleted>::default(),
+        Box::<schemas_keep_their_ids::SchemasKeepTheirIds>::default(),
         Box::new(settings_take_effect::SettingsTakeEffect),
     ]
 }
