@@ -27,6 +27,9 @@ use crate::partition::{LocalPartitions, Partition, Position};
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a stopping broker looks at its high watermarks.
 const PAUSE: Duration = Duration::from_millis(10);
+/// How long it waits for a fetch response that is due, and how long in all.
+const RESPONSE_TIME: Duration = Duration::from_millis(500);
+const STOP_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The conflicts with the logs of one leader.
 pub(super) struct Conflicts<E: Env> {
@@ -159,5 +162,6 @@ pub(crate) async fn learn_high_watermarks<E: Env>(config: &BrokerConfig, partiti
         }
     };
     // After that, the records are not committed, or their leader is down.
-    let _ = tokio::time::timeout(2 * config.duration("replica.fetch.wait.max.ms"), learning).await;
+    let wait = config.duration("replica.fetch.wait.max.ms") + RESPONSE_TIME;
+    let _ = tokio::time::timeout(wait.min(STOP_DELAY_MAX), learning).await;
 }
