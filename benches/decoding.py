@@ -78,6 +78,10 @@ def main():
             assert len(ours) == count
             assert ours.slice(1, len(theirs)).equals(theirs)
             print(f"{name}: {rate:,.0f} records/s, confluent-kafka {other:,.0f}: {rate / other:.1f}x (aim: {aim}x)")
+            started = time.perf_counter()
+            typed = headwater.scan(name, address, value_format=name, value_schema=flights.schema, columns=["value"])
+            rate = len(pa.table(typed)) / (time.perf_counter() - started)
+            print(f"{name} without inference: {rate:,.0f} records/s: {rate / other:.1f}x")
 
 
 if __name__ == "__main__":
