@@ -47,7 +47,8 @@ class Output:
     def reject(self, rows: pl.DataFrame, cause: BaseException | None = None) -> None:
         """Writes rows with a `REASON` to the dead-letter topic, or raises an error for the first."""
         if self.dead_letters is None:
-            raise record_error(rows, "`Job(..., dead_letters=TOPIC)` sets such records aside") from cause
+            hint = "correct the job's schema or code, or set such records aside with `Job(..., dead_letters=TOPIC)`"
+            raise record_error(rows, hint) from cause
         headers = [
             pl.struct(key=pl.lit(name.removeprefix(PREFIX)), value=pl.col(name).cast(pl.String))
             for name in (REASON, *ORIGIN)

@@ -11,6 +11,7 @@ from headwater._headwater import Admin, scan
 from headwater.errors import AuthorizationError, MisuseError, OffsetError
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._inputs import RECORD_COLUMNS, TOMBSTONE, Repartition, Source, TableSource
+from headwater.streams._mistakes import Sample
 from headwater.streams._node import RAW, REASON, Output
 from headwater.streams._rows import KEY
 from headwater.streams._store import ID, Store
@@ -25,6 +26,7 @@ class Reader:
         self.node, self._settings = node, settings
         self.consumer = settings.consumer(auto_offset_reset=on_gap)
         self._paused: set[int] = set()
+        self._sample = Sample(settings.name, node) if isinstance(node, Source) else None
 
     def assign(self, admin: Admin, tasks: Iterable[Task]) -> None:
         """Continues at the checkpoints of these tasks, after checking that the topic still has those offsets."""
@@ -58,8 +60,14 @@ class Reader:
     def lag(self, partition: int) -> int | None:
         return self.consumer.lag((self.node.topic, partition))
 
+    def warn_of_null_fields(self) -> None:
+        if self._sample:
+            self._sample.report()
+
     def poll(self, timeout: float = 0) -> dict[int, pl.DataFrame]:
         """Returns the records that have arrived, by partition."""
+        if self._sample and self._sample.is_due:
+            self._sample.report()
         if not self.consumer.assignment():
             return {}
         node = self.node
@@ -78,6 +86,8 @@ class Reader:
             records = self._mark_tombstones(records, node)
         else:
             records = records.rename(RECORD_COLUMNS)
+        if self._sample:
+            self._sample.add(records)
         return {partition: part for (partition,), part in records.partition_by("@@partition", as_dict=True).items()}
 
     def _mark_tombstones(self, records: pl.DataFrame, source: Source) -> pl.DataFrame:
@@ -138,6 +148,7 @@ class TableReader(Reader):
                     self._require_one_partition_per_key(changes)
                 self.store.replay(changes)
             yield
+        self.warn_of_null_fields()
 
     def _require_one_partition_per_key(self, changes: pl.DataFrame) -> None:
         """Partitions have no common order, so a key in two of them has no latest value."""

@@ -58,6 +58,7 @@ class Session:
         self._writer = Writer(settings, instance, {node.label for node in plan.nodes if isinstance(node, Sink)})
 
     def close(self) -> None:
+        self.warn_of_null_fields()
         with suppress(HeadwaterError), ExitStack() as clients:
             clients.callback(self._writer.producer.close, 1)
             clients.callback(self._end_restoration)
@@ -121,6 +122,10 @@ class Session:
         self._require_memory()
         self._commit(output, tasks, member)
         return output.counts
+
+    def warn_of_null_fields(self) -> None:
+        for reader in self._readers.values():
+            reader.warn_of_null_fields()
 
     def lag(self) -> int:
         return sum(self._readers[node].lag(p) or 0 for p in self.tasks for node in self._plan.sources)

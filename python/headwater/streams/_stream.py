@@ -14,6 +14,7 @@ from headwater.streams._aggregates import Aggregate
 from headwater.streams._changelog import Restoration
 from headwater.streams._inputs import Repartition, TableSource
 from headwater.streams._joins import TableJoin, WindowJoin
+from headwater.streams._mistakes import warn_of_second_output
 from headwater.streams._node import Node, Output
 from headwater.streams._reader import TableReader
 from headwater.streams._rows import HIDDEN, Duration, milliseconds, record_key, require_columns
@@ -208,6 +209,8 @@ class Stream:
     def to(self, topic: str, *, key: str | Sequence[str] | None = None, timestamp: str | None = None) -> None:
         """Writes each row as a JSON object. A missing topic is created with the partitions and replicas of the input.
 
+        Each call adds an output. The job warns if it already writes rows of the same input to this topic.
+
         Args:
             key: one column, written as text, or several, written as JSON; default: the key that the row has.
             timestamp: the column with the record's timestamp; default: now, so that retention spares old events.
@@ -223,7 +226,9 @@ class Stream:
                     f"the timestamp `{timestamp}` has the type {self.schema[timestamp]}\nhint: cast it to `Datetime`"
                 )
             columns["timestamp"] = pl.col(timestamp)
-        self._job._add(Sink(self._node, topic, columns))
+        sink = Sink(self._node, topic, columns)
+        self._job._add(sink)
+        warn_of_second_output(self._job.name, sink, self._job._nodes)
         self._outputs.append((topic, names))
 
     def state(self) -> pl.DataFrame:

@@ -252,6 +252,7 @@ class Worker(threading.Thread):
                     goal.is_closing = False
                 session.purge()
                 self._warn_of_open_windows(after_ms=0)
+                session.warn_of_null_fields()
                 goal.reached.set()
             yield
 

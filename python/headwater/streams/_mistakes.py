@@ -1,0 +1,98 @@
+"""Warnings about likely mistakes. They are not errors, because a correct job can look the same."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator
+
+import polars as pl
+
+from headwater.streams._inputs import TOMBSTONE, Source, TableSource
+from headwater.streams._node import REASON, Node
+from headwater.streams._topics import log
+from headwater.streams._transforms import Sink
+
+# How long after the first record an optional field has to show a value.
+_SAMPLE_SECONDS = 10
+# The years 2001 to 2096 as seconds, and five weeks of 1970 as milliseconds.
+_LIKELY_SECONDS = 10**9, 4 * 10**9
+
+
+def warn_of_second_output(job: str, sink: Sink, nodes: Iterable[Node]) -> None:
+    """Warns if another sink writes rows of the same input to the same topic, as after a notebook cell ran twice."""
+    others = [node for node in nodes if isinstance(node, Sink) and node is not sink and node.topics == sink.topics]
+    written = {node for other in others for node in other.lineage()}
+    for node in sink.lineage():
+        if node in written and isinstance(node, Source) and not isinstance(node, TableSource):
+            log.warning(
+                "job %s already writes rows of `%s` to `%s`, and now has both outputs; to replace the first, as when "
+                "you run a cell again, make a new `Job`; to keep both without this warning, `merge` the streams",
+                job,
+                node.topic,
+                sink.label,
+            )
+            return
+
+
+class Sample:
+    """Watches the first records of a source for misspelled fields and for event times in seconds."""
+
+    def __init__(self, job: str, source: Source) -> None:
+        self._job, self._source = job, source
+        # The key column gets its values from the record's key.
+        self._fields = [name for name in source.fields if name not in source.key]
+        self._null_fields = [path for path, _ in _leaves(source.empty[self._fields])]
+        self._count = 0
+        self._ends_at = float("inf")
+
+    def add(self, records: pl.DataFrame) -> None:
+        """Takes note of decoded records."""
+        if self._count and not self._null_fields:
+            return
+        records = records.filter(~pl.col(TOMBSTONE), pl.col(REASON).is_null())
+        if len(records) and not self._count:
+            self._ends_at = time.monotonic() + _SAMPLE_SECONDS
+            self._warn_of_seconds(records)
+        self._count += len(records)
+        columns = dict(_leaves(records[self._fields]))
+        self._null_fields = [path for path in self._null_fields if not columns[path].count()]
+
+    @property
+    def is_due(self) -> bool:
+        return time.monotonic() >= self._ends_at
+
+    def report(self) -> None:
+        """Warns once of the fields that have had no value."""
+        if self._count and self._null_fields:
+            log.warning(
+                "job %s: fields are always null in the %s read from `%s`: %s; if they should have values, compare "
+                "their spelling with `headwater.infer_schema`, or pass `key=` for one that is only in the record's key",
+                self._job,
+                "record" if self._count == 1 else f"{self._count:,} records",
+                self._source.topic,
+                ", ".join(f"`{path}`" for path in self._null_fields),
+            )
+            self._null_fields = []
+
+    def _warn_of_seconds(self, records: pl.DataFrame) -> None:
+        if (name := self._source.time_column) is None:
+            return
+        times = records[name].drop_nulls()
+        if len(times) and times.dtype == pl.Int64 and times.is_between(*_LIKELY_SECONDS).all():
+            log.warning(
+                "job %s: the event time `%s` of `%s` looks like seconds, but is read as milliseconds, so it is in "
+                "1970; declare it as `%s timestamp` in the schema, and reset the job",
+                self._job,
+                name,
+                self._source.topic,
+                name,
+            )
+
+
+def _leaves(rows: pl.DataFrame, prefix: str = "") -> Iterator[tuple[str, pl.Series]]:
+    """Yields the columns with their paths, and the fields of structs in place of the structs."""
+    for column in rows:
+        if column.dtype == pl.Struct:
+            yield from _leaves(column.struct.unnest(), f"{prefix}{column.name}.")
+        else:
+            yield prefix + column.name, column
