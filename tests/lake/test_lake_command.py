@@ -6,9 +6,12 @@ import json
 import signal
 import subprocess
 import sys
+import time
+from contextlib import ExitStack
 
 import headwater
 import pytest
+from headwater import lake
 from lakes import Lake
 
 
@@ -46,6 +49,23 @@ def test_the_same_plain_command_continues(directory: Lake, options: list[str]) -
         assert json.loads(run(directory, "--json", *options).stdout)["rows"] == count
     rows = directory.polars().select("partition", "offset").collect().rows()
     assert sorted(rows) == [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1)]
+
+
+def test_two_commands_follow_a_single_export(directory: Lake) -> None:
+    directory.send(4)
+    run(directory, "--value-format", "json")
+    follow = command(directory, "--follow", "--commit-interval", "0.05")
+    with ExitStack() as stack:
+        followers = [stack.enter_context(subprocess.Popen(follow)) for _ in range(2)]
+        for follower in followers:
+            stack.callback(follower.kill)
+        for value in ({"amount": 1}, {"amount": 0.5}):
+            directory.send([value] * 2)
+            while lake.describe(directory.to).records < directory.sent:
+                assert [follower.poll() for follower in followers] == [None, None]
+                time.sleep(0.05)
+    assert directory.export().records == 0
+    directory.check_complete()
 
 
 def test_errors_name_the_flags(directory: Lake) -> None:

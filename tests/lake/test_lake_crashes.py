@@ -14,6 +14,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
+import duckdb
+import pyarrow.parquet as pq
 import pytest
 from botocore.client import BaseClient
 from headwater import Admin, StorageError, lake
@@ -105,6 +107,21 @@ def test_power_fails_at_each_step(new_lake: Callable[..., Lake], tmp_path: Path,
         check_after_crash(local, [0, 1])
         local.export()
         assert local.column("amount") == [1, 1, 0.5, 0.5]
+
+
+def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    def read_as_after_a_kill(_: int) -> None:
+        seen.update(amount for (amount,) in duckdb.sql(f"SELECT amount FROM '{directory.to}/*/*.parquet'").fetchall())
+        assert seen <= {1, 19.99}
+        assert set(pq.read_table(directory.to)["amount"].to_pylist()) <= seen
+
+    seen: set[float] = set()
+    directory.send([{"amount": 1}] * 2, days=[0, 1])
+    directory.export(partition_by="timestamp")
+    directory.send([{"amount": 19.99}] * 2, days=[1, 2])
+    monkeypatch.setattr(os, "fsync", read_as_after_a_kill)
+    directory.export()
+    assert seen == {1, 19.99}
 
 
 class Killed(BaseException):

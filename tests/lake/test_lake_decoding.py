@@ -95,3 +95,20 @@ def test_names_that_a_format_cannot_have(new_lake: Callable[..., Lake]) -> None:
         iceberg.export()
     with pytest.raises(MisuseError, match="without `%`"):
         lake.export(iceberg.topic, iceberg.target, f"{iceberg.to}%20", format="delta")
+
+
+def test_a_column_keeps_its_field(directory: Lake) -> None:
+    for value in ({"topic": "a"}, {"value_topic": "b", "topic": "a"}):
+        directory.send([value])
+        directory.export(sample=10)
+    directory.send([value])
+    for schema, message in [
+        ("n long, value_topic string", "`value_topic` holds the field `topic`"),
+        ("n long, value_topic string, topic string", "`value_topic` holds the field `topic`"),
+        ("N long", "`n` and `N` differ only in case"),
+    ]:
+        with pytest.raises(MisuseError, match=message):
+            directory.export(value_schema=schema)
+    directory.export(value_schema="topic string, value_topic string, n long")
+    assert directory.column("value_topic") == ["a"] * 3
+    assert directory.column("value_value_topic") == [None, "b", "b"]

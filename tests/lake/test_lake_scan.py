@@ -65,3 +65,16 @@ def test_mistakes(directory: Lake) -> None:
     directory.send([{"n": "text"}])
     with pytest.raises(headwater.CorruptRecordError):
         headwater.Topic(directory.topic, directory.target).to_polars(lake=directory.to)
+
+
+@pytest.mark.parametrize(("old", "new"), [({"text": "x" * 2000}, {}), ({}, {f"f{at}": 1 for at in range(250)})])
+def test_small_files_do_not_become_large_batches(
+    directory: Lake, monkeypatch: pytest.MonkeyPatch, old: dict[str, Any], new: dict[str, Any]
+) -> None:
+    monkeypatch.setattr("headwater.lake._files.DECODED_BYTES_MAX", 100_000)
+    directory.send([old] * 200)
+    directory.export(batch_size=10)
+    directory.send([new])
+    rows = pa.table(headwater.scan(directory.topic, directory.target, lake=directory.to))
+    assert len(rows) == 201
+    assert max(batch.nbytes for batch in rows.to_batches()) < 200_000

@@ -56,6 +56,13 @@ def _wider_fields(old: Iterable[pa.Field], new: Iterable[pa.Field], parent: str)
     fields = {field.name: field.type for field in old}
     for field in new:
         fields[field.name] = _wider(fields.get(field.name, field.type), field.type, parent + field.name)
+    spellings: dict[str, str] = {}
+    for name in fields:
+        if (first := spellings.setdefault(name.lower(), name)) != name:
+            raise MisuseError(
+                f"the columns `{parent}{first}` and `{parent}{name}` differ only in case, so readers would confuse "
+                f"them; name `{first}` first in value_schema"
+            )
     return list(fields.items())
 
 
@@ -94,6 +101,11 @@ def _paths(type: pa.DataType, path: str = "") -> Iterator[tuple[str, pa.DataType
     for field in map(type.field, range(type.num_fields)):
         yield path + field.name, field.type
         yield from _paths(field.type, f"{path}{field.name}.")
+
+
+def null_row_bytes(schema: pa.Schema) -> int:
+    """Returns an upper bound for the memory of a row of nulls. The widest type is a decimal."""
+    return sum(16 for _ in _paths(pa.struct(schema)))
 
 
 def unfilled(table: pa.Schema, records: pa.Schema) -> list[str]:

@@ -121,19 +121,25 @@ class ParquetDirectory(Table):
             names = self._store.names(STAGED)
             left = {f"{STAGED}/{name}" for name in names if int(name.split("-")[0]) <= self._manifest["commit"]}
             folders: dict[str, dict[str, str]] = defaultdict(dict)
+            added: dict[str, str] = {}
+            old = set(self._manifest["replaced"])
+            is_merge = not old <= self._manifest["files"].keys()
             for path, staged in self._manifest["staged"].items():
                 if staged in left:
-                    folders[dirname(path)][path] = staged
-            # Readers take the columns from the first file, so it gets new columns last.
+                    (folders[dirname(path)] if is_merge or path in old else added)[path] = staged
+            # Readers take the columns from the first file, so it gets new columns last. New records come after that,
+            # because DuckDB would round their values to the old types.
             for folder in sorted(folders, reverse=True):
                 self._publish(folder, folders[folder])
+            for path, staged in added.items():
+                self._store.move(staged, path)
             for staged in left:
                 self._store.delete(staged)
 
     def _publish(self, folder: str, staged: dict[str, str]) -> None:
         replaced = {path for path in self._manifest["replaced"] if dirname(path) == folder}
         removed = {path for path in replaced if path not in self._manifest["files"]}
-        if replaced and isinstance(self._store, LocalStore):
+        if isinstance(self._store, LocalStore):
             try:
                 _exchange_folder(self._store, folder, staged, removed)
                 return
@@ -143,7 +149,7 @@ class ParquetDirectory(Table):
         # In this order, readers miss rows for a moment, but never see one twice.
         for path in removed:
             self._store.delete(path)
-        for path in sorted(staged, key=lambda path: (path in replaced, path), reverse=True):
+        for path in sorted(staged, reverse=True):
             self._store.move(staged[path], path)
 
 

@@ -19,8 +19,9 @@ from headwater.lake._table import State
 
 OnDataLoss = Literal["fail", "warn"]
 
+SCHEMAS = ("value_schema", "key_schema")
 # Options that a later export may change. Any other change would mix two meanings in one table.
-CHANGEABLE = ("value_schema", "key_schema", "bad_rows", "sample", "columns", "schema_registry")
+CHANGEABLE = (*SCHEMAS, "bad_rows", "sample", "columns", "schema_registry")
 ERROR_COLUMNS = ("value_error", "value_raw", "key_error", "key_raw")
 GAPS_SHOWN_MAX = 8
 
@@ -43,10 +44,11 @@ class Source:
         self._stored: dict[str, Any] = json.loads(to_json(options))
         self._selection = selection
 
-    def _scan(self, stored: dict[str, Any], **bounds: Any) -> Scan:
+    def _scan(self, stored: dict[str, Any], **changes: Any) -> Scan:
+        options = stored | self._given | changes
         # JSON has turned the pair of a schema file and columns into a list.
-        pairs = {name: tuple(stored[name]) for name in ("value_schema", "key_schema") if type(stored.get(name)) is list}
-        return scan(self.topic, self._target, **(stored | pairs | self._given), **bounds)
+        pairs = {name: tuple(options[name]) for name in SCHEMAS if type(options.get(name)) is list}
+        return scan(self.topic, self._target, **(options | pairs))
 
     def first_state(self, start: Any, partition_by: str | None) -> State:
         """Returns the state of a new table."""
@@ -65,7 +67,11 @@ class Source:
                 raise MisuseError(f"the table was exported with a {name} that it cannot store; pass it again")
             if name not in CHANGEABLE:
                 check_unchanged(name, state.options.get(name), value)
-        return state.options | self._stored
+        options = dict(state.options)
+        if self._stored.get("value_schema") not in (None, options.get("value_schema")):
+            # A scan rejects it together with chosen columns.
+            options.pop("sample", None)
+        return options | self._stored
 
     def compare(self, state: State, table_gap: str | None) -> tuple[State, dict[int, int]]:
         """Returns the state to continue from, after any gap that the user accepts, and the ends of the partitions."""
@@ -91,7 +97,32 @@ class Source:
         self.report(gaps)
         if not is_recreated and state.offsets.keys() - offsets.keys():
             raise OffsetError(f"the broker does not list all partitions of `{self.topic}` yet", retriable=True)
+        if state.options.get("value_schema") not in (options.get("value_schema"), REQUIRED):
+            self._check_same_fields(state, options, ends)
         return replace(state, topic_id=topic_id, offsets=offsets, options=options), ends
+
+    def _check_same_fields(self, state: State, options: dict[str, Any], ends: dict[int, int]) -> None:
+        """The column `value_key` can hold the field `key` or `value_key`. A new schema must not change which."""
+
+        def fields(**changes: Any) -> dict[str, str]:
+            nothing = self._scan(options, start=ends, end=ends, columns=["value"], **changes)
+            nothing._infer_after(state.inference)
+            return dict(zip(nothing.columns, pa.schema(nothing.value_schema or []).names, strict=False))
+
+        prefixed = [name for name in state.schema.names if name.startswith("value_") and name not in ERROR_COLUMNS]
+        if not prefixed:
+            return
+        try:
+            before = fields(value_schema=state.options.get("value_schema"))
+        except MisuseError:
+            # The file of the earlier schema is gone.
+            return
+        for column, field in fields().items():
+            if column in prefixed and before.get(column, field) != field:
+                raise MisuseError(
+                    f"the column `{column}` holds the field `{before[column]}`, but would get the field `{field}`; "
+                    "in value_schema, name the fields as the records do, in the order of the table"
+                )
 
     def report(self, gaps: list[str]) -> None:
         if not gaps:
