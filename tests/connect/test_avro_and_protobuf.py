@@ -7,7 +7,7 @@ import debezium
 import headwater
 import pyarrow as pa
 import pytest
-from confluent_kafka.schema_registry import SchemaRegistryClient, header_schema_id_serializer
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
 from confluent_kafka.schema_registry.avro import AvroSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from debezium import avro
@@ -82,3 +82,31 @@ def test_a_topic_that_moves_from_json_to_avro(pipeline, broker, pg):
     sink = SqlSink(url=pg.url, topic=pipeline.name, table="t", value_format="avro", dead_letter=pipeline.dead)
     assert pipeline.run(sink).dead_letters == 1
     assert pg("select * from t") == [(1, None), (2, datetime(1970, 1, 1, microsecond=1))]
+
+
+def test_fields_keep_names_that_a_scan_changes(pipeline, broker, pg):
+    first = {"n": 0, "value_key": 1, "offset": 2}
+    second = {"key": 3, "value_error": 4, "value_raw": 5, "N": 6} | first
+    with headwater.Producer(broker) as producer:
+        producer.send_arrow(pipeline.name, pa.Table.from_pylist([first]), value_format="avro")
+        producer.flush()
+        with pipeline.start(SqlSink(url=pg.url, topic=pipeline.name, table="t", value_format="avro")) as runner:
+            runner.catch_up()
+            producer.send_arrow(pipeline.name, pa.Table.from_pylist([second]), value_format="avro")
+            producer.flush()
+            runner.catch_up()
+    assert pg("select json_strip_nulls(to_json(t)) from t") == [(first,), (second,)]
+
+
+def test_json_schema_values_do_not_depend_on_other_records(pipeline, broker, pg):
+    with SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
+        number = registry.register_schema(f"{pipeline.name}-value", Schema('{"type": "object"}', "JSON"))
+    prefix = b"\0" + number.to_bytes(4, "big")
+    rows = [{"n": 1, "doc": {"a": 1}}, {"n": 2, "doc": {"a": "x", "b": [1, "y"]}}, {"n": 2.5, "doc": {}}]
+    records = [(prefix + b'"k%d"' % at, prefix + json.dumps(row).encode()) for at, row in enumerate(rows)]
+    sink = SqlSink(url=pg.url, topic=pipeline.name, table="t", mode="upsert", key=["id"], value_format="json-schema")
+    for start, end in ((0, 2), (2, 3)):
+        pipeline.send(*records[start:end])
+        pipeline.run(sink)
+        expected = [(row | {"id": f"k{at}"},) for at, row in enumerate(rows[:end])]
+        assert pg("select to_json(t) from t order by id") == expected

@@ -10,7 +10,7 @@ import debezium
 import headwater
 import pytest
 from cluster import until
-from headwater.connect import Context, PipelineError, PostgresSource, SqlSink, _replication
+from headwater.connect import Context, PipelineError, PostgresSource, SqlSink, _postgres, _replication
 from pipelines import Pipeline, interrupted
 from services import Postgres
 
@@ -52,6 +52,7 @@ def test_rows_that_share_a_deferrable_key_are_not_lost(pipeline, pg, source, sin
     [
         (["alter table t rename n to m"], "`n` was renamed to `m`"),
         (["alter table t alter n type int using n * 2"], "`n` was altered"),
+        (["alter table t alter n type int using 2", "alter table t alter n set default 0", "vacuum full t"], "altered"),
         (["alter table t drop constraint t_pkey, add primary key (id, n)"], "key was changed"),
         (["alter table t detach partition low"], "detached"),
         (["insert into high values (10, 0)", ATTACH], "with rows was attached"),
@@ -109,7 +110,52 @@ def test_truncate_empties_a_copy_once(pipeline, pg, source, sink, monkeypatch):
     with headwater.Admin(pipeline.target) as admin:
         admin.create_partitions(sink.topic, 2)
     with pytest.raises(PipelineError, match="several partitions"):
-        pipeline.run(replace(sink, table="other"), "-other")
+        pipeline.run(replace(sink, table="other", on_truncate="delete"), "-other")
+    assert "several partitions" in pipeline.run(replace(sink, table="other"), "-other").warnings[0]
+
+
+def test_truncate_does_not_stop_at_a_compacted_topic(pipeline, pg, source, sink):
+    with headwater.Admin(pipeline.target) as admin:
+        admin.create_topic(sink.topic, config={"cleanup.policy": "compact"})
+    pg("create table t (id int primary key)")
+    pipeline.run(source)
+    pg("truncate t; insert into t values (1)")
+    status = pipeline.run(source)
+    assert status.records == 1
+    assert "compacted" in status.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("statements", "warning"),
+    [
+        (["alter table t alter note type varchar(9)", "vacuum full t", "reindex table concurrently t"], "^$"),
+        (["alter table t alter note set default ''", "truncate t; insert into t values (2)"], "^$"),
+        (["alter table t alter id type bigint"], "`id` was widened"),
+    ],
+)
+def test_maintenance_does_not_stop_the_pipeline(pipeline, pg, source, statements, warning):
+    for statement in ("create table t (id int primary key, note varchar(5))", "insert into t values (1)"):
+        pg(statement)
+        pipeline.run(source)
+    for statement in statements:
+        pg(statement)
+    assert re.search(warning, "".join(pipeline.run(source).warnings))
+
+
+def test_a_snapshot_continues_after_a_key_of_a_composite_type(pipeline, pg, source, monkeypatch):
+    monkeypatch.setattr(_postgres, "SNAPSHOT_COMMIT_SECONDS", 0)
+    monkeypatch.setattr(_postgres, "BATCH_RECORDS_MAX", 2)
+    pg("create type pair as (a int, b text); create table t (id pair primary key)")
+    pg("insert into t select (n, 'x')::pair from generate_series(8, 10) n")
+    assert pipeline.run(interrupted(source, 1)).records == 3
+
+
+def test_a_renamed_enum_value_stops_the_pipeline(pipeline, pg, source):
+    pg("create type state as enum ('new'); create table t (id int primary key, states state[])")
+    pipeline.run(source)
+    pg("alter type state rename value 'new' to 'open'")
+    with pytest.raises(PipelineError, match="`new` was renamed to `open`"):
+        pipeline.run(source)
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ import psycopg2
 import pytest
 from cluster import until
 from headwater.connect import Context, PipelineError, SqlSink, SqlSource, _sql_source
-from pipelines import interrupted
+from pipelines import Pipeline, SqliteFile, interrupted
 
 
 def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):
@@ -193,3 +193,33 @@ def test_a_full_batch_among_rows_that_are_read_again(sql, monkeypatch, ties_max)
             position = batch.position or position
             sent += [message.key["id"] for message in batch.messages]
     assert sent == [2, 4, 6, 1, 3, 7]
+
+
+@pytest.mark.parametrize("other", ["pipeline", "source table", "earlier rows"])
+def test_truncate_keeps_the_rows_of_others(pipeline, tmp_path, other):
+    def event(op, table, id=None):
+        return None, {"op": op, "source": {"table": table}, "after": id and {"id": id}}
+
+    sql = SqliteFile(tmp_path / "db")
+    sql("create table t (id int primary key)")
+    settings = {"url": sql.url, "table": "t", "mode": "upsert"}
+    if other == "earlier rows":
+        sql("insert into t values (2)")
+    pipeline.send(event("c", "east", 1))
+    pipeline.run(SqlSink(topic=pipeline.name, **settings))
+    if other != "earlier rows":
+        second = Pipeline(pipeline.target, f"{pipeline.name}-west") if other == "pipeline" else pipeline
+        second.send(event("c", "west", 2))
+        second.run(SqlSink(topic=second.name, **settings))
+    pipeline.send(event("t", "east"))
+    assert "truncate event was skipped" in str(pipeline.run(SqlSink(topic=pipeline.name, **settings)).warnings)
+    assert sql("select id from t order by id") == [(1,), (2,)]
+    pipeline.send(event("t", "east"))
+    pipeline.run(SqlSink(topic=pipeline.name, on_truncate="delete", **settings))
+    assert sql("select id from t") == []
+
+
+def test_nan_does_not_become_null(pipeline, sql):
+    pipeline.send((None, {"n": float("nan")}))
+    pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t"))
+    assert sql("select cast(n as text) from t") == [("NaN",)]

@@ -9,10 +9,11 @@ from typing import Any, NamedTuple
 
 from headwater._headwater import __version__
 from headwater.connect._connector import Context, Message
-from headwater.connect._database import MARK, Postgres, Row, marks, quote, quote_table
+from headwater.connect._database import MARK, Postgres, Row, quote, quote_table
 from headwater.connect._json import dumps
 from headwater.connect._pgoutput import Relation, Values
 from headwater.connect._postgres_types import logical, look_up, member
+from headwater.errors import HeadwaterError
 
 _VISIBLE_SECONDS_MAX = 10
 _SNAPSHOT = {"allowed": "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental"}
@@ -66,7 +67,7 @@ class Events:
     """Encodes the events of one version of a table. The JSON that they all share is encoded once."""
 
     def __init__(self, database: Postgres, context: Context, options: Options, relation: Relation) -> None:
-        self._database, self._warn, self._options = database, context.warn, options
+        self._database, self._warn, self._admin, self._options = database, context.warn, context.admin, options
         self.table = f"{relation.schema}.{relation.name}"
         sql = f"""select nspname || '.' || relname, relkind = 'r' from pg_class c, pg_namespace n
             where c.oid = {MARK} and n.oid = relnamespace"""
@@ -107,7 +108,9 @@ class Events:
         return f"select array[{', '.join(texts)}]::text[] from {self._from} where ({self._options.row_filter})"
 
     def _key_is(self, operator: str) -> str:
-        return f"and ({quote(*self.key)}) {operator} ({marks(len(self.key))})"
+        # PostgreSQL cannot infer the type of a parameter that is compared with a composite value.
+        values = ", ".join(f"case when false then {quote(name)} else {MARK} end" for name in self.key)
+        return f"and ({quote(*self.key)}) {operator} ({values})"
 
     def key_texts(self, values: Values) -> Row:
         row = dict(zip(self._types, values, strict=True))
@@ -119,10 +122,20 @@ class Events:
         return self._database.arrays(f"{self._select()} {self._key_is('>') if after else ''} {order}", *after.values())
 
     def truncated(self, transaction: Transaction, lsn: int) -> list[Message]:
-        if self._options.truncates:
+        if self._options.truncates and not self._is_compacted():
             return [self._event("t", None, None, _origin(transaction, lsn, "false"))]
-        self._warn(f"`{self.table}` was truncated, and `truncates` is false: copies of the table keep their rows")
+        reason = "its topic is compacted" if self._options.truncates else "`truncates` is false"
+        self._warn(f"`{self.table}` was truncated, and {reason}: copies of the table keep their rows")
         return []
+
+    def _is_compacted(self) -> bool:
+        try:
+            policy = self._admin.describe_config(self._topic)["cleanup.policy"].value if self._admin else None
+        except HeadwaterError as error:
+            if error.code in ("UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_AUTHORIZATION_FAILED"):
+                return False
+            raise
+        return "compact" in (policy or "")
 
     def read(self, values: Values, transaction: Transaction, lsn: int, snapshot: str) -> Message:
         """Returns the event for a row of the snapshot."""

@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any, TypeAlias
 
-from headwater._headwater import Admin, Broker, Consumer, Producer
+from headwater._headwater import Admin, Broker, Consumer, InferredSchema, Producer, infer_schema
 from headwater.connect._json import dumps
 from headwater.errors import BrokerError, TimedOutError
 
@@ -48,6 +48,9 @@ class Cluster:
 
     def consumer(self, **settings: Any) -> Consumer:
         return Consumer(self.target, isolation_level="read_committed", **self.config | settings)
+
+    def infer_schema(self, topic: str, **options: Any) -> InferredSchema:
+        return infer_schema(topic, self.target, config=self.config or None, **options)
 
     def create(self, topic: str, partitions: int | None = 1, config: Mapping[str, Any] = _COMPACTED) -> None:
         """Creates a topic unless it exists, in which case the right to create topics is not needed."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
-from headwater._headwater import Consumer, Record
+from headwater._headwater import Admin, Consumer, InferredSchema, Record, infer_schema
 from headwater.errors import HeadwaterError, TransactionError
 
 if TYPE_CHECKING:
@@ -70,12 +70,16 @@ class Context(NamedTuple):
         position: the position that was stored in the cluster when this attempt started; empty at first.
         warn: logs a message and shows it in the status.
         consumer: creates a consumer of the cluster from further settings. The connector must close it.
+        infer_schema: `headwater.infer_schema` for the cluster, without the argument `target`.
+        admin: the runner's client of the cluster. The connector must not close it.
     """
 
     name: str
     position: Mapping[str, Any]
     warn: Callable[[str], None]
     consumer: Callable[..., Consumer] = Consumer
+    infer_schema: Callable[..., InferredSchema] = infer_schema
+    admin: Admin | None = None
 
 
 @dataclass(kw_only=True)

@@ -6,6 +6,7 @@ each other's file locks, which can corrupt a database that the program also open
 
 from __future__ import annotations
 
+import math
 import re
 import sqlite3
 import time
@@ -196,6 +197,9 @@ class Sqlite(Database):
 def _for_sqlite(value: Any) -> Any:
     if isinstance(value, dict | list):
         return document(value)
+    if isinstance(value, float) and math.isnan(value):
+        # SQLite would store null.
+        return "NaN"
     return str(value) if isinstance(value, Decimal) else value
 
 

@@ -6,24 +6,22 @@ of the sink.
 
 from __future__ import annotations
 
-import re
 import time
-from collections.abc import Callable
 from datetime import date
 from datetime import time as time_of_day
 from typing import Any, Literal
 
 from headwater._extras import require
-from headwater._headwater import Consumer, Record
-from headwater.connect._connector import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, place
+from headwater._headwater import Record
+from headwater.connect._connector import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Context, place
 from headwater.connect._rows import EVENT_FIELDS
 
 Format = Literal["json", "avro", "protobuf", "json-schema"]
 Part = Literal["key", "value"]
 
 _READ_SECONDS_MAX = 60
-# The prefix that `poll_arrow` gives to fields with the name of a record column.
-_PREFIX = re.compile(r"^value_(?=(?i:key|value|topic|partition|offset|timestamp|timestamp_type|headers)$)")
+# By the first byte: a number or a GUID follows it.
+_SCHEMA_ID_BYTES = {b"\0": 5, b"\1": 17}
 # By the function `is_...` of `pyarrow.types`.
 _TYPES = {
     "boolean": "boolean",
@@ -40,17 +38,24 @@ _TYPES = {
 
 def names_schema(record: Record, part: Part) -> bool:
     data = getattr(record, part)
-    return data is not None and (data.startswith((b"\0", b"\1")) or f"__{part}_schema_id" in dict(record.headers))
+    return data is not None and (data[:1] in _SCHEMA_ID_BYTES or f"__{part}_schema_id" in dict(record.headers))
+
+
+def json_text(data: bytes) -> bytes:
+    """Removes the id of a JSON Schema. A `Decoder` would change values to give all records the same type."""
+    return data[_SCHEMA_ID_BYTES.get(data[:1], 0) :]
 
 
 class Decoder:
     """Decodes the keys or the values of records, a poll at a time."""
 
-    def __init__(self, connect: Callable[..., Consumer], part: Part, format: Format, registry: Any) -> None:
-        self._arrow, self._part = require("pyarrow", "lake"), part
-        self._consumer = connect(fetch_max_bytes=BATCH_BYTES_MAX, fetch_max_wait_ms=50)
-        self._options = {f"{part}_format": format, "schema_registry": registry, "bad_rows": "column"}
-        self._rows: dict[tuple[int, int], dict[str, Any]] = {}
+    def __init__(self, context: Context, part: Part, format: Format, registry: Any) -> None:
+        self._arrow, self._part, self._context = require("pyarrow", "lake"), part, context
+        self._consumer = context.consumer(fetch_max_bytes=BATCH_BYTES_MAX, fetch_max_wait_ms=50)
+        self._options = {f"{part}_format": format, "schema_registry": registry}
+        # The name of the field in each column.
+        self._names: dict[str, str] = {}
+        self._rows: dict[tuple[int, int], tuple[dict[str, Any], str | None]] = {}
         self._types: dict[str, str] = {}
 
     def close(self) -> None:
@@ -60,8 +65,8 @@ class Decoder:
         """Returns the content and the types of its columns, or raises `ValueError`. A plain key has the name ""."""
         if (record.partition, record.offset) not in self._rows:
             self._read(record)
-        row = self._rows.pop((record.partition, record.offset))
-        if error := row.pop(f"{self._part}_error"):
+        row, error = self._rows.pop((record.partition, record.offset))
+        if error:
             raise ValueError(error)
         return _plain(row["key"] if self._part == "key" else row), self._types
 
@@ -73,20 +78,36 @@ class Decoder:
         deadline, batch = time.monotonic() + _READ_SECONDS_MAX, None
         while not batch and time.monotonic() < deadline:
             columns = ["offset", self._part]
-            batch = consumer.poll_arrow(max_records=BATCH_RECORDS_MAX, timeout=1, columns=columns, **self._options)
+            batch = consumer.poll_arrow(
+                max_records=BATCH_RECORDS_MAX, timeout=1, columns=columns, bad_rows="column", **self._options
+            )
         if not batch or (table := self._arrow.table(batch))["offset"][0].as_py() != record.offset:
             # Compaction may have removed it, and then the next attempt does not see it either.
             raise ConnectionError(f"cannot read {place(record)} again to decode it")
         places = [(record.partition, offset) for offset in table["offset"].to_pylist()]
-        table = table.drop_columns(["offset", f"{self._part}_raw"])
-        table = table.rename_columns([_PREFIX.sub("", name) for name in table.column_names])
+        errors = table[f"{self._part}_error"].to_pylist()
+        table = table.drop_columns(["offset", f"{self._part}_error", f"{self._part}_raw"])
+        table = table.rename_columns(self._field_names(table.column_names, record, places[-1][1] + 1))
         table = table.cast(self._arrow.schema(self._in_micros(self._arrow.struct(table.schema))), safe=False)
-        self._rows = dict(zip(places, table.to_pylist(maps_as_pydicts="lossy"), strict=True))
+        rows = table.to_pylist(maps_as_pydicts="lossy") or [{} for _ in places]
+        self._rows = dict(zip(places, zip(rows, errors, strict=True), strict=True))
         kinds = {field.name: field.type for field in table.schema}
         if self._part == "key" or kinds.keys() >= EVENT_FIELDS:
             row = kinds["key" if self._part == "key" else "after"]
             kinds = {field.name: field.type for field in row} if self._arrow.types.is_struct(row) else {"": row}
         self._types = {name: self._sql_type(kind) for name, kind in kinds.items()}
+
+    def _field_names(self, columns: list[str], first: Record, end: int) -> list[str]:
+        """A poll puts `value_` before a name that is taken. Only the schema has the real names."""
+        names = added = [column for column in columns if column not in self._names]
+        if any(column.startswith("value_") for column in added):
+            polled = {"partitions": [first.partition], "start": first.offset, "end": end}
+            fields = self._context.infer_schema(first.topic, **polled, **self._options).names
+            names = [name for name in fields if name not in self._names.values()]
+            if len(names) != len(added) or not all(map(str.endswith, added, names)):
+                raise ConnectionError(f"the records after {place(first)} were compacted while they were decoded")
+        self._names.update(zip(added, names, strict=True))
+        return [self._names[column] for column in columns]
 
     def _in_micros(self, kind: Any) -> Any:
         """Neither Python nor PostgreSQL has nanoseconds."""

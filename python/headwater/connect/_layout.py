@@ -10,12 +10,16 @@ from typing import TypedDict
 
 from headwater.connect._database import MARK, Postgres
 
+_WIDER = {("smallint", "integer"), ("smallint", "bigint"), ("integer", "bigint")}
 _TREE = f"""with recursive tree(id, attached) as (select {MARK}::oid, null::text union all
         select inhrelid, i.xmin::text from tree, pg_inherits i, pg_class c
         where inhparent = id and c.oid = inhrelid and relispartition)
     select json_build_object(
-        'columns', (select coalesce(json_object_agg(attnum, array[attname::text, xmin::text]), '{{}}')
+        'columns', (select coalesce(json_object_agg(attnum, json_build_array(attname, xmin, atttypid::regtype)), '{{}}')
             from pg_attribute where attrelid = root.oid and attnum > 0 and not attisdropped),
+        'labels', (select coalesce(json_object_agg(oid, enumlabel), '{{}}') from pg_enum where enumtypid in (
+            select unnest(array[t.oid, typelem, typbasetype]) from pg_attribute, pg_type t
+            where attrelid = root.oid and t.oid = atttypid)),
         'key', (select (indkey::int2[])[:indnkeyatts - 1] from pg_index
             where indrelid = root.oid and (indisprimary or indisreplident) order by indisreplident desc limit 1),
         'partitions', (select coalesce(json_object_agg(id, attached), '{{}}') from tree where id <> root.oid),
@@ -26,8 +30,10 @@ _TREE = f"""with recursive tree(id, attached) as (select {MARK}::oid, null::text
 class Layout(TypedDict):
     """The catalog's view of a table, by column number and OID."""
 
-    # The name, and the transaction that has last altered the column.
+    # The name, the transaction that has last altered the column, and the type.
     columns: dict[str, list[str]]
+    # The values of the enums that the columns use.
+    labels: dict[str, str]
     key: list[int] | None
     # The transaction that has attached the partition.
     partitions: dict[str, str]
@@ -41,16 +47,24 @@ def read_layout(database: Postgres, oid: int) -> Layout | None:
     return layout
 
 
-def breaking_changes(database: Postgres, oid: int, old: Layout, new: Layout) -> Iterator[str]:
-    """Describes the changes after which copies of the table must be rebuilt."""
+def breaking_changes(database: Postgres, oid: int, old: Layout, new: Layout, compared: int) -> Iterator[str]:
+    """Describes the changes after which copies must be rebuilt. `old` includes all transactions before `compared`."""
     if old["key"] != new["key"]:
         yield "the key was changed"
-    for number, (name, altered) in old["columns"].items():
-        name_now, altered_now = new["columns"].get(number, (name, altered))
+    for number, (name, altered, kind) in old["columns"].items():
+        name_now, altered_now, kind_now = new["columns"].get(number, (name, altered, kind))
         if name_now != name:
             yield f"the column `{name}` was renamed to `{name_now}`"
-        elif altered_now != altered and _rewritten(old, new):
-            yield f"the column `{name}` was altered and the table rewritten"
+        elif altered_now != altered and _rewritten(old, new) and (kind, kind_now) not in _WIDER:
+            # A conversion writes every row again. `VACUUM FULL` and `CLUSTER` keep the transactions of rows.
+            if _has_row(database, oid, f"age(xmin) > age('{compared}'::xid) and age('{compared}'::xid) >= 0"):
+                continue
+            # Later rows have events, as after `TRUNCATE`. But these do not remove the rows with the old keys.
+            if int(number) in (new["key"] or ()) or _has_row(database, oid, f"age(xmin) >= age('{altered_now}'::xid)"):
+                yield f"the column `{name}` was altered and the table rewritten"
+    for number, label in old["labels"].items():
+        if (label_now := new["labels"].get(number, label)) != label:
+            yield f"the enum value `{label}` was renamed to `{label_now}`"
     if old["partitions"].items() - new["partitions"].items():
         yield "a partition was detached or dropped"
     if any(_came_with_rows(database, oid, each) for each in new["partitions"].keys() - old["partitions"].keys()):
@@ -61,6 +75,9 @@ def other_changes(database: Postgres, oid: int, old: Layout, new: Layout) -> Ite
     """Describes the changes that are routine, but may also leave copies different."""
     for number in old["columns"].keys() - new["columns"].keys():
         yield f"the column `{old['columns'][number][0]}` was dropped, but copies keep its values"
+    for number, (name, _, kind) in new["columns"].items():
+        if number in old["columns"] and (old["columns"][number][2], kind) in _WIDER:
+            yield f"the column `{name}` was widened to `{kind}`; rebuild the copies if `USING` has changed its values"
     sql = f"select atthasmissing from pg_attribute where attrelid = any({MARK}::oid[]) and attname = {MARK}"
     for number in new["columns"].keys() - old["columns"].keys():
         name = new["columns"][number][0]
@@ -76,12 +93,17 @@ def _rewritten(old: Layout, new: Layout) -> set[str]:
 
 def _came_with_rows(database: Postgres, oid: int, partition: str) -> bool:
     """Looks for a row that was written before the partition was attached. Later rows have events."""
-    sql = f"""select {MARK}::regclass::text, coalesce(pg_get_partition_constraintdef(inhrelid), 'true'),
+    sql = f"""select coalesce(pg_get_partition_constraintdef(inhrelid), 'true'),
         i.xmin, i.cmin, t.xmin from pg_inherits i, pg_type t where inhrelid = {MARK} and typrelid = inhrelid"""
-    for table, bounds, attached, command, created in database.execute(sql, oid, partition):
+    for bounds, attached, command, created in database.execute(sql, partition):
         earlier = f"xmin = '{attached}' and cmin::text::bigint < {command}"
         if created != attached:
             earlier += f" or age(xmin) > age('{attached}'::xid)"
         # Through the parent, because partitions do not inherit the right to read.
-        return bool(database.value(f"select true from {table} where ({bounds}) and ({earlier}) limit 1"))
+        return _has_row(database, oid, f"({bounds}) and ({earlier})")
     return False
+
+
+def _has_row(database: Postgres, oid: int, condition: str) -> bool:
+    table = database.value(f"select {MARK}::regclass::text", oid)
+    return bool(database.value(f"select true from {table} where {condition} limit 1"))

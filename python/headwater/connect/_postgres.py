@@ -8,7 +8,7 @@ The entry `phase` of the position tells a restart what to do:
     stream     continue at the entry `at`
 
 The entry `tables` has the OID of each table, because a name can move to another table. `layout TABLE` is what
-`_layout` compares with the catalog.
+`_layout` compares with the catalog, and includes all transactions before the entry `compared`.
 """
 
 from __future__ import annotations
@@ -61,8 +61,8 @@ class PostgresSource(DatabaseConnector, Source):
         publication: an existing publication. None creates one, for which the user must own the tables.
         on_data_loss: "warn" continues if something else has advanced or recreated the replication slot.
         on_schema_change: "warn" continues after a change that has no events: a renamed or rewritten column, a new key,
-            a detached partition, or an attached one with rows.
-        truncates: False only warns about `TRUNCATE`. Its event has no key, so a compacted topic rejects it.
+            a renamed enum value, a detached partition, or an attached one with rows.
+        truncates: False only warns about `TRUNCATE`. So does a compacted topic, because the event has no key.
     """
 
     tables: list[str]
@@ -127,6 +127,7 @@ class PostgresSource(DatabaseConnector, Source):
     def read(self, context: Context) -> Generator[Batch, None, None]:
         slot, phase, at = _slot(context.name), context.position.get("phase"), context.position.get("at", [])
         self._layouts = {name: entry for name, entry in context.position.items() if name.startswith("layout ")}
+        self._compared = context.position.get("compared", 0)
         with self._open() as database, self._open(replication=True) as replication:
             if phase is None and database.value(f"select 1 from pg_replication_slots where slot_name = {MARK}", slot):
                 raise PipelineError(
@@ -178,12 +179,17 @@ class PostgresSource(DatabaseConnector, Source):
 
     def _compare_layouts(self, database: Postgres, context: Context, oids: set[int]) -> dict[str, Any]:
         """Reports the schema changes of these tables, and returns the entries of the position that change."""
-        changed = {}
+        changed: dict[str, Any] = {}
+        compared = self._compared
+        if oids >= set(self._oids.values()):
+            self._compared = database.value("select txid_snapshot_xmin(txid_current_snapshot()) % 4294967296")
+        if self._compared != compared:
+            changed["compared"] = self._compared
         for table, oid in self._oids.items():
             old = self._layouts.get(entry := f"layout {table}")
             if oid not in oids or not (new := read_layout(database, oid)) or new == old:
                 continue
-            if changes := ", and ".join(breaking_changes(database, oid, old or new, new)):
+            if changes := ", and ".join(breaking_changes(database, oid, old or new, new, compared)):
                 problem = f"in `{table}`, {changes}; this has no events, so copies of the table may be wrong"
                 if self.on_schema_change == "fail":
                     raise PipelineError(f'{problem}\n{START_AGAIN}, and `on_schema_change = "warn"` continues')

@@ -97,6 +97,8 @@ class Parsed(NamedTuple):
     types: dict[str, str]
     op: str | None = None
     unchanged: tuple[str, ...] = ()
+    # The source table of a change event.
+    origin: str = ""
 
 
 def to_row(value: Any, types: dict[str, str]) -> Parsed:
@@ -110,7 +112,9 @@ def to_row(value: Any, types: dict[str, str]) -> Parsed:
     row = {} if op == "t" else dict(value["before" if op == "d" else "after"])
     unchanged = tuple([name for name, item in row.items() if item in _PLACEHOLDERS])
     row.update(dict.fromkeys(unchanged))
-    return Parsed(row, types, op, unchanged)
+    source = value["source"] if isinstance(value["source"], dict) else {}
+    origin = f"{source.get('name')}.{source.get('db')}.{source.get('schema')}.{source.get('table')}"
+    return Parsed(row, types, op, unchanged, origin)
 
 
 class Parser:

@@ -14,7 +14,7 @@ from headwater._extras import require
 from headwater._headwater import Record
 from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, Sink, place
 from headwater.connect._database import MARK, Database, DatabaseConnector, Postgres, marks, quote, quote_table
-from headwater.connect._decoding import Decoder, Format, Part, names_schema
+from headwater.connect._decoding import Decoder, Format, Part, json_text, names_schema
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Parsed, Parser, inferred_type, to_row
 from headwater.errors import ConfigError, HeadwaterError, TransactionError
@@ -31,18 +31,21 @@ class SqlSink(DatabaseConnector, Sink):
         password: the password for PostgreSQL.
         table: the name of the table, in PostgreSQL also `schema.table`.
         mode: "append" adds a row per record, with a column `__op` for change events, and skips tombstones. "upsert"
-            replaces the row with the same key, and deletes it for a tombstone or a delete event. A truncate event
-            deletes all rows.
+            replaces the row with the same key, and deletes it for a tombstone or a delete event.
+        on_truncate: what a truncate event does in "upsert". "delete" deletes all rows of the table. "auto" does so if
+            the table is a copy of just that source table, and the topic has one partition; otherwise it warns. "warn"
+            always skips the event, also in "append".
         key: the key columns for "upsert"; by default the primary key of the table, or else the fields of the record
             key. Their values come from the record's value, or else its key, which may be plain text for one column.
-        value_format: the format of values that name a schema of a registry, which needs the extra `lake`. Other values
-            are always read as JSON.
+        value_format: the format of values that name a schema of a registry. Other values are always read as JSON.
+            Avro and Protobuf need the extra `lake`.
         key_format: the same for keys; None is `value_format`.
         schema_registry: as in `headwater.scan`; None is the registry of the cluster.
     """
 
     table: str
     mode: Literal["append", "upsert"] = "append"
+    on_truncate: Literal["auto", "delete", "warn"] = "auto"
     key: list[str] = field(default_factory=list)
     value_format: Format = "json"
     key_format: Format | None = None
@@ -56,7 +59,7 @@ class SqlSink(DatabaseConnector, Sink):
 
     @property
     def _formats(self) -> dict[Part, Format]:
-        """The parts of a record that may need a decoder."""
+        """The parts of a record that may name a schema."""
         formats: dict[Part, Format] = {"key": self.key_format or self.value_format, "value": self.value_format}
         return {part: name for part, name in formats.items() if name != "json"}
 
@@ -66,7 +69,7 @@ class SqlSink(DatabaseConnector, Sink):
         return f"{schema}{dot}headwater_positions"
 
     def check(self, name: str) -> None:
-        if self._formats:
+        if set(self._formats.values()) - {"json-schema"}:
             require("pyarrow", "lake")
         if self._is_new_file():
             return
@@ -102,7 +105,9 @@ class SqlSink(DatabaseConnector, Sink):
         database = self._database = self._connect(create=True)
         self._context, self._keys, self._values = context, Parser(), Parser()
         self._decoders = {
-            part: Decoder(context.consumer, part, name, self.schema_registry) for part, name in self._formats.items()
+            part: Decoder(context, part, name, self.schema_registry)
+            for part, name in self._formats.items()
+            if name != "json-schema"
         }
         self._key = (self.key or database.primary_key(self.table)) if self.mode == "upsert" else []
         positions, first = quote_table(self._positions), dumps({"table": self.table, "columns": [], "position": {}})
@@ -133,12 +138,19 @@ class SqlSink(DatabaseConnector, Sink):
             if self.dead_letter is not None:
                 raise BadRecordError(problem)
             # Without the advice to set `dead_letter`, which would divert the whole topic.
-            raise PipelineError(f'{place(record)}: {problem}\nhint: set `value_format` to "avro" or "protobuf"')
+            raise PipelineError(
+                f'{place(record)}: {problem}\nhint: set `value_format` to "avro", "protobuf" or "json-schema"'
+            )
+        if value and self.value_format == "json-schema":
+            value = json_text(value)
         try:
             if "value" in self._decoders and names_schema(record, "value"):
                 parsed = to_row(*self._decoders["value"](record))
             else:
                 parsed = Parsed({}, {}, "d") if value is None else self._values(value)
+            if parsed.op == "t" and self.on_truncate == "warn":
+                self._context.warn('a truncate event was skipped, because `on_truncate` is "warn"')
+                return None
             if parsed.op and parsed.row and not parsed.types:
                 self._context.warn("change events without schemas: decimals and times are stored as they are encoded")
             if self.mode == "upsert":
@@ -159,12 +171,13 @@ class SqlSink(DatabaseConnector, Sink):
         if self._key and None not in map(parsed.row.get, self._key):
             return parsed
         data, key = record.key, Parsed({}, {})
-        if "key" in self._decoders and names_schema(record, "key"):
-            content, types = self._decoders["key"](record)
+        if data is not None and "key" in self._formats and names_schema(record, "key"):
+            decoder = self._decoders.get("key")
+            content, types = decoder(record) if decoder else (loads(json_text(data).decode()), {})
             if isinstance(content, dict):
                 key = Parsed(content, types)
             elif len(self._key) == 1:
-                key = Parsed({self._key[0]: content}, {self._key[0]: types[""]})
+                key = Parsed({self._key[0]: content}, {self._key[0]: types.get("", "")})
         elif data is not None and data.startswith(b"{"):
             key = self._keys(data)
         elif data is not None and len(self._key) == 1:
@@ -184,18 +197,17 @@ class SqlSink(DatabaseConnector, Sink):
         try:
             # First, so that it locks out other runners before the table is touched.
             self._replace_state(self._state)
-            table = _Table(database, self.table, self._key, loads(self._state)["columns"])
-            if self.mode == "upsert" and (truncates := [at for at, each in enumerate(changes) if each.op == "t"]):
-                if len(position["offsets"]) > 1:
-                    raise BadRecordError(
-                        "cannot apply a truncate event, because several partitions do not tell which rows came before "
-                        "it; use a topic with one partition, or rebuild the table from a new snapshot"
-                    )
-                table.clear()
-                changes = changes[truncates[-1] + 1 :]
+            stored = loads(self._state)
+            table = _Table(database, self.table, self._key, stored["columns"])
+            origins = stored.get("origins", [])
+            if self.mode == "upsert":
+                # The source tables of the rows, where "" is unknown. Two are enough to tell that there are several.
+                origins = origins or ([""] if table.has_rows() else [])
+                origins = sorted({*origins, *(each.origin for each in changes if each.op != "d")})[:2]
+                changes = self._truncate(table, changes, len(origins), len(position["offsets"]))
             table.extend([each for each in changes if each.op != "d" or self.mode == "append"])
             is_complete = table.upsert(changes) if self.mode == "upsert" else table.insert(changes)
-            state = dumps({"table": self.table, "columns": list(table.types), "position": position})
+            state = dumps({"table": self.table, "columns": list(table.types), "origins": origins, "position": position})
             self._replace_state(state)
             database.execute("commit")
         except Exception as error:
@@ -206,6 +218,28 @@ class SqlSink(DatabaseConnector, Sink):
         self._state = state
         if not is_complete:
             self._context.warn("large values that an event left out were stored as null; use REPLICA IDENTITY FULL")
+
+    def _truncate(self, table: _Table, changes: list[Parsed], origin_count: int, partition_count: int) -> list[Parsed]:
+        """Applies or skips the truncate events, and returns the changes that remain."""
+        if not (truncates := [at for at, each in enumerate(changes) if each.op == "t"]):
+            return changes
+        if partition_count > 1:
+            reason = "several partitions do not tell which rows came before it; rebuild the table from a new snapshot"
+            if self.on_truncate == "delete":
+                raise BadRecordError(f"cannot apply a truncate event, because {reason}")
+        elif self.on_truncate == "auto" and (origin_count > 1 or self._shares_table()):
+            reason = 'the table may have rows from elsewhere; `on_truncate = "delete"` deletes those too'
+        else:
+            table.clear()
+            return changes[truncates[-1] + 1 :]
+        self._context.warn(f"a truncate event was skipped and `{self.table}` keeps its rows, because {reason}")
+        return [each for each in changes if each.op != "t"]
+
+    def _shares_table(self) -> bool:
+        states = self._database.execute(f"select state from {quote_table(self._positions)}")
+        # They are all in one schema, whether they name it or not.
+        tables = [self._database.fold(loads(state)["table"].rpartition(".")[2]) for (state,) in states]
+        return tables.count(self._database.fold(self.table.rpartition(".")[2])) > 1
 
     def _replace_state(self, state: str) -> None:
         sql = f"update {quote_table(self._positions)} set state = {MARK} where pipeline = {MARK} and state = {MARK}"
@@ -231,6 +265,9 @@ class _Table:
             if database.fold(name) in self._existing
         }
 
+    def has_rows(self) -> bool:
+        return bool(self._existing and self._database.execute(f"select 1 from {self._name} limit 1").fetchall())
+
     def clear(self) -> None:
         if self._existing:
             self._database.execute(f"delete from {self._name}")
@@ -238,7 +275,7 @@ class _Table:
     def extend(self, changes: list[Parsed]) -> None:
         """Creates the table or adds columns. A field that has no type and was always null has to wait."""
         database, added = self._database, []
-        for row, types, _, _ in changes:
+        for row, types, _, _, _ in changes:
             if row.keys() <= self.types.keys():
                 continue
             for name in [name for name in row if name not in self.types]:

@@ -60,7 +60,10 @@ class Output:
         worker, topic = self._worker, positions_topic(self._worker.name)
         worker.cluster.create(topic)
         self._producer.init_transactions()
-        return Context(worker.name, worker.cluster.read(topic), worker.warn, worker.cluster.consumer)
+        cluster = worker.cluster
+        return Context(
+            worker.name, cluster.read(topic), worker.warn, cluster.consumer, cluster.infer_schema, cluster.admin
+        )
 
     def _begin(self) -> None:
         if not self._is_open:
