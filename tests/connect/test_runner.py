@@ -148,3 +148,9 @@ def test_a_failed_pipeline_that_has_left_the_file_can_be_cleared(tmp_path, monke
         assert connect.status(broker)["gone"].state == "failed"
         assert b"only its status" in server.headwater("connect", "reset", str(file), "gone").stderr
         assert server.headwater_json("connect", "status") == []
+
+
+def test_check_warns_about_a_topic_that_nothing_writes(pipeline, tmp_path, caplog):
+    sinks = {name: connect.SqlSink(url=f"sqlite:///{tmp_path}/db", table="t", topic=name) for name in ("fed", "typo")}
+    assert not any(connect.check(pipeline.target, {"source": Count(topic="fed"), **sinks}).values())
+    assert caplog.messages == ["typo: the topic `typo` does not exist, so the sink would wait for it"]

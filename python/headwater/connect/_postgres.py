@@ -83,6 +83,9 @@ class PostgresSource(DatabaseConnector, Source):
     def _tables(self) -> list[str]:
         return sorted({table if "." in table else f"public.{table}" for table in self.tables})
 
+    def _topics(self, name: str) -> list[str]:
+        return [topic_name(self.topic_prefix or name, table) for table in self._tables]
+
     def _open(self, *, replication: bool = False) -> closing[Postgres]:
         return closing(Postgres(self.url, self.password, replication=replication))
 

@@ -14,10 +14,11 @@ from headwater.connect._cluster import OWNERS, STATUS, Cluster, Target, position
 from headwater.connect._config import validate
 from headwater.connect._connector import Connector, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake
+from headwater.connect._postgres import PostgresSource
 from headwater.connect._secrets import Redactor
 from headwater.connect._status import Statuses
 from headwater.connect._transfer import run_sink, run_source, transactional_id
-from headwater.connect._worker import Worker
+from headwater.connect._worker import Worker, log
 from headwater.errors import ConfigError, TimedOutError
 
 # Also part of the name of a replication slot, which has at most 63 bytes.
@@ -172,12 +173,24 @@ def check(
 ) -> dict[str, str | None]:
     """Tests settings and connections without moving data. Returns the problem of each pipeline, or None.
 
+    Logs a warning if a sink would wait for a topic that neither exists nor is named by one of these pipelines.
+
     Raises:
         HeadwaterError: a setting is invalid, or the cluster is not reachable.
     """
     pipelines = _validated(pipelines)
     with closing(Cluster(target, config)) as cluster:
-        cluster.admin.describe_cluster()
+        topics: set[str | None] = set(cluster.admin.list_topics(internal=True))
+    for name, connector in pipelines.items():
+        topics.add(connector.dead_letter)
+        if isinstance(connector, PostgresSource):
+            topics.update(connector._topics(name))
+        elif isinstance(connector, Source):
+            topics.add(getattr(connector, "topic", None))
+    for name, connector in pipelines.items():
+        if isinstance(connector, Sink | LakeSink) and connector.topic not in topics:
+            topic = Redactor(connector)(connector.topic)
+            log.warning("%s: the topic `%s` does not exist, so the sink would wait for it", name, topic)
     return {name: _problem(connector, connector.check, name) for name, connector in pipelines.items()}
 
 

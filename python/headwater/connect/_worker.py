@@ -105,7 +105,8 @@ class Worker:
         if self._is_fenced:
             self.status.state, self.status.error = "fenced", "another runner has taken over this pipeline"
         if self.status.state == "stopped":
-            log.info("%s: stopped after %d records", self.name, self.status.records)
+            count = self.status.records
+            log.info("%s: stopped after %d %s", self.name, count, "record" if count == 1 else "records")
         else:
             log.error("%s: %s: %s", self.name, self.status.state, self.status.error)
         self._ended.set()
