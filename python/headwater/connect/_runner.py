@@ -189,7 +189,7 @@ def check(
             topics.add(getattr(connector, "topic", None))
     for name, connector in pipelines.items():
         if isinstance(connector, Sink | LakeSink) and connector.topic not in topics:
-            topic = Redactor(connector)(connector.topic)
+            topic = Redactor(vars(connector))(connector.topic)
             log.warning("%s: the topic `%s` does not exist, so the sink would wait for it", name, topic)
     return {name: _problem(connector, connector.check, name) for name, connector in pipelines.items()}
 
