@@ -38,7 +38,7 @@ test: test-setup ## test every component: Rust, Python, third-party clients, Spa
 	@$(MAKE) $(IN_ORDER) run-rust $(PYTHON_SUITES)
 test-slow: test-setup ## the other tests: long fault runs, more seeds, more Spark versions, comparisons with other software
 	@$(MAKE) --no-print-directory spark-versions
-	@$(MAKE) $(IN_ORDER) MARKS=slow run-seeds run-python run-interop run-network run-spark run-other-sparks
+	@$(MAKE) $(IN_ORDER) MARKS=slow check-fuzz run-seeds run-python run-interop run-network run-spark run-other-sparks
 test-rust: test-setup ## the Rust part of `make test`
 	@$(MAKE) $(IN_ORDER) run-rust
 test-python: python-setup ## the rest of `make test`
@@ -63,9 +63,12 @@ PYTEST_ARGS = -m "$(MARKS)" --numprocesses 2 --dist loadfile
 PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest
 PYTHON_SUITES := run-python run-stubtest run-interop run-network run-spark run-notebooks
 
-.PHONY: run-rust run-seeds run-other-sparks $(PYTHON_SUITES)
+.PHONY: check-fuzz run-rust run-seeds run-other-sparks $(PYTHON_SUITES)
 run-rust:
 	@$(STEP) "rust tests" scripts/rust-tests
+# The fuzz targets are a separate workspace, which no other check compiles.
+check-fuzz:
+	@$(STEP) "fuzz targets compile" cargo check --quiet --locked --manifest-path fuzz/Cargo.toml
 # The seeds after those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
 run-seeds:
 	@$(STEP) "more simulation seeds" env HEADWATER_SEEDS=6..24 cargo test --workspace --locked --quiet --test chaos

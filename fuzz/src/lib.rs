@@ -21,6 +21,7 @@ mod feed;
 mod log_files;
 mod messages;
 mod metadata;
+mod schemas;
 pub mod seeds;
 mod settings;
 #[path = "../../rust/headwater-protocol/tests/it/table.rs"]
@@ -34,5 +35,6 @@ pub use feed::{Feed, Pack};
 pub use log_files::{data_directory, log_recovery};
 pub use messages::{protocol_record, protocol_request, protocol_response};
 pub use metadata::{metadata_log, metadata_records};
+pub use schemas::schemas;
 pub use settings::settings;
 pub use typed::typed_values;

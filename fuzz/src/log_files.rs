@@ -58,6 +58,8 @@ pub fn log_recovery(input: &[u8]) {
         high_watermark: offset(),
         cleaned: if flags & 4 != 0 { i64::MAX } else { 0 },
         clean_shutdown: flags & 1 != 0,
+        is_start_exact: flags & 8 != 0,
+        forgotten: 0,
     };
     let fix_checksums = flags & 2 != 0;
     sim::run(1, |env| async move {

@@ -54,6 +54,7 @@ pub fn write(corpus: &Path) {
     put("group_records", vec![group_records()]);
     put("group_protocol", group_bytes());
     put("transaction_records", vec![transaction_records()]);
+    put("schemas", crate::schemas::seeds());
     put("settings", vec![properties()]);
     put("key_store", key_stores());
     put("login", logins());
@@ -313,8 +314,11 @@ async fn operate(controller: &Controller<SimEnv>) {
         directories: vec![headwater_record::Uuid::from_bytes([100; 16])],
         lost_page_cache: false,
         metadata_level_max: headwater_controller::METADATA_LEVEL_MAX,
+        last_run: Default::default(),
+        accepts_data_loss: false,
     };
     let epoch = controller.register_broker(registration).await.expect("registered");
+    controller.activate_broker(1, epoch, Default::default()).await.expect("active");
     for name in ["one", "two"] {
         let created = controller.create_topics(vec![NewTopic::new(name, 2, 1)], false).await;
         created.into_iter().for_each(|topic| drop(topic.expect("created")));
