@@ -254,6 +254,7 @@ def test_command_line(broker, tmp_path):
     assert json.loads(run("get", "--id", 1)) == json.loads(record("price"))
     file.write_text(record("price").replace("int", "long"))
     assert run("check", "s", file) == "compatible\n"
+    assert "no version to compare" in run("check", "misspelled", file)
     run("compatibility", "s", "--set", "full")
     assert "`price`" in run("check", "s", file, status=1)
     file.write_text('["Order"]')

@@ -188,13 +188,17 @@ impl Schema {
 }
 
 impl<T: Args> With<T> {
-    async fn call(&self, session: &Session, request: Request) -> Result<Value, Failure> {
-        let registry = match &self.schema_registry {
+    async fn registry(&self, session: &Session) -> Result<Registry, Failure> {
+        Ok(match &self.schema_registry {
             Some(url) => {
                 Registry::at_url(&session.env, url, &self.schema_registry_config).map_err(Failure::usage)?
             }
             None => Registry::in_cluster(self.connect.reading_admin(session).await?),
-        };
+        })
+    }
+
+    async fn call(&self, session: &Session, request: Request) -> Result<Value, Failure> {
+        let registry = self.registry(session).await?;
         registry.call(request).await.map_err(|error| Failure::new(printable(&error.message, &[])))
     }
 
@@ -253,7 +257,12 @@ impl With<File> {
         let request = self.own.request(&["compatibility", "subjects", &self.own.subject, "versions"])?;
         let answer = self.call(session, request.with_flag("verbose", true)).await?;
         if answer["is_compatible"] == true {
-            return self.print(session, &answer, "compatible").await;
+            let versions = Request::new("GET", &["subjects", &self.own.subject, "versions"]);
+            let verdict = match self.registry(session).await?.call(versions).await {
+                Err(error) if error.is_not_found() => "valid; the subject has no version to compare it with",
+                _ => "compatible",
+            };
+            return self.print(session, &answer, verdict).await;
         }
         let mut reasons: Vec<String> =
             answer["messages"].as_array().into_iter().flatten().map(text).collect();
