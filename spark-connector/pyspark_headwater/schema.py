@@ -52,7 +52,7 @@ _RECORD: dict[str, tuple[str, DataType]] = {
 _BAD_ROWS: dict[str, DataType] = {"value_error": StringType(), "value_raw": BinaryType()}
 _BAD_KEYS: dict[str, DataType] = {"key_error": StringType(), "key_raw": BinaryType()}
 #: Column names of `headwater.scan`. It adds the prefix `value_` to fields of the value with one of these names.
-_RESERVED = {name for name, _ in _RECORD.values()} | _BAD_ROWS.keys()
+_RESERVED = {name for name, _ in _RECORD.values()} | _BAD_ROWS.keys() | _BAD_KEYS.keys()
 #: Key in the metadata of a column, or of a field inside it: its name in the JSON objects, if that does not follow from
 #: the column name. This way the inferred schema of one query can be passed to another.
 _JSON_NAME = "headwater.json.name"

@@ -67,14 +67,11 @@ def test_mistakes(directory: Lake) -> None:
         headwater.Topic(directory.topic, directory.target).to_polars(lake=directory.to)
 
 
-@pytest.mark.parametrize(("old", "new"), [({"text": "x" * 2000}, {}), ({}, {f"f{at}": 1 for at in range(250)})])
-def test_small_files_do_not_become_large_batches(
-    directory: Lake, monkeypatch: pytest.MonkeyPatch, old: dict[str, Any], new: dict[str, Any]
-) -> None:
-    monkeypatch.setattr("headwater.lake._files.DECODED_BYTES_MAX", 100_000)
-    directory.send([old] * 200)
-    directory.export(batch_size=10)
-    directory.send([new])
+def test_new_columns_do_not_make_large_batches_of_old_files(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headwater.lake._files.NULL_BYTES_MAX", 100_000)
+    directory.send([{}] * 200)
+    directory.export()
+    directory.send([{f"f{at}": 1 for at in range(250)}])
     rows = pa.table(headwater.scan(directory.topic, directory.target, lake=directory.to))
     assert len(rows) == 201
     assert max(batch.nbytes for batch in rows.to_batches()) < 200_000

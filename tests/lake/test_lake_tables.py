@@ -223,3 +223,9 @@ def test_duckdb_reads_the_files_that_a_table_lists(new_lake: Callable[..., Lake]
     planned = [task.file.file_path for task in iceberg.iceberg().scan().plan_files()]
     for files in (planned, deltalake.DeltaTable(delta.to).file_uris()):
         assert duckdb.read_parquet(files).select("n, amount").order("n").fetchall() == [(0, 1), (1, 0.5)]
+
+
+def test_files_without_columns_would_lose_their_rows(directory: Lake) -> None:
+    directory.send([{}])
+    with pytest.raises(headwater.MisuseError, match="a column besides `topic`"):
+        directory.export(columns=["topic"])

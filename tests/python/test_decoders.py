@@ -12,6 +12,7 @@ from decimal import Decimal
 import fastavro
 import headwater
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 from protos import message_class
 
@@ -276,3 +277,11 @@ def test_large_rows_are_spread_over_batches(broker, topic):
             table = pa.table(source)
             for name in ("key", "n", "offset"):
                 assert [chunk.to_pylist() for chunk in table[name].chunks] == [[0, 1, 2], [3, 4, 5], [6]]
+
+
+def test_an_export_limits_the_decoded_size_of_row_groups(broker, topic, tmp_path):
+    with headwater.Producer(broker, compression_type="zstd") as producer:
+        producer.produce_many(topic, [bytes(500_000)] * 800, partition=0)
+    with headwater.Admin(broker) as admin:
+        admin.export(topic, tmp_path / "out")
+    assert pq.read_metadata(tmp_path / "out/partition=0/part-00000.parquet").num_row_groups == 2

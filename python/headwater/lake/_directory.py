@@ -68,6 +68,8 @@ class ParquetDirectory(Table):
         return self._store.open(file.path)
 
     def begin(self, state: State) -> pa.Schema:
+        if state.schema.names == ["topic"]:
+            raise self.unsupported("its files need a column besides `topic`")
         # pyarrow rejects a column that is both in a file and in the name of its folder.
         return pa.schema(field for field in state.schema if state.partition_by or field.name != "topic")
 

@@ -26,16 +26,15 @@ SORT_BYTES_MAX = 64 << 20
 OPEN_FILES_MAX = 400
 READ_BYTES_MAX = 8 << 20
 READ_ROWS_MAX = 65_536
-# Repeated values and nulls take almost no space in a file, so its sizes do not bound the memory of a read. This limits
-# the rows of a row group, and the nulls that a read adds for newer columns.
-DECODED_BYTES_MAX = 64 << 20
+# Nulls take no space in a file, so its sizes do not bound those that a read adds for newer columns.
+NULL_BYTES_MAX = 64 << 20
 
 
 def read(table: Table, file: DataFile, schema: pa.Schema) -> Iterator[pa.RecordBatch]:
     """Yields the rows of a file with the columns of `schema`."""
     assert table.state is not None
     constants = {"topic": table.state.topic, "partition": file.partition, table.state.day_column: file.day}
-    rows_max = min(READ_ROWS_MAX, 1 + DECODED_BYTES_MAX // max(null_row_bytes(schema), 1))
+    rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // max(null_row_bytes(schema), 1))
     with table.open(file) as source:
         # Without threads: those of pyarrow could still hold the Python file when the interpreter exits.
         parquet = pq.ParquetFile(source, pre_buffer=False, buffer_size=1 << 16)
@@ -52,11 +51,6 @@ class _OpenFile:
     path: Path
     writer: TableFile
     rows: int = 0
-    decoded_bytes: int = 0
-
-    def end_row_group(self) -> None:
-        self.writer.end_row_group()
-        self.decoded_bytes = 0
 
 
 class Commit:
@@ -90,7 +84,7 @@ class Commit:
             if self._write(day, convert(rows, self._schema, {self._state.day_column: day})) >= FILE_BYTES_MAX:
                 self._finish(day)
             elif column:
-                self._open[day].end_row_group()
+                self._open[day].writer.end_row_group()
         for day in list(self._open):
             self._finish(day)
 
@@ -104,10 +98,7 @@ class Commit:
 
     def _write(self, day: date | None, rows: pa.RecordBatch) -> int:
         file = self._file(day)
-        if file.decoded_bytes >= DECODED_BYTES_MAX:
-            file.end_row_group()
         file.rows += len(rows)
-        file.decoded_bytes += rows.nbytes
         return file.writer.write(rows)
 
     def _finish(self, day: date | None, replaces: Sequence[DataFile] = ()) -> None:

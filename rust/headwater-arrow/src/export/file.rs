@@ -14,11 +14,15 @@ use super::ExportError;
 
 /// Size of the write buffer in bytes.
 const BUFFER_SIZE: usize = 1 << 20;
+/// A row group also ends at this size as Arrow. Repeated values take almost no space in the file, but readers expand them.
+const ROW_GROUP_ARROW_BYTES_MAX: usize = 256 << 20;
 
 /// A Parquet file being written.
 pub(super) struct PartitionFile<D: Disk> {
     path: PathBuf,
     writer: ArrowWriter<AppendFile<D::File>>,
+    /// The size of the batches that have rows in the open row group.
+    arrow_bytes: usize,
 }
 
 impl<D: Disk> PartitionFile<D> {
@@ -32,11 +36,17 @@ impl<D: Disk> PartitionFile<D> {
         let file = AppendFile { file, position: 0, buffer: Vec::with_capacity(BUFFER_SIZE) };
         let writer = ArrowWriter::try_new(file, schema.clone(), Some(properties))
             .map_err(|error| failed(path, error))?;
-        Ok(PartitionFile { path: path.to_owned(), writer })
+        Ok(PartitionFile { path: path.to_owned(), writer, arrow_bytes: 0 })
     }
 
     pub(super) fn write(&mut self, batch: &RecordBatch) -> Result<(), ExportError> {
-        self.writer.write(batch).map_err(|error| failed(&self.path, error))
+        self.writer.write(batch).map_err(|error| failed(&self.path, error))?;
+        if self.writer.in_progress_rows() <= batch.num_rows() {
+            self.arrow_bytes = 0;
+        }
+        let sizes = batch.columns().iter().flat_map(|column| column.to_data().get_slice_memory_size());
+        self.arrow_bytes += sizes.sum::<usize>();
+        if self.arrow_bytes >= ROW_GROUP_ARROW_BYTES_MAX { self.end_row_group() } else { Ok(()) }
     }
 
     /// Returns the bytes that were written, and an estimate for those of the open row group.
@@ -50,7 +60,7 @@ impl<D: Disk> PartitionFile<D> {
 
     /// Writes the footer and syncs the file. Returns the file's size in bytes.
     pub(super) fn finish(self) -> Result<u64, ExportError> {
-        let PartitionFile { path, writer } = self;
+        let PartitionFile { path, writer, .. } = self;
         let mut file = writer.into_inner().map_err(|error| failed(&path, error))?;
         file.flush().and_then(|()| file.file.sync()).map_err(|error| ExportError::write(&path, error))?;
         Ok(file.position)

@@ -22,7 +22,10 @@ pub(crate) const KEY_RAW: &str = "key_raw";
 /// field has the same name.
 pub(crate) fn output_names(fields: &Fields) -> Vec<String> {
     let record = Column::ALL.iter().map(|column| column.name());
-    unique_names(fields, record.chain([VALUE_ERROR, VALUE_RAW]).map(str::to_owned).collect())
+    unique_names(
+        fields,
+        record.chain([VALUE_ERROR, VALUE_RAW, KEY_ERROR, KEY_RAW]).map(str::to_owned).collect(),
+    )
 }
 
 /// Returns the type of a column for `data_type`: fields of nested structs get unique names in the same way.
@@ -80,6 +83,7 @@ mod tests {
     #[test]
     fn record_columns_keep_their_names() {
         assert_eq!(named(&["delay", "key", "offset"]), ["delay", "value_key", "value_offset"]);
+        assert_eq!(named(&["key_error", "key_raw"]), ["value_key_error", "value_key_raw"]);
         assert_eq!(named(&["value", "value_error"]), ["value_value", "value_value_error"]);
     }
 

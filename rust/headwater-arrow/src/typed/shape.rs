@@ -29,6 +29,8 @@ use super::type_names;
 
 /// Values nested more deeply than this stay JSON text.
 pub(super) const DEPTH_MAX: usize = 32;
+/// How many levels a list or map counts as. Each one doubles the time that DuckDB needs for the whole table.
+pub(super) const LIST_DEPTH: usize = 2;
 
 /// The type of the values seen for a field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,7 +200,7 @@ impl Shape {
         if let Some(mut more) = json.open_array() {
             let mut item = Shape::Null;
             while more {
-                item = item.merge(Shape::read(json, depth + 1, is_bad)?);
+                item = item.merge(Shape::read(json, depth + LIST_DEPTH, is_bad)?);
                 more = json.more_elements()?;
             }
             return Ok(Shape::List(Box::new(item)));

@@ -589,7 +589,7 @@ fn schemas_are_inferred_in_order_of_appearance() {
     assert!(matches!(infer(&[&format!("{{{wide}\"last\": 0}}")], 10), Err(InferError::TooMany)));
     let deep = format!("{{\"a\": {}{}}}", "[".repeat(100), "]".repeat(100));
     let text = infer(&[&deep], 10).unwrap().schema(Coverage::All).to_string();
-    assert_eq!(text, format!("a {}string{}", "array<".repeat(32), ">".repeat(32)));
+    assert_eq!(text, format!("a {}string{}", "array<".repeat(16), ">".repeat(16)));
 }
 
 #[test]

@@ -8,10 +8,10 @@ use serde_json::Value;
 use super::Scalar;
 use crate::typed::infer::FIELDS_MAX;
 use crate::typed::numbers::Numbers;
-use crate::typed::shape::{DEPTH_MAX, Objects, Shape};
+use crate::typed::shape::{DEPTH_MAX, LIST_DEPTH, Objects, Shape};
 
 pub(super) fn shape(schema: &Schema) -> Shape {
-    Expansion { schema, enclosing: Vec::new(), steps_left: FIELDS_MAX }.shape(schema.root())
+    Expansion { schema, enclosing: Vec::new(), steps_left: FIELDS_MAX }.shape(schema.root(), 0)
 }
 
 struct Expansion<'a> {
@@ -26,8 +26,8 @@ impl<'a> Expansion<'a> {
         self.steps_left > 0
     }
 
-    fn shape(&mut self, node: Node<'a>) -> Shape {
-        if !self.step(1) || self.enclosing.len() > DEPTH_MAX {
+    fn shape(&mut self, node: Node<'a>, depth: usize) -> Shape {
+        if !self.step(1) || depth > DEPTH_MAX {
             return Shape::Null;
         }
         let node = self.schema.resolve(node).filter(|node| !self.enclosing.contains(&&raw const *node.value));
@@ -37,16 +37,16 @@ impl<'a> Expansion<'a> {
         let mut shape = Shape::Null;
         for name in list("type").take(self.steps_left).chain([&node.value["type"]]).filter_map(Value::as_str)
         {
-            shape = shape.merge(self.of_type(name, node));
+            shape = shape.merge(self.of_type(name, node, depth));
         }
         for value in ["allOf", "anyOf", "oneOf"].into_iter().flat_map(list).take(self.steps_left) {
-            shape = shape.merge(self.shape(Node { value, ..node }));
+            shape = shape.merge(self.shape(Node { value, ..node }, depth + 1));
         }
         self.enclosing.pop();
         shape
     }
 
-    fn of_type(&mut self, name: &str, node: Node<'a>) -> Shape {
+    fn of_type(&mut self, name: &str, node: Node<'a>, depth: usize) -> Shape {
         let child = |value| Node { value, ..node };
         let number = |example: &[u8]| Numbers::of(example).map_or(Shape::Null, Shape::Number);
         let (properties, others) =
@@ -58,14 +58,16 @@ impl<'a> Expansion<'a> {
             ("string", Some("date")) => Shape::Declared(Scalar::Date),
             ("string", Some("date-time")) => Shape::Declared(Scalar::Timestamp { nanos: false, utc: true }),
             ("string", _) => Shape::Declared(Scalar::Text),
-            ("array", _) => Shape::List(Box::new(self.shape(child(&node.value["items"])))),
-            ("object", _) if properties.is_none() && others.is_object() && self.enclosing.len() > 1 => {
-                Shape::Map(Box::new(self.shape(child(others))))
+            ("array", _) => {
+                Shape::List(Box::new(self.shape(child(&node.value["items"]), depth + LIST_DEPTH)))
+            }
+            ("object", _) if properties.is_none() && others.is_object() && depth > 0 => {
+                Shape::Map(Box::new(self.shape(child(others), depth + LIST_DEPTH)))
             }
             ("object", _) => {
                 let properties = properties.into_iter().flatten().map_while(|(name, value)| {
                     let is_usable = self.step(name.len() / 64) && !name.contains('\0');
-                    is_usable.then(|| (name.clone(), self.shape(child(value))))
+                    is_usable.then(|| (name.clone(), self.shape(child(value), depth + 1)))
                 });
                 Shape::Object(Objects(properties.collect()))
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::logical::Logical;
 use super::{Datum, Names, Scalar};
 use crate::typed::infer::FIELDS_MAX;
-use crate::typed::shape::{DEPTH_MAX, Objects, Shape};
+use crate::typed::shape::{DEPTH_MAX, LIST_DEPTH, Objects, Shape};
 use crate::typed::type_names;
 
 /// The deepest nesting of a value, which bounds the stack.
@@ -119,10 +119,10 @@ impl Expansion<'_> {
             Kind::Text | Kind::Enum(_) => declared(Scalar::Text),
             Kind::Bytes | Kind::Fixed(_) => declared(Scalar::Bytes),
             Kind::List(entry) if ty.logical == Some(Logical::Entries) => {
-                Shape::Map(Box::new(self.shape(model.record(entry)?.types.last()?, depth + 1)?))
+                Shape::Map(Box::new(self.shape(model.record(entry)?.types.last()?, depth + LIST_DEPTH)?))
             }
-            Kind::List(item) => Shape::List(Box::new(self.shape(item, depth + 1)?)),
-            Kind::Map(pair) => Shape::Map(Box::new(self.shape(&pair[1], depth + 1)?)),
+            Kind::List(item) => Shape::List(Box::new(self.shape(item, depth + LIST_DEPTH)?)),
+            Kind::Map(pair) => Shape::Map(Box::new(self.shape(&pair[1], depth + LIST_DEPTH)?)),
             Kind::Optional(_, inner) => self.shape(inner, depth)?,
             Kind::Union(_, branches) => self.object(branches, depth)?,
             Kind::Record(index) if self.enclosing.contains(index) => declared(Scalar::Text),
