@@ -68,7 +68,7 @@ run-rust:
 	@$(STEP) "rust tests" scripts/rust-tests
 # The fuzz targets are a separate workspace, which no other check compiles.
 check-fuzz:
-	@$(STEP) "fuzz targets compile" cargo check --quiet --locked --manifest-path fuzz/Cargo.toml
+	@$(STEP) "fuzz targets compile" env RUSTFLAGS="--cfg fuzzing" cargo check --quiet --locked --manifest-path fuzz/Cargo.toml
 # The seeds after those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
 run-seeds:
 	@$(STEP) "more simulation seeds" env HEADWATER_SEEDS=6..24 cargo test --workspace --locked --quiet --test chaos
