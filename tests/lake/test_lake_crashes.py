@@ -128,6 +128,29 @@ class Killed(BaseException):
     pass
 
 
+def test_power_fails_after_a_kill_before_the_manifest_was_synced(directory: Lake, tmp_path: Path) -> None:
+    replace = Path.replace
+
+    def replace_and_die(source: Path, target: Path) -> None:
+        replace(source, target)
+        if target.name == "table.parquet":
+            raise Killed
+
+    directory.send(2)
+    directory.export()
+    directory.send(2)
+    with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
+        disk = Disk(tmp_path, descriptors)
+        disk.watch(patch)
+        patch.setattr(Path, "replace", replace_and_die)
+        with pytest.raises(Killed):
+            directory.export()
+        assert directory.export().records == 0
+    disk.restore(disk.crash())
+    directory.export()
+    directory.check_complete()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("format", FORMATS)
 def test_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: str) -> None:

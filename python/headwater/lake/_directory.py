@@ -81,7 +81,7 @@ class ParquetDirectory(Table):
         replaced = {old.path for file in files for old in file.replaces}
         listed = {path: entry for path, entry in self._manifest["files"].items() if path not in replaced}
         staged = {}
-        with self._store.locked():
+        with self._store.locked(_manifest_folder(state)):
             for file in files:
                 path = _folder(state, file.day) + file.name
                 # A file that only gets other columns keeps its name, which replaces it atomically on S3 too.
@@ -118,7 +118,7 @@ class ParquetDirectory(Table):
                 # Its writer may have been killed between the exchange and the sync.
                 sync(replaced.parent)
                 shutil.rmtree(replaced, ignore_errors=True)
-        with self._store.locked():
+        with self._store.locked(_manifest_folder(self.state)):
             # Files with a higher number belong to a commit that another writer is preparing.
             names = self._store.names(STAGED)
             left = {f"{STAGED}/{name}" for name in names if int(name.split("-")[0]) <= self._manifest["commit"]}

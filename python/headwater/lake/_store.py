@@ -60,8 +60,8 @@ class Store(ABC):
     def delete(self, path: str) -> None:
         """Deletes a file, unless it is gone."""
 
-    def locked(self) -> AbstractContextManager[object]:
-        """Excludes other writers, where the store has locks. Needed around a `write_if` that replaces a file."""
+    def locked(self, folder: str) -> AbstractContextManager[object]:
+        """Excludes other writers, where the store has locks. Needed to replace a file of `folder` with `write_if`."""
         return nullcontext()
 
     def read(self, path: str) -> bytes | None:
@@ -217,10 +217,11 @@ class LocalStore(Store):
             sync((self.root / path).parent)
 
     @contextmanager
-    def locked(self) -> Iterator[None]:
+    def locked(self, folder: str) -> Iterator[None]:
         with locked_directory(self.root / OWN_FOLDER):
             # The last holder may have been killed between a rename and its sync.
             sync(self.root / OWN_FOLDER)
+            sync(self.root / folder)
             yield
 
 
