@@ -16,9 +16,6 @@ from headwater._headwater import Record
 from headwater.connect._connector import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Context, place
 from headwater.connect._rows import EVENT_FIELDS
 
-Format = Literal["json", "avro", "protobuf", "json-schema"]
-Part = Literal["key", "value"]
-
 _READ_SECONDS_MAX = 60
 # By the first byte: a number or a GUID follows it.
 _SCHEMA_ID_BYTES = {b"\0": 5, b"\1": 17}
@@ -36,7 +33,7 @@ _TYPES = {
 }
 
 
-def names_schema(record: Record, part: Part) -> bool:
+def names_schema(record: Record, part: Literal["key", "value"]) -> bool:
     data = getattr(record, part)
     return data is not None and (data[:1] in _SCHEMA_ID_BYTES or f"__{part}_schema_id" in dict(record.headers))
 
@@ -49,7 +46,7 @@ def json_text(data: bytes) -> bytes:
 class Decoder:
     """Decodes the keys or the values of records, a poll at a time."""
 
-    def __init__(self, context: Context, part: Part, format: Format, registry: Any) -> None:
+    def __init__(self, context: Context, part: Literal["key", "value"], format: str, registry: Any) -> None:
         self._arrow, self._part, self._context = require("pyarrow", "lake"), part, context
         self._consumer = context.consumer(fetch_max_bytes=BATCH_BYTES_MAX, fetch_max_wait_ms=50)
         self._options = {f"{part}_format": format, "schema_registry": registry}

@@ -14,7 +14,7 @@ from headwater._extras import require
 from headwater._headwater import Record
 from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, Sink, place
 from headwater.connect._database import MARK, Database, DatabaseConnector, Postgres, marks, quote, quote_table
-from headwater.connect._decoding import Decoder, Format, Part, json_text, names_schema
+from headwater.connect._decoding import Decoder, json_text, names_schema
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Parsed, Parser, inferred_type, to_row
 from headwater.errors import ConfigError, HeadwaterError, TransactionError
@@ -47,8 +47,8 @@ class SqlSink(DatabaseConnector, Sink):
     mode: Literal["append", "upsert"] = "append"
     on_truncate: Literal["auto", "delete", "warn"] = "auto"
     key: list[str] = field(default_factory=list)
-    value_format: Format = "json"
-    key_format: Format | None = None
+    value_format: Literal["json", "avro", "protobuf", "json-schema"] = "json"
+    key_format: Literal["json", "avro", "protobuf", "json-schema"] | None = None
     schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)
 
     def __post_init__(self) -> None:
@@ -58,9 +58,12 @@ class SqlSink(DatabaseConnector, Sink):
             raise ConfigError('`schema_registry` needs a `value_format`, such as "avro"')
 
     @property
-    def _formats(self) -> dict[Part, Format]:
+    def _formats(self) -> dict[Literal["key", "value"], str]:
         """The parts of a record that may name a schema."""
-        formats: dict[Part, Format] = {"key": self.key_format or self.value_format, "value": self.value_format}
+        formats: dict[Literal["key", "value"], str] = {
+            "key": self.key_format or self.value_format,
+            "value": self.value_format,
+        }
         return {part: name for part, name in formats.items() if name != "json"}
 
     @property
