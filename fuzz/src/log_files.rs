@@ -131,7 +131,7 @@ fn use_log(env: &SimEnv, hints: OpenHints) {
 }
 
 /// Reads the log from its start, like a follower. The part that recovery scanned must be valid.
-fn read_all(log: &Log<SimEnv>, may_be_damaged: bool) {
+fn read_all(log: &Log, may_be_damaged: bool) {
     let mut offset = log.log_start();
     let mut bytes = Vec::new();
     while offset < log.log_end() {

@@ -304,7 +304,7 @@ fn batches_in_frames(segment: &[u8]) -> Vec<Vec<u8>> {
     all
 }
 
-async fn operate(controller: &Controller<SimEnv>) {
+async fn operate(controller: &Controller) {
     let registration = BrokerRegistration {
         node_id: 1,
         raft_id: controller.raft_id(),

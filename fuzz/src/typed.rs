@@ -6,7 +6,7 @@ use headwater_arrow::{
     BadRows, BatchLimits, Coverage, Decoding, Definition, Encoding, Envelope, FieldSource, Format, Inferred,
     RawRange, TableOptions, decode_fetched,
 };
-use headwater_env::real::RealDisk;
+use headwater_env::Disk;
 use headwater_record::{BatchBuilder, Compression};
 
 use crate::{Feed, Pack};
@@ -20,7 +20,7 @@ pub fn typed_values(input: &[u8]) {
     if schema.contains('#') || schema.trim().ends_with(".avsc") || schema.trim().ends_with(".proto") {
         return;
     }
-    let Ok(definition) = Definition::read(&RealDisk, Format::Auto, &schema) else { return };
+    let Ok(definition) = Definition::read(&Disk::REAL, Format::Auto, &schema) else { return };
     let decoding =
         Decoding { value: Encoding { format: Format::Auto, definition }, envelope, ..Decoding::default() };
     let table = TableOptions {

@@ -65,19 +65,19 @@ impl Interrupt for CancelFlag {
 }
 
 /// Interrupts at a given time of the environment's monotonic clock.
-pub struct Deadline<E: Env> {
-    env: E,
+pub struct Deadline {
+    env: Env,
     at: Instant,
 }
 
-impl<E: Env> Deadline<E> {
+impl Deadline {
     /// Creates an interrupt for the time `at`.
-    pub fn new(env: E, at: Instant) -> Deadline<E> {
+    pub fn new(env: Env, at: Instant) -> Deadline {
         Deadline { env, at }
     }
 }
 
-impl<E: Env> Interrupt for Deadline<E> {
+impl Interrupt for Deadline {
     fn check(&self) -> Result<(), Interruption> {
         if self.env.now() < self.at { Ok(()) } else { Err(Interruption::DeadlinePassed) }
     }

@@ -56,7 +56,7 @@ impl Startup {
     }
 
     /// Logs the wait when it changes and at intervals, until the future is dropped.
-    pub(crate) async fn log_waits(&self, env: &impl Env) -> Infallible {
+    pub(crate) async fn log_waits(&self, env: &Env) -> Infallible {
         let began = env.now();
         let (mut logged, mut logged_at) = (None, began);
         loop {

@@ -31,8 +31,8 @@ pub enum BrokerFailure {
 }
 
 /// Starts and stops the tasks of one broker.
-pub(crate) struct Tasks<E: Env> {
-    env: E,
+pub(crate) struct Tasks {
+    env: Env,
     /// Cancelled when the broker stops.
     pub(crate) stop: CancellationToken,
     /// All tasks of the broker. A stop waits for them.
@@ -41,14 +41,14 @@ pub(crate) struct Tasks<E: Env> {
     failure: OnceLock<BrokerFailure>,
 }
 
-impl<E: Env> Tasks<E> {
+impl Tasks {
     /// Starts without tasks.
-    pub(crate) fn new(env: E) -> Self {
+    pub(crate) fn new(env: Env) -> Self {
         Tasks { env, stop: CancellationToken::new(), tracker: TaskTracker::new(), failure: OnceLock::new() }
     }
 
     /// Returns the environment that the tasks run in.
-    pub(crate) fn env(&self) -> &E {
+    pub(crate) fn env(&self) -> &Env {
         &self.env
     }
 

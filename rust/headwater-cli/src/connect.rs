@@ -9,7 +9,7 @@ use headwater_client::admin::Verdict;
 use headwater_client::{
     Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigFile, ConfigKey, ConsumerConfig, ProducerConfig,
 };
-use headwater_env::real::RealDisk;
+use headwater_env::Disk;
 
 use crate::arguments::key_value;
 use crate::escape::printable;
@@ -60,7 +60,7 @@ pub(crate) struct Connect {
 /// Reads the file, unless its name is empty.
 fn read_file(path: &str) -> Result<Arc<ConfigFile>, headwater_client::ConfigError> {
     let file =
-        if path.is_empty() { ConfigFile::default() } else { ConfigFile::read(&RealDisk, Path::new(path))? };
+        if path.is_empty() { ConfigFile::default() } else { ConfigFile::read(&Disk::REAL, Path::new(path))? };
     if let Some(warning) = &file.warning {
         print_to_stderr(&format!("warning: {warning}"));
     }
@@ -123,7 +123,7 @@ impl Connect {
     /// Returns an admin client that has not connected yet.
     pub(crate) fn unchecked_admin(&self, session: &Session) -> Result<Admin, Failure> {
         let config = AdminConfig::from_pairs(self.admin_settings())?;
-        Ok(Admin::new(session.runtime(), self.servers()?, config)?)
+        Ok(Admin::new(session.env.clone(), self.servers()?, config)?)
     }
 
     pub(crate) fn admin_settings(&self) -> Vec<(String, String)> {
@@ -139,7 +139,7 @@ impl Connect {
     /// Returns an admin client for a command whose settings are those of a consumer.
     pub(crate) fn side_admin(&self, session: &Session) -> Result<Admin, Failure> {
         let config = AdminConfig { client: self.consumer_config(&[])?.client, ..AdminConfig::default() };
-        Ok(Admin::new(session.runtime(), self.servers()?, config)?)
+        Ok(Admin::new(session.env.clone(), self.servers()?, config)?)
     }
 
     pub(crate) fn producer_config(&self, options: &[(&str, &str)]) -> Result<ProducerConfig, Failure> {
@@ -192,7 +192,7 @@ pub(crate) async fn explain_outage(session: &Session) -> Result<(), Failure> {
     let Some((servers, security)) = session.cluster.get().cloned() else { return Ok(()) };
     let mut config = AdminConfig::default();
     config.client.security = security;
-    let health = Admin::new(session.runtime(), servers, config)?.cluster_health().await;
+    let health = Admin::new(session.env.clone(), servers, config)?.cluster_health().await;
     if health.verdict != Verdict::Healthy && !health.nodes.is_empty() {
         print_to_stderr(&format!("hint: the cluster is {}", printable(&health.headline(), &[])));
     }

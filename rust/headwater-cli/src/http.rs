@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use clap::Args;
 use headwater_broker::{BrokerConfig, BrokerHandle, Listener};
-use headwater_client::{Bootstrap, ClientConfig, Runtime};
+use headwater_client::{Bootstrap, ClientConfig};
+use headwater_env::Env;
 use headwater_env::net::{self, TcpListener};
-use headwater_env::real::RealEnv;
 use headwater_http::{Backend, Config, Login, Node, Server, StartError};
 use headwater_security::{ListenerSettings, SecurityProtocol};
 
@@ -56,7 +56,7 @@ fn invalid(error: impl ToString) -> HttpError {
 
 /// The HTTP server of a node that may still be starting.
 pub struct NodeServer {
-    env: RealEnv,
+    env: Env,
     server: Server,
     /// The Kafka listener through which it works.
     listener: Option<(String, ListenerSettings)>,
@@ -69,7 +69,7 @@ impl HttpOptions {
     /// [`HttpError`].
     pub async fn serve_node(
         &self,
-        env: &RealEnv,
+        env: &Env,
         config: &BrokerConfig,
         chosen: Option<&str>,
     ) -> Result<NodeServer, HttpError> {
@@ -97,7 +97,7 @@ impl HttpOptions {
     /// [`HttpError`].
     pub async fn serve_cluster(
         &self,
-        env: &RealEnv,
+        env: &Env,
         (bootstrap, mut client): (Bootstrap, ClientConfig),
         each_user: bool,
         certificate: Option<&Path>,
@@ -115,13 +115,13 @@ impl HttpOptions {
             ListenerSettings::new("HTTP", SecurityProtocol::Ssl, values.into())
         });
         let server = self.start(env, login, tls, Vec::new()).await?;
-        server.attach(Backend { runtime: Runtime::new(env.clone()), bootstrap, client, node: None });
+        server.attach(Backend { env: env.clone(), bootstrap, client, node: None });
         Ok(server)
     }
 
     async fn start(
         &self,
-        env: &RealEnv,
+        env: &Env,
         login: Login,
         tls: Option<ListenerSettings>,
         mut addresses: Vec<Listener>,
@@ -195,10 +195,10 @@ fn choose_listener(
 
 impl NodeServer {
     /// Starts to serve the broker, which is ready.
-    pub fn attach(self, broker: &BrokerHandle<RealEnv>) -> Server {
+    pub fn attach(self, broker: &BrokerHandle) -> Server {
         let mut client = ClientConfig { client_id: CLIENT_ID.into(), ..ClientConfig::default() };
-        let (runtime, bootstrap) = match self.listener {
-            None => (Runtime::new(self.env), Bootstrap::Memory(broker.memory_network().unwrap_or_default())),
+        let (env, bootstrap) = match self.listener {
+            None => (self.env, Bootstrap::Memory(broker.memory_network().unwrap_or_default())),
             Some((name, settings)) => {
                 let bound = broker.local_addresses().into_iter().find(|(listener, _)| *listener == name);
                 let (_, mut local) = bound.expect("a broker listens on all its listeners");
@@ -211,11 +211,11 @@ impl NodeServer {
                     .map_or((local.ip().to_string(), local.port()), |own| (own.host.clone(), own.port));
                 client.security = settings.settings_for_users();
                 let bootstrap = Bootstrap::Servers(vec![Listener::plaintext(&host, port).bind_address()]);
-                (Runtime::beside_broker(self.env, (host, port), local), bootstrap)
+                (self.env.with_redirect((host, port), local), bootstrap)
             }
         };
         self.server.attach(Backend {
-            runtime,
+            env,
             bootstrap,
             client,
             node: Some(Arc::new(LocalNode(broker.clone()))),
@@ -224,7 +224,7 @@ impl NodeServer {
     }
 }
 
-struct LocalNode(BrokerHandle<RealEnv>);
+struct LocalNode(BrokerHandle);
 
 impl Node for LocalNode {
     fn id(&self) -> i32 {

@@ -6,7 +6,6 @@
 use std::io::{self, Read};
 
 use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use tokio::sync::mpsc;
 
 const CHUNK_BYTES: usize = 64 << 10;
@@ -18,11 +17,11 @@ pub(crate) struct Input {
 }
 
 impl Input {
-    pub(crate) fn stdin(env: &RealEnv) -> Self {
+    pub(crate) fn stdin(env: &Env) -> Self {
         Self::new(env, io::stdin())
     }
 
-    fn new(env: &RealEnv, mut source: impl Read + Send + 'static) -> Self {
+    fn new(env: &Env, mut source: impl Read + Send + 'static) -> Self {
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         // The thread ends with the input or when the receiver is dropped. While it waits for a terminal it cannot end.
         drop(env.blocking(move || {
@@ -145,7 +144,7 @@ mod tests {
 
     #[tokio::test]
     async fn input_ends() {
-        let mut input = Input::new(&RealEnv::new(), &b"abc"[..]);
+        let mut input = Input::new(&Env::real(), &b"abc"[..]);
         assert_eq!(input.chunk().await.unwrap().as_deref(), Some(&b"abc"[..]));
         assert!(input.chunk().await.unwrap().is_none());
     }

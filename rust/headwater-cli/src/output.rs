@@ -7,7 +7,6 @@ use std::io::{self, Write};
 use std::pin::Pin;
 
 use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::failure::Failure;
@@ -32,11 +31,11 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    pub(crate) fn stdout(env: &RealEnv) -> Self {
+    pub(crate) fn stdout(env: &Env) -> Self {
         Self::new(env, io::stdout())
     }
 
-    fn new(env: &RealEnv, mut sink: impl Write + Send + 'static) -> Self {
+    fn new(env: &Env, mut sink: impl Write + Send + 'static) -> Self {
         let (jobs, mut queue) = mpsc::channel(CHUNKS_MAX);
         let writing = env.blocking(move || {
             while let Some(job) = queue.blocking_recv() {
@@ -157,7 +156,7 @@ mod tests {
     #[tokio::test]
     async fn everything_arrives_in_order() {
         let taken = Arc::default();
-        let mut output = Output::new(&RealEnv::new(), Pipe { room: usize::MAX, taken: Arc::clone(&taken) });
+        let mut output = Output::new(&Env::real(), Pipe { room: usize::MAX, taken: Arc::clone(&taken) });
         let mut expected = Vec::new();
         for number in 0..50_000 {
             let line = format!("{number}\n");
@@ -172,7 +171,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_pipe_is_reported_as_output_closed() {
-        let mut output = Output::new(&RealEnv::new(), Pipe { room: 10, taken: Arc::default() });
+        let mut output = Output::new(&Env::real(), Pipe { room: 10, taken: Arc::default() });
         output.buffer().extend_from_slice(&[b'x'; 100]);
         assert!(matches!(output.flush().await, Err(Failure::OutputClosed)));
         output.buffer().push(b'x');

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use headwater_env::real::{RealDisk, RealEnv, private};
+use headwater_env::real::private;
 use headwater_env::{Disk, Env, crashsafe};
 use headwater_security::Authority;
 
@@ -15,7 +15,7 @@ const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The files of `headwater secure`, and of `Broker(secure=True)` in Python. All calls block.
 pub struct Secrets {
-    env: RealEnv,
+    env: Env,
     directory: PathBuf,
     authority: Authority,
     /// The certificate of the authority.
@@ -37,7 +37,7 @@ impl Secrets {
     ///
     /// # Errors
     /// If a file cannot be written.
-    pub fn create(env: &RealEnv, directory: &Path) -> io::Result<Self> {
+    pub fn create(env: &Env, directory: &Path) -> io::Result<Self> {
         private::create_directory(directory).map_err(at(directory))?;
         let (authority, certificate) = Authority::create(env.wall_ms()).map_err(io::Error::other)?;
         let secrets = Self { env: env.clone(), directory: directory.to_owned(), authority, certificate };
@@ -50,7 +50,7 @@ impl Secrets {
     ///
     /// # Errors
     /// `NotFound` if there is none.
-    pub fn open(env: &RealEnv, directory: &Path) -> io::Result<Self> {
+    pub fn open(env: &Env, directory: &Path) -> io::Result<Self> {
         let key = directory.join(Self::CA_KEY_FILE);
         let authority = Authority::from_key(&read(&key)?).map_err(io::Error::other).map_err(at(&key))?;
         let certificate = read(&directory.join(Self::CA_FILE))?;
@@ -94,7 +94,7 @@ impl Secrets {
     /// # Errors
     /// If the file cannot be read or written.
     pub fn password(&self, name: &str) -> io::Result<String> {
-        if !RealDisk.exists(&self.directory.join(name))? {
+        if !Disk::REAL.exists(&self.directory.join(name))? {
             self.write(name, &random_password(&self.env))?;
         }
         self.read(name)
@@ -111,7 +111,7 @@ impl Secrets {
 }
 
 /// Returns a password that needs no quotes in any file or shell.
-pub(crate) fn random_password(env: &impl Env) -> String {
+pub(crate) fn random_password(env: &Env) -> String {
     const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let mut bytes = [0; PASSWORD_CHARACTERS];
     env.fill_random(&mut bytes);
@@ -119,7 +119,7 @@ pub(crate) fn random_password(env: &impl Env) -> String {
 }
 
 fn read(path: &Path) -> io::Result<String> {
-    let bytes = crashsafe::read_file(&RealDisk, path, FILE_BYTES_MAX).map_err(at(path))?;
+    let bytes = crashsafe::read_file(&Disk::REAL, path, FILE_BYTES_MAX).map_err(at(path))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use headwater_client::{Bootstrap, SecuritySettings};
 use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -30,7 +29,7 @@ const SHUTDOWN_WAIT: Duration = Duration::from_millis(200);
 
 /// The context passed to every command.
 pub(crate) struct Session {
-    pub(crate) env: RealEnv,
+    pub(crate) env: Env,
     /// Cancelled by the first signal.
     pub(crate) interrupt: CancellationToken,
     /// Name of the first signal.
@@ -40,11 +39,6 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Returns the runtime for clients.
-    pub(crate) fn runtime(&self) -> headwater_client::Runtime {
-        headwater_client::Runtime::new(self.env.clone())
-    }
-
     /// Runs `work` until it completes or a signal arrives.
     pub(crate) async fn unless_interrupted<T>(
         &self,
@@ -94,7 +88,7 @@ fn run_prepared(work: PreparedCommand) -> Result<(), Failure> {
         .map_err(|error| Failure::io("cannot start the runtime", &error))?;
     let outcome = runtime.block_on(async {
         let session = Session {
-            env: RealEnv::new(),
+            env: Env::real(),
             interrupt: CancellationToken::new(),
             signal: Arc::default(),
             cluster: OnceLock::new(),

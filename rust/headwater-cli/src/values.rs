@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use headwater_arrow::{
     BadRows, Decoding, Definition, Encoding, FieldSource, Format, Schemas, TableOptions, ValueSchema,
 };
-use headwater_env::real::RealDisk;
+use headwater_env::Disk;
 use headwater_registry::Registry;
 use tokio::runtime::Handle;
 
@@ -89,7 +89,7 @@ fn encoding(
     let (Some(format), Some(schema)) = (format, schema) else {
         return Ok((format.map(Encoding::from), None));
     };
-    let definition = Definition::read(&RealDisk, format, schema).map_err(Failure::usage)?;
+    let definition = Definition::read(&Disk::REAL, format, schema).map_err(Failure::usage)?;
     let fields = definition.is_none().then(|| ValueSchema::parse(&format!("{prefix}{schema}")));
     Ok((Some(Encoding { format, definition }), fields.transpose().map_err(Failure::usage)?))
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use headwater_env::Env;
 use headwater_env::net::first_success;
 use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
@@ -14,12 +15,12 @@ use headwater_protocol::{ErrorCode, Request};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::backoff::Backoff;
 use crate::config::{ClientConfig, ConfigError};
 use crate::coordinators::{Coordinators, Kind};
 use crate::error::ClientError;
 use crate::metadata::{ClusterMetadata, MetadataCache, Node, Scope};
 use crate::net::{Address, Bootstrap, Connection, LATE_AFTER, Lane, Pool, Reply, Target, split_address};
-use crate::runtime::{Backoff, Runtime};
 
 /// How long to retry after an unknown topic or partition. All brokers know a new topic well within this time, and a
 /// misspelled name is reported long before `default.api.timeout.ms`.
@@ -48,7 +49,7 @@ pub struct Client {
 }
 
 struct Inner {
-    runtime: Runtime,
+    env: Env,
     config: ClientConfig,
     bootstrap: Bootstrap,
     pool: Pool,
@@ -63,7 +64,7 @@ struct Inner {
 
 impl Client {
     /// Creates a client. It connects on first use, but reads the files of its security settings now.
-    pub fn new(runtime: Runtime, bootstrap: Bootstrap, config: ClientConfig) -> Result<Self, ClientError> {
+    pub fn new(env: Env, bootstrap: Bootstrap, config: ClientConfig) -> Result<Self, ClientError> {
         config.validate()?;
         let bootstrap = bootstrap.checked()?;
         let closed = CancellationToken::new();
@@ -75,11 +76,11 @@ impl Client {
             Bootstrap::Memory(network) => Some(network.clone()),
             Bootstrap::Servers(_) => None,
         };
-        let pool = Pool::new(runtime.clone(), config.clone(), memory, closed.clone())?;
+        let pool = Pool::new(env.clone(), config.clone(), memory, closed.clone())?;
         pool.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         Ok(Self {
             inner: Arc::new(Inner {
-                runtime,
+                env,
                 config,
                 bootstrap,
                 pool,
@@ -159,9 +160,9 @@ impl Client {
         &self.inner.config
     }
 
-    /// Returns the runtime.
-    pub fn runtime(&self) -> &Runtime {
-        &self.inner.runtime
+    /// Returns the environment.
+    pub fn env(&self) -> &Env {
+        &self.inner.env
     }
 
     /// Returns the token that is cancelled when the client closes.
@@ -244,7 +245,7 @@ impl Client {
     where
         A: Future<Output = Result<T, ClientError>>,
     {
-        let began = self.runtime().now();
+        let began = self.env().now();
         let deadline = began + timeout;
         let mut last = None;
         let timed_out = || ClientError::TimedOut { operation: operation(), after: timeout };
@@ -252,7 +253,7 @@ impl Client {
             let outcome = tokio::time::timeout_at(deadline, attempt()).await;
             match outcome {
                 Ok(Ok(value)) => return Ok(value),
-                Ok(Err(error)) if error.is_worth_retrying(self.runtime().now() - began) => {
+                Ok(Err(error)) if error.is_worth_retrying(self.env().now() - began) => {
                     if error.is(ErrorCode::NotController) {
                         self.request_refresh();
                     }
@@ -261,11 +262,11 @@ impl Client {
                 Ok(Err(error)) => return Err(error),
                 Err(_) => return Err(last.unwrap_or_else(timed_out)),
             }
-            let pause = backoff.next(self.runtime());
+            let pause = backoff.next(self.env());
             if self.inner.closed.is_cancelled() {
                 return Err(ClientError::Closed);
             }
-            if self.runtime().now() + pause >= deadline {
+            if self.env().now() + pause >= deadline {
                 return Err(last.unwrap_or_else(timed_out));
             }
             tokio::time::sleep(pause).await;
@@ -478,7 +479,7 @@ impl Client {
             }
         };
         for index in (1..candidates.len()).rev() {
-            candidates.swap(index, self.runtime().random_below(index as u64 + 1) as usize);
+            candidates.swap(index, self.env().random_below(index as u64 + 1) as usize);
         }
         candidates.sort_by_cached_key(|(target, address)| {
             match self.inner.pool.existing(*target, lane, address) {
@@ -545,7 +546,7 @@ impl Client {
                 Arc::clone(&self.inner.metadata),
                 self.inner.closed.clone(),
             );
-            self.runtime().spawn("client-metadata", task);
+            self.env().spawn("client-metadata", task);
         }
     }
 }
@@ -553,7 +554,7 @@ impl Client {
 /// Refreshes the metadata until the client is closed or dropped.
 async fn refresh(client: Weak<Inner>, cache: Arc<MetadataCache>, closed: CancellationToken) {
     let mut failures: Option<Backoff> = None;
-    let Some(mut not_before) = client.upgrade().map(|inner| inner.runtime.now()) else { return };
+    let Some(mut not_before) = client.upgrade().map(|inner| inner.env.now()) else { return };
     loop {
         let Some(max_age) =
             client.upgrade().map(|inner| Duration::from_millis(inner.config.metadata_max_age_ms))
@@ -615,9 +616,9 @@ async fn refresh(client: Weak<Inner>, cache: Arc<MetadataCache>, closed: Cancell
             failures = None;
             Duration::from_millis(client.config().retry_backoff_ms)
         } else {
-            failures.get_or_insert_with(|| client.backoff()).next(client.runtime())
+            failures.get_or_insert_with(|| client.backoff()).next(client.env())
         };
-        not_before = client.runtime().now() + pause;
+        not_before = client.env().now() + pause;
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_env::Env;
 use headwater_env::net::{Frame, MemoryConnection, MemoryNetwork};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
@@ -30,8 +31,6 @@ use headwater_protocol::messages::produce::{
 use headwater_protocol::{ApiKey, ErrorCode, Reader, RequestHeader, Writer, frame};
 use headwater_record::{BatchHeader, BatchView, DecompressBuffer};
 use transactions::Coordinator;
-
-use crate::runtime::Runtime;
 
 /// What happens to one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,17 +89,17 @@ pub(crate) struct FakeBroker {
 }
 
 impl FakeBroker {
-    pub(crate) fn start(runtime: &Runtime, script: Script) -> Self {
+    pub(crate) fn start(env: &Env, script: Script) -> Self {
         let broker = Self { network: MemoryNetwork::new(), script: Arc::new(Mutex::new(script)) };
-        broker.listen(runtime, 1);
+        broker.listen(env, 1);
         broker
     }
 
     /// Also accepts connections under this node id.
-    pub(crate) fn listen(&self, runtime: &Runtime, node_id: i32) {
+    pub(crate) fn listen(&self, env: &Env, node_id: i32) {
         let mut listener = self.network.listen(node_id);
-        let (serving, runtime_too) = (self.clone(), runtime.clone());
-        runtime.spawn("fake-broker", async move {
+        let (serving, runtime_too) = (self.clone(), env.clone());
+        env.spawn("fake-broker", async move {
             while let Some(connection) = listener.accept().await {
                 serving.script().connections += 1;
                 runtime_too.spawn("fake-connection", serve(serving.clone(), runtime_too.clone(), connection));
@@ -113,7 +112,7 @@ impl FakeBroker {
     }
 }
 
-async fn serve(broker: FakeBroker, runtime: Runtime, mut connection: MemoryConnection) {
+async fn serve(broker: FakeBroker, env: Env, mut connection: MemoryConnection) {
     // Responses are sent in the order of the requests, so a missing one holds back all later ones.
     let mut is_silent = false;
     let mut held = VecDeque::new();
@@ -126,7 +125,7 @@ async fn serve(broker: FakeBroker, runtime: Runtime, mut connection: MemoryConne
             continue;
         }
         let answer = broker.answer(Bytes::from(chunks.concat()));
-        let (began, throttle) = (runtime.now(), std::mem::take(&mut broker.script().throttle));
+        let (began, throttle) = (env.now(), std::mem::take(&mut broker.script().throttle));
         match answer {
             Some(Some(answer)) => connection.send(answer).await.unwrap_or(()),
             Some(None) => is_silent = true,
@@ -136,7 +135,7 @@ async fn serve(broker: FakeBroker, runtime: Runtime, mut connection: MemoryConne
             && let Ok(Ok(Some(chunks))) = tokio::time::timeout_at(began + throttle, connection.recv()).await
         {
             // Requests that arrive at once were already in flight.
-            let waited = runtime.now() - began;
+            let waited = env.now() - began;
             broker.script().sent_while_throttled += usize::from(!waited.is_zero() && waited < throttle);
             held.push_back(chunks);
         }

@@ -24,11 +24,11 @@ pub(crate) async fn ask_each<T, A: Future<Output = Outcomes<T>>>(
 ) -> Result<Outcomes<T>, ClientError> {
     let mut outcomes = Outcomes::new();
     let mut open = specs.clone();
-    let began = client.runtime().now();
+    let began = client.env().now();
     let deadline = began + timeout;
     let mut backoff = client.backoff();
     while !open.is_empty() {
-        let left = deadline.saturating_duration_since(client.runtime().now());
+        let left = deadline.saturating_duration_since(client.env().now());
         let answered = ask_once(client, &open, left, &ask).await;
         for partition in open.keys().filter(|partition| !answered.contains_key(partition)) {
             // Keep the error of an earlier round: it is more informative than this timeout.
@@ -45,7 +45,7 @@ pub(crate) async fn ask_each<T, A: Future<Output = Outcomes<T>>>(
                 }
                 error => error,
             });
-            let waited = client.runtime().now() - began;
+            let waited = client.env().now() - began;
             if !outcome.as_ref().is_err_and(|error| error.is_worth_retrying(waited)) {
                 open.remove(&partition);
             }
@@ -54,11 +54,11 @@ pub(crate) async fn ask_each<T, A: Future<Output = Outcomes<T>>>(
         if open.is_empty() {
             break;
         }
-        let pause = backoff.next(client.runtime());
+        let pause = backoff.next(client.env());
         if client.closed().is_cancelled() {
             return Err(ClientError::Closed);
         }
-        if client.runtime().now() + pause >= deadline {
+        if client.env().now() + pause >= deadline {
             break;
         }
         tokio::time::sleep(pause).await;
@@ -76,7 +76,7 @@ async fn ask_once<T, A: Future<Output = Outcomes<T>>>(
     left: Duration,
     ask: &impl Fn(i32, Vec<(TopicPartition, i64)>) -> A,
 ) -> Outcomes<T> {
-    let deadline = client.runtime().now() + left;
+    let deadline = client.env().now() + left;
     let mut outcomes = Outcomes::new();
     let image = client.metadata();
     let unknown: BTreeSet<Arc<str>> = specs

@@ -7,13 +7,14 @@
 //! ```
 //!
 //! Nothing here blocks a thread: calls that wait are `async`, and calls made once per record return immediately. All
-//! tasks are spawned through the environment of the [`Runtime`] and end when the object that started them is closed or
+//! tasks are spawned through the [`Env`](headwater_env::Env) and end when the object that started them is closed or
 //! dropped. Fetched data is returned as the bytes of whole batches; the caller decodes it.
 //!
 //! Not supported: the KIP-848 group protocol and Kerberos. Keys and values are bytes; the caller serializes them.
 
 pub mod admin;
 pub mod assignor;
+mod backoff;
 mod client;
 pub mod config;
 pub mod consumer;
@@ -31,7 +32,6 @@ mod net;
 mod offsets;
 pub mod partitioner;
 pub mod producer;
-mod runtime;
 mod wording;
 
 pub use admin::Admin;
@@ -55,5 +55,4 @@ pub use producer::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, ProduceRecord, Producer, RecordHeader,
     RecordMetadata, ReportedRecord, TopicHandle,
 };
-pub use runtime::Runtime;
 pub use wording::counted;

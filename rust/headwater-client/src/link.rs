@@ -8,6 +8,7 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
+use headwater_env::Env;
 use headwater_protocol::Request;
 use headwater_record::Recycler;
 use headwater_security::ClientSecurity;
@@ -16,7 +17,6 @@ use tokio_util::sync::CancellationToken;
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::net::{Connection, Connector};
-use crate::runtime::Runtime;
 
 /// An open connection to one broker. Dropping it closes the connection.
 pub struct Link(Connection);
@@ -29,15 +29,15 @@ impl Link {
     /// Returns the error of the operating system, which distinguishes a refused connection from a timeout, or why TLS
     /// or the login has failed.
     pub async fn connect(
-        runtime: &Runtime,
+        env: &Env,
         (config, security): (&ClientConfig, ClientSecurity),
         (host, port): (&str, u16),
         recycler: Recycler,
         closed: &CancellationToken,
     ) -> io::Result<Link> {
-        let socket = runtime.connect(host, port).await?;
-        let (runtime, config, closed) = (runtime.clone(), config.clone(), closed.clone());
-        let connector = Connector { runtime, config, security, memory: None, recycler, closed };
+        let socket = env.connect(host, port).await?;
+        let (env, config, closed) = (env.clone(), config.clone(), closed.clone());
+        let connector = Connector { env, config, security, memory: None, recycler, closed };
         connector.open_link(socket, host, port).await.map(Link).map_err(io::Error::other)
     }
 

@@ -142,9 +142,9 @@ impl BrokerLiveness {
     }
 
     /// Finds out which brokers would remain when `leaving` is fenced or restarted: several may have failed at once.
-    pub(crate) async fn probe_others<E: Env>(
+    pub(crate) async fn probe_others(
         &self,
-        (env, transport): (&E, &dyn Transport),
+        (env, transport): (&Env, &dyn Transport),
         image: &MetadataImage,
         leaving: i32,
     ) {
@@ -187,9 +187,9 @@ pub(crate) async fn probe(transport: &dyn Transport, broker: &BrokerImage) -> Re
 }
 
 /// The task that monitors brokers and quorum members while this node leads.
-pub(crate) struct ClusterMonitor<E: Env> {
-    pub(crate) env: E,
-    pub(crate) quorum: Arc<Quorum<E>>,
+pub(crate) struct ClusterMonitor {
+    pub(crate) env: Env,
+    pub(crate) quorum: Arc<Quorum>,
     /// The decider's queue; closed once the last controller was dropped.
     pub(crate) commands: mpsc::WeakSender<Submission>,
     pub(crate) transport: Arc<dyn Transport>,
@@ -208,7 +208,7 @@ struct MonitorState {
     fenced_since: BTreeMap<i32, Instant>,
 }
 
-impl<E: Env> ClusterMonitor<E> {
+impl ClusterMonitor {
     /// Runs until the controller stops.
     pub(crate) async fn run(self, stop: CancellationToken) {
         tokio::select! {

@@ -132,27 +132,22 @@ pub struct MemberView {
 /// Every operation works on every node. It returns after its records are committed *and* replayed here, so
 /// [`Controller::image`] contains the result by then. If the last clone is dropped without [`Controller::shutdown`],
 /// acknowledged changes are still safe, but tasks and locks end a little later.
-pub struct Controller<E: Env> {
-    inner: Arc<Inner<E>>,
+#[derive(Clone)]
+pub struct Controller {
+    inner: Arc<Inner>,
 }
 
-impl<E: Env> Clone for Controller<E> {
-    fn clone(&self) -> Self {
-        Controller { inner: self.inner.clone() }
-    }
-}
-
-struct Inner<E: Env> {
-    env: E,
+struct Inner {
+    env: Env,
     commands: mpsc::Sender<Submission>,
-    quorum: Arc<Quorum<E>>,
+    quorum: Arc<Quorum>,
     transport: Arc<dyn Transport>,
     liveness: Arc<BrokerLiveness>,
     stop: CancellationToken,
     tasks: tokio::sync::Mutex<Vec<TaskHandle<()>>>,
 }
 
-impl<E: Env> Drop for Inner<E> {
+impl Drop for Inner {
     fn drop(&mut self) {
         self.stop.cancel();
     }
@@ -172,7 +167,7 @@ impl Owner {
     ///
     /// # Errors
     /// [`OpenError`] as from [`Controller::open`].
-    pub fn of<D: Disk>(disk: &D, directory: &Path) -> Result<Option<Owner>, OpenError> {
+    pub fn of(disk: &Disk, directory: &Path) -> Result<Option<Owner>, OpenError> {
         crate::quorum::finish_replacement(disk, directory)?;
         let identity = crate::quorum::read_identity(disk, directory)?;
         Ok(identity.map(|identity| Owner { cluster_id: identity.cluster_id, node_id: identity.node_id }))
@@ -183,8 +178,8 @@ impl Owner {
     ///
     /// # Errors
     /// [`OpenError`] as from [`Controller::open`], also if the directory belongs to a cluster already.
-    pub fn join<E: Env>(
-        env: &E,
+    pub fn join(
+        env: &Env,
         directory: &Path,
         directory_id: Uuid,
         membership: Membership,
@@ -193,7 +188,7 @@ impl Owner {
     }
 }
 
-impl<E: Env> Controller<E> {
+impl Controller {
     /// Opens the metadata in `directory`; an empty directory creates a new cluster. When this returns, a single node
     /// leads and has replayed everything; a member of a larger quorum has replayed the entries that it knows to be
     /// committed, and finds the leader in the background.
@@ -201,10 +196,10 @@ impl<E: Env> Controller<E> {
     /// # Errors
     /// See [`OpenError`]; a directory that cannot be opened is not changed.
     pub async fn open(
-        env: E,
+        env: Env,
         directory: PathBuf,
         options: ControllerOptions,
-    ) -> Result<Controller<E>, OpenError> {
+    ) -> Result<Controller, OpenError> {
         let quorum_options = QuorumOptions {
             node_id: options.node_id,
             cluster_id: options.cluster_id,

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use headwater_env::Env;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -34,14 +33,14 @@ pub(crate) struct Decided {
     pub(crate) reply: Reply,
 }
 
-pub(crate) struct Decider<E: Env> {
-    pub(crate) quorum: Arc<Quorum<E>>,
+pub(crate) struct Decider {
+    pub(crate) quorum: Arc<Quorum>,
     pub(crate) policy: Arc<dyn ConfigPolicy>,
     pub(crate) new_id: IdSource,
     pub(crate) liveness: Arc<BrokerLiveness>,
 }
 
-impl<E: Env> Decider<E> {
+impl Decider {
     /// Runs until the controller stops.
     pub(crate) async fn run(self, mut queue: mpsc::Receiver<Submission>, stop: CancellationToken) {
         loop {

@@ -3,10 +3,9 @@
 //! While a simulated machine polls one of its tasks, tasks that such a library spawns belong to this machine, and are
 //! scheduled, paused and dropped with it. Code of this project uses its `Env` instead.
 
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 
-#[cfg(feature = "sim")]
 use crate::env::Env;
 #[cfg(feature = "sim")]
 use crate::sim::current_machine;
@@ -16,7 +15,6 @@ use crate::task::TaskHandle;
 ///
 /// # Panics
 /// If there is neither a simulated machine nor a runtime.
-#[expect(clippy::disallowed_methods, reason = "this is where such libraries spawn")]
 pub fn spawn<F>(name: &'static str, future: F) -> TaskHandle<F::Output>
 where
     F: Future + Send + 'static,
@@ -26,7 +24,7 @@ where
     if let Some(machine) = current_machine() {
         return machine.spawn(name, future);
     }
-    TaskHandle::new(name, tokio::spawn(future))
+    Env::real().spawn(name, future)
 }
 
 /// Returns a random number: from the seed of the simulated machine whose task is being polled, otherwise from the
@@ -39,5 +37,5 @@ pub fn random_u64() -> u64 {
     if let Some(machine) = current_machine() {
         return machine.random_u64();
     }
-    OsRng.try_next_u64().expect("the operating system gives random bytes")
+    SysRng.try_next_u64().expect("the operating system gives random bytes")
 }

@@ -10,14 +10,14 @@ use crate::crashsafe;
 use crate::disk::{DirEntry, Disk, DiskFile, LockError, OpenMode};
 
 /// One check, which runs in an empty directory.
-type Check<D> = fn(&D, &Path);
+type Check = fn(&Disk, &Path);
 
 /// Runs all checks in new directories below `root`, which must exist.
 ///
 /// # Panics
 /// If a check fails. The message names it.
-pub fn check_disk<D: Disk>(disk: &D, root: &Path) {
-    let checks: [(&str, Check<D>); 13] = [
+pub fn check_disk(disk: &Disk, root: &Path) {
+    let checks: [(&str, Check); 13] = [
         ("open-modes", open_modes),
         ("reading", reading),
         ("writing", writing),
@@ -40,7 +40,7 @@ pub fn check_disk<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// Each open mode creates, keeps, truncates or rejects files as documented.
-pub fn open_modes<D: Disk>(disk: &D, root: &Path) {
+pub fn open_modes(disk: &Disk, root: &Path) {
     let path = root.join("file");
     fails(disk.open(&path, OpenMode::Read), ErrorKind::NotFound, "reading a missing file");
     fails(disk.open(&path, OpenMode::ReadWrite), ErrorKind::NotFound, "ReadWrite does not create");
@@ -76,7 +76,7 @@ pub fn open_modes<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// Reads stop at the end of the file. Handles see each other's writes immediately.
-pub fn reading<D: Disk>(disk: &D, root: &Path) {
+pub fn reading(disk: &Disk, root: &Path) {
     let path = root.join("file");
     let writer = good(disk.open(&path, OpenMode::Create), "create");
     let reader = good(disk.open(&path, OpenMode::Read), "open");
@@ -97,7 +97,7 @@ pub fn reading<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// Writes overwrite and extend a file, and fill gaps with zeros.
-pub fn writing<D: Disk>(disk: &D, root: &Path) {
+pub fn writing(disk: &Disk, root: &Path) {
     let file = good(disk.open(&root.join("file"), OpenMode::Create), "create");
     assert!(good(file.is_empty(), "is_empty"), "a new file is empty");
     good(file.write_all_at(b"abcdef", 0), "write");
@@ -115,7 +115,7 @@ pub fn writing<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// Direct writes are visible through other handles, even if they are not aligned.
-pub fn direct_io<D: Disk>(disk: &D, root: &Path) {
+pub fn direct_io(disk: &Disk, root: &Path) {
     let path = root.join("file");
     let file = write(disk, &path, b"");
     let block_bytes = file.enable_direct_io();
@@ -129,7 +129,7 @@ pub fn direct_io<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// `set_len` truncates a file, or extends it with zeros.
-pub fn lengths<D: Disk>(disk: &D, root: &Path) {
+pub fn lengths(disk: &Disk, root: &Path) {
     let file = good(disk.open(&root.join("file"), OpenMode::Create), "create");
     good(file.write_all_at(b"abcdef", 0), "write");
     good(file.set_len(3), "cut");
@@ -141,7 +141,7 @@ pub fn lengths<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// A rename replaces the target. Open handles refer to the file, not to its name.
-pub fn renaming_files<D: Disk>(disk: &D, root: &Path) {
+pub fn renaming_files(disk: &Disk, root: &Path) {
     let (old, new) = (root.join("old"), root.join("new"));
     fails(disk.rename(&old, &new), ErrorKind::NotFound, "renaming a missing file");
     let renamed = write(disk, &old, b"renamed");
@@ -167,7 +167,7 @@ pub fn renaming_files<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// Two names are exchanged atomically, or nothing happens.
-pub fn exchanging<D: Disk>(disk: &D, root: &Path) {
+pub fn exchanging(disk: &Disk, root: &Path) {
     let (file, directory) = (root.join("file"), root.join("directory"));
     drop(write(disk, &file, b"content"));
     good(disk.create_dir_all(&directory), "create");
@@ -187,7 +187,7 @@ pub fn exchanging<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// Directories are renamed with their content, and only replace empty directories.
-pub fn renaming_directories<D: Disk>(disk: &D, root: &Path) {
+pub fn renaming_directories(disk: &Disk, root: &Path) {
     let (old, new) = (root.join("old"), root.join("new"));
     good(disk.create_dir_all(&old.join("deep")), "create");
     write(disk, &old.join("deep/file"), b"below");
@@ -207,7 +207,7 @@ pub fn renaming_directories<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// Removed files disappear, but open handles remain usable.
-pub fn removing<D: Disk>(disk: &D, root: &Path) {
+pub fn removing(disk: &Disk, root: &Path) {
     let path = root.join("file");
     let file = write(disk, &path, b"content");
     good(disk.remove_file(&path), "remove");
@@ -230,7 +230,7 @@ pub fn removing<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// Entries are sorted by name and distinguish directories from files.
-pub fn listing<D: Disk>(disk: &D, root: &Path) {
+pub fn listing(disk: &Disk, root: &Path) {
     assert_eq!(good(disk.read_dir(root), "read_dir"), [], "a new directory is empty");
     for name in ["b", "a", "c10", "c9"] {
         write(disk, &root.join(name), b"");
@@ -249,14 +249,14 @@ pub fn listing<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// The usable space is part of the total.
-pub fn space<D: Disk>(disk: &D, root: &Path) {
+pub fn space(disk: &Disk, root: &Path) {
     let space = good(disk.space(root), "space");
     assert!(space.total > 0 && space.usable <= space.total, "{space:?}");
     fails(disk.space(&root.join("none")), ErrorKind::NotFound, "the space of a missing directory");
 }
 
 /// A lock is exclusive until it is dropped.
-pub fn locking<D: Disk>(disk: &D, root: &Path) {
+pub fn locking(disk: &Disk, root: &Path) {
     let path = root.join(".lock");
     let lock = disk.lock(&path).unwrap_or_else(|error| panic!("the first lock succeeds: {error}"));
     assert_eq!(lock.path(), path, "the lock knows its path");
@@ -280,7 +280,7 @@ pub fn locking<D: Disk>(disk: &D, root: &Path) {
 }
 
 /// The functions of [`crashsafe`] work as documented if nothing crashes.
-pub fn crash_safe<D: Disk>(disk: &D, root: &Path) {
+pub fn crash_safe(disk: &Disk, root: &Path) {
     let path = root.join("made/of/many/file");
     good(crashsafe::create_dir_all(disk, crashsafe::parent(&path)), "create_dir_all");
     good(crashsafe::create_dir_all(disk, crashsafe::parent(&path)), "create_dir_all again");
@@ -298,17 +298,17 @@ pub fn crash_safe<D: Disk>(disk: &D, root: &Path) {
     assert_eq!(good(disk.read_dir(root), "read_dir"), [], "all gone");
 }
 
-fn write<D: Disk>(disk: &D, path: &Path, bytes: &[u8]) -> D::File {
+fn write(disk: &Disk, path: &Path, bytes: &[u8]) -> DiskFile {
     let file = good(disk.open(path, OpenMode::CreateNew), "create");
     good(file.write_all_at(bytes, 0), "write");
     file
 }
 
-fn open<D: Disk>(disk: &D, path: &Path) -> D::File {
+fn open(disk: &Disk, path: &Path) -> DiskFile {
     good(disk.open(path, OpenMode::Read), "open")
 }
 
-fn content(file: &impl DiskFile) -> Vec<u8> {
+fn content(file: &DiskFile) -> Vec<u8> {
     let length = usize::try_from(good(file.len(), "len")).expect("a small file");
     let mut bytes = vec![0; length];
     good(file.read_exact_at(&mut bytes, 0), "read all");

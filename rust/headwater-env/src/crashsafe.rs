@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::disk::{Disk, OpenMode};
 
 /// Suffix of the temporary file that receives the new content.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
@@ -17,7 +17,7 @@ pub const TEMPORARY_SUFFIX: &str = ".tmp";
 ///
 /// Writes a temporary file (`path` + [`TEMPORARY_SUFFIX`]), syncs and renames it, and syncs the directory. A left-over
 /// temporary file is overwritten.
-pub fn write_file<D: Disk>(disk: &D, path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn write_file(disk: &Disk, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = temporary_path(path);
     let written = disk.open(&temporary, OpenMode::Truncate).and_then(|file| {
         file.write_all_at(bytes, 0)?;
@@ -33,7 +33,7 @@ pub fn write_file<D: Disk>(disk: &D, path: &Path, bytes: &[u8]) -> io::Result<()
 }
 
 /// Reads the whole content of `path`. Fails with `FileTooLarge` above `size_max` bytes, before allocating.
-pub fn read_file<D: Disk>(disk: &D, path: &Path, size_max: usize) -> io::Result<Vec<u8>> {
+pub fn read_file(disk: &Disk, path: &Path, size_max: usize) -> io::Result<Vec<u8>> {
     let file = disk.open(path, OpenMode::Read)?;
     let length = file.len()?;
     let size = usize::try_from(length).ok().filter(|size| *size <= size_max).ok_or_else(|| {
@@ -48,7 +48,7 @@ pub fn read_file<D: Disk>(disk: &D, path: &Path, size_max: usize) -> io::Result<
 }
 
 /// Durably creates `path` and its missing parents. Does nothing if it exists.
-pub fn create_dir_all<D: Disk>(disk: &D, path: &Path) -> io::Result<()> {
+pub fn create_dir_all(disk: &Disk, path: &Path) -> io::Result<()> {
     let mut missing = Vec::new();
     let mut current = path;
     while !disk.exists(current)? {
@@ -61,20 +61,20 @@ pub fn create_dir_all<D: Disk>(disk: &D, path: &Path) -> io::Result<()> {
 }
 
 /// Durably renames a file or directory, within one directory or across two.
-pub fn rename<D: Disk>(disk: &D, from: &Path, to: &Path) -> io::Result<()> {
+pub fn rename(disk: &Disk, from: &Path, to: &Path) -> io::Result<()> {
     disk.rename(from, to)?;
     disk.sync_dir(parent(to))?;
     if parent(from) == parent(to) { Ok(()) } else { disk.sync_dir(parent(from)) }
 }
 
 /// Durably removes a file. A missing file is not an error, because an earlier attempt may have removed it.
-pub fn remove_file_durably<D: Disk>(disk: &D, path: &Path) -> io::Result<()> {
+pub fn remove_file_durably(disk: &Disk, path: &Path) -> io::Result<()> {
     ignore_missing(disk.remove_file(path))?;
     disk.sync_dir(parent(path))
 }
 
 /// Durably removes a directory with its content. A missing directory is not an error.
-pub fn remove_dir_durably<D: Disk>(disk: &D, path: &Path) -> io::Result<()> {
+pub fn remove_dir_durably(disk: &Disk, path: &Path) -> io::Result<()> {
     ignore_missing(disk.remove_dir_all(path))?;
     disk.sync_dir(parent(path))
 }

@@ -12,6 +12,11 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::dispatch;
+use crate::real::{RealDisk, RealFile};
+#[cfg(feature = "sim")]
+use crate::sim;
+
 /// The largest block size of [`DiskFile::enable_direct_io`], in bytes.
 pub const DIRECT_BLOCK_BYTES: usize = 4096;
 
@@ -68,70 +73,119 @@ pub struct DiskSpace {
     pub usable: u64,
 }
 
+/// Syncs the directory that [`Disk::open_dir`] has opened.
+pub(crate) type SyncDir<'a> = Box<dyn Fn() -> io::Result<()> + 'a>;
+
 /// A file system. Cheap to clone; clones refer to the same disk.
-pub trait Disk: Clone + Send + Sync + 'static {
-    /// An open file of this disk.
-    type File: DiskFile;
+#[derive(Debug, Clone)]
+pub struct Disk(pub(crate) DiskKind);
+
+#[derive(Debug, Clone)]
+pub(crate) enum DiskKind {
+    Real(RealDisk),
+    #[cfg(feature = "sim")]
+    Simulated(sim::Mount),
+}
+
+impl Disk {
+    /// The file system of this machine, for code that never runs in a simulation.
+    pub const REAL: Self = Self(DiskKind::Real(RealDisk));
 
     /// Opens a file. A created file's name is durable only after [`Disk::sync_dir`] of its directory.
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Self::File>;
+    pub fn open(&self, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {
+        dispatch!(DiskKind, self.open(path, mode))
+    }
 
     /// Creates a directory and its missing parents. Does nothing if it exists. Not durable by itself, see
     /// [`crate::crashsafe::create_dir_all`].
-    fn create_dir_all(&self, path: &Path) -> io::Result<()>;
+    pub fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        dispatch!(DiskKind, self.create_dir_all(path))
+    }
 
     /// Renames a file or directory. Atomically replaces an existing file or empty directory with the new name.
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        dispatch!(DiskKind, self.rename(from, to))
+    }
 
     /// Atomically exchanges the names of two files or directories.
     ///
     /// # Errors
     /// [`io::ErrorKind::Unsupported`] if the disk does not support this. After any error, nothing has changed.
-    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()>;
+    pub fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+        dispatch!(DiskKind, self.exchange(one, other))
+    }
 
     /// Removes a file. Open handles remain usable.
-    fn remove_file(&self, path: &Path) -> io::Result<()>;
+    pub fn remove_file(&self, path: &Path) -> io::Result<()> {
+        dispatch!(DiskKind, self.remove_file(path))
+    }
 
     /// Removes a directory with its content. Not atomic: after an error or a crash, any part may remain.
-    fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
+    pub fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+        dispatch!(DiskKind, self.remove_dir_all(path))
+    }
 
     /// Returns the entries of a directory, sorted by name.
-    fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
+    pub fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        dispatch!(DiskKind, self.read_dir(path))
+    }
 
     /// Returns whether a file or directory exists.
-    fn exists(&self, path: &Path) -> io::Result<bool>;
+    pub fn exists(&self, path: &Path) -> io::Result<bool> {
+        dispatch!(DiskKind, self.exists(path))
+    }
 
     /// Returns the size of the file system that contains `path`.
-    fn space(&self, path: &Path) -> io::Result<DiskSpace>;
+    pub fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        dispatch!(DiskKind, self.space(path))
+    }
 
     /// Opens a directory. The returned function does the same as [`Disk::sync_dir`], but needs no new file descriptor.
-    fn open_dir(&self, path: &Path) -> io::Result<impl Fn() -> io::Result<()>>;
+    pub fn open_dir<'a>(&'a self, path: &'a Path) -> io::Result<SyncDir<'a>> {
+        dispatch!(DiskKind, self.open_dir(path))
+    }
 
     /// Makes all created, renamed and removed names of this directory durable.
-    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+    pub fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.open_dir(path)?()
     }
 
     /// Locks the lock file at `path` for this process, and creates it if necessary. Never waits. The lock ends when the
     /// [`DirLock`] is dropped or the process ends, even if it is killed.
-    fn lock(&self, path: &Path) -> Result<DirLock, LockError>;
+    pub fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
+        dispatch!(DiskKind, self.lock(path))
+    }
 }
 
-/// An open file, usable from many threads at once.
-pub trait DiskFile: Send + Sync + 'static {
+/// An open file, usable from many threads at once. It is closed on drop and not inherited by child programs.
+#[derive(Debug)]
+pub struct DiskFile(pub(crate) FileKind);
+
+#[derive(Debug)]
+pub(crate) enum FileKind {
+    Real(RealFile),
+    #[cfg(feature = "sim")]
+    Simulated(sim::SimFile),
+}
+
+impl DiskFile {
     /// Returns the length in bytes.
-    fn len(&self) -> io::Result<u64>;
+    pub fn len(&self) -> io::Result<u64> {
+        dispatch!(FileKind, self.len())
+    }
 
     /// Returns whether the length is zero.
-    fn is_empty(&self) -> io::Result<bool> {
+    pub fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
 
     /// Reads `buffer.len()` bytes, or fewer at the end of the file. Returns 0 at or beyond the end.
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
+    pub fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        dispatch!(FileKind, self.read_at(buffer, position))
+    }
 
     /// Reads exactly `buffer.len()` bytes, or fails with `UnexpectedEof`.
-    fn read_exact_at(&self, buffer: &mut [u8], position: u64) -> io::Result<()> {
+    pub fn read_exact_at(&self, buffer: &mut [u8], position: u64) -> io::Result<()> {
         let mut done = 0;
         while done < buffer.len() {
             match self.read_at(&mut buffer[done..], position + done as u64)? {
@@ -144,37 +198,51 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Writes all of `buffer`. A gap after the old end is filled with zeros. **Not atomic**: after an error, any
     /// prefix may have been written.
-    fn write_all_at(&self, buffer: &[u8], position: u64) -> io::Result<()>;
+    pub fn write_all_at(&self, buffer: &[u8], position: u64) -> io::Result<()> {
+        dispatch!(FileKind, self.write_all_at(buffer, position))
+    }
 
     /// Truncates the file, or extends it with zeros.
-    fn set_len(&self, length: u64) -> io::Result<()>;
+    pub fn set_len(&self, length: u64) -> io::Result<()> {
+        dispatch!(FileKind, self.set_len(length))
+    }
 
     /// Makes content and length durable. After an error it is unknown what was written since the last successful sync,
     /// even if a second attempt succeeds. Stop using the file then.
-    fn sync(&self) -> io::Result<()>;
+    pub fn sync(&self) -> io::Result<()> {
+        dispatch!(FileKind, self.sync())
+    }
 
     /// Writes a range from the page cache to the disk and waits for it, or does nothing if the system cannot. This
     /// shortens the next [`DiskFile::sync`], but does not make the data durable. Treat an error like an error of
     /// `sync`.
-    fn write_back(&self, position: u64, length: u64) -> io::Result<()>;
+    pub fn write_back(&self, position: u64, length: u64) -> io::Result<()> {
+        dispatch!(FileKind, self.write_back(position, length))
+    }
 
     /// Makes writes through this handle bypass the page cache, if the file system supports it. They then wait for the
     /// disk, and still need [`DiskFile::sync`]. Do not read through this handle afterwards.
     ///
     /// Returns a block size, or 1 without direct I/O. Address, length and position of each write should be multiples of
     /// it. Other writes succeed too, but may turn direct I/O off.
-    fn enable_direct_io(&self) -> usize;
+    pub fn enable_direct_io(&self) -> usize {
+        dispatch!(FileKind, self.enable_direct_io())
+    }
 
     /// Maps the whole file into memory for reading. Only use this for files that never change again: if a mapped file
     /// is truncated, reading the map raises a fatal signal.
-    fn map(&self) -> io::Result<FileMap>;
+    pub fn map(&self) -> io::Result<FileMap> {
+        dispatch!(FileKind, self.map())
+    }
 
     /// Returns the file descriptor, for [`crate::net::sendfile`]; `None` in simulations.
-    fn raw_fd(&self) -> Option<BorrowedFd<'_>>;
+    pub fn raw_fd(&self) -> Option<BorrowedFd<'_>> {
+        dispatch!(FileKind, self.raw_fd())
+    }
 
     /// Returns whether the process was short of descriptors when it opened this file, which should therefore be closed
     /// soon. See [`crate::descriptors`].
-    fn is_scarce(&self) -> bool {
+    pub fn is_scarce(&self) -> bool {
         self.raw_fd().is_some_and(crate::descriptors::is_scarce)
     }
 }

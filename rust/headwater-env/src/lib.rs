@@ -3,15 +3,14 @@
 //! There are two implementations. [`real`] uses the operating system. `sim` simulates machines from a seed: disks
 //! lose data that was not synced, the clock is virtual, tasks are scheduled randomly, and the network has faults.
 //! Other crates must not call `std::fs`, `SystemTime::now`, `tokio::spawn` and similar functions directly; clippy
-//! enforces this. The simulation is behind the feature `sim`, which only tests enable.
+//! enforces this. The simulation is behind the feature `sim`, which release builds do not enable.
 //!
 //! ```text
 //!            Env ── disk() ──► Disk ── open() ──► DiskFile ── map() ──► FileMap
 //!             │                 └── lock() ──► DirLock
 //!             ├── spawn(), blocking() ──► TaskHandle
 //!             ├── listen() ──► Listener ── accept() ──► Connection ◄── connect()
-//!             ├── wall_ms(), now(), fill_random(), boot_id()
-//!    RealEnv ─┴─ SimEnv            net: TCP and sendfile (real), frames in memory (both)
+//!             └── wall_ms(), now(), fill_random(), boot_id()
 //! ```
 //!
 //! Timers and `tokio::sync` are used directly, because they also work with the virtual clock. Libraries that cannot
@@ -42,3 +41,16 @@ pub use disk::{
 pub use env::Env;
 pub use latencies::Latencies;
 pub use task::{TaskError, TaskHandle, panic_message};
+
+/// Calls a method of the real or the simulated implementation. Without the feature `sim`, the enum has one variant, so
+/// this compiles to a direct call.
+macro_rules! dispatch {
+    ($kind:ident, $this:ident . $($call:tt)+) => {
+        match &$this.0 {
+            $kind::Real(real) => real.$($call)+,
+            #[cfg(feature = "sim")]
+            $kind::Simulated(simulated) => simulated.$($call)+,
+        }
+    };
+}
+use dispatch;

@@ -8,10 +8,9 @@ use axum::http::StatusCode;
 use headwater_client::admin::{OffsetSpec, TopicDescription};
 use headwater_client::{
     Admin, AdminConfig, Bootstrap, ClientConfig, ClientError, ClusterMetadata, ErrorCode, IsolationLevel,
-    Node, Runtime, Token, TokenCallback,
+    Node, Token, TokenCallback,
 };
 use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use headwater_env::sync::Mutex;
 use headwater_record::TopicPartition;
 use headwater_registry::{Cache, Registry};
@@ -77,7 +76,7 @@ impl Credentials {
 /// The callers whose credentials the cluster has accepted.
 pub(crate) struct Callers {
     pub(crate) backend: Backend,
-    env: RealEnv,
+    env: Env,
     login: Login,
     logins: Slots,
     schemas: Arc<Cache>,
@@ -174,8 +173,8 @@ impl Callers {
         let (mut bootstrap, mut fallback) =
             (self.backend.bootstrap.clone(), self.state.lock().brokers.clone());
         loop {
-            let (runtime, seeds, config) = (self.backend.runtime.clone(), bootstrap.clone(), config.clone());
-            let admin = self.env.blocking(move || Admin::new(runtime, seeds, config)).await?;
+            let (env, seeds, config) = (self.backend.env.clone(), bootstrap.clone(), config.clone());
+            let admin = self.env.blocking(move || Admin::new(env, seeds, config)).await?;
             let error = admin.client().refresh_metadata(&[], PART_TIMEOUT).await.err();
             if let Some(brokers) =
                 fallback.take().filter(|_| error.as_ref().is_some_and(ClientError::retriable))
@@ -183,10 +182,10 @@ impl Callers {
                 bootstrap = brokers;
                 continue;
             }
-            let (credentials, runtime) = (credentials.clone(), self.backend.runtime.clone());
+            let (credentials, env) = (credentials.clone(), self.backend.env.clone());
             let (writer, timestamps) = Default::default();
             let schemas = Arc::clone(&self.schemas);
-            let caller = Caller { credentials, admin, runtime, bootstrap, writer, timestamps, schemas };
+            let caller = Caller { credentials, admin, env, bootstrap, writer, timestamps, schemas };
             if error.is_none() {
                 self.state.lock().brokers = Some(caller.brokers());
             }
@@ -213,7 +212,7 @@ async fn sweep(callers: Weak<Callers>) {
 pub(crate) struct Caller {
     pub(crate) credentials: Credentials,
     pub(crate) admin: Admin,
-    pub(crate) runtime: Runtime,
+    pub(crate) env: Env,
     bootstrap: Bootstrap,
     pub(crate) writer: Mutex<Writer>,
     pub(crate) timestamps: Mutex<Timestamps>,

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use axum::response::IntoResponse;
 use headwater_env::net::{TcpListener, TcpStream};
-use headwater_env::real::RealEnv;
 use headwater_env::{Env, descriptors};
 use headwater_security::{ListenerSettings, ServerTls, SettingsError};
 use hyper::server::conn::http1;
@@ -155,13 +154,13 @@ pub(crate) struct Certificate {
 }
 
 impl Certificate {
-    pub(crate) fn load(env: &RealEnv, settings: ListenerSettings) -> Result<Option<Self>, SettingsError> {
+    pub(crate) fn load(env: &Env, settings: ListenerSettings) -> Result<Option<Self>, SettingsError> {
         let (fingerprint, checked_at) = (settings.fingerprint(env), env.now());
         let tls = settings.load_tls(env)?;
         Ok(tls.map(|tls| Self { settings: Arc::new(settings), tls: Arc::new(tls), fingerprint, checked_at }))
     }
 
-    async fn current(&mut self, env: &RealEnv) -> Arc<ServerTls> {
+    async fn current(&mut self, env: &Env) -> Arc<ServerTls> {
         if env.now() >= self.checked_at + RELOAD_INTERVAL {
             self.checked_at = env.now();
             let (own_env, settings, known) =

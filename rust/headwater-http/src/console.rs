@@ -3,7 +3,7 @@
 use axum::http::Method;
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::response::{Html, IntoResponse, Response};
-use headwater_env::real::RealEnv;
+use headwater_env::Env;
 
 use crate::login::random_token;
 
@@ -12,7 +12,7 @@ static FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/console.rs")
 const IMPORT_MAP: &str = r#"<script type="importmap""#;
 
 /// Returns the file at `path`, if there is one.
-pub(crate) fn file(env: &RealEnv, method: &Method, path: &str) -> Option<Response> {
+pub(crate) fn file(env: &Env, method: &Method, path: &str) -> Option<Response> {
     let find = |path| FILES.iter().find(|(name, _)| *name == path).map(|(_, content)| *content);
     let content = match path {
         _ if !matches!(*method, Method::GET | Method::HEAD) => return None,
@@ -31,7 +31,7 @@ pub(crate) fn file(env: &RealEnv, method: &Method, path: &str) -> Option<Respons
 }
 
 /// Returns the page with a policy that allows no other host, and no inline script but its import map.
-fn page(env: &RealEnv, html: &str) -> Response {
+fn page(env: &Env, html: &str) -> Response {
     let nonce = random_token(env);
     let policy = format!(
         "default-src 'none'; script-src 'self' 'nonce-{nonce}'; style-src 'self'; img-src 'self' data:; \

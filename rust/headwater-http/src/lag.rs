@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use headwater_client::admin::GroupDescription;
 use headwater_client::{Admin, ClusterMetadata, ErrorCode, IsolationLevel};
-use headwater_env::Env;
 use headwater_record::{TopicPartition, Uuid};
 use serde::Serialize;
 use tokio::time::timeout;

@@ -32,10 +32,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use headwater_client::{Bootstrap, ClientConfig, Runtime};
+use headwater_client::{Bootstrap, ClientConfig};
 use headwater_env::Env;
 use headwater_env::net::TcpListener;
-use headwater_env::real::RealEnv;
 use headwater_security::{ListenerSettings, SettingsError};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -75,8 +74,8 @@ pub enum Login {
 
 /// The cluster behind a server.
 pub struct Backend {
-    /// The runtime of the clients.
-    pub runtime: Runtime,
+    /// The environment of the clients.
+    pub env: Env,
     /// Where they find the cluster.
     pub bootstrap: Bootstrap,
     /// Their settings. With [`Login::User`], they must select SASL and have no credentials.
@@ -125,7 +124,7 @@ pub struct Server {
 
 /// What all requests share.
 struct App {
-    env: RealEnv,
+    env: Env,
     config: Config,
     /// Empty while the node starts.
     callers: OnceLock<Arc<Callers>>,
@@ -140,7 +139,7 @@ impl Server {
     ///
     /// # Errors
     /// [`StartError`].
-    pub fn start(env: &RealEnv, listener: TcpListener, config: Config) -> Result<Self, StartError> {
+    pub fn start(env: &Env, listener: TcpListener, config: Config) -> Result<Self, StartError> {
         let certificate = config.tls.clone().map(|tls| Certificate::load(env, tls)).transpose()?.flatten();
         let mut address = listener.local_addr()?;
         let missing = match config.login {

@@ -13,7 +13,6 @@ use axum::http::{HeaderMap, StatusCode};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine};
 use headwater_client::Bootstrap;
 use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use headwater_env::sync::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
@@ -52,7 +51,7 @@ impl Grant {
 }
 
 impl Tokens {
-    pub(crate) fn new(env: &RealEnv) -> Self {
+    pub(crate) fn new(env: &Env) -> Self {
         let (of_owner, grant) =
             (random_token(env), Grant { credentials: Credentials::OfServer, expires_at: None });
         Self { grants: Mutex::new(HashMap::from([(of_owner.clone(), grant)])), of_owner }
@@ -63,7 +62,7 @@ impl Tokens {
     }
 
     /// Returns what the token of a request stands for, if it is valid.
-    pub(crate) fn find(&self, env: &RealEnv, headers: &HeaderMap) -> Option<Grant> {
+    pub(crate) fn find(&self, env: &Env, headers: &HeaderMap) -> Option<Grant> {
         let token = header(headers, TOKEN_HEADER)?;
         self.grants.lock().get(token).filter(|grant| grant.is_valid(env.now())).cloned()
     }
@@ -74,7 +73,7 @@ impl Tokens {
         self.grants.lock().get(&*password)?.expires_at.is_none().then_some(Credentials::OfServer)
     }
 
-    fn issue(&self, env: &RealEnv, credentials: Credentials, expires_at: Instant) -> Result<String> {
+    fn issue(&self, env: &Env, credentials: Credentials, expires_at: Instant) -> Result<String> {
         let (mut grants, now) = (self.grants.lock(), env.now());
         grants.retain(|_, grant| grant.is_valid(now));
         let own = grants.iter().filter(|(_, grant)| grant.credentials == credentials);
@@ -91,7 +90,7 @@ impl Tokens {
     }
 }
 
-pub(crate) fn random_token(env: &RealEnv) -> String {
+pub(crate) fn random_token(env: &Env) -> String {
     let mut bytes = [0; 24];
     env.fill_random(&mut bytes);
     BASE64_URL_SAFE_NO_PAD.encode(bytes)
@@ -231,7 +230,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tokens_expire_and_one_caller_cannot_displace_another() {
-        let env = RealEnv::new();
+        let env = Env::real();
         let tokens = Tokens::new(&env);
         let is_valid = |token: &str| {
             let headers = HeaderMap::from_iter([(TOKEN_HEADER.parse().unwrap(), token.parse().unwrap())]);

@@ -13,7 +13,6 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use headwater_client::{ClusterMetadata, ErrorCode};
-use headwater_env::Env;
 use headwater_record::TopicPartition;
 
 use crate::callers::{Credentials, address};

@@ -6,7 +6,6 @@ use std::time::Duration;
 use axum::extract::{FromRequest, Request};
 use axum::http::{Extensions, HeaderMap, StatusCode};
 use futures_util::StreamExt;
-use headwater_env::Env;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -27,17 +27,17 @@ pub(crate) trait Source {
     }
 }
 
-impl<F: DiskFile> Source for F {
+impl Source for DiskFile {
     fn fill(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buffer, position)
     }
 }
 
 /// A file with a window of it in memory. Later changes of the file may not be visible.
-pub(crate) struct Buffered<F> {
-    file: Arc<F>,
+pub(crate) struct Buffered {
+    file: Arc<DiskFile>,
     /// The same file with direct I/O, and its length. Only whole windows are read through it.
-    direct: Option<(F, u64)>,
+    direct: Option<(DiskFile, u64)>,
     window_bytes: usize,
     window: Mutex<Window>,
 }
@@ -49,16 +49,16 @@ struct Window {
     length: usize,
 }
 
-impl<F: DiskFile> Buffered<F> {
+impl Buffered {
     /// Wraps an open file, of which about `bytes` will be read.
-    pub(crate) fn new(file: Arc<F>, bytes: u64) -> Buffered<F> {
+    pub(crate) fn new(file: Arc<DiskFile>, bytes: u64) -> Buffered {
         let window_bytes = (bytes as usize).saturating_add(2 * DIRECT_BLOCK_BYTES).min(WINDOW_BYTES);
         Buffered { file, direct: None, window_bytes, window: Mutex::default() }
     }
 
     /// Opens a file to read it once, and returns it with its length. Large files are read from the disk itself: the
     /// page cache could hide damage, and its content should not be evicted.
-    pub(crate) fn open<D: Disk<File = F>>(disk: &D, path: &Path) -> io::Result<(Buffered<F>, u64)> {
+    pub(crate) fn open(disk: &Disk, path: &Path) -> io::Result<(Buffered, u64)> {
         let file = disk.open(path, OpenMode::Read)?;
         let length = file.len()?;
         let direct = (length >= WINDOW_BYTES as u64).then(|| disk.open(path, OpenMode::Read).ok()).flatten();
@@ -80,7 +80,7 @@ impl<F: DiskFile> Buffered<F> {
     }
 }
 
-impl<F: DiskFile> Source for Buffered<F> {
+impl Source for Buffered {
     fn fill(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut window = self.window.lock();
         if position < window.start || position + buffer.len() as u64 > window.start + window.length as u64 {

@@ -116,7 +116,7 @@ fn decode_entries(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Checkpoin
 }
 
 /// Reads a text file; `None` if it does not exist. Invalid UTF-8 is replaced, so that parsers report it.
-pub(crate) fn read_text<D: Disk>(disk: &D, path: &Path) -> io::Result<Option<String>> {
+pub(crate) fn read_text(disk: &Disk, path: &Path) -> io::Result<Option<String>> {
     match crashsafe::read_file(disk, path, CHECKPOINT_SIZE_MAX) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

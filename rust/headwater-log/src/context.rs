@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use headwater_env::sync::Mutex;
-use headwater_env::{Disk, Env, Latencies, OpenMode, is_full, is_out_of_descriptors};
+use headwater_env::{Env, Latencies, OpenMode, is_full, is_out_of_descriptors};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -22,33 +22,21 @@ use crate::log_dir::Shared;
 pub(crate) const FAILED_FSYNC_FILE: &str = ".headwater-failed-fsync";
 
 /// Passed to every log of a directory.
-pub(crate) struct Context<E: Env> {
-    pub(crate) env: E,
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub(crate) env: Env,
     pub(crate) health: Arc<Health>,
-    pub(crate) descriptors: Arc<DescriptorCache<E>>,
+    pub(crate) descriptors: Arc<DescriptorCache>,
     pub(crate) counters: Arc<Counters>,
     /// The directory. Empty for a log that was opened without one, and after the directory was dropped.
-    pub(crate) directory: Weak<Shared<E>>,
+    pub(crate) directory: Weak<Shared>,
     /// Whether the files belong to a stopped broker and must not be written.
     pub(crate) read_only: bool,
 }
 
-impl<E: Env> Clone for Context<E> {
-    fn clone(&self) -> Self {
-        Context {
-            env: self.env.clone(),
-            health: Arc::clone(&self.health),
-            descriptors: Arc::clone(&self.descriptors),
-            counters: Arc::clone(&self.counters),
-            directory: Weak::clone(&self.directory),
-            read_only: self.read_only,
-        }
-    }
-}
-
-impl<E: Env> Context<E> {
+impl Context {
     /// Creates a context for a log that does not belong to a [`LogDir`](crate::LogDir).
-    pub(crate) fn standalone(env: E, directory: &Path, read_only: bool) -> Context<E> {
+    pub(crate) fn standalone(env: Env, directory: &Path, read_only: bool) -> Context {
         Context {
             env,
             health: Arc::new(Health::new(directory)),
@@ -76,9 +64,9 @@ impl<E: Env> Context<E> {
 
     /// Opens a folder before its files are changed, so that a lack of file descriptors cannot interrupt the change. The
     /// returned function syncs the folder; any failure takes the data directory offline.
-    pub(crate) fn open_folder(
-        &self,
-        folder: &Path,
+    pub(crate) fn open_folder<'a>(
+        &'a self,
+        folder: &'a Path,
     ) -> Result<impl Fn() -> Result<(), StorageError>, StorageError> {
         let sync = self.env.disk().open_dir(folder).map_err(|error| open_failed(folder, error))?;
         Ok(move || sync().map_err(|error| self.fsync_failed(folder, error)))

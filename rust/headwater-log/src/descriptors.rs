@@ -14,9 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use headwater_env::sync::Mutex;
-use headwater_env::{Disk, DiskFile, Env, OpenMode, is_out_of_descriptors};
-
-use crate::types::DiskFileOf;
+use headwater_env::{DiskFile, Env, OpenMode, is_out_of_descriptors};
 
 /// Files of sealed segments, logs and indexes together, that a data directory keeps open.
 pub(crate) const OPEN_FILES_MAX: usize = 512;
@@ -47,30 +45,30 @@ impl FileKind {
 type Key = (u64, FileKind);
 
 /// Evicts the least recently used file first.
-pub(crate) struct DescriptorCache<E: Env> {
+pub(crate) struct DescriptorCache {
     files_max: usize,
     // Hashes without random keys, because simulated runs must be repeatable.
-    open: Mutex<Open<E>>,
+    open: Mutex<Open>,
 }
 
-struct Open<E: Env> {
-    files: HashMap<Key, (Arc<DiskFileOf<E>>, u64), BuildHasherDefault<DefaultHasher>>,
+struct Open {
+    files: HashMap<Key, (Arc<DiskFile>, u64), BuildHasherDefault<DefaultHasher>>,
     uses: u64,
 }
 
-impl<E: Env> DescriptorCache<E> {
-    pub(crate) fn new(files_max: usize) -> DescriptorCache<E> {
+impl DescriptorCache {
+    pub(crate) fn new(files_max: usize) -> DescriptorCache {
         DescriptorCache { files_max, open: Mutex::new(Open { files: HashMap::default(), uses: 0 }) }
     }
 
     /// Returns the open file, and opens it first if necessary.
     pub(crate) fn get(
         &self,
-        env: &E,
+        env: &Env,
         segment: u64,
         kind: FileKind,
         path: impl FnOnce() -> std::path::PathBuf,
-    ) -> io::Result<Arc<DiskFileOf<E>>> {
+    ) -> io::Result<Arc<DiskFile>> {
         if let Some(file) = self.lookup((segment, kind)) {
             return Ok(file);
         }
@@ -83,7 +81,7 @@ impl<E: Env> DescriptorCache<E> {
     }
 
     /// Opens a file without caching it. If the process has too many open files, first closes the cached ones.
-    pub(crate) fn open(&self, env: &E, path: &Path, mode: OpenMode) -> io::Result<DiskFileOf<E>> {
+    pub(crate) fn open(&self, env: &Env, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {
         match env.disk().open(path, mode) {
             Err(error) if is_out_of_descriptors(&error) => {
                 self.lock().files.clear();
@@ -104,7 +102,7 @@ impl<E: Env> DescriptorCache<E> {
         self.lock().files.len()
     }
 
-    fn lookup(&self, key: Key) -> Option<Arc<DiskFileOf<E>>> {
+    fn lookup(&self, key: Key) -> Option<Arc<DiskFile>> {
         let mut open = self.lock();
         open.uses += 1;
         let now = open.uses;
@@ -113,7 +111,7 @@ impl<E: Env> DescriptorCache<E> {
         Some(Arc::clone(file))
     }
 
-    fn insert(&self, key: Key, file: Arc<DiskFileOf<E>>) {
+    fn insert(&self, key: Key, file: Arc<DiskFile>) {
         let mut open = self.lock();
         while open.files.len() >= self.files_max {
             // A linear scan over a few hundred entries is cheaper than the open(2) that led here.
@@ -128,21 +126,21 @@ impl<E: Env> DescriptorCache<E> {
         open.files.insert(key, (file, now));
     }
 
-    fn lock(&self) -> headwater_env::sync::MutexGuard<'_, Open<E>> {
+    fn lock(&self) -> headwater_env::sync::MutexGuard<'_, Open> {
         self.open.lock()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use headwater_env::real::RealEnv;
+    use headwater_env::Env;
 
     use super::*;
 
     #[test]
     fn the_least_recently_used_file_is_evicted() {
         let folder = tempfile::tempdir().unwrap();
-        let env = RealEnv::new();
+        let env = Env::real();
         let path = |segment: u64| folder.path().join(segment.to_string());
         for segment in 0..4 {
             env.disk().open(&path(segment), OpenMode::Create).unwrap();

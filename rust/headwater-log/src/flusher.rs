@@ -66,40 +66,40 @@ impl FlushState {
 }
 
 /// The logs to flush, and how.
-pub(crate) struct Flusher<E: Env> {
-    queue: Mutex<Queue<E>>,
+pub(crate) struct Flusher {
+    queue: Mutex<Queue>,
     /// Logs to queue at a later time, because of `flush.ms`.
-    scheduled: Mutex<BTreeMap<Instant, Vec<Weak<Inner<E>>>>>,
+    scheduled: Mutex<BTreeMap<Instant, Vec<Weak<Inner>>>>,
     wake: Notify,
     stopping: AtomicBool,
-    journal: Arc<Journal<E>>,
+    journal: Arc<Journal>,
     counters: Arc<Counters>,
 }
 
-struct Queue<E: Env> {
+struct Queue {
     /// Logs with new records.
-    dirty: Vec<Log<E>>,
+    dirty: Vec<Log>,
     /// Whether a job is running that takes all dirty logs, so that the task need not be woken.
     is_writing: bool,
     /// Logs whose files must be synced to make their records durable.
-    files: VecDeque<Log<E>>,
+    files: VecDeque<Log>,
     /// Logs whose records are durable, but only in the journal, which needs the space.
-    journaled: Vec<Log<E>>,
+    journaled: Vec<Log>,
 }
 
 /// Work for the blocking pool.
-enum Job<E: Env> {
+enum Job {
     /// Runs flush rounds until no log is dirty.
     Rounds,
-    SyncOne(Log<E>),
-    SyncJournaled(Vec<Log<E>>),
+    SyncOne(Log),
+    SyncJournaled(Vec<Log>),
 }
 
 /// How a job ended. Only syncs that make records durable have a result.
-type Ended<E> = Option<(Log<E>, Result<i64, StorageError>)>;
+type Ended = Option<(Log, Result<i64, StorageError>)>;
 
-impl<E: Env> Flusher<E> {
-    pub(crate) fn new(journal: Arc<Journal<E>>, counters: Arc<Counters>) -> Flusher<E> {
+impl Flusher {
+    pub(crate) fn new(journal: Arc<Journal>, counters: Arc<Counters>) -> Flusher {
         let queue =
             Queue { dirty: Vec::new(), is_writing: false, files: VecDeque::new(), journaled: Vec::new() };
         Flusher {
@@ -113,20 +113,20 @@ impl<E: Env> Flusher<E> {
     }
 
     /// Queues the log for a flush.
-    pub(crate) fn mark(&self, log: &Log<E>) {
+    pub(crate) fn mark(&self, log: &Log) {
         if log.0.flush_state.mark_dirty() {
             self.push_dirty(log.clone());
         }
     }
 
     /// Queues the log for a flush at a later time.
-    pub(crate) fn mark_at(&self, log: &Log<E>, at: Instant) {
+    pub(crate) fn mark_at(&self, log: &Log, at: Instant) {
         self.scheduled.lock().entry(at).or_default().push(Arc::downgrade(&log.0));
         self.wake.notify_one();
     }
 
     /// Queues the logs whose time has come, and returns the next such time.
-    fn mark_scheduled(&self, env: &E) -> Option<Instant> {
+    fn mark_scheduled(&self, env: &Env) -> Option<Instant> {
         let mut scheduled = self.scheduled.lock();
         while let Some(first) = scheduled.first_entry() {
             if *first.key() > env.now() {
@@ -137,7 +137,7 @@ impl<E: Env> Flusher<E> {
         None
     }
 
-    fn push_dirty(&self, log: Log<E>) {
+    fn push_dirty(&self, log: Log) {
         let mut queue = self.queue();
         queue.dirty.push(log);
         if !queue.is_writing {
@@ -155,14 +155,14 @@ impl<E: Env> Flusher<E> {
         self.stopping.load(Ordering::Acquire)
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue<E>> {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock()
     }
 
     /// Runs the flush task.
-    pub(crate) async fn run(self: Arc<Self>, env: E) {
+    pub(crate) async fn run(self: Arc<Self>, env: Env) {
         let mut running = FuturesUnordered::new();
-        let mut waiting_for_room: Vec<Log<E>> = Vec::new();
+        let mut waiting_for_room: Vec<Log> = Vec::new();
         // Kept when other logs wake the task. Otherwise frequent appends elsewhere would postpone the retry forever.
         let mut retry_at = env.now();
         loop {
@@ -199,7 +199,7 @@ impl<E: Env> Flusher<E> {
         }
     }
 
-    fn take_jobs(&self, count_max: usize) -> Vec<Job<E>> {
+    fn take_jobs(&self, count_max: usize) -> Vec<Job> {
         if self.is_stopping() {
             return Vec::new();
         }
@@ -218,7 +218,7 @@ impl<E: Env> Flusher<E> {
         jobs
     }
 
-    fn work(&self, env: &E, job: Job<E>) -> Ended<E> {
+    fn work(&self, env: &Env, job: Job) -> Ended {
         match job {
             Job::Rounds => self.write_rounds(env),
             Job::SyncOne(log) => {
@@ -241,14 +241,14 @@ impl<E: Env> Flusher<E> {
     }
 
     /// Notes the end of a flush, and queues the log again if it has newer records.
-    fn flush_ended(&self, log: Log<E>) {
+    fn flush_ended(&self, log: Log) {
         if log.0.flush_state.flush_ended() {
             self.push_dirty(log);
         }
     }
 
     /// Flushes dirty logs until there are none.
-    fn write_rounds(&self, env: &E) {
+    fn write_rounds(&self, env: &Env) {
         loop {
             let logs = {
                 let mut queue = self.queue();
@@ -265,7 +265,7 @@ impl<E: Env> Flusher<E> {
     }
 
     /// Writes the new bytes of these logs to the journal. Logs that need more than that are queued to sync their files.
-    fn write_round(&self, env: &E, logs: Vec<Log<E>>) {
+    fn write_round(&self, env: &Env, logs: Vec<Log>) {
         let (mut tails, mut files, mut ended) = (Vec::new(), Vec::new(), Vec::new());
         let mut guards = Vec::with_capacity(logs.len());
         let mut bytes = 0;

@@ -60,6 +60,6 @@ pub use log_dir::{
 };
 pub use rebuild::{CopiedBatches, Hole, LogFiles, SegmentRebuild};
 pub use types::{
-    Appended, Confirmation, Cut, DiskFileOf, EpochEnd, EpochStart, Isolation, LogListener, Origin,
-    ProducerView, Progress, RecoveryReport, Retired, Slice, TimestampOffset,
+    Appended, Confirmation, Cut, EpochEnd, EpochStart, Isolation, LogListener, Origin, ProducerView,
+    Progress, RecoveryReport, Retired, Slice, TimestampOffset,
 };

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use headwater_env::crashsafe::TEMPORARY_SUFFIX;
 use headwater_env::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
+use headwater_env::{DiskFile, OpenMode};
 use headwater_record::{BatchHeader, NO_TIMESTAMP};
 
 use crate::checked_ranges::CheckedRanges;
@@ -23,7 +23,6 @@ use crate::scan::{Found, Walk, WalkError, verify_crc};
 use crate::sparse_index::{INDEX_FILE_SIZE_MAX, IndexEntry, SparseIndex};
 use crate::time_index::TimeEntry;
 use crate::transaction_index::{AbortedEntry, BLOCK_ENTRIES, Checksum, checksums};
-use crate::types::DiskFileOf;
 
 /// Largest relative offset an index entry may hold; Kafka reads it as a signed number.
 const RELATIVE_OFFSET_MAX: i64 = i32::MAX as i64;
@@ -35,7 +34,7 @@ const RESTORED_BYTES: usize = 1 << 20;
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 
 /// One segment of a log.
-pub(crate) struct Segment<E: Env> {
+pub(crate) struct Segment {
     id: u64,
     base_offset: i64,
     folder: Arc<Path>,
@@ -47,7 +46,7 @@ pub(crate) struct Segment<E: Env> {
     /// The size at the last sync of the file. Only a hint for background writes.
     synced: AtomicU64,
     /// The open file while the segment is active or not yet synced, unless descriptors are scarce.
-    pinned: Mutex<Option<Arc<DiskFileOf<E>>>>,
+    pinned: Mutex<Option<Arc<DiskFile>>>,
     /// Whether the files were closed permanently, so that readers must not leave them in the descriptor cache.
     is_released: AtomicBool,
     indexes: RwLock<Indexes>,
@@ -158,16 +157,16 @@ impl Indexes {
     }
 }
 
-impl<E: Env> Segment<E> {
+impl Segment {
     /// Creates a segment. Bytes from `own_from` on were written by this process and need no CRC check.
     pub(crate) fn new(
         folder: &Arc<Path>,
         base_offset: i64,
         size: u64,
         own_from: u64,
-        pinned: Option<Arc<DiskFileOf<E>>>,
+        pinned: Option<Arc<DiskFile>>,
         indexes: Indexes,
-    ) -> Segment<E> {
+    ) -> Segment {
         Segment {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             base_offset,
@@ -184,29 +183,29 @@ impl<E: Env> Segment<E> {
 
     /// Creates the files of a new segment. The caller must sync the folder to make them durable.
     pub(crate) fn create(
-        context: &Context<E>,
+        context: &Context,
         folder: &Arc<Path>,
         base_offset: i64,
-    ) -> Result<Segment<E>, StorageError> {
+    ) -> Result<Segment, StorageError> {
         Segment::create_as(context, folder, base_offset, "").inspect(Segment::unpin_if_scarce)
     }
 
     /// Like `create`, but the files have temporary names until [`Segment::move_into_place`], which needs neither space
     /// nor file descriptors.
     pub(crate) fn create_temporary(
-        context: &Context<E>,
+        context: &Context,
         folder: &Arc<Path>,
         base_offset: i64,
-    ) -> Result<Segment<E>, StorageError> {
+    ) -> Result<Segment, StorageError> {
         Segment::create_as(context, folder, base_offset, TEMPORARY_SUFFIX)
     }
 
     fn create_as(
-        context: &Context<E>,
+        context: &Context,
         folder: &Arc<Path>,
         base_offset: i64,
         suffix: &str,
-    ) -> Result<Segment<E>, StorageError> {
+    ) -> Result<Segment, StorageError> {
         let create = |kind| {
             let path = with_suffix(file_path(folder, base_offset, kind), suffix);
             let file = context.descriptors.open(&context.env, &path, OpenMode::Truncate);
@@ -222,7 +221,7 @@ impl<E: Env> Segment<E> {
 
     /// Gives the files of a segment from [`Segment::create_temporary`] their names. After a failure, the data directory
     /// is offline.
-    pub(crate) fn move_into_place(&self, context: &Context<E>) -> Result<(), StorageError> {
+    pub(crate) fn move_into_place(&self, context: &Context) -> Result<(), StorageError> {
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::Log] {
             let (from, to) = (with_suffix(self.path(kind), TEMPORARY_SUFFIX), self.path(kind));
             let renamed = context.env.disk().rename(&from, &to);
@@ -281,7 +280,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Returns the log file: the pinned one, or one from the cache.
-    pub(crate) fn log_file(&self, context: &Context<E>) -> Result<Arc<DiskFileOf<E>>, StorageError> {
+    pub(crate) fn log_file(&self, context: &Context) -> Result<Arc<DiskFile>, StorageError> {
         if let Some(file) = self.pinned_file() {
             return Ok(file);
         }
@@ -293,11 +292,11 @@ impl<E: Env> Segment<E> {
         Ok(pinned)
     }
 
-    fn pinned_file(&self) -> Option<Arc<DiskFileOf<E>>> {
+    fn pinned_file(&self) -> Option<Arc<DiskFile>> {
         self.pinned.lock().clone()
     }
 
-    fn sealed_file(&self, context: &Context<E>, kind: FileKind) -> Result<Arc<DiskFileOf<E>>, StorageError> {
+    fn sealed_file(&self, context: &Context, kind: FileKind) -> Result<Arc<DiskFile>, StorageError> {
         let file = context
             .descriptors
             .get(&context.env, self.id, kind, || self.path(kind))
@@ -309,12 +308,12 @@ impl<E: Env> Segment<E> {
     }
 
     /// Opens the log file for writing. It stays open unless descriptors are scarce.
-    pub(crate) fn writable_file(&self, context: &Context<E>) -> Result<Arc<DiskFileOf<E>>, StorageError> {
+    pub(crate) fn writable_file(&self, context: &Context) -> Result<Arc<DiskFile>, StorageError> {
         self.open_for_writing(context, |file| !file.is_scarce())
     }
 
     /// Opens the log file for writing and keeps it open, for a change that must not fail halfway.
-    pub(crate) fn pin(&self, context: &Context<E>) -> Result<Arc<DiskFileOf<E>>, StorageError> {
+    pub(crate) fn pin(&self, context: &Context) -> Result<Arc<DiskFile>, StorageError> {
         self.open_for_writing(context, |_| true)
     }
 
@@ -325,9 +324,9 @@ impl<E: Env> Segment<E> {
 
     fn open_for_writing(
         &self,
-        context: &Context<E>,
-        keep: impl FnOnce(&DiskFileOf<E>) -> bool,
-    ) -> Result<Arc<DiskFileOf<E>>, StorageError> {
+        context: &Context,
+        keep: impl FnOnce(&DiskFile) -> bool,
+    ) -> Result<Arc<DiskFile>, StorageError> {
         let mut pinned = self.pinned.lock();
         if let Some(file) = &*pinned {
             return Ok(Arc::clone(file));
@@ -354,7 +353,7 @@ impl<E: Env> Segment<E> {
 
     /// Writes the log file again if it was removed while it is open, so that its records are not lost when it is
     /// closed. Nothing may be appended meanwhile.
-    pub(crate) fn restore_if_removed(&self, context: &Context<E>) -> Result<(), StorageError> {
+    pub(crate) fn restore_if_removed(&self, context: &Context) -> Result<(), StorageError> {
         let (disk, path) = (context.env.disk(), self.path(FileKind::Log));
         let Some(removed) = self.pinned_file() else { return Ok(()) };
         if disk.exists(&path).map_err(|error| read_failed(&path, error))? {
@@ -381,7 +380,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Closes all files, because the segment is being deleted or closed.
-    pub(crate) fn release(&self, context: &Context<E>) {
+    pub(crate) fn release(&self, context: &Context) {
         self.is_released.store(true, Ordering::Release);
         *self.pinned.lock() = None;
         context.descriptors.forget(self.id);
@@ -427,7 +426,7 @@ impl<E: Env> Segment<E> {
     /// Finds the first batch whose last offset is at or above `offset`, within the first `limit` bytes.
     pub(crate) fn locate(
         &self,
-        context: &Context<E>,
+        context: &Context,
         offset: i64,
         limit: u64,
     ) -> Result<Option<Found>, StorageError> {
@@ -452,7 +451,7 @@ impl<E: Env> Segment<E> {
     /// Finds the first batch with records at or after `first`, within the first `limit` bytes.
     pub(crate) fn skip_empty(
         &self,
-        context: &Context<E>,
+        context: &Context,
         first: Found,
         limit: u64,
     ) -> Result<Option<Found>, StorageError> {
@@ -473,8 +472,8 @@ impl<E: Env> Segment<E> {
 
     fn walk_to(
         &self,
-        file: &DiskFileOf<E>,
-        mut walk: Walk<'_, DiskFileOf<E>>,
+        file: &DiskFile,
+        mut walk: Walk<'_, DiskFile>,
         mut found: Option<Found>,
         offset: i64,
     ) -> Result<Option<Found>, StorageError> {
@@ -500,7 +499,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Returns the position of the last indexed batch below `offset`; 0 if there is none.
-    pub(crate) fn position_below(&self, context: &Context<E>, offset: i64) -> Result<u64, StorageError> {
+    pub(crate) fn position_below(&self, context: &Context, offset: i64) -> Result<u64, StorageError> {
         let below = offset - 1 - self.base_offset;
         if below < 0 {
             return Ok(0);
@@ -510,7 +509,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Returns the last offset entry that is not above `relative`.
-    fn floor_offset(&self, context: &Context<E>, relative: u32) -> Result<Option<OffsetEntry>, StorageError> {
+    fn floor_offset(&self, context: &Context, relative: u32) -> Result<Option<OffsetEntry>, StorageError> {
         let indexes = self.indexes();
         if let Some(found) = indexes.offsets.floor_in_memory(relative) {
             return Ok(found);
@@ -520,13 +519,13 @@ impl<E: Env> Segment<E> {
         }
         let file = self.sealed_file(context, FileKind::OffsetIndex)?;
         let path = || self.path(FileKind::OffsetIndex);
-        indexes.offsets.floor_in_file(&*file, relative).map_err(|error| read_failed(&path(), error))
+        indexes.offsets.floor_in_file(&file, relative).map_err(|error| read_failed(&path(), error))
     }
 
     /// Returns the last offset of the first indexed batch that begins at or after `position`.
     pub(crate) fn first_indexed_from(
         &self,
-        context: &Context<E>,
+        context: &Context,
         position: u64,
     ) -> Result<Option<i64>, StorageError> {
         let indexes = self.indexes();
@@ -537,7 +536,7 @@ impl<E: Env> Segment<E> {
         } else if indexes.offsets.last().is_some_and(|last| at_or_after(&last)) {
             let file = self.sealed_file(context, FileKind::OffsetIndex)?;
             let path = || self.path(FileKind::OffsetIndex);
-            indexes.offsets.first_in_file(&*file, at_or_after).map_err(|error| read_failed(&path(), error))?
+            indexes.offsets.first_in_file(&file, at_or_after).map_err(|error| read_failed(&path(), error))?
         } else {
             None
         };
@@ -547,7 +546,7 @@ impl<E: Env> Segment<E> {
     /// Returns the last time entry that is not above `timestamp`.
     pub(crate) fn floor_time(
         &self,
-        context: &Context<E>,
+        context: &Context,
         timestamp: i64,
     ) -> Result<Option<TimeEntry>, StorageError> {
         let indexes = self.indexes();
@@ -559,19 +558,19 @@ impl<E: Env> Segment<E> {
         }
         let file = self.sealed_file(context, FileKind::TimeIndex)?;
         let path = || self.path(FileKind::TimeIndex);
-        indexes.times.floor_in_file(&*file, timestamp).map_err(|error| read_failed(&path(), error))
+        indexes.times.floor_in_file(&file, timestamp).map_err(|error| read_failed(&path(), error))
     }
 
     /// Returns the entries of the transaction index in blocks. Stop at the first error.
     pub(crate) fn aborted_blocks(
         &self,
-        context: &Context<E>,
+        context: &Context,
     ) -> impl Iterator<Item = Result<Vec<AbortedEntry>, StorageError>> {
         let blocks = (0..).map(|number| self.aborted_block(context, number));
         blocks.take_while(|block| !block.as_ref().is_ok_and(Vec::is_empty))
     }
 
-    fn aborted_block(&self, context: &Context<E>, number: usize) -> Result<Vec<AbortedEntry>, StorageError> {
+    fn aborted_block(&self, context: &Context, number: usize) -> Result<Vec<AbortedEntry>, StorageError> {
         let indexes = self.indexes();
         let from = number * BLOCK_ENTRIES;
         let to = (from + BLOCK_ENTRIES).min(indexes.aborted.len());
@@ -584,7 +583,7 @@ impl<E: Env> Segment<E> {
         let file = self.sealed_file(context, FileKind::TransactionIndex)?;
         let path = || self.path(FileKind::TransactionIndex);
         let block =
-            indexes.aborted.read_range(&*file, from, to).map_err(|error| read_failed(&path(), error))?;
+            indexes.aborted.read_range(&file, from, to).map_err(|error| read_failed(&path(), error))?;
         if checksums(&block).first() != indexes.sealed_checksums.get(number) {
             let (position, reason) = ((from * AbortedEntry::SIZE) as u64, "CRC mismatch".to_owned());
             return Err(Damage { file: path(), position, reason }.into());
@@ -593,7 +592,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Updates the index files. With `finish`, first adds the largest timestamp to the time index.
-    pub(crate) fn write_indexes(&self, context: &Context<E>, finish: bool) -> Result<(), StorageError> {
+    pub(crate) fn write_indexes(&self, context: &Context, finish: bool) -> Result<(), StorageError> {
         let mut indexes = self.indexes_mut();
         if finish {
             indexes.add_time_entry(self.base_offset);
@@ -606,7 +605,7 @@ impl<E: Env> Segment<E> {
 
     fn write_index<T: IndexEntry>(
         &self,
-        context: &Context<E>,
+        context: &Context,
         kind: FileKind,
         index: &mut SparseIndex<T>,
     ) -> Result<(), StorageError> {
@@ -620,7 +619,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Syncs the index files.
-    pub(crate) fn sync_indexes(&self, context: &Context<E>) -> Result<(), StorageError> {
+    pub(crate) fn sync_indexes(&self, context: &Context) -> Result<(), StorageError> {
         self.sync_file(context, FileKind::OffsetIndex)?;
         self.sync_file(context, FileKind::TimeIndex)?;
         self.sync_aborted(context)
@@ -628,7 +627,7 @@ impl<E: Env> Segment<E> {
 
     /// Syncs the transaction index, if there is one, and writes its checksums. Unlike the sparse indexes it cannot be
     /// rebuilt from the segment alone, so it must be complete up to the recovery point.
-    fn sync_aborted(&self, context: &Context<E>) -> Result<(), StorageError> {
+    fn sync_aborted(&self, context: &Context) -> Result<(), StorageError> {
         let (disk, checksums) = (context.env.disk(), self.indexes().aborted_checksums());
         // A truncation may have removed all entries, so an empty index can have a file.
         let path = self.path(FileKind::TransactionIndex);
@@ -644,7 +643,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Updates and syncs the file of the transaction index. Returns whether this may have created the file.
-    pub(crate) fn flush_aborted(&self, context: &Context<E>) -> Result<bool, StorageError> {
+    pub(crate) fn flush_aborted(&self, context: &Context) -> Result<bool, StorageError> {
         let mut indexes = self.indexes_mut();
         if !indexes.aborted.has_pending() {
             return Ok(false);
@@ -655,7 +654,7 @@ impl<E: Env> Segment<E> {
         Ok(true)
     }
 
-    fn sync_file(&self, context: &Context<E>, kind: FileKind) -> Result<(), StorageError> {
+    fn sync_file(&self, context: &Context, kind: FileKind) -> Result<(), StorageError> {
         let path = self.path(kind);
         // A removed index is damage of one log, and must not take the directory offline.
         let file = context.env.disk().open(&path, OpenMode::Create);
@@ -665,7 +664,7 @@ impl<E: Env> Segment<E> {
     }
 
     /// Syncs the log file. Calls must not overlap, because only one of them would report an error.
-    pub(crate) fn sync_log(&self, context: &Context<E>) -> Result<(), StorageError> {
+    pub(crate) fn sync_log(&self, context: &Context) -> Result<(), StorageError> {
         let (file, size) = (self.writable_file(context)?, self.size());
         file.sync().map_err(|error| context.fsync_failed(&self.path(FileKind::Log), error))?;
         self.synced.store(size, Ordering::Relaxed);

@@ -102,7 +102,7 @@ impl<T: IndexEntry> SparseIndex<T> {
     }
 
     /// Removes outdated entries from the file and writes the new ones. After a failure, the next call does the rest.
-    pub(crate) fn write_pending<F: DiskFile>(&mut self, file: &F) -> io::Result<()> {
+    pub(crate) fn write_pending(&mut self, file: &DiskFile) -> io::Result<()> {
         let Some(memory) = &self.memory else { return Ok(()) };
         if self.is_outdated {
             file.set_len((self.written * T::SIZE) as u64)?;
@@ -134,15 +134,15 @@ impl<T: IndexEntry> SparseIndex<T> {
     }
 
     /// Finds the last entry whose key is not above `key`, in the file.
-    pub(crate) fn floor_in_file<F: DiskFile>(&self, file: &F, key: T::Key) -> io::Result<Option<T>> {
+    pub(crate) fn floor_in_file(&self, file: &DiskFile, key: T::Key) -> io::Result<Option<T>> {
         let block = self.block_around(file, |entry| entry.key() > key)?;
         Ok(floor_of(&block, key))
     }
 
     /// Finds the first entry in the file for which `is_past_target` is true. It must be true for all later entries, too.
-    pub(crate) fn first_in_file<F: DiskFile>(
+    pub(crate) fn first_in_file(
         &self,
-        file: &F,
+        file: &DiskFile,
         is_past_target: impl Fn(&T) -> bool,
     ) -> io::Result<Option<T>> {
         let block = self.block_around(file, &is_past_target)?;
@@ -150,7 +150,7 @@ impl<T: IndexEntry> SparseIndex<T> {
     }
 
     /// Reads a block of entries that contains the first one for which `is_past_target` is true, and the entry before it.
-    fn block_around<F: DiskFile>(&self, file: &F, is_past_target: impl Fn(&T) -> bool) -> io::Result<Vec<T>> {
+    fn block_around(&self, file: &DiskFile, is_past_target: impl Fn(&T) -> bool) -> io::Result<Vec<T>> {
         // Invariant: `is_past_target` is false for entries below `low`, and true from `high` on.
         let (mut low, mut high) = (0, self.count);
         while high - low > BLOCK_ENTRIES {
@@ -166,7 +166,7 @@ impl<T: IndexEntry> SparseIndex<T> {
     }
 
     /// Reads the entries `from..to` of the file.
-    pub(crate) fn read_range<F: DiskFile>(&self, file: &F, from: usize, to: usize) -> io::Result<Vec<T>> {
+    pub(crate) fn read_range(&self, file: &DiskFile, from: usize, to: usize) -> io::Result<Vec<T>> {
         let mut bytes = vec![0; to.min(self.count).saturating_sub(from) * T::SIZE];
         file.read_exact_at(&mut bytes, (from * T::SIZE) as u64)?;
         Ok(bytes.chunks_exact(T::SIZE).map_while(T::decode).collect())
@@ -179,7 +179,7 @@ fn floor_of<T: IndexEntry>(entries: &[T], key: T::Key) -> Option<T> {
 }
 
 /// Reads the entries of a file up to the first invalid one. Also returns whether the whole file was valid.
-pub(crate) fn read_entries<T: IndexEntry, F: DiskFile>(file: &F) -> io::Result<(Vec<T>, bool)> {
+pub(crate) fn read_entries<T: IndexEntry>(file: &DiskFile) -> io::Result<(Vec<T>, bool)> {
     let length = file.len()?;
     if length > INDEX_FILE_SIZE_MAX {
         return Ok((Vec::new(), false));
@@ -193,7 +193,7 @@ pub(crate) fn read_entries<T: IndexEntry, F: DiskFile>(file: &F) -> io::Result<(
 
 #[cfg(test)]
 mod tests {
-    use headwater_env::{Disk, OpenMode, real::RealDisk};
+    use headwater_env::{Disk, OpenMode};
 
     use super::*;
     use crate::offset_index::OffsetEntry;
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn file_and_memory_agree() {
         let folder = tempfile::tempdir().unwrap();
-        let file = RealDisk.open(&folder.path().join("x.index"), OpenMode::Create).unwrap();
+        let file = Disk::REAL.open(&folder.path().join("x.index"), OpenMode::Create).unwrap();
         let mut index = SparseIndex::active((1..=1500).map(entry).collect(), 0);
         index.write_pending(&file).unwrap();
         for key in [0, 9, 10, 11, 19, 20, 4999, 5000, 7505, 14_999, 15_000, 15_001, u32::MAX] {
@@ -214,7 +214,7 @@ mod tests {
         }
         index.seal();
         assert!(index.in_memory().is_none());
-        let (entries, whole) = read_entries::<OffsetEntry, _>(&file).unwrap();
+        let (entries, whole) = read_entries::<OffsetEntry>(&file).unwrap();
         assert!(whole);
         assert_eq!(entries.len(), 1500);
         assert_eq!(entries.last().copied(), index.last());
@@ -223,14 +223,14 @@ mod tests {
     #[test]
     fn truncation_also_applies_to_written_entries() {
         let folder = tempfile::tempdir().unwrap();
-        let file = RealDisk.open(&folder.path().join("x.index"), OpenMode::Create).unwrap();
+        let file = Disk::REAL.open(&folder.path().join("x.index"), OpenMode::Create).unwrap();
         let mut index = SparseIndex::active((1..=10).map(entry).collect(), 0);
         index.write_pending(&file).unwrap();
         index.truncate_where(|entry| entry.relative_offset < 50);
         assert!(index.has_pending());
         index.push(entry(7));
         index.write_pending(&file).unwrap();
-        let (entries, _) = read_entries::<OffsetEntry, _>(&file).unwrap();
+        let (entries, _) = read_entries::<OffsetEntry>(&file).unwrap();
         assert_eq!(entries, [1, 2, 3, 4, 7].map(entry));
     }
 }

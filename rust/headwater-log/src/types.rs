@@ -4,13 +4,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use headwater_env::{Disk, DiskFile, Env};
+use headwater_env::DiskFile;
 use headwater_record::AbortedTransaction;
 
 use crate::error::Damage;
-
-/// The file type of an environment's disk.
-pub type DiskFileOf<E> = <<E as Env>::Disk as Disk>::File;
 
 /// The origin of an append, which decides what is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,9 +90,9 @@ pub struct Progress {
 ///
 /// The slice keeps the file open, even if retention deletes it meanwhile. Bytes below the log end only change when the
 /// log is truncated. A read may then be too short, and its result must be discarded.
-pub struct Slice<E: Env> {
+pub struct Slice {
     /// The segment's file; `None` if there is nothing to read.
-    pub file: Option<Arc<DiskFileOf<E>>>,
+    pub file: Option<Arc<DiskFile>>,
     /// Its path when it was opened, for error messages.
     pub path: PathBuf,
     /// Position of the first byte.
@@ -115,7 +112,7 @@ pub struct Slice<E: Env> {
     pub progress: Progress,
 }
 
-impl<E: Env> Slice<E> {
+impl Slice {
     /// Returns whether the slice has no bytes.
     pub fn is_empty(&self) -> bool {
         self.length == 0
@@ -145,7 +142,7 @@ impl<E: Env> Slice<E> {
     }
 }
 
-impl<E: Env> std::fmt::Debug for Slice<E> {
+impl std::fmt::Debug for Slice {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
             .debug_struct("Slice")

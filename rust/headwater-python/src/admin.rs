@@ -9,7 +9,7 @@ use headwater_client::admin::{
     NewTopic, OffsetSpec, QuotaChanges, QuotaEntity, ScramMechanism, ScramPassword, TopicDescription,
 };
 use headwater_client::{
-    AdminConfig, ClientError, IsolationLevel, Node, OffsetAndMetadata, PartitionMetadata, Runtime,
+    AdminConfig, ClientError, IsolationLevel, Node, OffsetAndMetadata, PartitionMetadata,
 };
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
@@ -46,7 +46,7 @@ impl Admin {
     fn new(target: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyDict>>) -> PyResult<Self> {
         let py = target.py();
         let settings = ClientSettings::read(target, config, &AdminConfig::keys())?.parse(py, &[])?;
-        let inner = headwater_client::Admin::new(Runtime::new(env()?), target::bootstrap(target)?, settings)
+        let inner = headwater_client::Admin::new(env()?, target::bootstrap(target)?, settings)
             .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
         Ok(Self { inner, target: target.clone().unbind(), owner: OwnerProcess::current() })

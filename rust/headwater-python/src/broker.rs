@@ -9,7 +9,6 @@ use headwater_broker::config::{broker_keys, nearest_key, settings_without_file};
 use headwater_broker::{BrokerConfig, ConfigError, Listener, StartError};
 use headwater_client::Bootstrap;
 use headwater_env::net::MemoryNetwork;
-use headwater_env::real::RealEnv;
 use headwater_env::sync::Mutex;
 use headwater_env::{LockError, descriptors};
 use headwater_log::{Log, OpenDirError, StorageError};
@@ -35,7 +34,7 @@ const DEFAULT_LISTEN: &str = "127.0.0.1:0";
 const SECRETS_FOLDER: &str = ".security";
 
 /// The partitions of a topic and their logs.
-type LocalLogs = Vec<(i32, Log<RealEnv>)>;
+type LocalLogs = Vec<(i32, Log)>;
 
 /// A broker inside this process; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]
@@ -159,8 +158,7 @@ fn start(py: Python<'_>, mut prepared: Prepared) -> PyResult<Broker> {
         Some(running) => running,
         None => {
             let (settings, memory) = (prepared.settings.clone(), MemoryNetwork::new());
-            let handle =
-                wait(py, headwater_broker::Broker::start_real(env()?, settings, Some(memory.clone())))?;
+            let handle = wait(py, headwater_broker::Broker::start(env()?, settings, Some(memory.clone())))?;
             prepared.started(py, handle, memory)
         }
     };
@@ -346,7 +344,7 @@ impl Drop for Broker {
             runtime.block_on(open_producers::deliver(producers)).ok();
             let within = Duration::from_secs(DROP_SECONDS);
             // Created inside the async block, because the timer needs the runtime's context.
-            let stop = async { tokio::time::timeout(within, handle.stop_real()).await };
+            let stop = async { tokio::time::timeout(within, handle.stop()).await };
             if let Ok(Err(error)) = runtime.block_on(stop) {
                 tracing::warn!(%error, "could not close data directory cleanly");
             }

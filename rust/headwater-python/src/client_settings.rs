@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use headwater_client::{
     AdminConfig, ConfigError, ConfigFile, ConfigKey, ConsumerConfig, ProducerConfig, Token, TokenCallback,
 };
-use headwater_env::real::RealDisk;
+use headwater_env::Disk;
 use pyo3::exceptions::{PyTypeError, PyUserWarning};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString, PyTuple};
@@ -34,7 +34,7 @@ impl ClientSettings {
         let py = target.py();
         let mut of_file = Vec::new();
         if let Some(path) = file_path(target, config)? {
-            let file = ConfigFile::read(&RealDisk, &path).map_err(|error| error.into_py_err(py))?;
+            let file = ConfigFile::read(&Disk::REAL, &path).map_err(|error| error.into_py_err(py))?;
             warn(py, file.warning.as_slice())?;
             of_file = file.settings(keys);
         }

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use headwater_arrow::Inferred;
 use headwater_client::{
     ClientError, ConsumerConfig, DecodeStop, FetchedPartition, GroupMetadata, PollLimits, Polled, ReadAhead,
-    Runtime,
 };
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_record::TopicPartition;
@@ -89,9 +88,8 @@ impl Consumer {
             defaults.extend([("auto.offset.reset", "earliest"), ("enable.auto.commit", "false")]);
         }
         let settings = given.parse(py, &defaults)?;
-        let inner =
-            headwater_client::Consumer::new(Runtime::new(env()?), target::bootstrap(target)?, settings)
-                .map_err(|error| error.into_py_err(py))?;
+        let inner = headwater_client::Consumer::new(env()?, target::bootstrap(target)?, settings)
+            .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
         let consumer = Self {
             ahead: ReadAhead::new(inner.clone()),

@@ -8,7 +8,6 @@ use std::sync::{Arc, Weak};
 
 use headwater_broker::BrokerHandle;
 use headwater_env::net::MemoryNetwork;
-use headwater_env::real::RealEnv;
 use headwater_env::sync::Mutex;
 use headwater_log::LOCK_FILE;
 use pyo3::prelude::*;
@@ -20,7 +19,7 @@ use crate::runtime::OwnerProcess;
 use crate::temporary::Temporary;
 use crate::wait::wait;
 
-pub(crate) type Handle = BrokerHandle<RealEnv>;
+pub(crate) type Handle = BrokerHandle;
 
 /// Only locked with the GIL held, or after SIGTERM. So no other thread holds the lock during a fork.
 static STARTED: Mutex<Vec<Weak<Embedded>>> = Mutex::new(Vec::new());
@@ -98,7 +97,7 @@ pub(crate) fn find(
     if handle.failure().is_some() || lock_file(&broker.directory) != broker.lock_file {
         if let Some(handle) = broker.take() {
             // It cannot close its directory cleanly.
-            wait(py, async { Ok::<_, PyErr>(handle.stop_real().await.ok()) })?;
+            wait(py, async { Ok::<_, PyErr>(handle.stop().await.ok()) })?;
         }
         return Ok(None);
     }
@@ -119,7 +118,7 @@ pub(crate) fn stop(py: Python<'_>, broker: &Embedded) -> PyResult<()> {
     let Some(handle) = broker.take() else { return Ok(()) };
     let producers = open_producers::pending(py, &handle.cluster_id().to_string());
     let delivered = wait(py, open_producers::deliver(producers));
-    let stopped = wait(py, handle.stop_real());
+    let stopped = wait(py, handle.stop());
     drop(broker.temporary.lock().take());
     delivered.and(stopped)
 }

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use headwater_arrow::{BytesLayout, ExportError, ExportOptions, ExportReport, ScanError, ScanPlan, export};
-use headwater_env::Env;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 

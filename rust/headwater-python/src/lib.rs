@@ -96,11 +96,6 @@ mod _headwater {
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
         super::runtime::watch_forks()?;
         module.add("__version__", env!("CARGO_PKG_VERSION"))?;
-        if cfg!(debug_assertions) {
-            let warning = "this is a debug build of headwater and runs slowly";
-            let category = module.py().get_type::<pyo3::exceptions::PyRuntimeWarning>();
-            PyErr::warn(module.py(), &category, &std::ffi::CString::new(warning)?, 1)?;
-        }
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use headwater_arrow::send::SendColumns;
-use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, Runtime, TopicHandle};
+use headwater_client::{ClientError, ProduceError, ProduceRecord, ProducerConfig, TopicHandle};
 use headwater_env::sync::Mutex;
 use headwater_record::RecordHeader;
 use pyo3::prelude::*;
@@ -72,9 +72,9 @@ impl Producer {
         let settings = ClientSettings::read(target, config, &ProducerConfig::keys())?.parse(py, &[])?;
         let reports = Arc::new(Reports::default());
         let bootstrap = target::bootstrap(target)?;
-        let runtime = Runtime::new(env()?);
+        let env = env()?;
         let sink = Arc::clone(&reports);
-        let inner = headwater_client::Producer::with_sink(runtime, bootstrap, settings, sink)
+        let inner = headwater_client::Producer::with_sink(env, bootstrap, settings, sink)
             .map_err(|error| error.into_py_err(py))?;
         warn(py, inner.client().warnings())?;
         let inner = Arc::new(inner);

@@ -14,7 +14,7 @@
 use std::ptr;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
 
-use headwater_env::real::RealEnv;
+use headwater_env::Env;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Runtime};
@@ -70,8 +70,8 @@ pub(crate) fn runtime() -> PyResult<&'static Runtime> {
 }
 
 /// Returns the environment for brokers and clients of this process.
-pub(crate) fn env() -> PyResult<RealEnv> {
-    Ok(RealEnv::with_handle(runtime()?.handle().clone()))
+pub(crate) fn env() -> PyResult<Env> {
+    Ok(Env::real_on(runtime()?.handle().clone()))
 }
 
 /// Identifies the process that created an object, to detect use after a fork.

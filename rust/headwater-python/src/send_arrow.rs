@@ -93,15 +93,15 @@ fn unreadable(py: Python<'_>, message: &str, reason: &str) -> PyErr {
 }
 
 /// Sends rows to the producer. Blocks like `produce`: up to `max.block.ms`, running callbacks in between.
-struct Sink<'a, E> {
+struct Sink<'a> {
     producer: &'a Producer,
     reports: &'a Reports,
-    env: E,
+    env: Env,
     /// When signal handlers and callbacks last ran.
     attached: Instant,
 }
 
-impl<E: Env> RecordSink for Sink<'_, E> {
+impl RecordSink for Sink<'_> {
     type Topic = TopicHandle;
     type Error = PyErr;
 

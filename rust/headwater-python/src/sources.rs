@@ -8,7 +8,7 @@ use headwater_arrow::source::{
     StoppedDirError,
 };
 use headwater_arrow::{BytesLayout, Interrupt, Schemas};
-use headwater_client::{AdminConfig, Client, ConsumerConfig, Runtime};
+use headwater_client::{AdminConfig, Client, ConsumerConfig};
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
@@ -128,7 +128,7 @@ pub(crate) fn registry(
             .map(Some)
             .map_err(|error| error.into_py_err(py));
     }
-    let client = Client::new(Runtime::new(env()?), target::bootstrap(target)?, config.0.client.clone());
+    let client = Client::new(env()?, target::bootstrap(target)?, config.0.client.clone());
     schema_registry::in_cluster(client.map_err(|error| error.into_py_err(target.py()))?).map(Some)
 }
 
@@ -140,7 +140,7 @@ fn of_cluster(
 ) -> PyResult<Sources> {
     let py = target.py();
     let settings = config.0.clone();
-    let consumer = ClusterSources::consumer(Runtime::new(env()?), target::bootstrap(target)?, settings)
+    let consumer = ClusterSources::consumer(env()?, target::bootstrap(target)?, settings)
         .map_err(|error| error.into_py_err(py))?;
     warn(py, consumer.client().warnings())?;
     let sources = ClusterSources::new(consumer, runtime()?.handle().clone());

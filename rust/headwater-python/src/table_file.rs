@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use headwater_arrow::ExportError;
-use headwater_env::real::RealDisk;
+use headwater_env::Disk;
 use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
 
@@ -11,7 +11,7 @@ use crate::capsule;
 use crate::errors::{IntoPyErr, misuse};
 use crate::wait::without_gil;
 
-type File = headwater_arrow::TableFile<RealDisk>;
+type File = headwater_arrow::TableFile;
 
 /// A Parquet file being written; `None` after it is finished.
 #[pyclass(frozen, module = "headwater._headwater")]
@@ -32,7 +32,7 @@ impl TableFile {
 impl TableFile {
     #[new]
     fn new(py: Python<'_>, path: PathBuf, schema: &Bound<'_, PyAny>, zstd_level: i32) -> PyResult<Self> {
-        let file = File::create(&RealDisk, &path, &capsule::schema_of(schema)?.into(), zstd_level);
+        let file = File::create(&Disk::REAL, &path, &capsule::schema_of(schema)?.into(), zstd_level);
         Ok(Self(Mutex::new(Some(file.map_err(|error| error.into_py_err(py))?))))
     }
 
@@ -57,5 +57,5 @@ impl TableFile {
 /// Exchanges two paths atomically, which Python's `os` cannot do.
 #[pyfunction]
 pub(crate) fn exchange_paths(one: PathBuf, other: PathBuf) -> PyResult<()> {
-    Ok(headwater_env::Disk::exchange(&RealDisk, &one, &other)?)
+    Ok(headwater_env::Disk::exchange(&Disk::REAL, &one, &other)?)
 }

@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use headwater_env::Disk;
-use headwater_env::real::{LivenessMark, RealDisk};
+use headwater_env::real::LivenessMark;
 use headwater_log::{LIVENESS_MARK, LOCK_FILE};
 
 use crate::runtime::OwnerProcess;
@@ -48,7 +48,7 @@ impl Temporary {
 
     fn remove_leftovers(&self) {
         let Some(parent) = self.directory.parent() else { return };
-        let Ok(entries) = RealDisk.read_dir(parent) else { return };
+        let Ok(entries) = Disk::REAL.read_dir(parent) else { return };
         for entry in entries.into_iter().filter(|entry| entry.is_dir && entry.name.starts_with(PREFIX)) {
             let left = parent.join(&entry.name);
             let taken = self.directory.join(entry.name + DELETED);
@@ -77,16 +77,16 @@ impl Drop for Temporary {
 fn take(left: &Path, to: &Path) -> io::Result<bool> {
     let Some(mark) = LivenessMark::of_dead(left, LIVENESS_MARK)? else { return Ok(false) };
     // A broker that opens the directory by name takes the lock first and then removes the mark.
-    let Ok(_lock) = RealDisk.lock(&left.join(LOCK_FILE)) else { return Ok(false) };
+    let Ok(_lock) = Disk::REAL.lock(&left.join(LOCK_FILE)) else { return Ok(false) };
     if !mark.is_in_place()? {
         return Ok(false);
     }
-    RealDisk.rename(left, to)?;
+    Disk::REAL.rename(left, to)?;
     Ok(true)
 }
 
 fn remove(directory: &Path) {
-    if let Err(error) = RealDisk.remove_dir_all(directory) {
+    if let Err(error) = Disk::REAL.remove_dir_all(directory) {
         tracing::warn!(%error, data = %directory.display(), "could not remove temporary directory");
     }
 }

@@ -10,7 +10,6 @@ use headwater_arrow::{
     BadRows, Coverage, Decoding, Definition, Encoding, FieldSource, Format, InferError, Inferred, Part,
     ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
 };
-use headwater_env::Env;
 use pyo3::exceptions::PyRuntimeWarning;
 use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString, PyType};

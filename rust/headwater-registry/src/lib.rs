@@ -131,7 +131,7 @@ impl Registry {
     /// Uses `http[s]://[user:password@]host[:port][/path]`, or several of them with commas in between.
     ///
     /// `settings` are `basic.auth.user.info`, `bearer.auth.token`, and `ssl.*` as for brokers. Reads their files.
-    pub fn at_url<E: Env>(env: &E, url: &str, settings: &[(String, String)]) -> Result<Self> {
+    pub fn at_url(env: &Env, url: &str, settings: &[(String, String)]) -> Result<Self> {
         Ok(Self(Arc::new(Remote::new(env, url, settings)?)))
     }
 

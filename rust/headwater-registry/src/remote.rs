@@ -28,7 +28,7 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    pub(crate) fn new<E: Env>(env: &E, urls: &str, settings: &[(String, String)]) -> Result<Self> {
+    pub(crate) fn new(env: &Env, urls: &str, settings: &[(String, String)]) -> Result<Self> {
         let (mut tls, mut login) = (SecuritySettings::default(), None);
         let mut headers = format!("Accept: {MEDIA_TYPE}, application/json\r\nContent-Type: {MEDIA_TYPE}\r\n");
         for (name, value) in settings {

@@ -144,12 +144,12 @@ impl Topic {
     ) -> Result<T> {
         let permit =
             if compiles { Arc::clone(&self.cache.compilers.0).acquire_owned().await.ok() } else { None };
-        let outcome = self.admin.client().runtime().blocking(move || {
+        let outcome = self.admin.client().env().blocking(move || {
             // The work may outlive its caller.
             let _permit = permit;
             work()
         });
-        outcome.await.ok_or(ClientError::Closed)?
+        outcome.await
     }
 
     /// Returns a state with all writes that were acknowledged before this call.
@@ -243,13 +243,13 @@ impl Topic {
         if snapshot.state.markers.is_empty() {
             self.check_compacted().await?;
         }
-        let runtime = self.admin.client().runtime();
+        let env = self.admin.client().env();
         // Every JSON parser can read 53 bits.
-        let (sequence, nonce) = (snapshot.next_sequence, runtime.random_below(1 << 53));
+        let (sequence, nonce) = (snapshot.next_sequence, env.random_below(1 << 53));
         let marker = Marker { sequence, nonce, max_id: snapshot.state.max_id };
         records.push((Key::Noop {}, Some(json!(marker))));
         let has_lost = [ErrorCode::OutOfOrderSequenceNumber, ErrorCode::DuplicateSequenceNumber].map(Some);
-        match self.admin.append(&partition(), &batch(&records, sequence, runtime.wall_ms())?).await {
+        match self.admin.append(&partition(), &batch(&records, sequence, env.wall_ms())?).await {
             Err(error) if !has_lost.contains(&error.code()) => Err(error.into()),
             _ => Ok(marker),
         }

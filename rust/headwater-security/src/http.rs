@@ -9,7 +9,6 @@ use headwater_env::net::Connection;
 use httparse::Status;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::host::{self, Shared};
 use crate::settings::{SecuritySettings, SettingsError, Unread};
 use crate::tls::Tls;
 
@@ -18,7 +17,7 @@ const API_RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// Sends requests to the paths below one URL.
 pub struct Api {
-    host: Shared,
+    env: Env,
     origin: Origin,
     authority: String,
     base_path: String,
@@ -29,17 +28,17 @@ impl Api {
     ///
     /// # Errors
     /// If the URL or a setting is invalid, or a setting has no effect.
-    pub fn new<E: Env>(env: &E, url: &str, settings: &SecuritySettings) -> Result<Self, SettingsError> {
+    pub fn new(env: &Env, url: &str, settings: &SecuritySettings) -> Result<Self, SettingsError> {
         let invalid = || SettingsError("expected a URL such as http://host:port or https://host/path".into());
-        let (url, host, mut settings) =
-            (Url::parse(url).ok_or_else(invalid)?, host::of(env), Unread::new(settings));
-        let tls = url.is_https.then(|| Tls::for_brokers(&host, &mut settings)).transpose()?;
+        let (url, env, mut settings) =
+            (Url::parse(url).ok_or_else(invalid)?, env.clone(), Unread::new(settings));
+        let tls = url.is_https.then(|| Tls::for_brokers(&env, &mut settings)).transpose()?;
         if let Some(name) = settings.names().first() {
             return Err(SettingsError(format!("`{name}` has no effect for this URL; remove it")));
         }
         let base_path = format!("/{}", url.path).trim_end_matches('/').to_owned();
         let origin = Origin::new(&url, tls, API_RESPONSE_BYTES_MAX);
-        Ok(Self { host, origin, authority: url.authority.to_owned(), base_path })
+        Ok(Self { env, origin, authority: url.authority.to_owned(), base_path })
     }
 
     /// Returns the host and port of the URL.
@@ -63,7 +62,7 @@ impl Api {
             "{method} {base_path}{path} HTTP/1.1\r\nHost: {authority}\r\nUser-Agent: headwater\r\n\
              Connection: close\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
         );
-        let outcome = self.origin.exchange(&self.host, &request).await;
+        let outcome = self.origin.exchange(&self.env, &request).await;
         outcome.map_err(|error| self.origin.explain(&error).unwrap_or_else(|| error.to_string()))
     }
 }
@@ -86,8 +85,8 @@ impl Origin {
         self.tls.as_ref()?.explain(error)
     }
 
-    pub(crate) async fn exchange(&self, host: &Shared, request: &str) -> io::Result<Response> {
-        let Connection::Tcp(stream) = host.connect(&self.host, self.port).await? else {
+    pub(crate) async fn exchange(&self, env: &Env, request: &str) -> io::Result<Response> {
+        let Connection::Tcp(stream) = env.connect(&self.host, self.port).await? else {
             return Err(io::ErrorKind::Unsupported.into());
         };
         match &self.tls {

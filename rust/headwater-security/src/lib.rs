@@ -15,9 +15,9 @@
 //! Deliberately absent: Kafka's messages, which the caller wraps around those of a login, and Kerberos.
 
 mod authority;
+mod files;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod host;
 pub mod http;
 mod keys;
 mod sasl;
@@ -53,11 +53,11 @@ impl ClientSecurity {
     ///
     /// # Errors
     /// If a setting is missing, invalid or contradicts another one, or a file is unusable.
-    pub fn load<E: Env>(env: &E, settings: &SecuritySettings) -> Result<Self, SettingsError> {
-        Self::read(&host::of(env), Unread::new(settings))
+    pub fn load(env: &Env, settings: &SecuritySettings) -> Result<Self, SettingsError> {
+        Self::read(env, Unread::new(settings))
     }
 
-    fn read(host: &host::Shared, mut settings: Unread) -> Result<Self, SettingsError> {
+    fn read(env: &Env, mut settings: Unread) -> Result<Self, SettingsError> {
         let protocols = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
         let Some(protocol) = settings.one_of("security.protocol", &protocols)? else {
             // A warning is too little if the user expects protection and would get none.
@@ -68,8 +68,8 @@ impl ClientSecurity {
                 ))),
             };
         };
-        let tls = protocol.ends_with("SSL").then(|| Tls::for_brokers(host, &mut settings)).transpose()?;
-        let sasl = protocol.starts_with("SASL").then(|| Sasl::read(host, &mut settings)).transpose()?;
+        let tls = protocol.ends_with("SSL").then(|| Tls::for_brokers(env, &mut settings)).transpose()?;
+        let sasl = protocol.starts_with("SASL").then(|| Sasl::read(env, &mut settings)).transpose()?;
         let setup = match &sasl {
             Some(sasl) => format!("{protocol} with {}", sasl.mechanism()),
             None => protocol.to_owned(),

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use arrow_array::RecordBatch;
 use arrow_schema::{Schema, SchemaRef};
 use bytes::Bytes;
-use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
+use headwater_env::{Disk, OpenMode, crashsafe};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::errors::ParquetError;
 
@@ -49,7 +49,7 @@ struct EarlierFile {
 
 impl Earlier {
     /// Reads the metadata of the exports next to `target`, an absolute path. Ignores everything else there.
-    pub(super) fn find<D: Disk>(disk: &D, target: &Path, extent: &Extent) -> Earlier {
+    pub(super) fn find(disk: &Disk, target: &Path, extent: &Extent) -> Earlier {
         let mut files = Vec::new();
         let is_visible =
             |path: &PathBuf| !path.file_name().unwrap_or_default().as_encoded_bytes().starts_with(b".");
@@ -148,7 +148,7 @@ impl Earlier {
     }
 }
 
-fn open<D: Disk>(disk: &D, path: &Path) -> Result<ParquetRecordBatchReaderBuilder<Bytes>, ParquetError> {
+fn open(disk: &Disk, path: &Path) -> Result<ParquetRecordBatchReaderBuilder<Bytes>, ParquetError> {
     let map = disk.open(path, OpenMode::Read)?.map()?;
     ParquetRecordBatchReaderBuilder::try_new(Bytes::from_owner(map))
 }
@@ -170,10 +170,10 @@ impl Rewrite<'_> {
     }
 
     /// Rewrites the files, and returns the exports that they belong to.
-    pub(super) fn apply<D: Disk>(
+    pub(super) fn apply(
         &self,
-        disk: &D,
-        staging: &Staging<'_, D>,
+        disk: &Disk,
+        staging: &Staging<'_>,
         options: &ExportOptions,
         interrupt: &dyn Interrupt,
     ) -> Result<Vec<PathBuf>, ExportError> {

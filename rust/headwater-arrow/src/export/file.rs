@@ -18,20 +18,20 @@ const BUFFER_SIZE: usize = 1 << 20;
 const ROW_GROUP_ARROW_BYTES_MAX: usize = 256 << 20;
 
 /// A Parquet file being written.
-pub(super) struct PartitionFile<D: Disk> {
+pub(super) struct PartitionFile {
     path: PathBuf,
-    writer: ArrowWriter<AppendFile<D::File>>,
+    writer: ArrowWriter<AppendFile>,
     /// The size of the batches that have rows in the open row group.
     arrow_bytes: usize,
 }
 
-impl<D: Disk> PartitionFile<D> {
+impl PartitionFile {
     pub(super) fn create(
-        disk: &D,
+        disk: &Disk,
         path: &Path,
         schema: &SchemaRef,
         properties: WriterProperties,
-    ) -> Result<PartitionFile<D>, ExportError> {
+    ) -> Result<PartitionFile, ExportError> {
         let file = disk.open(path, OpenMode::CreateNew).map_err(|error| ExportError::write(path, error))?;
         let file = AppendFile { file, position: 0, buffer: Vec::with_capacity(BUFFER_SIZE) };
         let writer = ArrowWriter::try_new(file, schema.clone(), Some(properties))
@@ -81,13 +81,13 @@ fn failed(path: &Path, error: ParquetError) -> ExportError {
 }
 
 /// Appends to a file of the environment's disk.
-struct AppendFile<F: DiskFile> {
-    file: F,
+struct AppendFile {
+    file: DiskFile,
     position: u64,
     buffer: Vec<u8>,
 }
 
-impl<F: DiskFile> AppendFile<F> {
+impl AppendFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all_at(bytes, self.position)?;
         self.position += bytes.len() as u64;
@@ -95,7 +95,7 @@ impl<F: DiskFile> AppendFile<F> {
     }
 }
 
-impl<F: DiskFile> Write for AppendFile<F> {
+impl Write for AppendFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.buffer.len() + bytes.len() > BUFFER_SIZE {
             self.flush()?;

@@ -21,7 +21,7 @@ pub(super) fn is_partition_folder(path: &Path) -> bool {
 }
 
 /// Returns the folders of an export's partitions.
-pub(super) fn partition_folders<D: Disk>(disk: &D, export: &Path) -> impl Iterator<Item = PathBuf> + use<D> {
+pub(super) fn partition_folders(disk: &Disk, export: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     folders(disk, export).into_iter().filter(|folder| is_partition_folder(folder))
 }
 
@@ -41,7 +41,7 @@ pub(super) fn is_one_table(one: &Path, other: &Path) -> bool {
 }
 
 /// Returns the other directories next to `path`. For `year=2026/month=1`, these include the months of other years.
-pub(super) fn neighbours<D: Disk>(disk: &D, path: &Path) -> Vec<PathBuf> {
+pub(super) fn neighbours(disk: &Disk, path: &Path) -> Vec<PathBuf> {
     let parent = crashsafe::parent(path);
     let mut parents = vec![parent.to_owned()];
     if key_of(path).is_some() && key_of(parent).is_some() {
@@ -52,7 +52,7 @@ pub(super) fn neighbours<D: Disk>(disk: &D, path: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the directories in `path`, sorted; none if it cannot be read.
-fn folders<D: Disk>(disk: &D, path: &Path) -> Vec<PathBuf> {
+fn folders(disk: &Disk, path: &Path) -> Vec<PathBuf> {
     let entries = disk.read_dir(path).unwrap_or_default().into_iter();
     let mut folders: Vec<_> =
         entries.filter(|entry| entry.is_dir).map(|entry| path.join(entry.name)).collect();

@@ -147,8 +147,8 @@ pub struct PartitionReport {
 ///
 /// # Errors
 /// [`ExportError`].
-pub fn export<D: Disk>(
-    disk: &D,
+pub fn export(
+    disk: &Disk,
     plan: &ScanPlan,
     open: OpenSources<'_>,
     target: &Path,
@@ -179,11 +179,11 @@ pub fn export<D: Disk>(
 }
 
 /// An export that fills its staging directory.
-struct Job<'a, D: Disk> {
-    disk: &'a D,
+struct Job<'a> {
+    disk: &'a Disk,
     plan: ScanPlan,
     open: OpenSources<'a>,
-    staging: Staging<'a, D>,
+    staging: Staging<'a>,
     options: &'a ExportOptions,
     progress: &'a mut dyn FnMut(ExportProgress),
     /// The offsets that were read so far, also by inference.
@@ -191,7 +191,7 @@ struct Job<'a, D: Disk> {
     report: ExportReport,
 }
 
-impl<D: Disk> Job<'_, D> {
+impl Job<'_> {
     fn run(&mut self, known: Option<Projection>) -> Result<(), ExportError> {
         let target = &self.report.target;
         let target = std::path::absolute(target).map_err(|error| ExportError::write(target, error))?;

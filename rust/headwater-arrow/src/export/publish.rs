@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use headwater_env::{Disk, crashsafe};
 
 /// Atomically exchanges `staging` and `target`, syncs the directory, and removes the old export.
-pub(super) fn replace<D: Disk>(disk: &D, staging: &Path, target: &Path) -> io::Result<()> {
+pub(super) fn replace(disk: &Disk, staging: &Path, target: &Path) -> io::Result<()> {
     let old = if disk.exchange(staging, target).is_ok() {
         staging.to_owned()
     } else {
@@ -29,7 +29,7 @@ pub(super) fn replace<D: Disk>(disk: &D, staging: &Path, target: &Path) -> io::R
 }
 
 /// Restores the old export if the process was killed right after moving it aside; otherwise removes its remains.
-pub(super) fn recover<D: Disk>(disk: &D, target: &Path) -> io::Result<()> {
+pub(super) fn recover(disk: &Disk, target: &Path) -> io::Result<()> {
     let aside = aside(target);
     if !disk.exists(&aside)? {
         return Ok(());

@@ -20,8 +20,8 @@ const LOCK_NAME: &str = ".lock";
 const SUFFIX: &str = ".headwater-export";
 
 /// A locked staging directory.
-pub(super) struct Staging<'a, D: Disk> {
-    disk: &'a D,
+pub(super) struct Staging<'a> {
+    disk: &'a Disk,
     target: PathBuf,
     path: PathBuf,
     lock: DirLock,
@@ -29,9 +29,9 @@ pub(super) struct Staging<'a, D: Disk> {
     claim: Option<DirLock>,
 }
 
-impl<'a, D: Disk> Staging<'a, D> {
+impl<'a> Staging<'a> {
     /// Checks the target and creates an empty staging directory for it.
-    pub(super) fn begin(disk: &'a D, target: &Path, overwrite: bool) -> Result<Staging<'a, D>, ExportError> {
+    pub(super) fn begin(disk: &'a Disk, target: &Path, overwrite: bool) -> Result<Staging<'a>, ExportError> {
         let Some(name) = target.file_name().filter(|_| !target.to_string_lossy().contains("://")) else {
             return Err(ExportError::BadTarget { target: target.to_owned() });
         };
@@ -146,7 +146,7 @@ impl<'a, D: Disk> Staging<'a, D> {
 }
 
 /// Returns whether the target exists. Fails if it may not be replaced.
-fn check_target<D: Disk>(disk: &D, target: &Path, overwrite: bool) -> Result<bool, ExportError> {
+fn check_target(disk: &Disk, target: &Path, overwrite: bool) -> Result<bool, ExportError> {
     if !disk.exists(target).map_err(|error| ExportError::write(target, error))? {
         return Ok(false);
     }

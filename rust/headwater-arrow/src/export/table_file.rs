@@ -11,14 +11,14 @@ use super::file::PartitionFile;
 use super::{ExportError, ExportOptions, encodings};
 
 /// A Parquet file being written, with the same encodings as an export.
-pub struct TableFile<D: Disk>(PartitionFile<D>);
+pub struct TableFile(PartitionFile);
 
-impl<D: Disk> TableFile<D> {
+impl TableFile {
     /// Creates the file, which must not exist. Field ids in the metadata of the schema are written too.
     ///
     /// # Errors
     /// [`ExportError`].
-    pub fn create(disk: &D, path: &Path, schema: &SchemaRef, level: i32) -> Result<Self, ExportError> {
+    pub fn create(disk: &Disk, path: &Path, schema: &SchemaRef, level: i32) -> Result<Self, ExportError> {
         let level = ZstdLevel::try_new(level).map_err(|_| ExportError::BadLevel { level })?;
         let ExportOptions { row_group_rows, row_group_bytes, .. } = ExportOptions::default();
         let properties = encodings(schema, level)

@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use headwater_client::{
     AutoOffsetReset, Bootstrap, ClientError, Consumer, ConsumerConfig, FetchedPartition, IsolationLevel,
-    PollLimits, Runtime,
+    PollLimits,
 };
+use headwater_env::Env;
 use headwater_env::sync::MutexGuard;
 use headwater_record::{TopicPartition, Uuid};
 use tokio::runtime::Handle;
@@ -83,18 +84,14 @@ impl ClusterSources {
     ///
     /// # Errors
     /// Invalid settings or addresses.
-    pub fn consumer(
-        runtime: Runtime,
-        bootstrap: Bootstrap,
-        config: ConsumerConfig,
-    ) -> Result<Consumer, ClientError> {
+    pub fn consumer(env: Env, bootstrap: Bootstrap, config: ConsumerConfig) -> Result<Consumer, ClientError> {
         let config = ConsumerConfig {
             // Any other policy would silently skip records that retention deletes during the scan.
             auto_offset_reset: Some(AutoOffsetReset::None),
             enable_auto_commit: Some(false),
             ..config
         };
-        Consumer::new(runtime, bootstrap, config)
+        Consumer::new(env, bootstrap, config)
     }
 
     /// Creates sources that read through `consumer`, whose tasks run on `runtime`.

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use headwater_env::{DiskFile, Env, FileMap};
-use headwater_log::{DiskFileOf, Isolation as LogIsolation, Log, ReadError, Slice, StorageError};
+use headwater_env::{DiskFile, FileMap};
+use headwater_log::{Isolation as LogIsolation, Log, ReadError, Slice, StorageError};
 use headwater_record::Uuid;
 
 use super::{Bounds, Isolation, PartitionSource, RawBatches};
@@ -35,15 +35,15 @@ impl Isolation {
 }
 
 /// Reads slices of a log into memory.
-pub struct SegmentReader<E: Env> {
+pub struct SegmentReader {
     layout: BytesLayout,
-    mapped: Option<(Arc<DiskFileOf<E>>, Bytes)>,
+    mapped: Option<(Arc<DiskFile>, Bytes)>,
     spare: Bytes,
 }
 
-impl<E: Env> SegmentReader<E> {
+impl SegmentReader {
     /// Creates a reader for columns with this layout.
-    pub fn new(layout: BytesLayout) -> SegmentReader<E> {
+    pub fn new(layout: BytesLayout) -> SegmentReader {
         SegmentReader { layout, mapped: None, spare: Bytes::new() }
     }
 
@@ -51,7 +51,7 @@ impl<E: Env> SegmentReader<E> {
     ///
     /// # Errors
     /// The I/O error of the disk.
-    pub fn read(&mut self, slice: Slice<E>) -> Result<RawBatches, SourceError> {
+    pub fn read(&mut self, slice: Slice) -> Result<RawBatches, SourceError> {
         let failed = |error: std::io::Error| {
             SourceError::Storage(StorageError::Read { path: slice.path.clone(), error: Arc::new(error) })
         };
@@ -71,7 +71,7 @@ impl<E: Env> SegmentReader<E> {
     }
 
     /// Maps the whole file, once for consecutive slices of it.
-    fn map(&mut self, file: &Arc<DiskFileOf<E>>) -> std::io::Result<Bytes> {
+    fn map(&mut self, file: &Arc<DiskFile>) -> std::io::Result<Bytes> {
         if let Some((known, bytes)) = &self.mapped
             && Arc::ptr_eq(known, file)
         {
@@ -83,7 +83,7 @@ impl<E: Env> SegmentReader<E> {
         Ok(bytes)
     }
 
-    fn copy(&mut self, slice: &Slice<E>) -> std::io::Result<Bytes> {
+    fn copy(&mut self, slice: &Slice) -> std::io::Result<Bytes> {
         // The length is limited by the log's segment size, not by data in the file.
         let length = usize::try_from(slice.length).map_err(std::io::Error::other)?;
         let mut buffer = std::mem::take(&mut self.spare).try_into_mut().unwrap_or_else(|_| BytesMut::new());
@@ -96,28 +96,28 @@ impl<E: Env> SegmentReader<E> {
 }
 
 /// A source that reads a log in this process.
-pub struct LogSource<E: Env> {
+pub struct LogSource {
     topic: Arc<str>,
     partition: i32,
-    log: Log<E>,
+    log: Log,
     isolation: Isolation,
-    reader: SegmentReader<E>,
+    reader: SegmentReader,
 }
 
-impl<E: Env> LogSource<E> {
+impl LogSource {
     /// Creates a source for the given partition of `log`, for columns with this layout.
     pub fn new(
         topic: impl Into<Arc<str>>,
         partition: i32,
-        log: Log<E>,
+        log: Log,
         isolation: Isolation,
         layout: BytesLayout,
-    ) -> LogSource<E> {
+    ) -> LogSource {
         LogSource { topic: topic.into(), partition, log, isolation, reader: SegmentReader::new(layout) }
     }
 }
 
-impl<E: Env> PartitionSource for LogSource<E> {
+impl PartitionSource for LogSource {
     fn topic(&self) -> &Arc<str> {
         &self.topic
     }

@@ -12,8 +12,8 @@ use super::{Bounds, Isolation, PartitionSource, RawBatches, Sources};
 use crate::{BytesLayout, Interrupt, SourceError};
 
 /// The topics of a stopped broker. The directory stays locked as long as this, or a source created from it, exists.
-pub struct ReadOnlySources<E: Env> {
-    directory: Arc<ReadOnlyDir<E>>,
+pub struct ReadOnlySources {
+    directory: Arc<ReadOnlyDir>,
     path: PathBuf,
 }
 
@@ -33,12 +33,12 @@ pub enum StoppedDirError {
     },
 }
 
-impl<E: Env> ReadOnlySources<E> {
+impl ReadOnlySources {
     /// Locks and opens `directory`. Blocking.
     ///
     /// # Errors
     /// [`StoppedDirError::Directory`]; if the directory is locked, the error contains the process.
-    pub fn open(env: E, directory: &Path) -> Result<ReadOnlySources<E>, StoppedDirError> {
+    pub fn open(env: Env, directory: &Path) -> Result<ReadOnlySources, StoppedDirError> {
         Ok(ReadOnlySources {
             directory: Arc::new(ReadOnlyDir::open(env, directory)?),
             path: directory.to_owned(),
@@ -90,17 +90,17 @@ impl<E: Env> ReadOnlySources<E> {
     }
 }
 
-struct ReadOnlySource<E: Env> {
-    directory: Arc<ReadOnlyDir<E>>,
+struct ReadOnlySource {
+    directory: Arc<ReadOnlyDir>,
     topic_id: Uuid,
     partition: TopicPartition,
-    log: Option<ReadOnlyLog<E>>,
+    log: Option<ReadOnlyLog>,
     isolation: Isolation,
-    reader: SegmentReader<E>,
+    reader: SegmentReader,
 }
 
-impl<E: Env> ReadOnlySource<E> {
-    fn log(&mut self) -> Result<&ReadOnlyLog<E>, SourceError> {
+impl ReadOnlySource {
+    fn log(&mut self) -> Result<&ReadOnlyLog, SourceError> {
         if self.log.is_none() {
             self.log = Some(self.directory.open_log(&self.partition)?);
         }
@@ -108,7 +108,7 @@ impl<E: Env> ReadOnlySource<E> {
     }
 }
 
-impl<E: Env> PartitionSource for ReadOnlySource<E> {
+impl PartitionSource for ReadOnlySource {
     fn topic(&self) -> &Arc<str> {
         &self.partition.topic
     }

@@ -7,7 +7,6 @@ use arrow_array::cast::AsArray;
 use arrow_array::types::TimestampMillisecondType;
 use headwater_arrow::source::PartitionSource;
 use headwater_arrow::*;
-use headwater_env::real::RealDisk;
 use headwater_env::sim::SimDisk;
 use headwater_env::{Disk, OpenMode};
 use headwater_record::Compression;
@@ -31,12 +30,12 @@ fn sources(value: &str) -> (Vec<Box<dyn PartitionSource>>, Vec<Row>) {
     (made, rows)
 }
 
-fn bytes_of<D: Disk>(disk: &D, path: &Path) -> bytes::Bytes {
+fn bytes_of(disk: &Disk, path: &Path) -> bytes::Bytes {
     headwater_env::crashsafe::read_file(disk, path, 1 << 30).unwrap().into()
 }
 
 /// Returns the rows of an export, with the partition from the folder names; `None` if the export does not exist.
-fn read_back<D: Disk>(disk: &D, target: &Path) -> Option<Vec<Row>> {
+fn read_back(disk: &Disk, target: &Path) -> Option<Vec<Row>> {
     if !disk.exists(target).unwrap() {
         return None;
     }
@@ -54,7 +53,7 @@ fn read_back<D: Disk>(disk: &D, target: &Path) -> Option<Vec<Row>> {
     Some(rows)
 }
 
-fn run<D: Disk>(disk: &D, value: &str, target: &Path, overwrite: bool) -> Result<ExportReport, ExportError> {
+fn run(disk: &Disk, value: &str, target: &Path, overwrite: bool) -> Result<ExportReport, ExportError> {
     let options = ExportOptions { overwrite, ..ExportOptions::default() };
     export(disk, &ScanPlan::default(), &|| Ok(sources(value).0), target, &options, &mut |_| {})
 }
@@ -68,12 +67,12 @@ fn with_columns(columns: &[&str], fields: Option<FieldSource>) -> ExportOptions 
 }
 
 fn names(directory: &Path) -> Vec<String> {
-    RealDisk.read_dir(directory).unwrap().into_iter().map(|entry| entry.name).collect()
+    Disk::REAL.read_dir(directory).unwrap().into_iter().map(|entry| entry.name).collect()
 }
 
 #[test]
 fn files_hold_every_row_with_statistics() {
-    let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
+    let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target = folder.path().join("deep/er/t.parquet");
     let expected = sources("v").1;
     let options = ExportOptions { row_group_rows: 30, ..ExportOptions::default() };
@@ -107,7 +106,7 @@ fn files_hold_every_row_with_statistics() {
 
 #[test]
 fn chosen_columns_and_ranges() {
-    let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
+    let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
     let plan = ScanPlan {
         start: ScanBound::offset(10).unwrap(),
@@ -126,7 +125,7 @@ fn chosen_columns_and_ranges() {
 
 #[test]
 fn seconds_become_milliseconds() {
-    let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
+    let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
     let values = ValueSchema::parse("a timestamp[s], b array<struct<c: timestamp[s]>>").unwrap();
     let options = with_columns(&["value"], Some(FieldSource::Chosen(values)));
@@ -144,7 +143,7 @@ fn seconds_become_milliseconds() {
 
 #[test]
 fn empty_topics_are_readable() {
-    let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
+    let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
     let empty = || Ok(vec![source("t", 0, &bytes::Bytes::new())]);
     export(&disk, &ScanPlan::default(), &empty, &target, &ExportOptions::default(), &mut |_| {}).unwrap();
@@ -154,7 +153,7 @@ fn empty_topics_are_readable() {
 
 #[test]
 fn an_existing_target_is_rejected_or_replaced() {
-    let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
+    let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
     run(&disk, "old", &target, false).unwrap();
     assert!(matches!(run(&disk, "new", &target, false), Err(ExportError::Exists { .. })));
@@ -166,7 +165,7 @@ fn an_existing_target_is_rejected_or_replaced() {
 
 #[test]
 fn only_exports_are_overwritten() {
-    let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
+    let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target = folder.path().join("precious");
     disk.create_dir_all(&target).unwrap();
     drop(disk.open(&target.join("thesis.tex"), OpenMode::CreateNew).unwrap());
@@ -180,7 +179,7 @@ fn only_exports_are_overwritten() {
 
 #[test]
 fn leftovers_of_a_killed_run_are_cleaned() {
-    let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
+    let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
     let staging = folder.path().join(".t.headwater-export");
     disk.create_dir_all(&staging.join("partition=9")).unwrap();
@@ -193,7 +192,7 @@ fn leftovers_of_a_killed_run_are_cleaned() {
 
 #[test]
 fn concurrent_exports_are_rejected() {
-    let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
+    let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
     let mut inner = None;
     let mut progress = |_| {
@@ -214,7 +213,7 @@ fn concurrent_exports_are_rejected() {
 
 #[test]
 fn a_failed_export_leaves_no_files() {
-    let (disk, folder) = (RealDisk, tempfile::tempdir().unwrap());
+    let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target: PathBuf = folder.path().join("t");
     let flag = CancelFlag::new();
     let plan = ScanPlan { interrupt: std::sync::Arc::new(flag.clone()), ..ScanPlan::default() };

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use arrow_array::{Array, RecordBatch};
 use headwater_arrow::*;
+use headwater_env::crashsafe;
 use headwater_env::sim::SimDisk;
-use headwater_env::{Disk, crashsafe};
 use headwater_record::Compression;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use proptest::collection::{btree_map, vec};

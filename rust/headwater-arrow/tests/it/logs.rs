@@ -5,8 +5,7 @@ use std::path::Path;
 use arrow_array::RecordBatch;
 use headwater_arrow::source::{Isolation, LogSource, PartitionSource, ReadOnlySources, StoppedDirError};
 use headwater_arrow::*;
-use headwater_env::real::RealEnv;
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
+use headwater_env::{Env, OpenMode};
 use headwater_log::{Log, LogConfig, LogIdentity, OpenHints, Origin};
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{BatchBuilder, Compression, Uuid};
@@ -14,13 +13,13 @@ use headwater_record::{BatchBuilder, Compression, Uuid};
 use crate::model::*;
 
 /// Creates a log of small segments in `directory` with the records of `batches`, all committed.
-fn filled(directory: &Path, batches: &[Batch]) -> (Log<RealEnv>, Vec<Row>) {
+fn filled(directory: &Path, batches: &[Batch]) -> (Log, Vec<Row>) {
     let identity = LogIdentity::new("t", Uuid::ZERO, 0);
     let config =
         LogConfig { segment_bytes: 2000, retention_ms: -1, segment_ms: i64::MAX, ..LogConfig::default() };
     let folder = directory.join("t-0");
-    RealEnv::new().disk().create_dir_all(directory).unwrap();
-    let (log, _) = Log::open(RealEnv::new(), &folder, identity, config, OpenHints::default()).unwrap();
+    Env::real().disk().create_dir_all(directory).unwrap();
+    let (log, _) = Log::open(Env::real(), &folder, identity, config, OpenHints::default()).unwrap();
     let mut rows = Vec::new();
     for batch in batches {
         let (bytes, expected) = partition("t", 0, rows.len() as i64, std::slice::from_ref(batch));
@@ -49,7 +48,7 @@ fn rows(plan: ScanPlan, sources: Vec<Box<dyn PartitionSource>>) -> Vec<Row> {
     batches.iter().flat_map(rows_of).collect()
 }
 
-fn own(log: &Log<RealEnv>, layout: BytesLayout) -> Vec<Box<dyn PartitionSource>> {
+fn own(log: &Log, layout: BytesLayout) -> Vec<Box<dyn PartitionSource>> {
     vec![Box::new(LogSource::new("t", 0, log.clone(), Isolation::ReadUncommitted, layout))]
 }
 
@@ -121,7 +120,7 @@ fn a_stopped_brokers_directory_is_read_under_its_lock() {
     let folder = tempfile::tempdir().unwrap();
     let (log, expected) = filled(folder.path(), &batches());
     log.close().unwrap();
-    let stopped = ReadOnlySources::open(RealEnv::new(), folder.path()).unwrap();
+    let stopped = ReadOnlySources::open(Env::real(), folder.path()).unwrap();
     assert_eq!(stopped.topics().unwrap().iter().map(|topic| &**topic).collect::<Vec<_>>(), ["t"]);
     let unknown = stopped.of_topic("u", Isolation::default(), BytesLayout::Binary);
     assert!(matches!(unknown, Err(StoppedDirError::UnknownTopic { .. })));
@@ -131,13 +130,13 @@ fn a_stopped_brokers_directory_is_read_under_its_lock() {
     }
     let sources = stopped.of_topic("t", Isolation::default(), BytesLayout::Binary).unwrap();
     drop(stopped);
-    let second = ReadOnlySources::open(RealEnv::new(), folder.path());
+    let second = ReadOnlySources::open(Env::real(), folder.path());
     assert!(
         matches!(second, Err(StoppedDirError::Directory(_))),
         "the directory is locked while a source exists"
     );
     drop(sources);
-    ReadOnlySources::open(RealEnv::new(), folder.path()).unwrap();
+    ReadOnlySources::open(Env::real(), folder.path()).unwrap();
 }
 
 #[test]
@@ -145,7 +144,7 @@ fn errors_name_file_and_position() {
     let folder = tempfile::tempdir().unwrap();
     let (log, _) = filled(folder.path(), &batches());
     let path = folder.path().join("t-0/00000000000000000000.log");
-    let file = RealEnv::new().disk().open(&path, OpenMode::ReadWrite).unwrap();
+    let file = Env::real().disk().open(&path, OpenMode::ReadWrite).unwrap();
     let mut byte = [0];
     file.read_exact_at(&mut byte, 100).unwrap();
     file.write_all_at(&[byte[0] ^ 1], 100).unwrap();

@@ -60,7 +60,7 @@ pub(crate) fn configured(config: &BrokerConfig) -> Result<Vec<Address>, JoinFail
 }
 
 /// Returns the addresses at which other nodes may listen: the configured ones, and those in the metadata.
-pub(crate) fn of_others<E: Env>(config: &BrokerConfig, cluster: &Cluster<E>) -> Vec<Address> {
+pub(crate) fn of_others(config: &BrokerConfig, cluster: &Cluster) -> Vec<Address> {
     // The configured addresses were checked at the start.
     let mut addresses = configured(config).unwrap_or_default();
     let image = cluster.controller.image();
@@ -96,10 +96,10 @@ fn configured_host<'a>(config: &'a BrokerConfig, listener: &'a Listener) -> Opti
 
 /// Returns the endpoints to register. A host that is not configured is the local address of a connection to another
 /// node. If there is none, the address has probably not changed since the last start.
-pub(crate) async fn to_register<E: Env>(
-    env: &E,
+pub(crate) async fn to_register(
+    env: &Env,
     config: &BrokerConfig,
-    cluster: &Cluster<E>,
+    cluster: &Cluster,
     bound: &[(Listener, SocketAddr)],
 ) -> Vec<Endpoint> {
     let mut endpoints = endpoints(config, bound);
@@ -121,7 +121,7 @@ pub(crate) async fn to_register<E: Env>(
 }
 
 /// Returns the local address of a connection to one of `others`, if possible one that other machines can use.
-pub(crate) async fn own_address<E: Env>(env: &E, others: &[Address]) -> Option<IpAddr> {
+pub(crate) async fn own_address(env: &Env, others: &[Address]) -> Option<IpAddr> {
     let connect = |Address { host, port }| async move {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, env.connect(&host, port)).await;
         Some(connected.ok()?.ok()?.local_addr()?.ip().to_canonical())
@@ -138,9 +138,9 @@ pub(crate) async fn own_address<E: Env>(env: &E, others: &[Address]) -> Option<I
 }
 
 /// Registers the address at which a new node has reached this one, if this node has none that the new node can use.
-pub(crate) async fn register_reached<E: Env>(
+pub(crate) async fn register_reached(
     config: &BrokerConfig,
-    cluster: &Cluster<E>,
+    cluster: &Cluster,
     reached: IpAddr,
 ) -> Result<(), BrokerError> {
     let image = cluster.controller.image();

@@ -29,9 +29,9 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(15 * 60);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The brokers that this one has seen leave.
-pub(crate) struct Departures<E: Env> {
-    env: E,
-    controller: Controller<E>,
+pub(crate) struct Departures {
+    env: Env,
+    controller: Controller,
     session_timeout: Duration,
     by_node_id: Mutex<BTreeMap<i32, Presence>>,
 }
@@ -44,9 +44,9 @@ struct Presence {
     left_at: Option<Instant>,
 }
 
-impl<E: Env> Departures<E> {
+impl Departures {
     /// Starts without knowledge of any broker.
-    pub(crate) fn new(env: E, controller: Controller<E>, config: &BrokerConfig) -> Self {
+    pub(crate) fn new(env: Env, controller: Controller, config: &BrokerConfig) -> Self {
         let session_timeout = config.duration("broker.session.timeout.ms");
         Departures { env, controller, session_timeout, by_node_id: Mutex::default() }
     }

@@ -52,16 +52,16 @@ impl Failed {
 }
 
 /// The brokers whose connections were lost.
-pub(crate) struct FailedBrokers<E: Env> {
-    env: E,
-    tasks: Arc<Tasks<E>>,
-    cluster: Arc<Cluster<E>>,
+pub(crate) struct FailedBrokers {
+    env: Env,
+    tasks: Arc<Tasks>,
+    cluster: Arc<Cluster>,
     by_node_id: watch::Sender<BTreeMap<i32, Failed>>,
 }
 
-impl<E: Env> FailedBrokers<E> {
+impl FailedBrokers {
     /// Creates an empty list.
-    pub(crate) fn new(env: E, tasks: Arc<Tasks<E>>, cluster: Arc<Cluster<E>>) -> Self {
+    pub(crate) fn new(env: Env, tasks: Arc<Tasks>, cluster: Arc<Cluster>) -> Self {
         FailedBrokers { env, tasks, cluster, by_node_id: watch::Sender::default() }
     }
 

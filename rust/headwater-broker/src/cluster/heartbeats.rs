@@ -19,16 +19,16 @@ use crate::config::BrokerConfig;
 use crate::tasks::{BrokerFailure, Tasks};
 
 /// The task that sends heartbeats.
-pub(crate) struct Heartbeats<E: Env> {
-    pub(crate) env: E,
-    pub(crate) tasks: Arc<Tasks<E>>,
+pub(crate) struct Heartbeats {
+    pub(crate) env: Env,
+    pub(crate) tasks: Arc<Tasks>,
     pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) cluster: Arc<Cluster<E>>,
-    pub(crate) session_expiry: Arc<SessionExpiry<E>>,
-    pub(crate) log_dir: LogDir<E>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) session_expiry: Arc<SessionExpiry>,
+    pub(crate) log_dir: LogDir,
 }
 
-impl<E: Env> Heartbeats<E> {
+impl Heartbeats {
     /// Sends heartbeats until the future is dropped or the broker fails.
     pub(crate) async fn run(self) {
         let cluster = &self.cluster;

@@ -24,17 +24,17 @@ use crate::cluster::Cluster;
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// When the session of this broker expires, as far as it knows.
-pub(crate) struct SessionExpiry<E: Env> {
-    env: E,
-    cluster: Arc<Cluster<E>>,
+pub(crate) struct SessionExpiry {
+    env: Env,
+    cluster: Arc<Cluster>,
     timeout: Duration,
     /// `None` in a cluster of one, which needs no sessions.
     expires_at: watch::Sender<Option<Instant>>,
 }
 
-impl<E: Env> SessionExpiry<E> {
+impl SessionExpiry {
     /// Starts without a session. Each heartbeat keeps the session for `timeout`.
-    pub(crate) fn new(env: E, cluster: Arc<Cluster<E>>, timeout: Duration) -> Self {
+    pub(crate) fn new(env: Env, cluster: Arc<Cluster>, timeout: Duration) -> Self {
         SessionExpiry { env, cluster, timeout, expires_at: watch::Sender::default() }
     }
 

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use headwater_controller::{Controller, Peer};
-use headwater_env::Env;
 use headwater_record::{TopicPartition, Uuid};
 
 use crate::cluster::problems::Problems;
@@ -24,7 +23,7 @@ use crate::peers::{Peers, Sender};
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The identity of this broker, and its access to the rest of the cluster.
-pub(crate) struct Cluster<E: Env> {
+pub(crate) struct Cluster {
     pub(crate) cluster_id: Uuid,
     /// The node id of this broker.
     pub(crate) node_id: i32,
@@ -32,16 +31,16 @@ pub(crate) struct Cluster<E: Env> {
     pub(crate) incarnation: Uuid,
     broker_epoch: AtomicI64,
     /// The cluster's metadata.
-    pub(crate) controller: Controller<E>,
+    pub(crate) controller: Controller,
     /// Connections to the other nodes.
-    pub(crate) peers: Peers<E>,
+    pub(crate) peers: Peers,
     /// What is wrong on this node.
     pub(crate) problems: Problems,
 }
 
-impl<E: Env> Cluster<E> {
+impl Cluster {
     /// Creates the view of a broker that has not registered yet.
-    pub(crate) fn new(identity: Sender, controller: Controller<E>, peers: Peers<E>) -> Self {
+    pub(crate) fn new(identity: Sender, controller: Controller, peers: Peers) -> Self {
         let Sender { cluster_id, node_id, incarnation } = identity;
         let (broker_epoch, problems) = (AtomicI64::new(-1), Problems::default());
         Cluster { cluster_id, node_id, incarnation, broker_epoch, controller, peers, problems }

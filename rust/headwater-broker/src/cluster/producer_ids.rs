@@ -7,21 +7,20 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use headwater_controller::ProducerIdError;
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use tokio::sync::Mutex;
 
 use crate::cluster::Cluster;
 
 /// The ids that are left in the current block.
-pub(crate) struct ProducerIds<E: Env> {
-    cluster: Arc<Cluster<E>>,
+pub(crate) struct ProducerIds {
+    cluster: Arc<Cluster>,
     block: Mutex<Range<i64>>,
 }
 
-impl<E: Env> ProducerIds<E> {
+impl ProducerIds {
     /// Starts without a block.
-    pub(crate) fn new(cluster: Arc<Cluster<E>>) -> Self {
+    pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
         ProducerIds { cluster, block: Mutex::default() }
     }
 

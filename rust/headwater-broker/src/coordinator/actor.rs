@@ -96,12 +96,12 @@ pub(super) enum Exit<S: Shard> {
 }
 
 /// The state of the task.
-pub(super) struct Actor<E: Env, S: Shard, L> {
-    env: E,
+pub(super) struct Actor<S: Shard, L> {
+    env: Env,
     shard: S,
     log: L,
     settings: RuntimeSettings,
-    clock: Clock<E>,
+    clock: Clock,
     now_ms: i64,
     links: Links<S>,
     /// Ends the effects of this shard. The next one repeats those that are not finished.
@@ -122,9 +122,9 @@ pub(super) struct Actor<E: Env, S: Shard, L> {
     is_broken: bool,
 }
 
-impl<E: Env, S: Shard, L: CoordinatorLog> Actor<E, S, L> {
+impl<S: Shard, L: CoordinatorLog> Actor<S, L> {
     pub(super) fn new(
-        env: E,
+        env: Env,
         shard: S,
         log: L,
         settings: RuntimeSettings,

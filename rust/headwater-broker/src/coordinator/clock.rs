@@ -11,8 +11,8 @@ use tokio::time::Instant;
 const DRIFT_MS_MAX: i64 = 1_000;
 
 /// A wall clock that detects jumps.
-pub(super) struct Clock<E: Env> {
-    env: E,
+pub(super) struct Clock {
+    env: Env,
     seen_ms: i64,
     seen_at: Instant,
 }
@@ -25,8 +25,8 @@ pub(super) struct Reading {
     pub(super) jump_ms: i64,
 }
 
-impl<E: Env> Clock<E> {
-    pub(super) fn new(env: E) -> Self {
+impl Clock {
+    pub(super) fn new(env: Env) -> Self {
         let (seen_ms, seen_at) = (env.wall_ms(), env.now());
         Clock { env, seen_ms, seen_at }
     }
@@ -52,7 +52,7 @@ mod tests {
     #[test]
     fn only_jumps_are_reported() {
         sim::run(1, |env| async move {
-            let mut clock = Clock::new(env.clone());
+            let mut clock = Clock::new(env.clone().into());
             tokio::time::sleep(Duration::from_secs(3_600)).await;
             assert_eq!(clock.read().jump_ms, 0);
             env.set_wall_skew_ms(600);

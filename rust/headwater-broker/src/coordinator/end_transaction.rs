@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use headwater_controller::MetadataImage;
 use headwater_coordinator::transactions::{EndingTransaction, TransactionRequest};
 use headwater_coordinator::{EndTransaction, Rejection};
-use headwater_env::Env;
 use headwater_env::time::Backoff;
 use headwater_log::AppendError;
 use headwater_protocol::messages::write_txn_markers::{
@@ -78,9 +77,9 @@ impl MarkerError {
 
 impl Marker {
     /// Writes the marker to a partition that this broker leads, and waits until it is committed.
-    pub(crate) async fn write<E: Env>(
+    pub(crate) async fn write(
         self,
-        groups: &GroupCoordinator<E>,
+        groups: &GroupCoordinator,
         partition: &TopicPartition,
     ) -> Result<(), MarkerError> {
         if *partition.topic == *TRANSACTIONS.name {
@@ -100,9 +99,9 @@ impl Marker {
     }
 
     /// Writes the marker to a partition on the broker that leads it; `None` if the partition does not exist.
-    async fn send<E: Env>(
+    async fn send(
         self,
-        groups: &GroupCoordinator<E>,
+        groups: &GroupCoordinator,
         partition: &TopicPartition,
         leader: Option<i32>,
     ) -> Result<(), MarkerError> {
@@ -149,7 +148,7 @@ impl Marker {
     }
 
     /// Writes the marker, retrying until it is committed or no longer needed.
-    async fn write_with_retries<E: Env>(self, groups: &GroupCoordinator<E>, partition: &TopicPartition) {
+    async fn write_with_retries(self, groups: &GroupCoordinator, partition: &TopicPartition) {
         let mut images = groups.context.cluster.controller.watch();
         loop {
             let leader = leader_of(&images.borrow_and_update(), partition);
@@ -164,9 +163,9 @@ impl Marker {
         }
     }
 
-    async fn write_at_leader<E: Env>(
+    async fn write_at_leader(
         self,
-        groups: &GroupCoordinator<E>,
+        groups: &GroupCoordinator,
         partition: &TopicPartition,
         leader: Option<i32>,
     ) {
@@ -191,9 +190,9 @@ fn leader_of(image: &MetadataImage, partition: &TopicPartition) -> Option<i32> {
 /// Writes the markers of a transaction that is ending, and then reports this to its coordinator. Stops when `unloaded`
 /// is cancelled, because a late marker could end the producer's next transaction. The next coordinator then finds the
 /// decision in its log and writes the markers again.
-pub(super) async fn end<E: Env>(
-    groups: Arc<GroupCoordinator<E>>,
-    transactions: Arc<TransactionCoordinator<E>>,
+pub(super) async fn end(
+    groups: Arc<GroupCoordinator>,
+    transactions: Arc<TransactionCoordinator>,
     (partition, term): (i32, Term),
     ending: EndingTransaction,
     unloaded: CancellationToken,

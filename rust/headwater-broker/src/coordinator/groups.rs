@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_coordinator::groups::{GroupConfig, GroupShard};
-use headwater_env::Env;
 
 use super::{Coordinator, CoordinatorContext, OFFSETS, RuntimeSettings};
 use crate::metrics::CoordinatorMetrics;
 
 /// Coordinates all groups whose partitions this broker leads.
-pub(crate) type GroupCoordinator<E> = Coordinator<E, GroupShard>;
+pub(crate) type GroupCoordinator = Coordinator<GroupShard>;
 
-impl<E: Env> GroupCoordinator<E> {
+impl GroupCoordinator {
     /// Creates a coordinator without partitions; [`Leadership`](super::Leadership) loads them.
-    pub(crate) fn of_groups(context: &Arc<CoordinatorContext<E>>, metrics: &CoordinatorMetrics) -> Self {
+    pub(crate) fn of_groups(context: &Arc<CoordinatorContext>, metrics: &CoordinatorMetrics) -> Self {
         let config = &context.config;
         let settings = RuntimeSettings {
             commit_timeout: Duration::from_millis(config.count("offsets.commit.timeout.ms") as u64),

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use headwater_controller::MetadataImage;
 use headwater_coordinator::groups::GroupRequest;
 use headwater_coordinator::{Name, Shard};
-use headwater_env::Env;
 use headwater_record::Uuid;
 use tokio_util::sync::CancellationToken;
 
@@ -17,16 +16,16 @@ use super::partition_log::LedLog;
 use super::{Coordinator, GroupCoordinator, Term, TransactionCoordinator, end_transaction};
 
 /// The state of the task.
-pub(crate) struct Leadership<E: Env> {
-    groups: Arc<GroupCoordinator<E>>,
-    transactions: Arc<TransactionCoordinator<E>>,
+pub(crate) struct Leadership {
+    groups: Arc<GroupCoordinator>,
+    transactions: Arc<TransactionCoordinator>,
     /// The metadata at the last update.
     image: Arc<MetadataImage>,
 }
 
-impl<E: Env> Leadership<E> {
+impl Leadership {
     /// Loads the partitions that this broker leads and starts the task. The partition table must be filled before.
-    pub(crate) fn start(groups: Arc<GroupCoordinator<E>>, transactions: Arc<TransactionCoordinator<E>>) {
+    pub(crate) fn start(groups: Arc<GroupCoordinator>, transactions: Arc<TransactionCoordinator>) {
         let context = groups.context.clone();
         let leadership = Leadership { groups, transactions, image: context.cluster.controller.image() };
         leadership.follow(false);
@@ -77,8 +76,8 @@ impl<E: Env> Leadership<E> {
 
 /// Loads the partitions of the coordinator's topic that this broker leads, and unloads all others; an isolated broker
 /// unloads all. `effect_runner` creates the function that starts the effects of one term.
-fn load_led_partitions<E: Env, S: Shard, C>(
-    coordinator: &Coordinator<E, S>,
+fn load_led_partitions<S: Shard, C>(
+    coordinator: &Coordinator<S>,
     is_isolated: bool,
     effect_runner: impl Fn(i32, Term) -> C,
 ) where

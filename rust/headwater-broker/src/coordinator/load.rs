@@ -51,8 +51,8 @@ pub(crate) enum LoadError {
 }
 
 /// Replays the whole log into `shard`.
-pub(super) async fn load<E: Env, S: Shard, L: CoordinatorLog>(
-    env: &E,
+pub(super) async fn load<S: Shard, L: CoordinatorLog>(
+    env: &Env,
     log: &L,
     shard: S,
     buffer_bytes: usize,

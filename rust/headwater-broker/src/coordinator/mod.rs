@@ -56,28 +56,28 @@ use crate::tasks::Tasks;
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The parts of the broker that coordinators use.
-pub(crate) struct CoordinatorContext<E: Env> {
-    pub(crate) env: E,
-    pub(crate) tasks: Arc<Tasks<E>>,
+pub(crate) struct CoordinatorContext {
+    pub(crate) env: Env,
+    pub(crate) tasks: Arc<Tasks>,
     pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) cluster: Arc<Cluster<E>>,
-    pub(crate) partitions: Arc<LocalPartitions<E>>,
-    pub(crate) session_expiry: Arc<SessionExpiry<E>>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) partitions: Arc<LocalPartitions>,
+    pub(crate) session_expiry: Arc<SessionExpiry>,
     /// Only the transaction coordinator uses it.
-    pub(crate) producer_ids: Arc<ProducerIds<E>>,
+    pub(crate) producer_ids: Arc<ProducerIds>,
 }
 
 /// All coordinators of one kind on this broker.
-pub(crate) struct Coordinator<E: Env, S: Shard> {
-    context: Arc<CoordinatorContext<E>>,
-    runtime: CoordinatorRuntime<E, S>,
+pub(crate) struct Coordinator<S: Shard> {
+    context: Arc<CoordinatorContext>,
+    runtime: CoordinatorRuntime<S>,
     topic: &'static StateTopic,
     empty: Arc<dyn Fn() -> S + Send + Sync>,
 }
 
-impl<E: Env, S: Shard> Coordinator<E, S> {
+impl<S: Shard> Coordinator<S> {
     fn new(
-        context: &Arc<CoordinatorContext<E>>,
+        context: &Arc<CoordinatorContext>,
         metrics: &CoordinatorMetrics,
         settings: RuntimeSettings,
         topic: &'static StateTopic,

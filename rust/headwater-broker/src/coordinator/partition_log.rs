@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use headwater_coordinator::Rejection;
-use headwater_env::Env;
 use headwater_log::{AppendError, Isolation, Origin, StorageError};
 
 use super::log::{CoordinatorLog, LogFailure, LogGone};
@@ -12,18 +11,13 @@ use crate::partition::{Acks, Partition, WriteError};
 
 /// A partition during one leader epoch of this broker. In a later epoch the log may contain other records, and
 /// another task coordinates it.
-pub(super) struct LedLog<E: Env> {
-    pub(super) partition: Arc<Partition<E>>,
+#[derive(Clone)]
+pub(super) struct LedLog {
+    pub(super) partition: Arc<Partition>,
     pub(super) epoch: i32,
 }
 
-impl<E: Env> Clone for LedLog<E> {
-    fn clone(&self) -> Self {
-        LedLog { partition: self.partition.clone(), epoch: self.epoch }
-    }
-}
-
-impl<E: Env> CoordinatorLog for LedLog<E> {
+impl CoordinatorLog for LedLog {
     fn start(&self) -> i64 {
         self.partition.log().log_start()
     }

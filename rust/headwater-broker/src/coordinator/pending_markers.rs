@@ -8,7 +8,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
@@ -23,14 +22,14 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 type Writes = HashMap<(Marker, TopicPartition), watch::Receiver<Option<ErrorCode>>>;
 
 /// The writes in progress. Each ends when its marker is committed, or with the leader epoch.
-pub(crate) struct PendingMarkers<E: Env> {
-    tasks: Arc<Tasks<E>>,
+pub(crate) struct PendingMarkers {
+    tasks: Arc<Tasks>,
     writes: Arc<Mutex<Writes>>,
 }
 
-impl<E: Env> PendingMarkers<E> {
+impl PendingMarkers {
     /// Starts without writes.
-    pub(crate) fn new(tasks: Arc<Tasks<E>>) -> Self {
+    pub(crate) fn new(tasks: Arc<Tasks>) -> Self {
         PendingMarkers { tasks, writes: Arc::default() }
     }
 

@@ -85,8 +85,8 @@ struct Loaded<S: Shard> {
 }
 
 /// The coordinators of all partitions of one internal topic that this broker leads.
-pub(crate) struct CoordinatorRuntime<E: Env, S: Shard> {
-    tasks: Arc<Tasks<E>>,
+pub(crate) struct CoordinatorRuntime<S: Shard> {
+    tasks: Arc<Tasks>,
     settings: Arc<RuntimeSettings>,
     metrics: CoordinatorMetrics,
     /// Notified whenever `loaded` changes.
@@ -96,9 +96,9 @@ pub(crate) struct CoordinatorRuntime<E: Env, S: Shard> {
     loads: Arc<Semaphore>,
 }
 
-impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
+impl<S: Shard> CoordinatorRuntime<S> {
     /// Creates a runtime without partitions. Its tasks end when the broker stops.
-    pub(crate) fn new(tasks: Arc<Tasks<E>>, settings: RuntimeSettings, metrics: CoordinatorMetrics) -> Self {
+    pub(crate) fn new(tasks: Arc<Tasks>, settings: RuntimeSettings, metrics: CoordinatorMetrics) -> Self {
         CoordinatorRuntime {
             tasks,
             settings: Arc::new(settings),
@@ -266,8 +266,8 @@ impl<E: Env, S: Shard> CoordinatorRuntime<E, S> {
 }
 
 /// The task of one partition: loads the shard, then runs the actor. Both are repeated if the shard breaks.
-struct PartitionTask<E: Env, L> {
-    env: E,
+struct PartitionTask<L> {
+    env: Env,
     partition: i32,
     log: L,
     settings: Arc<RuntimeSettings>,
@@ -276,7 +276,7 @@ struct PartitionTask<E: Env, L> {
     phase: watch::Sender<Phase>,
 }
 
-impl<E: Env, L: CoordinatorLog> PartitionTask<E, L> {
+impl<L: CoordinatorLog> PartitionTask<L> {
     async fn run<S: Shard>(self, empty: impl Fn() -> S + Sync, mut links: Links<S>) {
         let stop = links.stop.clone();
         loop {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use headwater_controller::{Controller, MetadataImage, NewTopic, TopicError, TopicImage};
 use headwater_coordinator::partition_for;
-use headwater_env::Env;
 
 use crate::config::BrokerConfig;
 
@@ -45,10 +44,10 @@ impl StateTopic {
     }
 
     /// Returns the topic; creates it if it does not exist.
-    pub(crate) async fn ensure<E: Env>(
+    pub(crate) async fn ensure(
         &self,
         config: &BrokerConfig,
-        controller: &Controller<E>,
+        controller: &Controller,
     ) -> Result<Arc<TopicImage>, TopicError> {
         if let Some(topic) = controller.image().topics.by_name(self.name) {
             return Ok(topic.clone());
@@ -65,7 +64,7 @@ impl StateTopic {
 
     /// Returns the definition of the topic. It matches Kafka's, except that there are never more replicas than
     /// brokers, so that a single node works without configuration.
-    fn definition<E: Env>(&self, config: &BrokerConfig, controller: &Controller<E>) -> NewTopic {
+    fn definition(&self, config: &BrokerConfig, controller: &Controller) -> NewTopic {
         let brokers = controller.image().undrained_brokers().count().max(1);
         let replicas = config.count(self.replicas).min(brokers);
         let number = |key| config.int(key).to_string();

@@ -8,7 +8,6 @@ use headwater_coordinator::transactions::{
     TransactionShard, TransactionVersion, VerifyRequest,
 };
 use headwater_coordinator::{Name, Producer, Rejection};
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
@@ -21,14 +20,11 @@ use crate::request::context::Order;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Coordinates all transactional ids whose partitions this broker leads.
-pub(crate) type TransactionCoordinator<E> = Coordinator<E, TransactionShard>;
+pub(crate) type TransactionCoordinator = Coordinator<TransactionShard>;
 
-impl<E: Env> TransactionCoordinator<E> {
+impl TransactionCoordinator {
     /// Creates a coordinator without partitions; [`Leadership`](super::Leadership) loads them.
-    pub(crate) fn of_transactions(
-        context: &Arc<CoordinatorContext<E>>,
-        metrics: &CoordinatorMetrics,
-    ) -> Self {
+    pub(crate) fn of_transactions(context: &Arc<CoordinatorContext>, metrics: &CoordinatorMetrics) -> Self {
         let config = &context.config;
         let settings = RuntimeSettings {
             commit_timeout: Duration::from_millis(config.count("request.timeout.ms") as u64),

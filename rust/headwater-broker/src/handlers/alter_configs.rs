@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 
 use headwater_controller::{ConfigChange, ConfigOperation, ConfigOperationKind, Controller};
-use headwater_env::Env;
 use headwater_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
@@ -19,12 +18,12 @@ use crate::request::call::Call;
 use crate::request::context::RequestContext;
 
 /// Handles an AlterConfigs request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: AlterConfigsRequest,
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    partitions: &LocalPartitions,
+) -> HandlerResult {
     let changes =
         request.resources.iter().map(|resource| change(&call.context, controller, resource)).collect();
     let outcomes = apply(controller, partitions, changes, request.validate_only).await;
@@ -42,9 +41,9 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&AlterConfigsResponse { throttle_time_ms: call.throttle_ms(), responses })
 }
 
-fn change<E: Env>(
+fn change(
     context: &RequestContext,
-    controller: &Controller<E>,
+    controller: &Controller,
     requested: &AlterConfigsResource,
 ) -> Result<ConfigChange, Rejection> {
     let resource = config_resource(context, requested.resource_type, &requested.resource_name)?;

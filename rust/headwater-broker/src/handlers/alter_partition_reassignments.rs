@@ -1,7 +1,6 @@
 //! AlterPartitionReassignments: adds, moves and removes the replicas of partitions, or cancels a reassignment (KIP-455).
 
 use headwater_controller::{Controller, Reassignment, ReplicaTarget};
-use headwater_env::Env;
 use headwater_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -14,11 +13,11 @@ use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
 /// Starts or cancels reassignments. Responds before new replicas have copied the log.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: AlterPartitionReassignmentsRequest,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let mut response = AlterPartitionReassignmentsResponse {
         throttle_time_ms: call.throttle_ms(),
         allow_replication_factor_change: request.allow_replication_factor_change,

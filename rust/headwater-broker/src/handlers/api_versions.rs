@@ -35,24 +35,20 @@ const FEATURES_FROM_ZERO_SINCE: i16 = 4;
 pub(super) const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
 
 /// The parts of the broker that ApiVersions uses.
-pub(crate) struct Parts<'a, E: Env> {
-    pub(super) env: &'a E,
-    pub(super) cluster: &'a Cluster<E>,
-    pub(super) partitions: &'a LocalPartitions<E>,
+pub(crate) struct Parts<'a> {
+    pub(super) env: &'a Env,
+    pub(super) cluster: &'a Cluster,
+    pub(super) partitions: &'a LocalPartitions,
     pub(super) startup: &'a Startup,
     pub(super) metrics: &'a Metrics,
     pub(super) local_name: Option<&'a str>,
 }
 
 /// Handles an ApiVersions request.
-pub(crate) async fn handle<E: Env>(
-    call: Call,
-    request: ApiVersionsRequest,
-    parts: &Parts<'_, E>,
-) -> HandlerResult<E> {
+pub(crate) async fn handle(call: Call, request: ApiVersionsRequest, parts: &Parts<'_>) -> HandlerResult {
     let Parts { env, cluster, partitions, startup, metrics, local_name } = *parts;
     let (image, connection) = (cluster.controller.image(), &call.context.connection);
-    let mut response = response::<E>(connection, &request, call.version(), Some(&image));
+    let mut response = response(connection, &request, call.version(), Some(&image));
     let is_ours = response.error_code == 0 && &*request.client_software_name == OWN_SOFTWARE_NAME;
     response.local_name = local_name.filter(|_| is_ours && connection.is_from_this_machine()).map(Str::from);
     if request.is_monitor && is_allowed(&call.context, Operation::Describe, Resource::Cluster) {
@@ -62,7 +58,7 @@ pub(crate) async fn handle<E: Env>(
 }
 
 /// Returns what any client may know, also before its login. `image` is `None` before the metadata is open.
-pub(crate) fn response<E: Env>(
+pub(crate) fn response(
     connection: &ConnectionContext,
     request: &ApiVersionsRequest,
     version: i16,
@@ -94,9 +90,7 @@ pub(crate) fn response<E: Env>(
         min_version_level: level,
     });
     ApiVersionsResponse {
-        api_keys: advertised::<E>()
-            .map(|(key, versions)| api(key, *versions.start(), *versions.end()))
-            .collect(),
+        api_keys: advertised().map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect(),
         supported_features: supported.collect(),
         finalized_features_epoch: image.map_or(0, |image| i64::try_from(image.index).unwrap_or(i64::MAX)),
         finalized_features: finalized.collect(),
@@ -119,12 +113,12 @@ fn is_software_name(name: &str) -> bool {
 
 /// Responds to a request of an unsupported version. Only ApiVersions gets a response; for all other APIs the
 /// connection is closed, as in Kafka.
-pub(crate) fn unsupported_version<E: Env>(api_key: ApiKey, frame: &Bytes) -> HandlerResult<E> {
+pub(crate) fn unsupported_version(api_key: ApiKey, frame: &Bytes) -> HandlerResult {
     if api_key != ApiKey::ApiVersions {
         return Err(HandlerError::Disconnect("the request has an unsupported version"));
     }
     let header = RequestHeader::decode(&mut Reader::new(frame.clone()))?;
-    let itself = advertised::<E>().filter(|(key, _)| *key == ApiKey::ApiVersions);
+    let itself = advertised().filter(|(key, _)| *key == ApiKey::ApiVersions);
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
         api_keys: itself.map(|(key, versions)| api(key, *versions.start(), *versions.end())).collect(),

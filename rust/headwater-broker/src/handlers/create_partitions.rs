@@ -1,7 +1,6 @@
 //! CreatePartitions: adds partitions to topics. Responds once this broker serves them.
 
 use headwater_controller::{Controller, NewPartitions};
-use headwater_env::Env;
 use headwater_protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic, CreatePartitionsTopicResult,
 };
@@ -18,13 +17,13 @@ use crate::server::quotas::QuotaUsage;
 const QUOTA_ERROR_SINCE: i16 = 3;
 
 /// Handles a CreatePartitions request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     mut call: Call,
     request: CreatePartitionsRequest,
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
-    quotas: &QuotaUsage<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    partitions: &LocalPartitions,
+    quotas: &QuotaUsage,
+) -> HandlerResult {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| topic.name.clone()));
     let mut results: Vec<CreatePartitionsTopicResult> = Vec::new();
     let (mut accepted, image) = (Vec::new(), controller.image());

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use headwater_controller::{
     Controller, MetadataImage, NewTopic, PartitionAssignment, TopicError, TopicSummary,
 };
-use headwater_env::Env;
 use headwater_protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicConfigs, CreatableTopicResult, CreateTopicsRequest,
     CreateTopicsResponse,
@@ -24,14 +23,14 @@ use crate::server::quotas::QuotaUsage;
 const QUOTA_ERROR_SINCE: i16 = 6;
 
 /// Handles a CreateTopics request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     mut call: Call,
     request: CreateTopicsRequest,
     config: &BrokerConfig,
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
-    quotas: &QuotaUsage<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    partitions: &LocalPartitions,
+    quotas: &QuotaUsage,
+) -> HandlerResult {
     let mut occurrences = Occurrences::of(request.topics.iter().map(|topic| &topic.name));
     let mut results = Vec::with_capacity(request.topics.len());
     let mut accepted = Vec::new();

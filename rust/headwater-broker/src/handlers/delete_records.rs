@@ -27,20 +27,20 @@ const UP_TO_HIGH_WATERMARK: i64 = -1;
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Records that the leader has deleted.
-struct Deleted<E: Env> {
-    partition: Arc<Partition<E>>,
+struct Deleted {
+    partition: Arc<Partition>,
     /// The leader epoch before the deletion.
     epoch: i32,
     log_start: i64,
 }
 
 /// Handles a DeleteRecords request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DeleteRecordsRequest,
-    env: &E,
-    partitions: &LocalPartitions<E>,
-) -> HandlerResult<E> {
+    env: &Env,
+    partitions: &LocalPartitions,
+) -> HandlerResult {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = env.now() + timeout;
     let mut deleted = Vec::with_capacity(request.topics.len());
@@ -72,7 +72,7 @@ pub(crate) async fn handle<E: Env>(
 }
 
 /// Waits until all live followers have deleted the records, and returns the new log start offset.
-async fn replicated<E: Env>(deleted: Deleted<E>, deadline: Instant) -> Result<i64, ErrorCode> {
+async fn replicated(deleted: Deleted, deadline: Instant) -> Result<i64, ErrorCode> {
     let Deleted { partition, epoch, log_start } = deleted;
     let waiting = async {
         while partition.followers_start(epoch).ok_or(ErrorCode::NotLeaderOrFollower)? < log_start {
@@ -83,13 +83,13 @@ async fn replicated<E: Env>(deleted: Deleted<E>, deadline: Instant) -> Result<i6
     tokio::time::timeout_at(deadline, waiting).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
 }
 
-async fn delete<E: Env>(
+async fn delete(
     call: &Call,
-    env: &E,
-    partitions: &LocalPartitions<E>,
+    env: &Env,
+    partitions: &LocalPartitions,
     topic: &str,
     requested: &DeleteRecordsPartition,
-) -> Result<Deleted<E>, ErrorCode> {
+) -> Result<Deleted, ErrorCode> {
     if !authorize(&call.context, Operation::Delete, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }

@@ -1,7 +1,6 @@
 //! DeleteTopics, by name or by id: responds once this broker no longer serves the partitions.
 
 use headwater_controller::{Controller, MetadataImage, TopicError, TopicRef};
-use headwater_env::Env;
 use headwater_protocol::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
@@ -22,14 +21,14 @@ const QUOTA_ERROR_SINCE: i16 = 5;
 const TOPIC_IDS_SINCE: i16 = 6;
 
 /// Handles a DeleteTopics request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     mut call: Call,
     request: DeleteTopicsRequest,
     config: &BrokerConfig,
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
-    quotas: &QuotaUsage<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    partitions: &LocalPartitions,
+    quotas: &QuotaUsage,
+) -> HandlerResult {
     let requested: Vec<DeleteTopicState> = if call.version() < TOPIC_IDS_SINCE {
         let state = |name: Str| DeleteTopicState { name: Some(name), ..DeleteTopicState::default() };
         request.topic_names.into_iter().map(state).collect()

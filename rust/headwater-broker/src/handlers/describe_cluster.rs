@@ -1,6 +1,5 @@
 //! DescribeCluster: the cluster id, the controller and the brokers.
 
-use headwater_env::Env;
 use headwater_protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
@@ -17,11 +16,7 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 /// Handles a DescribeCluster request.
-pub(crate) async fn handle<E: Env>(
-    call: Call,
-    request: DescribeClusterRequest,
-    cluster: &Cluster<E>,
-) -> HandlerResult<E> {
+pub(crate) async fn handle(call: Call, request: DescribeClusterRequest, cluster: &Cluster) -> HandlerResult {
     let image = cluster.controller.image();
     let mut response = DescribeClusterResponse {
         throttle_time_ms: call.throttle_ms(),

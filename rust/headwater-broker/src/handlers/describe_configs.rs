@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use headwater_controller::{ConfigResourceKind, MetadataImage, check_topic_name};
-use headwater_env::Env;
 use headwater_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResponse,
     DescribeConfigsResult, DescribeConfigsSynonym,
@@ -23,12 +22,12 @@ type Rejection = (ErrorCode, String);
 const MIRROR_MAKER_ROLE: &str = "|replication-source-admin";
 
 /// Handles a DescribeConfigs request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DescribeConfigsRequest,
     config: &BrokerConfig,
-    cluster: &Cluster<E>,
-) -> HandlerResult<E> {
+    cluster: &Cluster,
+) -> HandlerResult {
     let image = cluster.controller.image();
     let mut occurrences = Occurrences::of(
         request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)),
@@ -58,10 +57,10 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&DescribeConfigsResponse { throttle_time_ms: call.throttle_ms(), results })
 }
 
-fn describe<E: Env>(
+fn describe(
     call: &Call,
     config: &BrokerConfig,
-    cluster: &Cluster<E>,
+    cluster: &Cluster,
     image: &MetadataImage,
     request: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
@@ -126,11 +125,7 @@ fn lines(keys: &'static [Key], value: impl Fn(&'static Key) -> Option<(Resolved,
 }
 
 /// Returns the configs of this broker or, if `name` is empty, those set for all brokers.
-fn broker_lines<E: Env>(
-    cluster: &Cluster<E>,
-    layers: &Layers<'_>,
-    name: &str,
-) -> Result<Vec<Line>, Rejection> {
+fn broker_lines(cluster: &Cluster, layers: &Layers<'_>, name: &str) -> Result<Vec<Line>, Rejection> {
     if name.is_empty() {
         let set = |key: &Key| layers.cluster.is_some_and(|cluster| cluster.contains_key(key.name));
         let alone = Layers { broker: None, ..*layers };

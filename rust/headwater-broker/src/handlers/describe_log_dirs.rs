@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use headwater_env::{Disk, Env};
+use headwater_env::Env;
 use headwater_protocol::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
     DescribeLogDirsTopic,
@@ -16,12 +16,12 @@ use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
 /// Handles a DescribeLogDirs request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DescribeLogDirsRequest,
-    env: &E,
-    partitions: &LocalPartitions<E>,
-) -> HandlerResult<E> {
+    env: &Env,
+    partitions: &LocalPartitions,
+) -> HandlerResult {
     let mut response = DescribeLogDirsResponse {
         throttle_time_ms: call.throttle_ms(),
         ..DescribeLogDirsResponse::default()
@@ -48,17 +48,14 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&response)
 }
 
-fn topics<E: Env>(
-    partitions: &LocalPartitions<E>,
-    request: &DescribeLogDirsRequest,
-) -> Vec<DescribeLogDirsTopic> {
+fn topics(partitions: &LocalPartitions, request: &DescribeLogDirsRequest) -> Vec<DescribeLogDirsTopic> {
     let requested: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
         topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(move |index| (&*topic.topic, *index)))
             .collect()
     });
-    let is_requested = |partition: &Partition<E>| {
+    let is_requested = |partition: &Partition| {
         let id = partition.id();
         requested.as_ref().is_none_or(|requested| requested.contains(&(&*id.topic, id.partition)))
     };

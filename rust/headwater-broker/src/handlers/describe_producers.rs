@@ -1,6 +1,5 @@
 //! DescribeProducers: the active producers of partitions.
 
-use headwater_env::Env;
 use headwater_log::ProducerView;
 use headwater_protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState, TopicRequest,
@@ -17,11 +16,11 @@ use crate::request::call::Call;
 use crate::request::context::RequestContext;
 
 /// Handles a DescribeProducers request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DescribeProducersRequest,
-    partitions: &LocalPartitions<E>,
-) -> HandlerResult<E> {
+    partitions: &LocalPartitions,
+) -> HandlerResult {
     let mut topics = Vec::with_capacity(request.topics.len());
     let all = |topic: &TopicRequest| {
         let name = topic.name.clone();
@@ -38,9 +37,9 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&DescribeProducersResponse { throttle_time_ms: call.throttle_ms(), topics })
 }
 
-fn producers<E: Env>(
+fn producers(
     context: &RequestContext,
-    partitions: &LocalPartitions<E>,
+    partitions: &LocalPartitions,
     topic: &str,
     index: i32,
 ) -> Result<Vec<ProducerView>, ErrorCode> {

@@ -22,12 +22,12 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 const ADDRESSES_SINCE: i16 = 2;
 
 /// Handles a DescribeQuorum request. The leader of the quorum provides the answer.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DescribeQuorumRequest,
-    env: &E,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    env: &Env,
+    controller: &Controller,
+) -> HandlerResult {
     if !authorize(&call.context, Operation::Describe, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
         return reject(&call, code.code(), code.message().to_owned());
@@ -53,7 +53,7 @@ pub(crate) async fn handle<E: Env>(
     }
 }
 
-fn reject<E: Env>(call: &Call, code: i16, message: String) -> HandlerResult<E> {
+fn reject(call: &Call, code: i16, message: String) -> HandlerResult {
     call.reply(&DescribeQuorumResponse {
         error_code: code,
         error_message: Some(Str::from(message)),
@@ -71,12 +71,7 @@ fn unknown_partition(index: i32) -> ResponsePartitionData {
     }
 }
 
-fn describe<E: Env>(
-    call: &Call,
-    env: &E,
-    controller: &Controller<E>,
-    view: &QuorumView,
-) -> DescribeQuorumResponse {
+fn describe(call: &Call, env: &Env, controller: &Controller, view: &QuorumView) -> DescribeQuorumResponse {
     let has_addresses = call.version() >= ADDRESSES_SINCE;
     let now_ms = env.wall_ms();
     let members = |is_voter: bool| view.members.iter().filter(move |member| member.is_voter == is_voter);
@@ -130,7 +125,7 @@ fn replica(member: &MemberProgress, committed_end: u64, now_ms: i64) -> ReplicaS
 }
 
 /// Returns the address of a voter for this client.
-fn node<E: Env>(call: &Call, controller: &Controller<E>, node_id: i32) -> Node {
+fn node(call: &Call, controller: &Controller, node_id: i32) -> Node {
     let image = controller.image();
     let listener = image.brokers.get(node_id).map(|broker| {
         let (host, port) = call.address_of(broker);

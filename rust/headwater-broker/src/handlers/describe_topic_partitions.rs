@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use headwater_controller::{MetadataImage, PartitionImage, TopicImage, check_topic_name};
-use headwater_env::Env;
 use headwater_protocol::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -21,13 +20,13 @@ use crate::request::context::RequestContext;
 use crate::request::reply::HandlerError;
 
 /// Handles a DescribeTopicPartitions request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DescribeTopicPartitionsRequest,
     config: &BrokerConfig,
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
-) -> HandlerResult<E> {
+    cluster: &Cluster,
+    partitions: &LocalPartitions,
+) -> HandlerResult {
     let image = cluster.controller.image();
     if request.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
         return Err(HandlerError::Disconnect("negative partition in the cursor"));
@@ -79,10 +78,10 @@ fn names(
 }
 
 /// Describes a topic from partition `first` on. Also returns the next partition if the page is full.
-fn describe<E: Env>(
+fn describe(
     call: &Call,
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
+    cluster: &Cluster,
+    partitions: &LocalPartitions,
     image: &MetadataImage,
     name: &Str,
     first: i32,
@@ -119,9 +118,9 @@ fn describe<E: Env>(
     (described, next)
 }
 
-fn partition<E: Env>(
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
+fn partition(
+    cluster: &Cluster,
+    partitions: &LocalPartitions,
     topic: &TopicImage,
     index: i32,
     image: &PartitionImage,

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use headwater_controller::{Controller, Election, ElectionError};
-use headwater_env::Env;
 use headwater_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
@@ -18,11 +17,11 @@ use crate::request::call::Call;
 type Partitions = BTreeMap<Str, BTreeSet<i32>>;
 
 /// Handles an ElectLeaders request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: ElectLeadersRequest,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let named = request
         .topic_partitions
         .map(|topics| partitions_by_topic(topics.into_iter().map(|topic| (topic.topic, topic.partitions))));
@@ -60,14 +59,14 @@ pub(crate) async fn handle<E: Env>(
     })
 }
 
-fn all_partitions<E: Env>(controller: &Controller<E>) -> Partitions {
+fn all_partitions(controller: &Controller) -> Partitions {
     let image = controller.image();
     let topics = image.topics.iter();
     topics.map(|topic| (Str::from(&*topic.name), (0..).take(topic.partitions.len()).collect())).collect()
 }
 
 /// Responds with the same error for the request and for each partition that it names.
-fn reject<E: Env>(call: &Call, named: Option<Partitions>, code: ErrorCode) -> HandlerResult<E> {
+fn reject(call: &Call, named: Option<Partitions>, code: ErrorCode) -> HandlerResult {
     let result = |index: i32| PartitionResult {
         partition_id: index,
         error_code: code.code(),

@@ -1,6 +1,5 @@
 //! Maps internal errors to Kafka error codes.
 
-use headwater_env::Env;
 use headwater_log::{AppendError, DeleteRecordsError, ReadError, StorageError};
 use headwater_protocol::ErrorCode;
 use headwater_record::{BatchError, ProduceError};
@@ -81,9 +80,9 @@ pub(crate) fn read(error: &ReadError) -> ErrorCode {
 
 /// Returns the code for a reader whose request has failed with `code`. Clients retry a storage error silently, so they
 /// get CORRUPT_MESSAGE instead once it is known that the damage cannot be repaired.
-pub(crate) fn for_reader<E: Env>(
+pub(crate) fn for_reader(
     code: ErrorCode,
-    partitions: &LocalPartitions<E>,
+    partitions: &LocalPartitions,
     topic: &str,
     index: i32,
 ) -> ErrorCode {

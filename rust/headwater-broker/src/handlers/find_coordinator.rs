@@ -3,7 +3,6 @@
 
 use headwater_controller::{Controller, TopicError};
 use headwater_coordinator::Shard;
-use headwater_env::Env;
 use headwater_protocol::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
@@ -23,20 +22,16 @@ const TRANSACTION: i8 = 1;
 const BATCHED_FROM: i16 = 4;
 
 /// The parts of the broker that FindCoordinator uses.
-pub(crate) struct Parts<'a, E: Env> {
-    pub(super) controller: &'a Controller<E>,
-    pub(super) groups: &'a GroupCoordinator<E>,
-    pub(super) transactions: &'a TransactionCoordinator<E>,
-    pub(super) session_expiry: &'a SessionExpiry<E>,
-    pub(super) failed_brokers: &'a FailedBrokers<E>,
+pub(crate) struct Parts<'a> {
+    pub(super) controller: &'a Controller,
+    pub(super) groups: &'a GroupCoordinator,
+    pub(super) transactions: &'a TransactionCoordinator,
+    pub(super) session_expiry: &'a SessionExpiry,
+    pub(super) failed_brokers: &'a FailedBrokers,
 }
 
 /// Handles a FindCoordinator request.
-pub(crate) async fn handle<E: Env>(
-    call: Call,
-    request: FindCoordinatorRequest,
-    parts: &Parts<'_, E>,
-) -> HandlerResult<E> {
+pub(crate) async fn handle(call: Call, request: FindCoordinatorRequest, parts: &Parts<'_>) -> HandlerResult {
     let throttle_time_ms = call.throttle_ms();
     parts.failed_brokers.wait_for_new_leaders().await;
     if call.version() >= BATCHED_FROM {
@@ -60,7 +55,7 @@ pub(crate) async fn handle<E: Env>(
     })
 }
 
-async fn find<E: Env>(call: &Call, parts: &Parts<'_, E>, key_type: i8, key: &Str) -> Coordinator {
+async fn find(call: &Call, parts: &Parts<'_>, key_type: i8, key: &Str) -> Coordinator {
     let is_allowed = |resource| authorize(&call.context, Operation::Describe, resource);
     match key_type {
         GROUP if !is_allowed(Resource::Group(key)) => none(key, ErrorCode::GroupAuthorizationFailed, None),
@@ -77,10 +72,10 @@ async fn find<E: Env>(call: &Call, parts: &Parts<'_, E>, key_type: i8, key: &Str
     }
 }
 
-async fn find_among<E: Env, S: Shard>(
+async fn find_among<S: Shard>(
     call: &Call,
-    parts: &Parts<'_, E>,
-    among: &Coordinators<E, S>,
+    parts: &Parts<'_>,
+    among: &Coordinators<S>,
     key: &Str,
 ) -> Coordinator {
     if parts.session_expiry.is_isolated() {

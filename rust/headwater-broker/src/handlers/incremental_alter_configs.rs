@@ -4,7 +4,6 @@ use headwater_controller::{
     ConfigChange, ConfigError, ConfigOperation, ConfigOperationKind, ConfigResource, ConfigResourceKind,
     Controller, check_topic_name,
 };
-use headwater_env::Env;
 use headwater_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
@@ -22,12 +21,12 @@ use crate::request::context::RequestContext;
 pub(super) type Rejection = (ErrorCode, String);
 
 /// Handles an IncrementalAlterConfigs request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: IncrementalAlterConfigsRequest,
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    partitions: &LocalPartitions,
+) -> HandlerResult {
     let changes = request.resources.iter().map(|resource| change(&call.context, resource)).collect();
     let outcomes = apply(controller, partitions, changes, request.validate_only).await;
     let responses = request
@@ -106,9 +105,9 @@ fn code(kind: ConfigResourceKind, error: &ConfigError) -> ErrorCode {
 
 /// Applies the changes and returns one outcome for each, in order. Changes to a duplicate resource are rejected,
 /// because their order would be ambiguous.
-pub(super) async fn apply<E: Env>(
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
+pub(super) async fn apply(
+    controller: &Controller,
+    partitions: &LocalPartitions,
     mut changes: Vec<Result<ConfigChange, Rejection>>,
     validate_only: bool,
 ) -> Vec<(ErrorCode, Option<String>)> {

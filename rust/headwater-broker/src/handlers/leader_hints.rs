@@ -1,7 +1,6 @@
 //! The actual leaders in error responses of Produce and Fetch (KIP-951), which save clients a metadata request.
 
 use headwater_controller::{MetadataImage, TopicImage};
-use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 use headwater_record::Uuid;
 
@@ -33,7 +32,7 @@ pub(super) struct Leader {
 
 impl<'a> LeaderHints<'a> {
     /// Starts without leaders.
-    pub(super) fn new<E: Env>(call: &'a Call, cluster: &Cluster<E>) -> LeaderHints<'a> {
+    pub(super) fn new(call: &'a Call, cluster: &Cluster) -> LeaderHints<'a> {
         LeaderHints { call, node_id: cluster.node_id, image: cluster.controller.image(), leaders: Vec::new() }
     }
 

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use headwater_controller::{ConfigResourceKind, Controller, MetadataImage};
-use headwater_env::Env;
 use headwater_protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
@@ -15,11 +14,11 @@ use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
 /// Handles a ListConfigResources request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: ListConfigResourcesRequest,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let mut response = ListConfigResourcesResponse {
         throttle_time_ms: call.throttle_ms(),
         ..ListConfigResourcesResponse::default()

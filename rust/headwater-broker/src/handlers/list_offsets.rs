@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use headwater_env::Env;
 use headwater_log::{Isolation, TimestampOffset};
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::list_offsets::{
@@ -50,13 +49,13 @@ fn known_since(timestamp: i64) -> i16 {
 }
 
 /// Handles a ListOffsets request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: ListOffsetsRequest,
-    partitions: &Arc<LocalPartitions<E>>,
-    session_expiry: &Arc<SessionExpiry<E>>,
-    compute_pool: &ComputePool<E>,
-) -> HandlerResult<E> {
+    partitions: &Arc<LocalPartitions>,
+    session_expiry: &Arc<SessionExpiry>,
+    compute_pool: &ComputePool,
+) -> HandlerResult {
     let mut requested = request.topics.iter().flat_map(|topic| &topic.partitions);
     if !requested.any(|partition| reads_records(partition.timestamp)) {
         return call.reply(&respond(&call, partitions, session_expiry, request));
@@ -75,10 +74,10 @@ fn reads_records(timestamp: i64) -> bool {
     timestamp >= 0 || timestamp == MAX_TIMESTAMP
 }
 
-fn respond<E: Env>(
+fn respond(
     call: &Call,
-    partitions: &LocalPartitions<E>,
-    session_expiry: &SessionExpiry<E>,
+    partitions: &LocalPartitions,
+    session_expiry: &SessionExpiry,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let isolation = match request.isolation_level {
@@ -141,10 +140,10 @@ fn answer(
     }
 }
 
-fn look_up<E: Env>(
+fn look_up(
     context: &RequestContext,
-    partitions: &LocalPartitions<E>,
-    session_expiry: &SessionExpiry<E>,
+    partitions: &LocalPartitions,
+    session_expiry: &SessionExpiry,
     topic: &str,
     requested: &ListOffsetsPartition,
     isolation: Isolation,
@@ -195,7 +194,7 @@ fn at(offset: i64, leader_epoch: i32) -> TimestampOffset {
 }
 
 /// Returns the leader epoch of the batch at `offset`. Falls back to the latest epoch in the log, then to -1.
-fn epoch_at<E: Env>(partition: &Partition<E>, offset: i64) -> i32 {
+fn epoch_at(partition: &Partition, offset: i64) -> i32 {
     let epoch = || {
         let slice = partition.read(offset, BATCH_OVERHEAD as u64, true, Isolation::HighWatermark).ok()?;
         let mut header = [0; BATCH_OVERHEAD];

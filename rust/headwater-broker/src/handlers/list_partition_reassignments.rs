@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use headwater_controller::{Controller, TopicImage};
-use headwater_env::Env;
 use headwater_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, OngoingPartitionReassignment,
     OngoingTopicReassignment,
@@ -16,11 +15,11 @@ use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
 /// Handles a ListPartitionReassignments request. Like Kafka, it skips unknown topics and partitions.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: ListPartitionReassignmentsRequest,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let mut response = ListPartitionReassignmentsResponse {
         throttle_time_ms: call.throttle_ms(),
         error_message: None,

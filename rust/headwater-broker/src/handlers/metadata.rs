@@ -7,7 +7,6 @@ use std::sync::Arc;
 use headwater_controller::{
     Controller, MetadataImage, NewTopic, PartitionImage, TopicError, TopicImage, check_topic_name,
 };
-use headwater_env::Env;
 use headwater_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
@@ -33,21 +32,17 @@ use crate::server::quotas::QuotaUsage;
 const TOPIC_IDS_SINCE: i16 = 12;
 
 /// The parts of the broker that Metadata uses.
-pub(crate) struct Parts<'a, E: Env> {
+pub(crate) struct Parts<'a> {
     pub(super) config: &'a BrokerConfig,
-    pub(super) cluster: &'a Cluster<E>,
-    pub(super) partitions: &'a LocalPartitions<E>,
-    pub(super) failed_brokers: &'a FailedBrokers<E>,
-    pub(super) departures: &'a Departures<E>,
-    pub(super) quotas: &'a QuotaUsage<E>,
+    pub(super) cluster: &'a Cluster,
+    pub(super) partitions: &'a LocalPartitions,
+    pub(super) failed_brokers: &'a FailedBrokers,
+    pub(super) departures: &'a Departures,
+    pub(super) quotas: &'a QuotaUsage,
 }
 
 /// Handles a Metadata request.
-pub(crate) async fn handle<E: Env>(
-    call: Call,
-    mut request: MetadataRequest,
-    parts: &Parts<'_, E>,
-) -> HandlerResult<E> {
+pub(crate) async fn handle(call: Call, mut request: MetadataRequest, parts: &Parts<'_>) -> HandlerResult {
     let Parts { config, cluster, partitions, failed_brokers, departures, .. } = *parts;
     // The topic id takes precedence: the Java client sends an empty name with it.
     for topic in request.topics.iter_mut().flatten().filter(|topic| topic.topic_id != Uuid::ZERO) {
@@ -107,9 +102,9 @@ pub(crate) async fn handle<E: Env>(
 
 /// Creates the requested topics that do not exist; without `create`, only checks their names. Returns those that are
 /// invalid or forbidden. After other failures the topic is missing from the metadata, which the response reports.
-async fn create_missing<'a, E: Env>(
+async fn create_missing<'a>(
     call: &Call,
-    Parts { config, cluster, partitions, quotas, .. }: &Parts<'_, E>,
+    Parts { config, cluster, partitions, quotas, .. }: &Parts<'_>,
     requested: &'a [MetadataRequestTopic],
     create: bool,
 ) -> BTreeMap<&'a str, ErrorCode> {
@@ -152,9 +147,9 @@ async fn create_missing<'a, E: Env>(
 
 /// Whether the metadata contains a requested topic that this broker does not serve yet. A client that learned about
 /// the topic now would get an error from its next request.
-fn is_ahead<E: Env>(
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
+fn is_ahead(
+    controller: &Controller,
+    partitions: &LocalPartitions,
     requested: Option<&[MetadataRequestTopic]>,
 ) -> bool {
     let image = controller.image();
@@ -177,10 +172,10 @@ fn is_ahead<E: Env>(
 }
 
 /// Returns the unfenced brokers, and for librdkafka's producers also those that were just fenced; see [`Departures`].
-fn brokers<E: Env>(
+fn brokers(
     call: &Call,
     image: &MetadataImage,
-    departures: &Departures<E>,
+    departures: &Departures,
     requested: Option<&[MetadataRequestTopic]>,
 ) -> Vec<MetadataResponseBroker> {
     // Producers name their topics. An admin client that does not would send requests to the fenced broker.
@@ -241,10 +236,10 @@ fn find(
     found.cloned().map_err(missing)
 }
 
-fn describe<E: Env>(
+fn describe(
     call: &Call,
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
+    cluster: &Cluster,
+    partitions: &LocalPartitions,
     topic: &TopicImage,
     request: &MetadataRequest,
 ) -> MetadataResponseTopic {
@@ -265,9 +260,9 @@ fn describe<E: Env>(
     described
 }
 
-fn partition<E: Env>(
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
+fn partition(
+    cluster: &Cluster,
+    partitions: &LocalPartitions,
     topic: &TopicImage,
     index: i32,
     image: &PartitionImage,
@@ -287,9 +282,9 @@ fn partition<E: Env>(
 }
 
 /// Returns the replicas that are offline: those on unavailable brokers, and our own if its log failed.
-pub(super) fn offline_replicas<E: Env>(
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
+pub(super) fn offline_replicas(
+    cluster: &Cluster,
+    partitions: &LocalPartitions,
     topic: &TopicImage,
     index: i32,
     image: &PartitionImage,

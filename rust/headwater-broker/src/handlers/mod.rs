@@ -3,7 +3,7 @@
 //! A handler takes the [`Call`](crate::request::call::Call), the request, and the parts of the broker that it uses:
 //!
 //! ```text
-//! async fn handle<E: Env>(call: Call, request: HeartbeatRequest, groups: &GroupCoordinator<E>) -> HandlerResult<E>
+//! async fn handle(call: Call, request: HeartbeatRequest, groups: &GroupCoordinator) -> HandlerResult
 //! ```
 //!
 //! Its row in `table.rs` lists the same parts. A handler with more than four takes them in a struct named `Parts`.
@@ -55,7 +55,6 @@ mod update_features;
 
 pub(crate) use api_versions::{response as versions_response, unsupported_version};
 use headwater_controller::MetadataImage;
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 pub(crate) use produce::reject as reject_produce;
 pub(crate) use table::{advertised, is_rejected_produce, row};
@@ -70,7 +69,7 @@ pub(crate) fn is_internal(topic: &str) -> bool {
 
 /// Returns the broker that clients use as the controller: the leader of the metadata quorum if clients can use it,
 /// otherwise another broker. All brokers forward requests for the controller.
-fn controller_id<E: Env>(cluster: &Cluster<E>, image: &MetadataImage) -> i32 {
+fn controller_id(cluster: &Cluster, image: &MetadataImage) -> i32 {
     let preferred = cluster.controller.leader().into_iter().chain([cluster.node_id]);
     let mut candidates = preferred.chain(image.brokers.unfenced().map(|broker| broker.node_id));
     candidates.find(|node_id| image.brokers.is_unfenced(*node_id)).unwrap_or(-1)

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use headwater_env::{Disk, Env};
+use headwater_env::Env;
 use headwater_log::LogDir;
 use headwater_protocol::messages::api_versions::{NodeStatus, NodeTraffic};
 use headwater_protocol::{ApiKey, Str};
@@ -21,10 +21,10 @@ const FREE_BYTES_MIN: u64 = 1 << 20;
 const LACK_OF_SPACE_LASTS: Duration = Duration::from_secs(10);
 
 /// Returns the status of this node within half a second, whatever has failed.
-pub(super) async fn describe<E: Env>(
-    env: &E,
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
+pub(super) async fn describe(
+    env: &Env,
+    cluster: &Cluster,
+    partitions: &LocalPartitions,
     startup: &Startup,
     metrics: &Metrics,
 ) -> NodeStatus {
@@ -55,7 +55,7 @@ pub(super) async fn describe<E: Env>(
     }
 }
 
-fn traffic<E: Env>(metrics: &Metrics, log_dir: &LogDir<E>) -> NodeTraffic {
+fn traffic(metrics: &Metrics, log_dir: &LogDir) -> NodeTraffic {
     let (produces, flushes) = (metrics.request_latencies(ApiKey::Produce), log_dir.flush_latencies());
     NodeTraffic {
         records_in: metrics.produced_records.get().cast_signed(),
@@ -69,7 +69,7 @@ fn traffic<E: Env>(metrics: &Metrics, log_dir: &LogDir<E>) -> NodeTraffic {
 }
 
 /// Returns why the data directory rejects writes, if it does.
-async fn disk_problem<E: Env>(env: &E, log_dir: &LogDir<E>) -> Option<String> {
+async fn disk_problem(env: &Env, log_dir: &LogDir) -> Option<String> {
     if let Some(failure) = log_dir.failure() {
         return Some(format!("{failure}; repair or replace the disk, then restart the node"));
     }
@@ -86,7 +86,7 @@ async fn disk_problem<E: Env>(env: &E, log_dir: &LogDir<E>) -> Option<String> {
 }
 
 /// Returns the names of the partitions whose log cannot be opened.
-fn offline_replicas<E: Env>(partitions: &LocalPartitions<E>) -> Vec<String> {
+fn offline_replicas(partitions: &LocalPartitions) -> Vec<String> {
     let table = partitions.table();
     let offline = table.topics().flat_map(|topic| {
         let slots = topic.slots.iter().enumerate();
@@ -98,7 +98,7 @@ fn offline_replicas<E: Env>(partitions: &LocalPartitions<E>) -> Vec<String> {
 }
 
 /// Describes the replicas that have no usable log, if there are any.
-fn replica_problem<E: Env>(partitions: &LocalPartitions<E>, offline: &[String]) -> Option<String> {
+fn replica_problem(partitions: &LocalPartitions, offline: &[String]) -> Option<String> {
     let Some((first, others)) = offline.split_first() else {
         return partitions.table().creation_failure().map(|reason| reason.to_string());
     };

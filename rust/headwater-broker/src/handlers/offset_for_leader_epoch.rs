@@ -1,7 +1,6 @@
 //! OffsetForLeaderEpoch (KIP-320): the end offset of a leader epoch. Consumers use it to detect that records they
 //! have read were truncated.
 
-use headwater_env::Env;
 use headwater_log::EpochEnd;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::offset_for_leader_epoch::{
@@ -18,12 +17,12 @@ use crate::request::call::Call;
 use crate::request::context::RequestContext;
 
 /// Handles an OffsetForLeaderEpoch request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: OffsetForLeaderEpochRequest,
-    partitions: &LocalPartitions<E>,
-    session_expiry: &SessionExpiry<E>,
-) -> HandlerResult<E> {
+    partitions: &LocalPartitions,
+    session_expiry: &SessionExpiry,
+) -> HandlerResult {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let partitions = topic
@@ -44,10 +43,10 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&OffsetForLeaderEpochResponse { throttle_time_ms: call.throttle_ms(), topics })
 }
 
-fn end_of<E: Env>(
+fn end_of(
     context: &RequestContext,
-    partitions: &LocalPartitions<E>,
-    session_expiry: &SessionExpiry<E>,
+    partitions: &LocalPartitions,
+    session_expiry: &SessionExpiry,
     topic: &str,
     requested: &OffsetForLeaderPartition,
 ) -> Result<EpochEnd, ErrorCode> {

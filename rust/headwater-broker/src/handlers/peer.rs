@@ -29,15 +29,15 @@ use crate::request::reply::HandlerError;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handles a message from another node.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: PeerRequest,
-    env: &E,
+    env: &Env,
     config: &BrokerConfig,
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
-    transactions: &TransactionCoordinator<E>,
-) -> HandlerResult<E> {
+    cluster: &Cluster,
+    partitions: &LocalPartitions,
+    transactions: &TransactionCoordinator,
+) -> HandlerResult {
     if let Err(remedy) = call.context.connection.authorize_node(&call.context.access) {
         return call.reply(&denial(remedy));
     }
@@ -98,20 +98,20 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&PeerResponse { error_code: ErrorCode::None.code(), body })
 }
 
-fn reject<E: Env>(call: &Call, code: ErrorCode) -> HandlerResult<E> {
+fn reject(call: &Call, code: ErrorCode) -> HandlerResult {
     call.reply(&PeerResponse { error_code: code.code(), body: Bytes::new() })
 }
 
-fn hello<E: Env>(cluster: &Cluster<E>) -> Hello {
+fn hello(cluster: &Cluster) -> Hello {
     let cluster_id = Some(cluster.cluster_id);
     let node_id = Some(cluster.node_id);
     Hello { incarnation: cluster.incarnation, cluster_id, node_id, addresses: Vec::new() }
 }
 
 /// Reads intact batches for the repair of another replica. Returns `None` if this node has no log of the partition.
-async fn copy_records<E: Env>(
-    env: &E,
-    partitions: &LocalPartitions<E>,
+async fn copy_records(
+    env: &Env,
+    partitions: &LocalPartitions,
     request: RecordsRequest,
 ) -> Option<RecordsResponse> {
     let RecordsRequest { topic_id, partition, offsets, cursor, wants_bytes } = request;
@@ -129,10 +129,10 @@ async fn copy_records<E: Env>(
 }
 
 /// Adds a node to the cluster, if both nodes can reach each other.
-async fn add_node<E: Env>(
+async fn add_node(
     call: &Call,
     config: &BrokerConfig,
-    cluster: &Cluster<E>,
+    cluster: &Cluster,
     joining_node: JoiningNode,
     incarnation: Uuid,
 ) -> Result<Membership, JoinError> {
@@ -151,7 +151,7 @@ async fn add_node<E: Env>(
 
 /// Checks that no running node has this id. A node that is still starting is fenced, like one that has failed, but must
 /// not be replaced.
-async fn check_not_running<E: Env>(cluster: &Cluster<E>, node_id: i32) -> Result<(), JoinError> {
+async fn check_not_running(cluster: &Cluster, node_id: i32) -> Result<(), JoinError> {
     let image = cluster.controller.image();
     let Some(holder) = image.brokers.get(node_id) else { return Ok(()) };
     for endpoint in cluster.peers.endpoints(&holder.endpoints) {
@@ -167,7 +167,7 @@ async fn check_not_running<E: Env>(cluster: &Cluster<E>, node_id: i32) -> Result
 }
 
 /// Asks which node listens at an endpoint; `None` if it sends another answer.
-async fn greet<E: Env>(cluster: &Cluster<E>, endpoint: &Endpoint) -> io::Result<Option<Hello>> {
+async fn greet(cluster: &Cluster, endpoint: &Endpoint) -> io::Result<Option<Hello>> {
     let message = (Kind::Hello, encode(&hello(cluster)));
     let answer =
         cluster.peers.send_to_address((&endpoint.host, endpoint.port), message, HELLO_TIMEOUT).await?;
@@ -176,10 +176,7 @@ async fn greet<E: Env>(cluster: &Cluster<E>, endpoint: &Endpoint) -> io::Result<
 
 /// Registers a member of the cluster that does not know the leader, because its address has changed. It must be
 /// running: an old request that arrives late must not replace the registration of its successor.
-async fn register<E: Env>(
-    cluster: &Cluster<E>,
-    registration: BrokerRegistration,
-) -> Result<i64, BrokerError> {
+async fn register(cluster: &Cluster, registration: BrokerRegistration) -> Result<i64, BrokerError> {
     let checked = check_endpoints(cluster, &registration.listeners, registration.incarnation).await;
     checked.map_err(|error| BrokerError::Invalid(error.to_string()))?;
     cluster.controller.register_broker(registration).await
@@ -187,8 +184,8 @@ async fn register<E: Env>(
 
 /// Checks that a node answers at the addresses that it advertises to other nodes. Its replicas could never get in sync
 /// otherwise.
-async fn check_endpoints<E: Env>(
-    cluster: &Cluster<E>,
+async fn check_endpoints(
+    cluster: &Cluster,
     endpoints: &[Endpoint],
     incarnation: Uuid,
 ) -> Result<(), JoinError> {

@@ -13,11 +13,7 @@ use crate::request::reply::HandlerError;
 use crate::security::users::credentials;
 
 /// Handles a SaslAuthenticate request.
-pub(crate) async fn handle<E: Env>(
-    call: Call,
-    request: SaslAuthenticateRequest,
-    env: &E,
-) -> HandlerResult<E> {
+pub(crate) async fn handle(call: Call, request: SaslAuthenticateRequest, env: &Env) -> HandlerResult {
     let connection = &call.context.connection;
     let Some(session) = connection.session.as_ref().filter(|session| session.expires()) else {
         return call.reply(&SaslAuthenticateResponse {

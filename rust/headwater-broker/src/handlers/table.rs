@@ -6,13 +6,11 @@
 //! The parts are borrowed from the [`Server`], which no other file of this directory uses.
 
 use std::future::Future;
-use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use headwater_access::{Operation, ResourceKind};
-use headwater_env::Env;
 use headwater_protocol::{ApiKey, Message, Reader};
 
 use super::access::{
@@ -32,10 +30,10 @@ use crate::request::call::Call;
 use crate::server::Server;
 
 /// A running handler.
-pub(crate) type HandlerFuture<E> = Pin<Box<dyn Future<Output = HandlerResult<E>> + Send>>;
+pub(crate) type HandlerFuture = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
 
 /// A row of the table.
-pub(crate) struct ApiRow<E: Env> {
+pub(crate) struct ApiRow {
     /// The API key.
     pub(crate) key: ApiKey,
     /// The first supported version.
@@ -45,7 +43,7 @@ pub(crate) struct ApiRow<E: Env> {
     /// The operations that a client may need, depending on its request.
     pub(crate) needs: &'static [(Operation, ResourceKind)],
     /// Decodes the body of a request and calls the handler.
-    pub(crate) handle: fn(Arc<Server<E>>, Call, Reader) -> HandlerFuture<E>,
+    pub(crate) handle: fn(Arc<Server>, Call, Reader) -> HandlerFuture,
 }
 
 /// Borrows one part of the broker. Most parts are fields of [`Server`].
@@ -84,133 +82,129 @@ macro_rules! rows {
     };
 }
 
-struct Table<E>(PhantomData<E>);
-
-impl<E: Env> Table<E> {
-    #[rustfmt::skip] // Two lines per API.
-    const ROWS: &'static [ApiRow<E>] = rows! {
-        // Versions 0 to 2 are handled by `produce::reject`.
-        Produce 3..=13 [Write Topic, Write TransactionalId]
-            => produce { env, cluster, partitions, transactions, compute_pool, quotas, metrics };
-        Fetch 4..=18 [Read Topic, ClusterAction Cluster]
-            => fetch { env, config, cluster, partitions, session_expiry, fetch_sessions, throttle, quotas, metrics, stop };
-        ListOffsets 1..=11 [Describe Topic]
-            => list_offsets(partitions, session_expiry, compute_pool);
-        Metadata 0..=13 [Describe Topic, Create Topic, Create Cluster]
-            => metadata { config, cluster, partitions, failed_brokers, departures, quotas };
-        OffsetCommit 2..=10 [Read Group, Read Topic]
-            => offset_commit(controller, groups);
-        OffsetFetch 1..=10 [Describe Group, Describe Topic]
-            => offset_fetch(controller, groups);
-        FindCoordinator 0..=6 [Describe Group, Describe TransactionalId]
-            => find_coordinator { controller, groups, transactions, session_expiry, failed_brokers };
-        JoinGroup 0..=9 [Read Group]
-            => join_group(env, groups);
-        Heartbeat 0..=4 [Read Group]
-            => heartbeat(groups);
-        LeaveGroup 0..=5 [Read Group]
-            => leave_group(groups);
-        SyncGroup 0..=5 [Read Group]
-            => sync_group(groups);
-        DescribeGroups 0..=6 [Describe Group]
-            => describe_groups(controller, groups);
-        ListGroups 0..=5 [Describe Group, Describe Cluster]
-            => list_groups(groups);
-        SaslHandshake 0..=1 []
-            => sasl_handshake();
-        ApiVersions 0..=4 [Describe Cluster]
-            => api_versions { env, cluster, partitions, startup, metrics, local_name };
-        CreateTopics 2..=7 [Create Topic, Create Cluster, DescribeConfigs Topic]
-            => create_topics(config, controller, partitions, quotas);
-        DeleteTopics 1..=6 [Delete Topic, Delete Cluster]
-            => delete_topics(config, controller, partitions, quotas);
-        DeleteRecords 0..=2 [Delete Topic]
-            => delete_records(env, partitions);
-        InitProducerId 0..=5 [Write TransactionalId, Write Topic, IdempotentWrite Cluster]
-            => init_producer_id(producer_ids, transactions);
-        OffsetForLeaderEpoch 2..=4 [Describe Topic, ClusterAction Cluster]
-            => offset_for_leader_epoch(partitions, session_expiry);
-        AddPartitionsToTxn 0..=3 [Write TransactionalId, Write Topic]
-            => add_partitions_to_txn(controller, transactions);
-        AddOffsetsToTxn 0..=4 [Write TransactionalId, Read Group]
-            => add_offsets_to_txn(controller, groups, transactions, departures);
-        EndTxn 0..=5 [Write TransactionalId]
-            => end_txn(transactions);
-        WriteTxnMarkers 1..=2 [ClusterAction Cluster, Alter Cluster]
-            => write_txn_markers(groups, pending_markers);
-        TxnOffsetCommit 0..=5 [Write TransactionalId, Read Group, Read Topic]
-            => txn_offset_commit(controller, partitions, groups, transactions);
-        DescribeAcls 1..=3 [Describe Cluster]
-            => describe_acls(config);
-        CreateAcls 1..=3 [Alter Cluster]
-            => create_acls(config, controller);
-        DeleteAcls 1..=3 [Alter Cluster]
-            => delete_acls(config, controller);
-        DescribeConfigs 1..=4 [DescribeConfigs Topic, DescribeConfigs Cluster]
-            => describe_configs(config, cluster);
-        AlterConfigs 0..=2 [AlterConfigs Topic, AlterConfigs Cluster]
-            => alter_configs(controller, partitions);
-        DescribeLogDirs 1..=5 [Describe Cluster]
-            => describe_log_dirs(env, partitions);
-        SaslAuthenticate 0..=2 []
-            => sasl_authenticate(env);
-        CreatePartitions 0..=3 [Alter Topic]
-            => create_partitions(controller, partitions, quotas);
-        DeleteGroups 0..=2 [Delete Group]
-            => delete_groups(controller, groups);
-        ElectLeaders 0..=2 [Alter Cluster]
-            => elect_leaders(controller);
-        IncrementalAlterConfigs 0..=1 [AlterConfigs Topic, AlterConfigs Cluster]
-            => incremental_alter_configs(controller, partitions);
-        AlterPartitionReassignments 0..=1 [Alter Cluster]
-            => alter_partition_reassignments(controller);
-        ListPartitionReassignments 0..=0 [Describe Cluster]
-            => list_partition_reassignments(controller);
-        OffsetDelete 0..=0 [Delete Group, Read Topic]
-            => offset_delete(controller, groups);
-        DescribeClientQuotas 0..=1 [DescribeConfigs Cluster]
-            => describe_client_quotas();
-        AlterClientQuotas 0..=1 [AlterConfigs Cluster]
-            => alter_client_quotas(controller);
-        DescribeUserScramCredentials 0..=0 [Describe Cluster]
-            => describe_user_scram_credentials();
-        AlterUserScramCredentials 0..=0 [Alter Cluster]
-            => alter_user_scram_credentials(controller);
-        DescribeQuorum 0..=2 [Describe Cluster]
-            => describe_quorum(env, controller);
-        UpdateFeatures 0..=2 [Alter Cluster]
-            => update_features(controller);
-        DescribeCluster 0..=2 []
-            => describe_cluster(cluster);
-        DescribeProducers 0..=0 [Read Topic]
-            => describe_producers(partitions);
-        UnregisterBroker 0..=0 [Alter Cluster]
-            => unregister_broker(controller);
-        DescribeTransactions 0..=0 [Describe TransactionalId, Describe Topic]
-            => describe_transactions(transactions);
-        ListTransactions 0..=2 [Describe TransactionalId]
-            => list_transactions(transactions);
-        ListConfigResources 0..=1 [DescribeConfigs Cluster]
-            => list_config_resources(controller);
-        DescribeTopicPartitions 0..=0 [Describe Topic]
-            => describe_topic_partitions(config, cluster, partitions);
-        // Only used between the nodes of a cluster, so not advertised.
-        Peer 0..=0 [ClusterAction Cluster]
-            => peer(env, config, cluster, partitions, transactions);
-    };
-}
+#[rustfmt::skip] // Two lines per API.
+static ROWS: &[ApiRow] = rows! {
+    // Versions 0 to 2 are handled by `produce::reject`.
+    Produce 3..=13 [Write Topic, Write TransactionalId]
+        => produce { env, cluster, partitions, transactions, compute_pool, quotas, metrics };
+    Fetch 4..=18 [Read Topic, ClusterAction Cluster]
+        => fetch { env, config, cluster, partitions, session_expiry, fetch_sessions, throttle, quotas, metrics, stop };
+    ListOffsets 1..=11 [Describe Topic]
+        => list_offsets(partitions, session_expiry, compute_pool);
+    Metadata 0..=13 [Describe Topic, Create Topic, Create Cluster]
+        => metadata { config, cluster, partitions, failed_brokers, departures, quotas };
+    OffsetCommit 2..=10 [Read Group, Read Topic]
+        => offset_commit(controller, groups);
+    OffsetFetch 1..=10 [Describe Group, Describe Topic]
+        => offset_fetch(controller, groups);
+    FindCoordinator 0..=6 [Describe Group, Describe TransactionalId]
+        => find_coordinator { controller, groups, transactions, session_expiry, failed_brokers };
+    JoinGroup 0..=9 [Read Group]
+        => join_group(env, groups);
+    Heartbeat 0..=4 [Read Group]
+        => heartbeat(groups);
+    LeaveGroup 0..=5 [Read Group]
+        => leave_group(groups);
+    SyncGroup 0..=5 [Read Group]
+        => sync_group(groups);
+    DescribeGroups 0..=6 [Describe Group]
+        => describe_groups(controller, groups);
+    ListGroups 0..=5 [Describe Group, Describe Cluster]
+        => list_groups(groups);
+    SaslHandshake 0..=1 []
+        => sasl_handshake();
+    ApiVersions 0..=4 [Describe Cluster]
+        => api_versions { env, cluster, partitions, startup, metrics, local_name };
+    CreateTopics 2..=7 [Create Topic, Create Cluster, DescribeConfigs Topic]
+        => create_topics(config, controller, partitions, quotas);
+    DeleteTopics 1..=6 [Delete Topic, Delete Cluster]
+        => delete_topics(config, controller, partitions, quotas);
+    DeleteRecords 0..=2 [Delete Topic]
+        => delete_records(env, partitions);
+    InitProducerId 0..=5 [Write TransactionalId, Write Topic, IdempotentWrite Cluster]
+        => init_producer_id(producer_ids, transactions);
+    OffsetForLeaderEpoch 2..=4 [Describe Topic, ClusterAction Cluster]
+        => offset_for_leader_epoch(partitions, session_expiry);
+    AddPartitionsToTxn 0..=3 [Write TransactionalId, Write Topic]
+        => add_partitions_to_txn(controller, transactions);
+    AddOffsetsToTxn 0..=4 [Write TransactionalId, Read Group]
+        => add_offsets_to_txn(controller, groups, transactions, departures);
+    EndTxn 0..=5 [Write TransactionalId]
+        => end_txn(transactions);
+    WriteTxnMarkers 1..=2 [ClusterAction Cluster, Alter Cluster]
+        => write_txn_markers(groups, pending_markers);
+    TxnOffsetCommit 0..=5 [Write TransactionalId, Read Group, Read Topic]
+        => txn_offset_commit(controller, partitions, groups, transactions);
+    DescribeAcls 1..=3 [Describe Cluster]
+        => describe_acls(config);
+    CreateAcls 1..=3 [Alter Cluster]
+        => create_acls(config, controller);
+    DeleteAcls 1..=3 [Alter Cluster]
+        => delete_acls(config, controller);
+    DescribeConfigs 1..=4 [DescribeConfigs Topic, DescribeConfigs Cluster]
+        => describe_configs(config, cluster);
+    AlterConfigs 0..=2 [AlterConfigs Topic, AlterConfigs Cluster]
+        => alter_configs(controller, partitions);
+    DescribeLogDirs 1..=5 [Describe Cluster]
+        => describe_log_dirs(env, partitions);
+    SaslAuthenticate 0..=2 []
+        => sasl_authenticate(env);
+    CreatePartitions 0..=3 [Alter Topic]
+        => create_partitions(controller, partitions, quotas);
+    DeleteGroups 0..=2 [Delete Group]
+        => delete_groups(controller, groups);
+    ElectLeaders 0..=2 [Alter Cluster]
+        => elect_leaders(controller);
+    IncrementalAlterConfigs 0..=1 [AlterConfigs Topic, AlterConfigs Cluster]
+        => incremental_alter_configs(controller, partitions);
+    AlterPartitionReassignments 0..=1 [Alter Cluster]
+        => alter_partition_reassignments(controller);
+    ListPartitionReassignments 0..=0 [Describe Cluster]
+        => list_partition_reassignments(controller);
+    OffsetDelete 0..=0 [Delete Group, Read Topic]
+        => offset_delete(controller, groups);
+    DescribeClientQuotas 0..=1 [DescribeConfigs Cluster]
+        => describe_client_quotas();
+    AlterClientQuotas 0..=1 [AlterConfigs Cluster]
+        => alter_client_quotas(controller);
+    DescribeUserScramCredentials 0..=0 [Describe Cluster]
+        => describe_user_scram_credentials();
+    AlterUserScramCredentials 0..=0 [Alter Cluster]
+        => alter_user_scram_credentials(controller);
+    DescribeQuorum 0..=2 [Describe Cluster]
+        => describe_quorum(env, controller);
+    UpdateFeatures 0..=2 [Alter Cluster]
+        => update_features(controller);
+    DescribeCluster 0..=2 []
+        => describe_cluster(cluster);
+    DescribeProducers 0..=0 [Read Topic]
+        => describe_producers(partitions);
+    UnregisterBroker 0..=0 [Alter Cluster]
+        => unregister_broker(controller);
+    DescribeTransactions 0..=0 [Describe TransactionalId, Describe Topic]
+        => describe_transactions(transactions);
+    ListTransactions 0..=2 [Describe TransactionalId]
+        => list_transactions(transactions);
+    ListConfigResources 0..=1 [DescribeConfigs Cluster]
+        => list_config_resources(controller);
+    DescribeTopicPartitions 0..=0 [Describe Topic]
+        => describe_topic_partitions(config, cluster, partitions);
+    // Only used between the nodes of a cluster, so not advertised.
+    Peer 0..=0 [ClusterAction Cluster]
+        => peer(env, config, cluster, partitions, transactions);
+};
 
 /// The first advertised version of Produce, although versions 0 to 2 are rejected; see `produce/legacy.rs`.
 const PRODUCE_ADVERTISED_MIN: i16 = 0;
 
 /// Returns the row of an API, if it is supported.
-pub(crate) fn row<E: Env>(key: ApiKey) -> Option<&'static ApiRow<E>> {
-    Table::<E>::ROWS.iter().find(|row| row.key == key)
+pub(crate) fn row(key: ApiKey) -> Option<&'static ApiRow> {
+    ROWS.iter().find(|row| row.key == key)
 }
 
 /// Returns the APIs and version ranges to report in ApiVersions, sorted by API key.
-pub(crate) fn advertised<E: Env>() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
-    let offered = Table::<E>::ROWS.iter().filter(|row| row.key != ApiKey::Peer);
+pub(crate) fn advertised() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
+    let offered = ROWS.iter().filter(|row| row.key != ApiKey::Peer);
     offered.map(|row| match row.key {
         ApiKey::Produce => (row.key, PRODUCE_ADVERTISED_MIN..=row.max),
         key => (key, row.min..=row.max),
@@ -224,20 +218,19 @@ pub(crate) fn is_rejected_produce(key: ApiKey, version: i16) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use headwater_env::real::RealEnv;
 
     use super::*;
 
     #[test]
     fn the_table_is_sorted_by_number() {
-        let keys: Vec<i16> = advertised::<RealEnv>().map(|(key, _)| key as i16).collect();
+        let keys: Vec<i16> = advertised().map(|(key, _)| key as i16).collect();
         assert!(keys.is_sorted_by(|a, b| a < b), "{keys:?}");
     }
 
     #[test]
     fn the_reference_names_what_each_api_needs() {
         let page = include_str!("../../../../docs/reference/authorization.md");
-        for ApiRow { key, needs, .. } in Table::<RealEnv>::ROWS {
+        for ApiRow { key, needs, .. } in ROWS {
             let line = page.lines().find(|line| line.starts_with(&format!("| {} |", key.name())));
             let line = line.unwrap_or_else(|| panic!("{key:?} is missing"));
             assert_eq!(line.matches("` on ").count(), needs.len(), "{line}");

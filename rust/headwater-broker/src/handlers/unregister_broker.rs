@@ -1,7 +1,6 @@
 //! UnregisterBroker: permanently removes a broker from the cluster.
 
 use headwater_controller::Controller;
-use headwater_env::Env;
 use headwater_protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use headwater_protocol::{ErrorCode, Str};
 
@@ -10,11 +9,11 @@ use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
 /// Handles an UnregisterBroker request. A broker that is still running stops.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: UnregisterBrokerRequest,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let (code, message) = if !authorize(&call.context, Operation::Alter, Resource::Cluster) {
         let code = ErrorCode::ClusterAuthorizationFailed;
         (code.code(), Some(Str::from(code.message())))

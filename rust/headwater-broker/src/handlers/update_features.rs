@@ -2,7 +2,6 @@
 //! none is applied.
 
 use headwater_controller::{Controller, FeatureError, METADATA_FEATURE};
-use headwater_env::Env;
 use headwater_protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
@@ -19,11 +18,11 @@ const UPGRADE: i8 = 1;
 const DOWNGRADES: [i8; 2] = [2, 3];
 
 /// Handles an UpdateFeatures request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: UpdateFeaturesRequest,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let outcome = match authorize(&call.context, Operation::Alter, Resource::Cluster) {
         true => update(controller, &request).await.map_err(|error| (error.kafka_code(), error.to_string())),
         false => Err((
@@ -48,10 +47,7 @@ pub(crate) async fn handle<E: Env>(
     })
 }
 
-async fn update<E: Env>(
-    controller: &Controller<E>,
-    request: &UpdateFeaturesRequest,
-) -> Result<(), FeatureError> {
+async fn update(controller: &Controller, request: &UpdateFeaturesRequest) -> Result<(), FeatureError> {
     let mut metadata_level = None;
     for FeatureUpdateKey { feature, max_version_level: level, allow_downgrade, upgrade_type } in
         &request.feature_updates

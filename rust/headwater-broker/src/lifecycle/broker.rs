@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use headwater_access::{CLUSTER_NAME, Operation, ResourceKind};
 use headwater_controller::{
     AccessError, BrokerError, BrokerRegistration, Endpoint, METADATA_LEVEL_MAX, MetadataImage, ProposeError,
@@ -82,26 +83,29 @@ impl Broker {
     ///
     /// # Errors
     /// Returns a [`StartError`] after stopping everything that was already running.
-    pub async fn start<E: Env>(
-        env: E,
+    pub fn start(
+        env: Env,
         config: BrokerConfig,
         memory: Option<MemoryNetwork>,
-    ) -> Result<BrokerHandle<E>, StartError> {
-        loop {
-            match Box::pin(Broker::start_once(env.clone(), config.clone(), memory.clone())).await {
-                Err(StartError::Recovered(membership)) => {
-                    recovery::replace_metadata(&env, config.data_dir(), membership).await?;
+    ) -> BoxFuture<'static, Result<BrokerHandle, StartError>> {
+        // Not an `async fn`, whose body, and with it the whole broker, would be compiled in each crate that awaits it.
+        Box::pin(async move {
+            loop {
+                match Box::pin(Broker::start_once(env.clone(), config.clone(), memory.clone())).await {
+                    Err(StartError::Recovered(membership)) => {
+                        recovery::replace_metadata(&env, config.data_dir(), membership).await?;
+                    }
+                    outcome => return outcome,
                 }
-                outcome => return outcome,
             }
-        }
+        })
     }
 
-    async fn start_once<E: Env>(
-        env: E,
+    async fn start_once(
+        env: Env,
         config: BrokerConfig,
         memory: Option<MemoryNetwork>,
-    ) -> Result<BrokerHandle<E>, StartError> {
+    ) -> Result<BrokerHandle, StartError> {
         let idle = without_effect(broker_keys(), config.values().keys().map(String::as_str));
         if !idle.is_empty() {
             tracing::info!(
@@ -126,11 +130,11 @@ impl Broker {
     }
 }
 
-async fn start_behind<E: Env>(
-    entrance: &Arc<Entrance<E>>,
+async fn start_behind(
+    entrance: &Arc<Entrance>,
     config: BrokerConfig,
     memory: Option<MemoryNetwork>,
-) -> Result<BrokerHandle<E>, StartError> {
+) -> Result<BrokerHandle, StartError> {
     let env = entrance.tasks.env();
     let sockets = bind(env, config.listeners()).await?;
     // Simulated machines have no local sockets.
@@ -161,7 +165,7 @@ async fn start_behind<E: Env>(
     started
 }
 
-fn watch_certificates<E: Env>(entrance: &Arc<Entrance<E>>, listener: &Arc<SecuredListener>) {
+fn watch_certificates(entrance: &Arc<Entrance>, listener: &Arc<SecuredListener>) {
     if listener.tls.load().is_none() {
         return;
     }
@@ -178,7 +182,7 @@ fn watch_certificates<E: Env>(entrance: &Arc<Entrance<E>>, listener: &Arc<Secure
     );
 }
 
-async fn open_log_dir<E: Env>(env: &E, identity: &NodeIdentity) -> Result<LogDir<E>, OpenDirError> {
+async fn open_log_dir(env: &Env, identity: &NodeIdentity) -> Result<LogDir, OpenDirError> {
     let config = &identity.config;
     let (env, path) = (env.clone(), config.data_dir().to_owned());
     let millis = |name| config.duration(name).max(Duration::from_millis(1));
@@ -198,14 +202,14 @@ async fn open_log_dir<E: Env>(env: &E, identity: &NodeIdentity) -> Result<LogDir
     env.clone().blocking(move || LogDir::open(env, &path, options)).await
 }
 
-async fn start_in<E: Env>(
-    entrance: &Arc<Entrance<E>>,
+async fn start_in(
+    entrance: &Arc<Entrance>,
     identity: NodeIdentity,
     memory: Option<MemoryNetwork>,
-    log_dir: LogDir<E>,
+    log_dir: LogDir,
     addresses: Vec<(Listener, SocketAddr)>,
     local_name: Option<Arc<str>>,
-) -> Result<BrokerHandle<E>, StartError> {
+) -> Result<BrokerHandle, StartError> {
     let NodeIdentity { config, incarnation, is_new, .. } = identity;
     let node_id = config.node_id();
     let node = Arc::new(Node::open(entrance, config, incarnation, log_dir).await?);
@@ -247,7 +251,7 @@ async fn start_in<E: Env>(
 
 /// Creates the users of `headwater.initial.users`. Without them the node still runs, so that the next one of a rolling
 /// upgrade can be stopped, and create them when it starts.
-async fn create_initial_users<E: Env>(node: &Node<E>, security: &Security) {
+async fn create_initial_users(node: &Node, security: &Security) {
     node.startup.wait_for("the cluster to create the users of `headwater.initial.users`");
     loop {
         match users::create_initial(&node.cluster.controller, &security.initial_users).await {
@@ -262,9 +266,9 @@ async fn create_initial_users<E: Env>(node: &Node<E>, security: &Security) {
 
 /// Registers the broker, opens the logs and sets the broker active. Until then it is fenced, because it must not lead
 /// partitions whose logs it has not opened.
-async fn bring_up<E: Env>(
-    node: &Node<E>,
-    server: &Arc<Server<E>>,
+async fn bring_up(
+    node: &Node,
+    server: &Arc<Server>,
     endpoints: Vec<Endpoint>,
     is_new: bool,
 ) -> Result<(), StartError> {
@@ -295,9 +299,9 @@ async fn bring_up<E: Env>(
 }
 
 /// Registers this process with the cluster, which gives the broker its epoch.
-async fn register<E: Env>(
-    node: &Node<E>,
-    recovery: &RecoveryWatch<E>,
+async fn register(
+    node: &Node,
+    recovery: &RecoveryWatch,
     endpoints: Vec<Endpoint>,
     created: &CreatedPartitions,
 ) -> Result<BrokerRegistration, StartError> {
@@ -341,7 +345,7 @@ async fn register<E: Env>(
 
 /// Returns the id of the data directory. The replicas of a directory with a new id count as lost, so it keeps its
 /// registered id if only `meta.properties` has changed. The list of created partitions then reveals lost folders.
-fn directories<E: Env>(node: &Node<E>, created: &CreatedPartitions) -> Vec<Uuid> {
+fn directories(node: &Node, created: &CreatedPartitions) -> Vec<Uuid> {
     let (controller, own) = (&node.cluster.controller, vec![node.partitions.log_dir.directory_id()]);
     match controller.image().brokers.get(node.cluster.node_id) {
         Some(known)
@@ -354,11 +358,11 @@ fn directories<E: Env>(node: &Node<E>, created: &CreatedPartitions) -> Vec<Uuid>
     }
 }
 
-async fn open_logs<E: Env>(
-    node: &Node<E>,
+async fn open_logs(
+    node: &Node,
     created: CreatedPartitions,
     lost_page_cache: bool,
-) -> Result<Reconciler<E>, StartError> {
+) -> Result<Reconciler, StartError> {
     let Node { env, config, partitions, .. } = node;
     node.startup.wait_for(format!("the logs in {} to be opened and recovered", config.data_dir().display()));
     // Only after the registration: if it fails, the next start must detect the lost page cache again.
@@ -369,12 +373,7 @@ async fn open_logs<E: Env>(
     Ok(open_partitions(node.reconcile_context(), created).await?)
 }
 
-fn start_tasks<E: Env>(
-    node: &Node<E>,
-    server: &Arc<Server<E>>,
-    reconciler: Reconciler<E>,
-    recovery: RecoveryWatch<E>,
-) {
+fn start_tasks(node: &Node, server: &Arc<Server>, reconciler: Reconciler, recovery: RecoveryWatch) {
     let Node { env, tasks, cluster, partitions, .. } = node;
     let (reconciling, replacements) = reconciler.start();
     tasks.spawn("reconcile-partitions", reconciling);
@@ -403,7 +402,7 @@ async fn with_quorum<T, F: Future<Output = Result<T, BrokerError>>>(
     }
 }
 
-async fn bind<E: Env>(env: &E, listeners: &[Listener]) -> Result<Vec<Bound>, StartError> {
+async fn bind(env: &Env, listeners: &[Listener]) -> Result<Vec<Bound>, StartError> {
     let mut bound = Vec::with_capacity(listeners.len());
     for listener in listeners {
         let failed = |source| StartError::Listen { address: listener.bind_address(), source };
@@ -424,7 +423,7 @@ async fn bind<E: Env>(env: &E, listeners: &[Listener]) -> Result<Vec<Bound>, Sta
 /// Binds a local socket with a random name, over which clients on this machine can read segment files directly. Without
 /// it they read over TCP. The socket does not authenticate clients, and a file descriptor cannot be taken back, so a
 /// broker with TLS, SASL or ACLs has none.
-fn bind_local<E: Env>(env: &E, config: &BrokerConfig) -> Option<(Arc<str>, LocalListener)> {
+fn bind_local(env: &Env, config: &BrokerConfig) -> Option<(Arc<str>, LocalListener)> {
     if !config.flag("headwater.local.reads.enable")
         || config.has_secured_listener()
         || config.has_authorizer()
@@ -441,32 +440,27 @@ fn bind_local<E: Env>(env: &E, config: &BrokerConfig) -> Option<(Arc<str>, Local
 
 /// A handle to a running broker. Clones refer to the same broker. If the last one is dropped without
 /// [`stop`](Self::stop), the tasks are cancelled, and the next start recovers as after a crash.
-pub struct BrokerHandle<E: Env> {
-    inner: Arc<Inner<E>>,
+#[derive(Clone)]
+pub struct BrokerHandle {
+    inner: Arc<Inner>,
 }
 
-struct Inner<E: Env> {
-    node: Arc<Node<E>>,
+struct Inner {
+    node: Arc<Node>,
     memory: Option<MemoryNetwork>,
     addresses: Vec<(Listener, SocketAddr)>,
     is_stopping: AtomicBool,
     stopped: tokio::sync::Mutex<bool>,
 }
 
-impl<E: Env> Clone for BrokerHandle<E> {
-    fn clone(&self) -> BrokerHandle<E> {
-        BrokerHandle { inner: self.inner.clone() }
-    }
-}
-
-impl<E: Env> Drop for Inner<E> {
+impl Drop for Inner {
     fn drop(&mut self) {
         self.node.tasks.stop.cancel();
     }
 }
 
-impl<E: Env> BrokerHandle<E> {
-    pub(super) fn node(&self) -> &Node<E> {
+impl BrokerHandle {
+    pub(super) fn node(&self) -> &Node {
         &self.inner.node
     }
 
@@ -517,7 +511,7 @@ impl<E: Env> BrokerHandle<E> {
     }
 
     /// Returns the log of a partition that this broker leads, to read it directly.
-    pub fn local_log(&self, topic: &str, partition: i32) -> Option<Log<E>> {
+    pub fn local_log(&self, topic: &str, partition: i32) -> Option<Log> {
         self.inner.node.partitions.led(topic, partition).ok().map(|partition| partition.log().clone())
     }
 
@@ -545,7 +539,7 @@ impl<E: Env> BrokerHandle<E> {
     }
 
     /// Returns the working replicas of this broker, ordered by topic and partition.
-    pub fn replicas(&self) -> Vec<LocalReplica<E>> {
+    pub fn replicas(&self) -> Vec<LocalReplica> {
         let table = self.inner.node.partitions.table();
         let working = table.topics().flat_map(|topic| topic.online()).filter(|replica| !replica.is_gone());
         working.map(|replica| replica.describe()).collect()
@@ -582,7 +576,12 @@ impl<E: Env> BrokerHandle<E> {
     ///
     /// # Errors
     /// Returns a [`StorageError`] if the data directory cannot be closed cleanly. The next start then recovers.
-    pub async fn stop(&self) -> Result<(), StorageError> {
+    pub fn stop(&self) -> BoxFuture<'_, Result<(), StorageError>> {
+        // Boxed for the same reason as `Broker::start`.
+        Box::pin(self.shut_down())
+    }
+
+    async fn shut_down(&self) -> Result<(), StorageError> {
         self.inner.is_stopping.store(true, Ordering::Relaxed);
         let mut stopped = self.inner.stopped.lock().await;
         if *stopped {

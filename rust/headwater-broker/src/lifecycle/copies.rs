@@ -21,9 +21,9 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Checks that no other process runs as this node. `own` are the endpoints of this process.
-pub(super) async fn check_not_running<E: Env>(
-    env: &E,
-    cluster: &Cluster<E>,
+pub(super) async fn check_not_running(
+    env: &Env,
+    cluster: &Cluster,
     own: &[Endpoint],
 ) -> Result<(), BrokerError> {
     let image = cluster.controller.image();
@@ -36,9 +36,9 @@ pub(super) async fn check_not_running<E: Env>(
     join_all(checks).await.into_iter().collect()
 }
 
-async fn check_endpoint<E: Env>(
-    env: &E,
-    cluster: &Cluster<E>,
+async fn check_endpoint(
+    env: &Env,
+    cluster: &Cluster,
     Endpoint { host, port, .. }: &Endpoint,
     is_own: bool,
 ) -> Result<(), BrokerError> {

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_controller::{Endpoint, JoinError, JoiningNode, METADATA_LEVEL_MAX, Membership};
-use headwater_env::{Disk, Env, crashsafe};
+use headwater_env::{Env, crashsafe};
 use headwater_record::Uuid;
 
 use crate::cluster::addresses::{Address, own_address};
@@ -48,12 +48,12 @@ pub(crate) enum SearchOutcome {
 }
 
 /// The search of a node for its cluster.
-pub(crate) struct Search<'a, E: Env> {
-    pub(crate) env: &'a E,
+pub(crate) struct Search<'a> {
+    pub(crate) env: &'a Env,
     /// The new metadata directory.
     pub(crate) metadata: PathBuf,
-    pub(crate) peers: &'a Peers<E>,
-    pub(crate) entrance: &'a Entrance<E>,
+    pub(crate) peers: &'a Peers,
+    pub(crate) entrance: &'a Entrance,
     /// A random id of this process.
     pub(crate) incarnation: Uuid,
     /// The configured node id, if any.
@@ -66,7 +66,7 @@ pub(crate) struct Search<'a, E: Env> {
     pub(crate) addresses: Vec<Address>,
 }
 
-impl<E: Env> Search<'_, E> {
+impl Search<'_> {
     /// Searches until the node has a cluster. Meanwhile it answers other nodes.
     pub(crate) async fn run(self) -> Result<SearchOutcome, StartError> {
         let addresses = self.addresses.iter().map(ToString::to_string).collect();
@@ -167,7 +167,7 @@ impl<E: Env> Search<'_, E> {
 }
 
 /// Reads the id of a metadata directory, or creates it. Blocking.
-fn stored_id<E: Env>(env: &E, metadata: &Path) -> io::Result<Uuid> {
+fn stored_id(env: &Env, metadata: &Path) -> io::Result<Uuid> {
     let (disk, path) = (env.disk(), metadata.join(JOINING_FILE));
     if disk.exists(&path)? {
         let bytes = crashsafe::read_file(disk, &path, JOINING_FILE_BYTES_MAX)?;
@@ -193,7 +193,7 @@ fn check_lists(own: &Hello, answered: &[(&Address, Hello)]) -> Result<(), JoinFa
     }
 }
 
-async fn greet<E: Env>(peers: &Peers<E>, address: &Address, hello: &Hello) -> Result<Hello, String> {
+async fn greet(peers: &Peers, address: &Address, hello: &Hello) -> Result<Hello, String> {
     let message = (Kind::Hello, encode(hello));
     match peers.send_to_address((&address.host, address.port), message, HELLO_TIMEOUT).await {
         Ok(answer) => decode(&answer).ok_or_else(|| "it may run another version".to_owned()),
@@ -202,8 +202,8 @@ async fn greet<E: Env>(peers: &Peers<E>, address: &Address, hello: &Hello) -> Re
 }
 
 /// Checks that the nodes at `addresses` belong to the cluster `own`. Nodes that do not answer quickly are ignored.
-pub(crate) async fn check_cluster<E: Env>(
-    peers: &Peers<E>,
+pub(crate) async fn check_cluster(
+    peers: &Peers,
     own: Uuid,
     addresses: &[Address],
 ) -> Result<(), JoinFailure> {

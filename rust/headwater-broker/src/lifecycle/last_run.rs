@@ -23,8 +23,8 @@ const FILE_BYTES_MAX: usize = 4096;
 const INCARNATIONS_MAX: usize = 32;
 
 /// Records that a process is about to register, and returns what the directory remembers.
-pub(super) async fn begin<E: Env>(
-    env: &E,
+pub(super) async fn begin(
+    env: &Env,
     config: &BrokerConfig,
     incarnation: Uuid,
 ) -> Result<LastRun, StartError> {
@@ -36,17 +36,13 @@ pub(super) async fn begin<E: Env>(
 }
 
 /// Records the registration of this process, and how far its metadata has come.
-pub(super) async fn update<E: Env>(
-    env: &E,
-    config: &BrokerConfig,
-    cluster: &Cluster<E>,
-) -> Result<(), StartError> {
+pub(super) async fn update(env: &Env, config: &BrokerConfig, cluster: &Cluster) -> Result<(), StartError> {
     let reached = (Some(cluster.broker_epoch()), cluster.controller.image().index);
     change(env, config, move |last_run| (last_run.epoch, last_run.metadata_index) = reached).await.map(drop)
 }
 
-async fn change<E: Env>(
-    env: &E,
+async fn change(
+    env: &Env,
     config: &BrokerConfig,
     change: impl FnOnce(&mut LastRun) + Send + 'static,
 ) -> Result<LastRun, StartError> {
@@ -61,7 +57,7 @@ async fn change<E: Env>(
     .await
 }
 
-fn read(disk: &impl Disk, path: &Path) -> io::Result<LastRun> {
+fn read(disk: &Disk, path: &Path) -> io::Result<LastRun> {
     if !disk.exists(path)? {
         return Ok(LastRun::default());
     }
@@ -74,7 +70,7 @@ fn read(disk: &impl Disk, path: &Path) -> io::Result<LastRun> {
     }))
 }
 
-fn write(disk: &impl Disk, path: &Path, last_run: &LastRun) -> io::Result<()> {
+fn write(disk: &Disk, path: &Path, last_run: &LastRun) -> io::Result<()> {
     let content = encode(last_run);
     match crashsafe::write_file(disk, path, &[&content[..], &crc32c(&content).to_be_bytes()].concat()) {
         // A node must start with a full disk. With the old file, the next start would take it for a restored backup.

@@ -53,8 +53,8 @@ pub(crate) struct NodeIdentity {
 
 /// Determines the node id and the cluster. An existing data directory decides both. A new node searches for a cluster
 /// at the configured addresses, or creates one if there are none.
-pub(crate) async fn find<E: Env>(
-    entrance: &Entrance<E>,
+pub(crate) async fn find(
+    entrance: &Entrance,
     mut config: BrokerConfig,
     bound: &[(Listener, SocketAddr)],
 ) -> Result<NodeIdentity, StartError> {
@@ -64,7 +64,7 @@ pub(crate) async fn find<E: Env>(
     let (owner, node_id) = {
         let (disk, path) = (env.clone(), config.data_dir().to_owned());
         let read = move || -> Result<_, StartError> {
-            let node_id = LogDir::<E>::node_id_of(disk.disk(), &path)?;
+            let node_id = LogDir::node_id_of(disk.disk(), &path)?;
             let owner = Owner::of(disk.disk(), &path.join(METADATA_DIRECTORY))?;
             if owner.is_none() && node_id.is_some() {
                 check_no_partitions(disk.disk(), path)?;
@@ -117,7 +117,7 @@ pub(crate) async fn find<E: Env>(
 
 /// Checks that a data directory without metadata has no partitions. The node would otherwise create a second cluster
 /// with the id of its old one, and move all partitions aside. Blocking.
-fn check_no_partitions(disk: &impl Disk, path: PathBuf) -> Result<(), StartError> {
+fn check_no_partitions(disk: &Disk, path: PathBuf) -> Result<(), StartError> {
     let is_partition =
         |entry: &DirEntry| entry.is_dir && TopicPartition::from_folder_name(&entry.name).is_some();
     match disk.read_dir(&path) {
@@ -135,9 +135,9 @@ fn names_node(config: &BrokerConfig) -> bool {
 /// Regularly asks the other nodes to register this one, until the future is dropped. If this node has a new address,
 /// the leader of the metadata quorum cannot reach it, so it does not know the leader. Returns an error if the
 /// cluster rejects this data directory.
-pub(crate) async fn send_hellos<E: Env>(
+pub(crate) async fn send_hellos(
     config: &BrokerConfig,
-    cluster: &Cluster<E>,
+    cluster: &Cluster,
     registration: &BrokerRegistration,
 ) -> BrokerError {
     let mut reported = BTreeSet::new();
@@ -164,7 +164,7 @@ pub(crate) async fn send_hellos<E: Env>(
 
 /// Waits until a new cluster survives the loss of its first node. At first that node is the only voter; the others
 /// become voters once they have copied its log.
-pub(crate) async fn wait_for_voters<E: Env>(config: &BrokerConfig, cluster: &Cluster<E>) {
+pub(crate) async fn wait_for_voters(config: &BrokerConfig, cluster: &Cluster) {
     let addresses = addresses::configured(config).unwrap_or_default();
     let voters_needed = if addresses.len() >= VOTERS { VOTERS } else { 1 };
     let voters = || cluster.controller.members().iter().filter(|member| member.is_voter).count();
@@ -181,10 +181,10 @@ pub(crate) async fn wait_for_voters<E: Env>(config: &BrokerConfig, cluster: &Clu
 }
 
 /// Returns whether unflushed records may be lost, because the machine restarted while the broker was running.
-pub(crate) async fn has_lost_page_cache<E: Env>(
-    env: &E,
+pub(crate) async fn has_lost_page_cache(
+    env: &Env,
     config: &BrokerConfig,
-    log_dir: &LogDir<E>,
+    log_dir: &LogDir,
 ) -> Result<bool, StartError> {
     if log_dir.was_closed() {
         return Ok(false);
@@ -200,7 +200,7 @@ pub(crate) async fn has_lost_page_cache<E: Env>(
 }
 
 /// Stores the boot id of the machine.
-pub(crate) async fn remember_boot<E: Env>(env: &E, config: &BrokerConfig) -> Result<(), StartError> {
+pub(crate) async fn remember_boot(env: &Env, config: &BrokerConfig) -> Result<(), StartError> {
     let (owned_env, path) = (env.clone(), config.data_dir().join(BOOT_FILE));
     let boot_id = env.boot_id().unwrap_or_default();
     let write = move || {
@@ -216,7 +216,7 @@ fn file_error(config: &BrokerConfig, source: std::io::Error) -> StartError {
 }
 
 /// Transfers leadership to other brokers before a stop, where possible. A single broker skips this.
-pub(crate) async fn hand_over<E: Env>(cluster: &Cluster<E>, partitions: &LocalPartitions<E>) {
+pub(crate) async fn hand_over(cluster: &Cluster, partitions: &LocalPartitions) {
     let leads_any = |image: &MetadataImage| {
         let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
         partitions.any(|partition| partition.leader == cluster.node_id && partition.isr.len() > 1)

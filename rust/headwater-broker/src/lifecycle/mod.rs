@@ -8,7 +8,6 @@ mod joining;
 mod last_run;
 mod membership;
 mod node;
-mod real;
 mod recovery;
 mod scrape;
 mod slow_start;

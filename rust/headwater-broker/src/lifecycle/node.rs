@@ -36,31 +36,31 @@ use crate::startup::Startup;
 use crate::tasks::Tasks;
 
 /// The parts of a running broker.
-pub(crate) struct Node<E: Env> {
-    pub(crate) env: E,
-    pub(crate) tasks: Arc<Tasks<E>>,
+pub(crate) struct Node {
+    pub(crate) env: Env,
+    pub(crate) tasks: Arc<Tasks>,
     pub(crate) startup: Arc<Startup>,
     pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) cluster: Arc<Cluster<E>>,
-    pub(crate) replication: Arc<Replication<E>>,
-    pub(crate) roles: Arc<RoleChanges<E>>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) replication: Arc<Replication>,
+    pub(crate) roles: Arc<RoleChanges>,
     pub(crate) metrics: Metrics,
     pub(crate) listeners: Vec<Arc<SecuredListener>>,
-    pub(crate) session_expiry: Arc<SessionExpiry<E>>,
+    pub(crate) session_expiry: Arc<SessionExpiry>,
     limits: Limits,
-    quotas: Arc<QuotaUsage<E>>,
-    failed_brokers: Arc<FailedBrokers<E>>,
+    quotas: Arc<QuotaUsage>,
+    failed_brokers: Arc<FailedBrokers>,
     /// Dropped last, because it holds the lock of the data directory.
-    pub(crate) partitions: Arc<LocalPartitions<E>>,
+    pub(crate) partitions: Arc<LocalPartitions>,
 }
 
-impl<E: Env> Node<E> {
+impl Node {
     /// Opens the metadata and creates the parts. The broker is not registered yet, and has no partitions.
     pub(crate) async fn open(
-        entrance: &Entrance<E>,
+        entrance: &Entrance,
         config: BrokerConfig,
         incarnation: Uuid,
-        log_dir: LogDir<E>,
+        log_dir: LogDir,
     ) -> Result<Self, OpenError> {
         let node_id = config.node_id();
         let (env, tasks) = (entrance.tasks.env().clone(), entrance.tasks.clone());
@@ -112,7 +112,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Creates the state that serves requests, including the coordinators.
-    pub(crate) fn server(&self, local_name: Option<Arc<str>>) -> Server<E> {
+    pub(crate) fn server(&self, local_name: Option<Arc<str>>) -> Server {
         let producer_ids = Arc::new(ProducerIds::new(self.cluster.clone()));
         let context = Arc::new(CoordinatorContext {
             env: self.env.clone(),
@@ -159,7 +159,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns the parts that creating and deleting replicas needs.
-    pub(crate) fn reconcile_context(&self) -> ReconcileContext<E> {
+    pub(crate) fn reconcile_context(&self) -> ReconcileContext {
         ReconcileContext {
             env: self.env.clone(),
             config: self.config.clone(),
@@ -172,7 +172,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns the parts that replication needs.
-    pub(crate) fn replication_context(&self) -> ReplicationContext<E> {
+    pub(crate) fn replication_context(&self) -> ReplicationContext {
         ReplicationContext {
             env: self.env.clone(),
             tasks: self.tasks.clone(),
@@ -184,12 +184,12 @@ impl<E: Env> Node<E> {
         }
     }
 
-    fn throttle(&self, setting: &'static str) -> Throttle<E> {
+    fn throttle(&self, setting: &'static str) -> Throttle {
         Throttle::new(self.env.clone(), self.config.clone(), self.cluster.clone(), setting)
     }
 
     /// Returns the task that keeps the session of the broker.
-    pub(crate) fn heartbeats(&self) -> Heartbeats<E> {
+    pub(crate) fn heartbeats(&self) -> Heartbeats {
         Heartbeats {
             env: self.env.clone(),
             tasks: self.tasks.clone(),

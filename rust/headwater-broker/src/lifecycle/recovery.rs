@@ -19,7 +19,7 @@ use headwater_controller::{
     BrokerImage, Endpoint, JoinError, JoiningNode, METADATA_DIRECTORY, METADATA_LEVEL_MAX, Membership,
     MetadataImage, OpenError, Owner, Standing, Survivor,
 };
-use headwater_env::{DirLock, Disk, Env, LockError};
+use headwater_env::{DirLock, Env, LockError};
 use headwater_log::{LOCK_FILE, OpenDirError};
 use headwater_record::Uuid;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -79,19 +79,19 @@ pub enum RecoveryError {
 }
 
 /// A stopped node from which a lost metadata quorum can be recovered. Its data directory is locked.
-pub struct Recovery<E: Env> {
-    env: E,
+pub struct Recovery {
+    env: Env,
     survivor: Survivor,
     security: Arc<BetweenNodes>,
     _lock: DirLock,
 }
 
-impl<E: Env> Recovery<E> {
+impl Recovery {
     /// Reads the metadata in the data directory of `config`, whose security settings are used to ask the other nodes.
     ///
     /// # Errors
     /// Returns a [`RecoveryError`] if the node is running, or has no usable metadata.
-    pub async fn open(env: E, config: &BrokerConfig) -> Result<Recovery<E>, RecoveryError> {
+    pub async fn open(env: Env, config: &BrokerConfig) -> Result<Recovery, RecoveryError> {
         let (data_dir, security) = (config.data_dir(), Security::load(&env, config).await?.between_nodes);
         let no_member = || RecoveryError::NoMember(data_dir.to_owned());
         let lock = match lock(&env, data_dir).await {
@@ -169,19 +169,19 @@ impl<E: Env> Recovery<E> {
     }
 }
 
-async fn lock<E: Env>(env: &E, data_dir: &Path) -> Result<DirLock, LockError> {
+async fn lock(env: &Env, data_dir: &Path) -> Result<DirLock, LockError> {
     let (owned_env, path) = (env.clone(), data_dir.join(LOCK_FILE));
     env.blocking(move || owned_env.disk().lock(&path)).await
 }
 
 /// Asks other nodes for their standing. It does not name this node, or they would probe it after every question.
-struct Asker<E: Env> {
-    peers: Peers<E>,
+struct Asker {
+    peers: Peers,
     _disconnect_on_drop: DropGuard,
 }
 
-impl<E: Env> Asker<E> {
-    fn new(env: &E, cluster_id: Uuid, security: Arc<BetweenNodes>) -> Asker<E> {
+impl Asker {
+    fn new(env: &Env, cluster_id: Uuid, security: Arc<BetweenNodes>) -> Asker {
         let (sender, stop) =
             (Sender { cluster_id, node_id: -1, incarnation: Uuid::ZERO }, CancellationToken::new());
         Asker {
@@ -228,14 +228,14 @@ impl<E: Env> Asker<E> {
 }
 
 /// Finds out whether the quorum was recovered without this node.
-pub(crate) struct RecoveryWatch<E: Env> {
+pub(crate) struct RecoveryWatch {
     config: Arc<BrokerConfig>,
-    cluster: Arc<Cluster<E>>,
-    asker: Asker<E>,
+    cluster: Arc<Cluster>,
+    asker: Asker,
 }
 
-impl<E: Env> RecoveryWatch<E> {
-    pub(crate) fn new(env: &E, config: Arc<BrokerConfig>, cluster: Arc<Cluster<E>>) -> RecoveryWatch<E> {
+impl RecoveryWatch {
+    pub(crate) fn new(env: &Env, config: Arc<BrokerConfig>, cluster: Arc<Cluster>) -> RecoveryWatch {
         let asker = Asker::new(env, cluster.cluster_id, cluster.peers.security());
         RecoveryWatch { config, cluster, asker }
     }
@@ -259,7 +259,7 @@ impl<E: Env> RecoveryWatch<E> {
     }
 
     /// Stops the broker if the quorum was recovered. Sends nothing while the cluster is healthy.
-    pub(crate) async fn while_running(self, tasks: Arc<Tasks<E>>, session_expiry: Arc<SessionExpiry<E>>) {
+    pub(crate) async fn while_running(self, tasks: Arc<Tasks>, session_expiry: Arc<SessionExpiry>) {
         let mut images = self.cluster.controller.watch();
         while images.wait_for(|image| image.brokers.len() > 1).await.is_ok() {
             tokio::time::sleep(ASK_INTERVAL).await;
@@ -312,8 +312,8 @@ impl<E: Env> RecoveryWatch<E> {
 }
 
 /// Replaces the metadata of a stopped node that has joined a new quorum.
-pub(crate) async fn replace_metadata<E: Env>(
-    env: &E,
+pub(crate) async fn replace_metadata(
+    env: &Env,
     data_dir: &Path,
     membership: Membership,
 ) -> Result<(), StartError> {

@@ -7,8 +7,8 @@
 use std::pin::Pin;
 
 use headwater_controller::{NO_LEADER, PartitionImage};
-use headwater_env::real::{ProcessUsage, RealEnv};
-use headwater_env::{Disk, Env, descriptors};
+use headwater_env::descriptors;
+use headwater_env::real::ProcessUsage;
 use headwater_protocol::ApiKey;
 
 use super::broker::BrokerHandle;
@@ -16,7 +16,7 @@ use super::node::Node;
 use crate::metrics::{Exposition, TopicMetrics, label};
 use crate::partition::{Partition, Slot};
 
-impl BrokerHandle<RealEnv> {
+impl BrokerHandle {
     /// Returns the metrics of this node in the text format of Prometheus, ending in `# EOF`. Blocking, but asks no
     /// other node.
     pub fn scrape(&self) -> String {
@@ -53,11 +53,11 @@ fn partition_labels(topic: &str, index: i32) -> String {
     format!("topic=\"{topic}\",partition=\"{index}\"")
 }
 
-fn replica_labels(replica: &Partition<RealEnv>) -> String {
+fn replica_labels(replica: &Partition) -> String {
     partition_labels(&replica.id().topic, replica.id().partition)
 }
 
-fn topics(node: &Node<RealEnv>, out: &mut Exposition) {
+fn topics(node: &Node, out: &mut Exposition) {
     let table = node.partitions.table_owned();
     let replicas = table.topics().filter_map(|topic| topic.online().next());
     let topics: Vec<_> = replicas.map(|one| (label("topic", &one.id().topic), one.topic_metrics())).collect();
@@ -74,7 +74,7 @@ fn topics(node: &Node<RealEnv>, out: &mut Exposition) {
     add("failedfetchrequests", "Reads that have failed", |topic| topic.fetches_failed.get());
 }
 
-fn led_partitions(node: &Node<RealEnv>, out: &mut Exposition) {
+fn led_partitions(node: &Node, out: &mut Exposition) {
     let image = node.cluster.controller.image();
     let (mut led, mut under_replicated) = (Vec::new(), 0);
     for topic in image.topics.iter() {
@@ -109,7 +109,7 @@ fn led_partitions(node: &Node<RealEnv>, out: &mut Exposition) {
     add("isrexpands_total", "Times that replicas joined an ISR", node.metrics.isr_expands.get());
 }
 
-fn replicas(node: &Node<RealEnv>, out: &mut Exposition) {
+fn replicas(node: &Node, out: &mut Exposition) {
     let (table, log_dir) = (node.partitions.table_owned(), &node.partitions.log_dir);
     let online = table.topics().flat_map(|topic| topic.online());
     let sizes = online.map(|replica| (replica_labels(replica), replica.log().size()));
@@ -126,7 +126,7 @@ fn replicas(node: &Node<RealEnv>, out: &mut Exposition) {
 }
 
 /// Reads the logs instead of the coordinators, which do not know a hanging transaction.
-fn transactions(node: &Node<RealEnv>, out: &mut Exposition) {
+fn transactions(node: &Node, out: &mut Exposition) {
     let (table, now_ms) = (node.partitions.table_owned(), node.env.wall_ms());
     let mut ages = Vec::new();
     for replica in table.topics().flat_map(|topic| topic.online()) {
@@ -147,7 +147,7 @@ fn transactions(node: &Node<RealEnv>, out: &mut Exposition) {
     );
 }
 
-fn quorum(node: &Node<RealEnv>, out: &mut Exposition) {
+fn quorum(node: &Node, out: &mut Exposition) {
     let (controller, node_id) = (&node.cluster.controller, node.cluster.node_id);
     let (image, voters) = (controller.image(), node.cluster.voters());
     // A node that is cut off still remembers the last leader.
@@ -177,7 +177,7 @@ fn quorum(node: &Node<RealEnv>, out: &mut Exposition) {
     out.family("headwater_node_info", "The identity of this node", [(identity, 1)]);
 }
 
-fn latencies(node: &Node<RealEnv>, out: &mut Exposition) {
+fn latencies(node: &Node, out: &mut Exposition) {
     let all = ApiKey::ALL.iter().map(|api| (label("api", api.name()), node.metrics.request_latencies(*api)));
     let used = all.filter(|(_, latencies)| latencies.count() > 0);
     out.histograms("headwater_request_duration_seconds", "Time until a response is ready", used);
@@ -185,7 +185,7 @@ fn latencies(node: &Node<RealEnv>, out: &mut Exposition) {
     out.histograms("headwater_flush_duration_seconds", "Time to make new records durable", flushes);
 }
 
-fn resources(node: &Node<RealEnv>, out: &mut Exposition) {
+fn resources(node: &Node, out: &mut Exposition) {
     if let Ok(space) = node.env.disk().space(node.partitions.log_dir.path()) {
         out.single("headwater_disk_size_bytes", "Size of the data directory's disk", space.total);
         out.single("headwater_disk_free_bytes", "Free space for the data directory", space.usable);

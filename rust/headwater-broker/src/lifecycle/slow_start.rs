@@ -3,8 +3,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use headwater_env::Env;
-
 use crate::cluster::Cluster;
 use crate::network::Entrance;
 
@@ -15,7 +13,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The recovery of the logs can take minutes. A registered node has current metadata, in which it is fenced, so its
 /// answers send clients to the other brokers. A node that `is_new` keeps holding them: they would create topics before
 /// the cluster is complete.
-pub(super) async fn assist<E: Env>(cluster: &Cluster<E>, entrance: &Entrance<E>, is_new: bool) -> Infallible {
+pub(super) async fn assist(cluster: &Cluster, entrance: &Entrance, is_new: bool) -> Infallible {
     let mut was_registered = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -30,7 +28,7 @@ pub(super) async fn assist<E: Env>(cluster: &Cluster<E>, entrance: &Entrance<E>,
     }
 }
 
-fn missing_quorum<E: Env>(cluster: &Cluster<E>) -> String {
+fn missing_quorum(cluster: &Cluster) -> String {
     let voters: Vec<String> = cluster.voters().iter().map(i32::to_string).collect();
     if voters.is_empty() {
         return "the leader of the metadata quorum has not contacted this node, and must be able to reach its \

@@ -12,7 +12,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_env::time::sleep_until_some;
 use headwater_protocol::ApiKey;
 use tokio_util::sync::CancellationToken;
@@ -29,8 +28,8 @@ const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// A connection that has just been accepted.
-pub(super) struct Arrival<E: Env> {
-    entrance: Arc<Entrance<E>>,
+pub(super) struct Arrival {
+    entrance: Arc<Entrance>,
     context: Arc<ConnectionContext>,
     /// Whether the connection uses one of the last file descriptors, which are kept for nodes.
     has_last_descriptor: bool,
@@ -42,13 +41,13 @@ pub(super) struct Arrival<E: Env> {
     newcomer: Option<Newcomer>,
 }
 
-impl<E: Env> Arrival<E> {
+impl Arrival {
     /// Counts a new connection. `newcomers` is `None` for connections that have no listener.
     ///
     /// # Errors
     /// If it must be closed at once.
     pub(super) fn new(
-        entrance: &Arc<Entrance<E>>,
+        entrance: &Arc<Entrance>,
         context: ConnectionContext,
         newcomers: Option<&Arc<Newcomers>>,
         has_last_descriptor: bool,
@@ -90,7 +89,7 @@ impl<E: Env> Arrival<E> {
     }
 
     /// Serves the connection until it ends. `open` returns its transport, and the user of the client's certificate.
-    pub(super) async fn serve<T: Transport<E>>(
+    pub(super) async fn serve<T: Transport>(
         mut self,
         open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
     ) -> Result<(), ConnectionError> {
@@ -114,10 +113,10 @@ impl<E: Env> Arrival<E> {
     }
 
     /// Returns `None` if the connection ends before its first request.
-    async fn admit<T: Transport<E>>(
+    async fn admit<T: Transport>(
         &mut self,
         open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
-    ) -> Result<Option<(Admission<E>, T, CancellationToken)>, ConnectionError> {
+    ) -> Result<Option<(Admission, T, CancellationToken)>, ConnectionError> {
         self.wait_for_rate().await;
         let (entrance, context) = (self.entrance.clone(), self.context.clone());
         let Some(mut transport) = login::authenticate(&entrance, &context, open).await? else {
@@ -156,7 +155,7 @@ impl<E: Env> Arrival<E> {
 }
 
 /// Returns the token that ends the connection of a client.
-fn stop_token<E: Env>(server: &Server<E>, peer: PeerAddress) -> CancellationToken {
+fn stop_token(server: &Server, peer: PeerAddress) -> CancellationToken {
     match peer {
         PeerAddress::Tcp(_) => server.tcp_clients.stop_token(),
         PeerAddress::Local | PeerAddress::Memory => server.tasks.stop.clone(),

@@ -14,7 +14,6 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_env::time::sleep_until_some;
 use tokio_util::sync::CancellationToken;
@@ -28,10 +27,10 @@ use crate::server::Server;
 ///
 /// `first` is a request that was already read. `client_stop` closes the connection unless it comes from another node or
 /// a monitor. The stop of the broker must cancel it.
-pub(super) async fn run<E: Env>(
-    server: &Arc<Server<E>>,
+pub(super) async fn run(
+    server: &Arc<Server>,
     context: &Arc<ConnectionContext>,
-    transport: impl Transport<E>,
+    transport: impl Transport,
     first: Option<Frame>,
     client_stop: CancellationToken,
 ) -> Result<(), ConnectionError> {
@@ -55,10 +54,10 @@ pub(super) async fn run<E: Env>(
 }
 
 /// Reads requests and writes replies until the client disconnects or is idle for too long.
-async fn exchange<E: Env>(
-    server: &Server<E>,
-    requests: &Mutex<Requests<E>>,
-    mut transport: impl Transport<E>,
+async fn exchange(
+    server: &Server,
+    requests: &Mutex<Requests>,
+    mut transport: impl Transport,
     mut received: Option<Frame>,
 ) -> Result<(), ConnectionError> {
     loop {
@@ -91,10 +90,10 @@ async fn exchange<E: Env>(
 }
 
 /// Starts the request of `first`, and then those that the transport has already received, as far as the limits allow.
-fn start_received<E: Env>(
-    requests: &mut Requests<E>,
+fn start_received(
+    requests: &mut Requests,
     first: Option<Frame>,
-    transport: &mut impl Transport<E>,
+    transport: &mut impl Transport,
     task: &mut Context<'_>,
 ) -> Result<(), ConnectionError> {
     if let Some(frame) = first {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_env::time::Backoff;
 
 use crate::server::Server;
@@ -19,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const REJECTION: Duration = Duration::from_secs(1);
 
 /// Disconnects clients repeatedly while this broker is isolated, so that they look for the leaders on other brokers.
-pub(crate) async fn disconnect_clients<E: Env>(server: Arc<Server<E>>) {
+pub(crate) async fn disconnect_clients(server: Arc<Server>) {
     let work = async {
         loop {
             server.session_expiry.isolation_changed(false).await;

@@ -26,15 +26,15 @@ use crate::server::Server;
 const LISTS_BYTES_MAX: usize = 8 << 20;
 
 /// The reply to a request, or the error that closes the connection.
-pub(super) type Outcome<E> = Result<Reply<E>, ConnectionError>;
+pub(super) type Outcome = Result<Reply, ConnectionError>;
 
 /// Returns a future that decodes the header and runs the handler. Nothing runs before the first poll.
-pub(super) fn begin<E: Env>(
-    server: &Arc<Server<E>>,
+pub(super) fn begin(
+    server: &Arc<Server>,
     connection: &Arc<ConnectionContext>,
     frame: Frame,
     order: Order,
-) -> Pin<Box<dyn Future<Output = Outcome<E>> + Send>> {
+) -> Pin<Box<dyn Future<Output = Outcome> + Send>> {
     let (server, connection) = (server.clone(), connection.clone());
     Box::pin(guard(handle(server, connection, frame, order)))
 }
@@ -50,12 +50,12 @@ async fn guard<T>(
     }
 }
 
-async fn handle<E: Env>(
-    server: Arc<Server<E>>,
+async fn handle(
+    server: Arc<Server>,
     connection: Arc<ConnectionContext>,
     frame: Frame,
     order: Order,
-) -> Result<Reply<E>, HandlerError> {
+) -> Result<Reply, HandlerError> {
     let HeaderStart { key, version } = peek(&frame.bytes)?;
     let api_key =
         ApiKey::from_i16(key).ok_or(HandlerError::Disconnect("the request has an unknown API key"))?;
@@ -72,7 +72,7 @@ async fn handle<E: Env>(
         let (call, reader) = open(&server, connection, &[], frame, order)?;
         return handlers::reject_produce(&call, reader);
     }
-    let row = handlers::row::<E>(api_key).ok_or(HandlerError::Disconnect("this API is not supported"))?;
+    let row = handlers::row(api_key).ok_or(HandlerError::Disconnect("this API is not supported"))?;
     if !(row.min..=row.max).contains(&version) {
         return handlers::unsupported_version(api_key, &frame.bytes);
     }
@@ -95,7 +95,7 @@ fn is_exempt(RequestContext { connection, api_key, access, .. }: &RequestContext
 }
 
 /// Fails if the client must log in again before it can send this request (KIP-368).
-fn check_session(env: &impl Env, session: &Session, api_key: ApiKey) -> Result<(), HandlerError> {
+fn check_session(env: &Env, session: &Session, api_key: ApiKey) -> Result<(), HandlerError> {
     let is_login = matches!(api_key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
     if session.has_failed() || (!is_login && session.has_expired(env)) {
         return Err(HandlerError::Disconnect(
@@ -126,7 +126,7 @@ fn is_provisional(connection: &ConnectionContext) -> bool {
 }
 
 /// Fails if the broker does not serve Kafka requests on this connection now.
-fn check_serving<E: Env>(server: &Server<E>, connection: &ConnectionContext) -> Result<(), HandlerError> {
+fn check_serving(server: &Server, connection: &ConnectionContext) -> Result<(), HandlerError> {
     if !server.is_ready.load(Ordering::Acquire) || is_provisional(connection) {
         return Err(HandlerError::NotRunning);
     }
@@ -138,8 +138,8 @@ fn check_serving<E: Env>(server: &Server<E>, connection: &ConnectionContext) -> 
 }
 
 /// Decodes the request header and returns the arguments for the handler.
-fn open<E: Env>(
-    server: &Server<E>,
+fn open(
+    server: &Server,
     connection: Arc<ConnectionContext>,
     needs: &'static [(Operation, ResourceKind)],
     frame: Frame,

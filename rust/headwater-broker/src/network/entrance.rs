@@ -47,8 +47,8 @@ const HOLD_AFTER_START: Duration = Duration::from_secs(30);
 const HOLD_MIN: Duration = Duration::from_secs(5);
 
 /// What the listeners need from the moment that they are bound, when the other parts of the node do not exist yet.
-pub(crate) struct Entrance<E: Env> {
-    pub(crate) tasks: Arc<Tasks<E>>,
+pub(crate) struct Entrance {
+    pub(crate) tasks: Arc<Tasks>,
     pub(crate) startup: Arc<Startup>,
     pub(crate) security: Security,
     /// The limits of clients.
@@ -59,7 +59,7 @@ pub(crate) struct Entrance<E: Env> {
     pub(super) login_timeout: Duration,
     pub(super) newcomers_max: usize,
     pub(super) clients: Arc<Clients>,
-    pub(crate) quotas: Arc<QuotaUsage<E>>,
+    pub(crate) quotas: Arc<QuotaUsage>,
     pub(crate) metrics: Metrics,
     /// Lacks the node id, which the server has.
     config: BrokerConfig,
@@ -67,19 +67,19 @@ pub(crate) struct Entrance<E: Env> {
     /// The answer to other nodes while this one searches for a cluster.
     hello: Mutex<Option<Hello>>,
     /// `None` until the metadata is open. Also notifies when the server begins to serve clients.
-    server: watch::Sender<Option<Arc<Server<E>>>>,
+    server: watch::Sender<Option<Arc<Server>>>,
 }
 
 /// A connection's way to the server.
-pub(super) struct Admission<E: Env> {
-    pub(super) server: Arc<Server<E>>,
+pub(super) struct Admission {
+    pub(super) server: Arc<Server>,
     /// A request that has been read but not answered.
     pub(super) first: Option<Frame>,
 }
 
-impl<E: Env> Entrance<E> {
+impl Entrance {
     /// Creates the entrance of a node that begins to start.
-    pub(crate) fn new(env: E, config: &BrokerConfig, security: Security) -> Self {
+    pub(crate) fn new(env: Env, config: &BrokerConfig, security: Security) -> Self {
         Entrance {
             began: env.now(),
             quotas: Arc::new(QuotaUsage::new(env.clone(), config)),
@@ -105,7 +105,7 @@ impl<E: Env> Entrance<E> {
     }
 
     /// Passes the connections of nodes and monitors to `server` from now on.
-    pub(crate) fn open_to_nodes(&self, server: Arc<Server<E>>) {
+    pub(crate) fn open_to_nodes(&self, server: Arc<Server>) {
         self.server.send_replace(Some(server));
     }
 
@@ -117,7 +117,7 @@ impl<E: Env> Entrance<E> {
     }
 
     /// Returns the server, once the metadata is open.
-    pub(crate) fn server(&self) -> Option<Arc<Server<E>>> {
+    pub(crate) fn server(&self) -> Option<Arc<Server>> {
         self.server.borrow().clone()
     }
 
@@ -139,7 +139,7 @@ impl<E: Env> Entrance<E> {
     }
 
     /// Returns what a new transport needs.
-    pub(super) fn transport_parts(&self) -> (E, Limits, Metrics) {
+    pub(super) fn transport_parts(&self) -> (Env, Limits, Metrics) {
         (self.tasks.env().clone(), self.limits.clone(), self.metrics.clone())
     }
 
@@ -174,8 +174,8 @@ impl<E: Env> Entrance<E> {
     pub(super) async fn admit(
         &self,
         connection: &Arc<ConnectionContext>,
-        transport: &mut impl Transport<E>,
-    ) -> Result<Option<Admission<E>>, ConnectionError> {
+        transport: &mut impl Transport,
+    ) -> Result<Option<Admission>, ConnectionError> {
         loop {
             let received = tokio::select! { biased;
                 server = self.server_for(true) => return Ok(Some(Admission { server, first: None })),
@@ -200,7 +200,7 @@ impl<E: Env> Entrance<E> {
     }
 
     /// Waits until there is a server, and for a client until it serves clients.
-    async fn server_for(&self, is_client: bool) -> Arc<Server<E>> {
+    async fn server_for(&self, is_client: bool) -> Arc<Server> {
         let mut servers = self.server.subscribe();
         loop {
             let server = servers.borrow_and_update().clone();
@@ -216,7 +216,7 @@ impl<E: Env> Entrance<E> {
         &self,
         connection: &Arc<ConnectionContext>,
         request: &Frame,
-    ) -> Result<Reply<E>, HandlerError> {
+    ) -> Result<Reply, HandlerError> {
         let header = RequestHeader::decode(&mut Reader::new(request.bytes.clone()))?;
         if !connection.is_allowed(&Access::default(), Operation::Describe, Resource::Cluster) {
             return Err(HandlerError::NotRunning);
@@ -227,11 +227,11 @@ impl<E: Env> Entrance<E> {
     }
 }
 
-fn answer_hello<E: Env>(
+fn answer_hello(
     connection: &Arc<ConnectionContext>,
     request: &Frame,
     hello: &Hello,
-) -> Result<Reply<E>, HandlerError> {
+) -> Result<Reply, HandlerError> {
     let (header, request): (RequestHeader, PeerRequest) = frame::decode_request(request.bytes.clone())?;
     if let Err(remedy) = connection.authorize_node(&Access::default()) {
         return Reply::to(&header, &denial(remedy));

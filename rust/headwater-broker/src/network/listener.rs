@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::descriptors;
 use headwater_env::net::{self, LocalListener, MemoryConnection, MemoryListener, SendFileError};
-use headwater_env::{Env, descriptors};
 use headwater_protocol::FrameError;
 
 use super::arrival::Arrival;
@@ -29,8 +29,8 @@ const TLS_HANDSHAKE: usize = 0x1603;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Accepts TCP or simulated network connections until the broker stops.
-pub(crate) async fn accept_tcp<E: Env>(
-    entrance: Arc<Entrance<E>>,
+pub(crate) async fn accept_tcp(
+    entrance: Arc<Entrance>,
     listener: Arc<SecuredListener>,
     socket: net::Listener,
 ) {
@@ -82,11 +82,7 @@ pub(crate) async fn accept_tcp<E: Env>(
 }
 
 /// Accepts connections of the same user's processes on this machine until the broker stops.
-pub(crate) async fn accept_local<E: Env>(
-    entrance: Arc<Entrance<E>>,
-    name: Arc<str>,
-    listener: LocalListener,
-) {
+pub(crate) async fn accept_local(entrance: Arc<Entrance>, name: Arc<str>, listener: LocalListener) {
     loop {
         let accepted = tokio::select! { biased;
             () = entrance.tasks.stop.cancelled() => return,
@@ -116,11 +112,7 @@ pub(crate) async fn accept_local<E: Env>(
 }
 
 /// Accepts connections from within the process until the broker stops.
-pub(crate) async fn accept_memory<E: Env>(
-    entrance: Arc<Entrance<E>>,
-    name: Arc<str>,
-    mut listener: MemoryListener,
-) {
+pub(crate) async fn accept_memory(entrance: Arc<Entrance>, name: Arc<str>, mut listener: MemoryListener) {
     loop {
         let accepted: Option<MemoryConnection> = tokio::select! { biased;
             () = entrance.tasks.stop.cancelled() => return,
@@ -148,8 +140,8 @@ fn opened<T>(transport: T) -> impl Future<Output = Result<(T, Option<String>), C
 }
 
 /// Starts the task of a connection, or closes it if there is no room; see [`Arrival`].
-fn serve<E: Env, T: Transport<E> + 'static>(
-    entrance: &Arc<Entrance<E>>,
+fn serve<T: Transport + 'static>(
+    entrance: &Arc<Entrance>,
     context: ConnectionContext,
     (newcomers, has_last_descriptor): (Option<&Arc<Newcomers>>, bool),
     open: impl Future<Output = Result<(T, Option<String>), ConnectionError>> + Send + 'static,

@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use headwater_env::Env;
 use headwater_env::net::{LocalStream, ReadOnlyFile, is_cached};
-use headwater_env::{DiskFile, Env};
 use headwater_protocol::local_response::{BYTES_PART, FILE_RANGE_PART};
 use tokio::io::AsyncWriteExt;
 
@@ -28,8 +28,8 @@ const DIRECT_READ_BYTES_MIN: usize = 32 * 1024;
 const PENDING_BYTES_MAX: usize = 256 * 1024;
 
 /// A connection of a client on the same machine.
-pub(super) struct LocalTransport<E: Env> {
-    env: E,
+pub(super) struct LocalTransport {
+    env: Env,
     stream: LocalStream,
     inbound: Inbound,
     outbound: Outbound,
@@ -44,9 +44,9 @@ struct Outbound {
     bytes: usize,
 }
 
-impl<E: Env> LocalTransport<E> {
+impl LocalTransport {
     /// Creates a transport over `stream`.
-    pub(super) fn new(env: E, stream: LocalStream, limits: Limits, metrics: Metrics) -> LocalTransport<E> {
+    pub(super) fn new(env: Env, stream: LocalStream, limits: Limits, metrics: Metrics) -> LocalTransport {
         let inbound = Inbound::new(limits.clone(), metrics.clone());
         LocalTransport { env, stream, inbound, outbound: Outbound::default(), limits, metrics }
     }
@@ -63,7 +63,7 @@ impl<E: Env> LocalTransport<E> {
     }
 
     /// Passes a range as a file descriptor. Returns false if the system rejects the descriptor; nothing was sent then.
-    async fn pass_descriptor(&mut self, file: &ReadOnlyFile, range: &FileRange<E>) -> io::Result<bool> {
+    async fn pass_descriptor(&mut self, file: &ReadOnlyFile, range: &FileRange) -> io::Result<bool> {
         self.flush().await?;
         let mut part = part(FILE_RANGE_PART, range.length)?;
         part.put_u64(range.position);
@@ -82,11 +82,10 @@ impl<E: Env> LocalTransport<E> {
     }
 
     /// Writes a range in pieces. Pieces that are not in the page cache are read on the blocking pool.
-    async fn copy(&mut self, mut range: FileRange<E>) -> io::Result<()> {
+    async fn copy(&mut self, mut range: FileRange) -> io::Result<()> {
         while range.length > 0 {
             let length = range.length.min(PENDING_BYTES_MAX);
-            let piece: FileRange<E> =
-                FileRange { file: range.file.clone(), position: range.position, length };
+            let piece: FileRange = FileRange { file: range.file.clone(), position: range.position, length };
             let is_cold = range.file.raw_fd().is_some_and(|file| !is_cached(file, range.position, length));
             let bytes =
                 if is_cold { self.env.blocking(move || piece.read_now()).await } else { piece.read_now() };
@@ -105,7 +104,7 @@ impl Outbound {
     }
 }
 
-impl<E: Env> Transport<E> for LocalTransport<E> {
+impl Transport for LocalTransport {
     fn set_limits(&mut self, limits: &Limits) {
         self.inbound.set_limits(limits);
     }
@@ -118,7 +117,7 @@ impl<E: Env> Transport<E> for LocalTransport<E> {
         self.inbound.receive(&mut self.stream).await
     }
 
-    async fn send(&mut self, replies: Vec<Vec<Chunk<E>>>) -> Result<(), ConnectionError> {
+    async fn send(&mut self, replies: Vec<Vec<Chunk>>) -> Result<(), ConnectionError> {
         for chunks in replies {
             self.outbound.push(length_prefix(&chunks)?);
             for chunk in chunks {
@@ -142,7 +141,7 @@ impl<E: Env> Transport<E> for LocalTransport<E> {
 }
 
 /// Reopens the file of a range read-only, if the range is large enough to be passed. Returns `None` if that fails.
-fn file_to_pass<E: Env>(range: &FileRange<E>) -> Option<ReadOnlyFile> {
+fn file_to_pass(range: &FileRange) -> Option<ReadOnlyFile> {
     if range.length < DIRECT_READ_BYTES_MIN {
         return None;
     }
@@ -171,24 +170,23 @@ mod tests {
     use std::time::Duration;
 
     use headwater_env::net::{connect_local, listen_local};
-    use headwater_env::real::RealEnv;
-    use headwater_env::{Disk, OpenMode};
+    use headwater_env::{Env, OpenMode};
     use tokio::io::AsyncReadExt;
 
     use super::*;
     use crate::config::BrokerConfig;
 
-    async fn connected(test: &str) -> (LocalTransport<RealEnv>, LocalStream) {
+    async fn connected(test: &str) -> (LocalTransport, LocalStream) {
         let name = format!("headwater-test-{}-{test}", std::process::id());
         let listener = listen_local(&name).unwrap();
         let far = connect_local(&name).unwrap();
         let near = listener.accept().await.unwrap();
         let limits = Limits::new(&BrokerConfig::new("/nowhere"));
-        (LocalTransport::new(RealEnv::new(), near, limits, Metrics::new()), far)
+        (LocalTransport::new(Env::real(), near, limits, Metrics::new()), far)
     }
 
-    fn range(directory: &tempfile::TempDir, length: usize) -> FileRange<RealEnv> {
-        let env = RealEnv::new();
+    fn range(directory: &tempfile::TempDir, length: usize) -> FileRange {
+        let env = Env::real();
         let file = env.disk().open(&directory.path().join("file"), OpenMode::Create).unwrap();
         let content: Vec<u8> = (0..length).map(|index| (index * 31 + index / 255) as u8).collect();
         file.write_all_at(&content, 0).unwrap();
@@ -202,8 +200,7 @@ mod tests {
         let (mut transport, _far) = connected("slow").await;
         let small = range(&directory, SMALL);
         let chunk = || Chunk::File(FileRange { file: small.file.clone(), position: 0, length: SMALL });
-        let replies: Vec<Vec<Chunk<RealEnv>>> =
-            (0..100).map(|_| (0..10).map(|_| chunk()).collect()).collect();
+        let replies: Vec<Vec<Chunk>> = (0..100).map(|_| (0..10).map(|_| chunk()).collect()).collect();
         tokio::time::timeout(Duration::from_millis(200), transport.send(replies)).await.unwrap_err();
         let pending: usize = transport.outbound.pending.iter().map(Bytes::len).sum();
         assert!(pending < PENDING_BYTES_MAX + SMALL + 100, "{pending} of {}", 1000 * SMALL);

@@ -3,7 +3,6 @@
 //! Until then, the connection can send only a few small requests, one at a time, and reaches no handler.
 
 use bytes::Bytes;
-use headwater_env::Env;
 use headwater_protocol::frame::decode_request;
 use headwater_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 use headwater_protocol::{ApiKey, DecodeError, Message, Reader, RequestHeader};
@@ -20,8 +19,8 @@ const REQUESTS_MAX: usize = 8;
 
 /// Opens the transport and determines the identity of the client. Returns `None` if the client has disconnected or has
 /// received an error.
-pub(super) async fn authenticate<E: Env, T: Transport<E>>(
-    entrance: &Entrance<E>,
+pub(super) async fn authenticate<T: Transport>(
+    entrance: &Entrance,
     context: &ConnectionContext,
     open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
 ) -> Result<Option<T>, ConnectionError> {
@@ -49,11 +48,11 @@ pub(super) async fn authenticate<E: Env, T: Transport<E>>(
 }
 
 /// Returns the user, or `None` if the client has disconnected or has received an error.
-async fn log_in<E: Env>(
-    entrance: &Entrance<E>,
+async fn log_in(
+    entrance: &Entrance,
     context: &ConnectionContext,
     session: &Session,
-    transport: &mut impl Transport<E>,
+    transport: &mut impl Transport,
 ) -> Result<Option<String>, ConnectionError> {
     // After version 0 of SaslHandshake, the messages of the mechanism have no header.
     let mut is_bare = false;
@@ -68,13 +67,13 @@ async fn log_in<E: Env>(
     Err(HandlerError::Disconnect("too many requests before the login").into())
 }
 
-async fn answer<E: Env>(
-    entrance: &Entrance<E>,
+async fn answer(
+    entrance: &Entrance,
     context: &ConnectionContext,
     session: &Session,
     frame: Bytes,
     is_bare: &mut bool,
-) -> HandlerResult<E> {
+) -> HandlerResult {
     let (env, users) = (entrance.tasks.env(), |user| entrance.credentials(context, user));
     if *is_bare {
         let response =
@@ -96,7 +95,7 @@ async fn answer<E: Env>(
             let image = entrance.image();
             Reply::to(
                 &header,
-                &handlers::versions_response::<E>(context, &request, header.api_version, image.as_deref()),
+                &handlers::versions_response(context, &request, header.api_version, image.as_deref()),
             )
         }
         ApiKey::SaslHandshake => {

@@ -11,8 +11,8 @@ use crate::request::reply::Chunk;
 use crate::server::limits::Limits;
 
 /// A connection of a client in the same process.
-pub(super) struct MemoryTransport<E: Env> {
-    env: E,
+pub(super) struct MemoryTransport {
+    env: Env,
     sender: MemorySender,
     receiver: MemoryReceiver,
     /// A received frame for which no memory has been reserved yet.
@@ -21,20 +21,20 @@ pub(super) struct MemoryTransport<E: Env> {
     metrics: Metrics,
 }
 
-impl<E: Env> MemoryTransport<E> {
+impl MemoryTransport {
     /// Creates a transport over `connection`.
     pub(super) fn new(
-        env: E,
+        env: Env,
         connection: MemoryConnection,
         limits: Limits,
         metrics: Metrics,
-    ) -> MemoryTransport<E> {
+    ) -> MemoryTransport {
         let (sender, receiver) = connection.split();
         MemoryTransport { env, sender, receiver, waiting: None, limits, metrics }
     }
 }
 
-impl<E: Env> Transport<E> for MemoryTransport<E> {
+impl Transport for MemoryTransport {
     fn set_limits(&mut self, limits: &Limits) {
         self.limits = limits.clone();
     }
@@ -65,7 +65,7 @@ impl<E: Env> Transport<E> for MemoryTransport<E> {
         Ok(self.waiting.take().map(|bytes| Frame { bytes, memory }))
     }
 
-    async fn send(&mut self, replies: Vec<Vec<Chunk<E>>>) -> Result<(), ConnectionError> {
+    async fn send(&mut self, replies: Vec<Vec<Chunk>>) -> Result<(), ConnectionError> {
         for chunks in replies {
             let mut frame = Vec::with_capacity(chunks.len());
             for chunk in chunks {

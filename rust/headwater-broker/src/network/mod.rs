@@ -32,7 +32,6 @@ use std::io;
 use bytes::Bytes;
 pub(crate) use disconnect::disconnect_clients;
 pub(crate) use entrance::Entrance;
-use headwater_env::Env;
 pub(crate) use listener::{accept_local, accept_memory, accept_tcp};
 
 use crate::request::memory::Reservation;
@@ -77,7 +76,7 @@ pub(crate) enum ConnectionError {
 }
 
 /// Reads frames from a connection and writes replies to it.
-pub(crate) trait Transport<E: Env>: Send {
+pub(crate) trait Transport: Send {
     /// Replaces the limits on the size and the memory of requests, from the next one on.
     fn set_limits(&mut self, limits: &Limits);
 
@@ -88,8 +87,5 @@ pub(crate) trait Transport<E: Env>: Send {
     fn receive(&mut self) -> impl Future<Output = Result<Option<Frame>, ConnectionError>> + Send;
 
     /// Sends replies, each as one frame. Not cancel-safe.
-    fn send(
-        &mut self,
-        replies: Vec<Vec<Chunk<E>>>,
-    ) -> impl Future<Output = Result<(), ConnectionError>> + Send;
+    fn send(&mut self, replies: Vec<Vec<Chunk>>) -> impl Future<Output = Result<(), ConnectionError>> + Send;
 }

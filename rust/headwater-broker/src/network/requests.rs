@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{Either, Ready, ready};
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use headwater_env::Env;
 use headwater_protocol::ApiKey;
 use tokio::time::Instant;
 
@@ -25,26 +24,26 @@ use crate::server::Server;
 const READY_REPLIES_MAX: usize = 128;
 
 /// The outcome of a request, and the bytes that it counts as in flight.
-struct Answered<E: Env> {
-    outcome: Outcome<E>,
+struct Answered {
+    outcome: Outcome,
     bytes: usize,
 }
 
-type Waiting<E> = Pin<Box<dyn Future<Output = Answered<E>> + Send>>;
+type Waiting = Pin<Box<dyn Future<Output = Answered> + Send>>;
 
 /// The requests of one connection.
-pub(super) struct Requests<E: Env> {
-    server: Arc<Server<E>>,
+pub(super) struct Requests {
+    server: Arc<Server>,
     context: Arc<ConnectionContext>,
     order: Order,
     /// A request that starts once the records that this connection wrote with acks=0 are readable.
     deferred: Option<Frame>,
     /// Requests that have started and are not answered, in arrival order.
-    pending: FuturesOrdered<Either<Ready<Answered<E>>, Waiting<E>>>,
+    pending: FuturesOrdered<Either<Ready<Answered>, Waiting>>,
     /// The size of the pending requests and their finished replies, in bytes.
     bytes_in_flight: usize,
     /// Replies that are ready to be sent, in request order.
-    outbox: Vec<Vec<Chunk<E>>>,
+    outbox: Vec<Vec<Chunk>>,
     /// The size of `outbox` in memory, in bytes.
     outbox_bytes: usize,
     muted_until: Option<Instant>,
@@ -65,8 +64,8 @@ pub(super) struct Status {
     pub(super) muted_until: Option<Instant>,
 }
 
-impl<E: Env> Requests<E> {
-    pub(super) fn new(server: Arc<Server<E>>, context: Arc<ConnectionContext>) -> Self {
+impl Requests {
+    pub(super) fn new(server: Arc<Server>, context: Arc<ConnectionContext>) -> Self {
         Requests {
             server,
             context,
@@ -142,7 +141,7 @@ impl<E: Env> Requests<E> {
     }
 
     /// Removes and returns the replies that are ready to be sent.
-    pub(super) fn take_replies(&mut self) -> Vec<Vec<Chunk<E>>> {
+    pub(super) fn take_replies(&mut self) -> Vec<Vec<Chunk>> {
         self.outbox_bytes = 0;
         std::mem::take(&mut self.outbox)
     }
@@ -153,7 +152,7 @@ impl<E: Env> Requests<E> {
         self.order.is_throttled.store(false, Ordering::Relaxed);
     }
 
-    fn queue_reply(&mut self, outcome: Outcome<E>) -> Result<(), ConnectionError> {
+    fn queue_reply(&mut self, outcome: Outcome) -> Result<(), ConnectionError> {
         let reply = outcome?;
         if let Ok(throttle_ms @ 1..) = u64::try_from(reply.throttle_ms) {
             self.muted_until = Some(self.server.env.now() + Duration::from_millis(throttle_ms));
@@ -165,8 +164,8 @@ impl<E: Env> Requests<E> {
 }
 
 /// Returns the memory that a reply uses. File ranges use none.
-fn bytes_in_memory<E: Env>(reply: &Reply<E>) -> usize {
-    let in_memory = |chunk: &Chunk<E>| match chunk {
+fn bytes_in_memory(reply: &Reply) -> usize {
+    let in_memory = |chunk: &Chunk| match chunk {
         Chunk::Bytes(bytes) => bytes.len(),
         Chunk::File(_) => 0,
     };

@@ -6,8 +6,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use headwater_env::Env;
 use headwater_env::net::{is_cached, read_ahead};
-use headwater_env::{DiskFile, Env};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::Sleep;
 
@@ -130,9 +130,9 @@ impl Inbound {
 }
 
 /// Loads a part of a range into the page cache on the blocking pool. Otherwise reading it would block a worker thread.
-pub(super) async fn warm_page_cache<E: Env>(
-    env: &E,
-    range: &FileRange<E>,
+pub(super) async fn warm_page_cache(
+    env: &Env,
+    range: &FileRange,
     position: u64,
     length: usize,
 ) -> io::Result<()> {

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::io;
 
 use bytes::Bytes;
+use headwater_env::Env;
 use headwater_env::net::{SENDFILE_BYTES_MAX, TcpStream, sendfile};
-use headwater_env::{DiskFile, Env};
 
 use super::stream::{Inbound, warm_page_cache, write_bytes};
 use super::{ConnectionError, Frame, Transport};
@@ -14,17 +14,17 @@ use crate::request::reply::{Chunk, FileRange, length_prefix};
 use crate::server::limits::Limits;
 
 /// A TCP connection.
-pub(super) struct TcpTransport<E: Env> {
-    env: E,
+pub(super) struct TcpTransport {
+    env: Env,
     stream: TcpStream,
     inbound: Inbound,
     limits: Limits,
     metrics: Metrics,
 }
 
-impl<E: Env> TcpTransport<E> {
+impl TcpTransport {
     /// Creates a transport over `stream`.
-    pub(super) fn new(env: E, stream: TcpStream, limits: Limits, metrics: Metrics) -> TcpTransport<E> {
+    pub(super) fn new(env: Env, stream: TcpStream, limits: Limits, metrics: Metrics) -> TcpTransport {
         let inbound = Inbound::new(limits.clone(), metrics.clone());
         TcpTransport { env, stream, inbound, limits, metrics }
     }
@@ -33,7 +33,7 @@ impl<E: Env> TcpTransport<E> {
         write_bytes(&mut self.stream, pending, &self.limits, &self.metrics).await
     }
 
-    async fn write_file(&mut self, range: FileRange<E>) -> Result<(), ConnectionError> {
+    async fn write_file(&mut self, range: FileRange) -> Result<(), ConnectionError> {
         let mut position = range.position;
         let mut left = range.length;
         while left > 0 {
@@ -41,7 +41,7 @@ impl<E: Env> TcpTransport<E> {
             warm_page_cache(&self.env, &range, position, turn).await?;
             let Some(file) = range.file.raw_fd() else {
                 // Files without a descriptor are copied.
-                let rest: FileRange<E> = FileRange { file: range.file, position, length: left };
+                let rest: FileRange = FileRange { file: range.file, position, length: left };
                 self.write_bytes(&mut VecDeque::from([rest.read_now()?])).await?;
                 return Ok(());
             };
@@ -54,7 +54,7 @@ impl<E: Env> TcpTransport<E> {
     }
 }
 
-impl<E: Env> Transport<E> for TcpTransport<E> {
+impl Transport for TcpTransport {
     fn set_limits(&mut self, limits: &Limits) {
         self.inbound.set_limits(limits);
     }
@@ -67,7 +67,7 @@ impl<E: Env> Transport<E> for TcpTransport<E> {
         self.inbound.receive(&mut self.stream).await
     }
 
-    async fn send(&mut self, replies: Vec<Vec<Chunk<E>>>) -> Result<(), ConnectionError> {
+    async fn send(&mut self, replies: Vec<Vec<Chunk>>) -> Result<(), ConnectionError> {
         let mut pending = VecDeque::new();
         for chunks in replies {
             pending.push_back(length_prefix(&chunks)?);

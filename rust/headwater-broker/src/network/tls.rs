@@ -2,8 +2,8 @@
 
 use std::io;
 
+use headwater_env::Env;
 use headwater_env::net::{SENDFILE_BYTES_MAX, TcpStream};
-use headwater_env::{DiskFile, Env};
 use headwater_security::{ServerTls, ServerTlsStream};
 use tokio::io::AsyncWriteExt;
 
@@ -17,8 +17,8 @@ use crate::server::limits::Limits;
 const BUFFER_BYTES: usize = 96 << 10;
 
 /// An encrypted TCP connection.
-pub(super) struct TlsTransport<E: Env> {
-    env: E,
+pub(super) struct TlsTransport {
+    env: Env,
     stream: ServerTlsStream,
     inbound: Inbound,
     limits: Limits,
@@ -40,10 +40,10 @@ impl Buffer {
     }
 }
 
-impl<E: Env> TlsTransport<E> {
+impl TlsTransport {
     /// Performs the handshake. Also returns the user of the client's certificate.
     pub(super) async fn accept(
-        env: E,
+        env: Env,
         (tls, stream): (&ServerTls, TcpStream),
         limits: Limits,
         metrics: Metrics,
@@ -67,7 +67,7 @@ impl<E: Env> TlsTransport<E> {
         Ok(())
     }
 
-    async fn add_file(&mut self, buffer: &mut Buffer, range: FileRange<E>) -> Result<(), ConnectionError> {
+    async fn add_file(&mut self, buffer: &mut Buffer, range: FileRange) -> Result<(), ConnectionError> {
         let (mut done, mut warm) = (0, 0);
         while done < range.length {
             let (position, room) = (range.position + done as u64, buffer.take(range.length - done));
@@ -95,7 +95,7 @@ impl<E: Env> TlsTransport<E> {
     }
 }
 
-impl<E: Env> Transport<E> for TlsTransport<E> {
+impl Transport for TlsTransport {
     fn set_limits(&mut self, limits: &Limits) {
         self.inbound.set_limits(limits);
     }
@@ -108,7 +108,7 @@ impl<E: Env> Transport<E> for TlsTransport<E> {
         self.inbound.receive(&mut self.stream).await
     }
 
-    async fn send(&mut self, replies: Vec<Vec<Chunk<E>>>) -> Result<(), ConnectionError> {
+    async fn send(&mut self, replies: Vec<Vec<Chunk>>) -> Result<(), ConnectionError> {
         let length =
             replies.iter().flatten().map(Chunk::length).sum::<usize>() + replies.len() * size_of::<i32>();
         let mut buffer = Buffer { bytes: vec![0; length.min(BUFFER_BYTES)], filled: 0 };

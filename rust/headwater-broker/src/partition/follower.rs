@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_log::{AppendError, EpochEnd, Progress, StorageError};
 use headwater_protocol::messages::fetch::PartitionData;
 use headwater_record::BatchHeader;
@@ -56,7 +55,7 @@ impl FollowError {
     }
 }
 
-impl<E: Env> Partition<E> {
+impl Partition {
     /// Returns the position to fetch from, if this broker follows `leader` and does not wait for a flush.
     pub(crate) fn position(&self, leader: i32) -> Option<Position> {
         let role = self.role.load();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use headwater_controller::Controller;
-use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_log::LogDir;
 use headwater_record::{TopicPartition, Uuid};
@@ -17,10 +16,10 @@ use super::{Partition, PartitionTable, Unavailable};
 use crate::metrics::TopicMetrics;
 
 /// The data directory and the current table of its partitions.
-pub(crate) struct LocalPartitions<E: Env> {
-    controller: Controller<E>,
-    pub(crate) log_dir: LogDir<E>,
-    table: ArcSwap<PartitionTable<E>>,
+pub(crate) struct LocalPartitions {
+    controller: Controller,
+    pub(crate) log_dir: LogDir,
+    table: ArcSwap<PartitionTable>,
     applied: watch::Sender<u64>,
     /// The damaged replicas of which no intact copy was found.
     beyond_repair: Mutex<BTreeSet<TopicPartition>>,
@@ -29,9 +28,9 @@ pub(crate) struct LocalPartitions<E: Env> {
     stop: CancellationToken,
 }
 
-impl<E: Env> LocalPartitions<E> {
+impl LocalPartitions {
     /// Starts with an empty table.
-    pub(crate) fn new(log_dir: LogDir<E>, controller: Controller<E>, stop: CancellationToken) -> Self {
+    pub(crate) fn new(log_dir: LogDir, controller: Controller, stop: CancellationToken) -> Self {
         LocalPartitions {
             log_dir,
             table: ArcSwap::default(),
@@ -44,17 +43,17 @@ impl<E: Env> LocalPartitions<E> {
     }
 
     /// Returns the current partition table. Load it once per request to get a consistent view.
-    pub(crate) fn table(&self) -> Guard<Arc<PartitionTable<E>>> {
+    pub(crate) fn table(&self) -> Guard<Arc<PartitionTable>> {
         self.table.load()
     }
 
     /// Returns the current partition table, for callers that keep it for long.
-    pub(crate) fn table_owned(&self) -> Arc<PartitionTable<E>> {
+    pub(crate) fn table_owned(&self) -> Arc<PartitionTable> {
         self.table.load_full()
     }
 
     /// Makes `table` the current one.
-    pub(crate) fn replace_table(&self, table: Arc<PartitionTable<E>>) {
+    pub(crate) fn replace_table(&self, table: Arc<PartitionTable>) {
         self.table.store(table);
         self.topic_metrics.lock().retain(|_, metrics| Arc::strong_count(metrics) > 1);
     }
@@ -65,7 +64,7 @@ impl<E: Env> LocalPartitions<E> {
     }
 
     /// Returns a partition that this broker leads.
-    pub(crate) fn led(&self, topic: &str, index: i32) -> Result<Arc<Partition<E>>, Unavailable> {
+    pub(crate) fn led(&self, topic: &str, index: i32) -> Result<Arc<Partition>, Unavailable> {
         self.led_in(&self.table(), topic, index)
     }
 
@@ -73,10 +72,10 @@ impl<E: Env> LocalPartitions<E> {
     /// `table` counts as `NotLeader`, which clients retry.
     pub(crate) fn led_in(
         &self,
-        table: &PartitionTable<E>,
+        table: &PartitionTable,
         topic: &str,
         index: i32,
-    ) -> Result<Arc<Partition<E>>, Unavailable> {
+    ) -> Result<Arc<Partition>, Unavailable> {
         table.partition(topic, index).cloned().map_err(|error| match error {
             Unavailable::Unknown if self.is_known(topic, index) => Unavailable::NotLeader,
             other => other,

@@ -52,14 +52,14 @@ use crate::config::TopicSettings;
 use crate::metrics::TopicMetrics;
 
 /// A replica of a partition.
-pub(crate) struct Partition<E: Env> {
-    env: E,
+pub(crate) struct Partition {
+    env: Env,
     id: TopicPartition,
     topic_id: Uuid,
     /// Shared by the replicas of the topic on this broker.
     topic_metrics: Arc<TopicMetrics>,
     node_id: i32,
-    log: Log<E>,
+    log: Log,
     settings: ArcSwap<TopicSettings>,
     role: ArcSwap<Role>,
     /// Read-locked while appending, write-locked while the role changes.
@@ -121,17 +121,17 @@ pub(crate) enum WriteError {
 #[error("the partition is no longer led by this broker")]
 pub(crate) struct Gone;
 
-impl<E: Env> Partition<E> {
+impl Partition {
     /// Creates a replica without a role. `caught_up` receives partitions with a follower that could join the ISR.
     pub(crate) fn new(
-        env: E,
+        env: Env,
         node_id: i32,
         (topic_id, topic_metrics): (Uuid, Arc<TopicMetrics>),
-        log: Log<E>,
+        log: Log,
         settings: Arc<TopicSettings>,
         caught_up: Arc<PendingPartitions>,
         lag_max: Duration,
-    ) -> Arc<Partition<E>> {
+    ) -> Arc<Partition> {
         let partition = Arc::new(Partition {
             env,
             id: log.identity().topic_partition(),
@@ -173,7 +173,7 @@ impl<E: Env> Partition<E> {
     }
 
     /// Returns the log.
-    pub(crate) fn log(&self) -> &Log<E> {
+    pub(crate) fn log(&self) -> &Log {
         &self.log
     }
 
@@ -238,7 +238,7 @@ impl<E: Env> Partition<E> {
         max_bytes: u64,
         at_least_one: bool,
         isolation: Isolation,
-    ) -> Result<Slice<E>, ReadError> {
+    ) -> Result<Slice, ReadError> {
         self.log.read(offset, max_bytes, at_least_one, isolation)
     }
 
@@ -341,9 +341,9 @@ fn durability(settings: &TopicSettings) -> Durability {
 }
 
 /// The partition as the listener of its log. The reference is weak, since the partition owns the log.
-struct Listener<E: Env>(Weak<Partition<E>>);
+struct Listener(Weak<Partition>);
 
-impl<E: Env> LogListener for Listener<E> {
+impl LogListener for Listener {
     fn log_end_changed(&self) {
         if let Some(partition) = self.0.upgrade() {
             partition.advance();

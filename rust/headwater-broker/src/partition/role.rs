@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use headwater_controller::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
-use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use headwater_log::{EpochEnd, Log};
 use tokio::sync::Notify;
@@ -37,9 +36,9 @@ impl Assignment {
 }
 
 /// A replica of a broker, and its role at one moment.
-pub struct LocalReplica<E: Env> {
+pub struct LocalReplica {
     /// The replica's log, which continues to change.
-    pub log: Log<E>,
+    pub log: Log,
     /// The latest leader epoch that the broker knows; -1 before the replica has a role.
     pub leader_epoch: i32,
     /// Whether the broker leads the partition in that epoch.
@@ -112,7 +111,7 @@ pub(super) fn hold_role(role_lock: &RwLock<()>) -> RwLockReadGuard<'_, ()> {
     role_lock.read()
 }
 
-impl<E: Env> Partition<E> {
+impl Partition {
     /// Returns the latest leader epoch that this broker knows.
     pub(crate) fn leader_epoch(&self) -> i32 {
         self.role.load().epoch
@@ -124,7 +123,7 @@ impl<E: Env> Partition<E> {
     }
 
     /// Returns the log and the current role.
-    pub(crate) fn describe(&self) -> LocalReplica<E> {
+    pub(crate) fn describe(&self) -> LocalReplica {
         let role = self.role.load();
         let is_leader = matches!(role.kind, RoleKind::Leader(_));
         LocalReplica { log: self.log.clone(), leader_epoch: role.epoch, is_leader }
@@ -245,13 +244,13 @@ impl<E: Env> Partition<E> {
     }
 
     /// Applies an event to the state of the replicas, if this broker leads.
-    pub(super) fn apply(&self, event: impl FnOnce(&Log<E>) -> Event) {
+    pub(super) fn apply(&self, event: impl FnOnce(&Log) -> Event) {
         if let RoleKind::Leader(lead) = &self.role.load().kind {
             self.apply_to(lead, event);
         }
     }
 
-    fn apply_to(&self, lead: &LeaderState, event: impl FnOnce(&Log<E>) -> Event) {
+    fn apply_to(&self, lead: &LeaderState, event: impl FnOnce(&Log) -> Event) {
         let now = self.env.now();
         let (high_watermark, leader_durable, is_isr_outdated) = {
             // Set the high watermark under the lock. Otherwise a concurrent event could set it back.
@@ -367,7 +366,7 @@ mod tests {
 
     const NODE: i32 = 1;
 
-    fn partition() -> Arc<Partition<SimEnv>> {
+    fn partition() -> Arc<Partition> {
         let env = SimEnv::new(0);
         let config = BrokerConfig::new("/data");
         let layers = Layers { broker: None, cluster: None, fixed: config.values() };
@@ -375,10 +374,11 @@ mod tests {
         let identity = LogIdentity::new("t", Uuid::ZERO, 0);
         let hints = OpenHints::default();
         let (log, _) =
-            Log::open(env.clone(), Path::new("/data/t-0"), identity, settings.log.clone(), hints).unwrap();
+            Log::open(env.clone().into(), Path::new("/data/t-0"), identity, settings.log.clone(), hints)
+                .unwrap();
         let settings = Arc::new(settings);
         Partition::new(
-            env,
+            env.into(),
             NODE,
             (Uuid::ZERO, Arc::default()),
             log,

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use headwater_env::Env;
 use headwater_record::Uuid;
 
 use super::Partition;
@@ -27,9 +26,10 @@ pub(crate) enum Unavailable {
 }
 
 /// The state of a partition on this broker.
-pub(crate) enum Slot<E: Env> {
+#[derive(Clone)]
+pub(crate) enum Slot {
     /// This broker has a working replica.
-    Online(Arc<Partition<E>>),
+    Online(Arc<Partition>),
     /// This broker should have a replica but cannot serve it. The reason was logged.
     Offline,
     /// The log of a new replica could not be created yet, for this reason. This is retried.
@@ -38,29 +38,18 @@ pub(crate) enum Slot<E: Env> {
     Elsewhere,
 }
 
-impl<E: Env> Clone for Slot<E> {
-    fn clone(&self) -> Slot<E> {
-        match self {
-            Slot::Online(partition) => Slot::Online(partition.clone()),
-            Slot::Offline => Slot::Offline,
-            Slot::Missing(reason) => Slot::Missing(reason.clone()),
-            Slot::Elsewhere => Slot::Elsewhere,
-        }
-    }
-}
-
 /// A topic and the partitions that this broker has of it.
-pub(crate) struct TopicEntry<E: Env> {
+pub(crate) struct TopicEntry {
     /// Its name.
     pub(crate) name: Arc<str>,
     /// Its id.
     pub(crate) id: Uuid,
-    pub(crate) slots: Vec<Slot<E>>,
+    pub(crate) slots: Vec<Slot>,
 }
 
-impl<E: Env> TopicEntry<E> {
+impl TopicEntry {
     /// Returns the partition with this index, if this broker leads it.
-    pub(crate) fn partition(&self, index: i32) -> Result<&Arc<Partition<E>>, Unavailable> {
+    pub(crate) fn partition(&self, index: i32) -> Result<&Arc<Partition>, Unavailable> {
         match usize::try_from(index).ok().and_then(|index| self.slots.get(index)) {
             Some(Slot::Online(partition)) if partition.is_gone() => Err(Unavailable::Offline),
             Some(Slot::Online(partition)) if partition.is_leader() => Ok(partition),
@@ -71,7 +60,7 @@ impl<E: Env> TopicEntry<E> {
     }
 
     /// Returns this broker's replica of a partition, whether it leads or follows.
-    pub(crate) fn replica(&self, index: i32) -> Option<&Arc<Partition<E>>> {
+    pub(crate) fn replica(&self, index: i32) -> Option<&Arc<Partition>> {
         match self.slots.get(usize::try_from(index).ok()?)? {
             Slot::Online(partition) => Some(partition),
             Slot::Offline | Slot::Missing(_) | Slot::Elsewhere => None,
@@ -79,7 +68,7 @@ impl<E: Env> TopicEntry<E> {
     }
 
     /// Returns the working replicas of this broker.
-    pub(crate) fn online(&self) -> impl Iterator<Item = &Arc<Partition<E>>> {
+    pub(crate) fn online(&self) -> impl Iterator<Item = &Arc<Partition>> {
         self.slots.iter().filter_map(|slot| match slot {
             Slot::Online(partition) => Some(partition),
             Slot::Offline | Slot::Missing(_) | Slot::Elsewhere => None,
@@ -88,20 +77,15 @@ impl<E: Env> TopicEntry<E> {
 }
 
 /// All partitions of this broker.
-pub(crate) struct PartitionTable<E: Env> {
-    by_name: BTreeMap<Arc<str>, Arc<TopicEntry<E>>>,
-    by_id: HashMap<Uuid, Arc<TopicEntry<E>>>,
+#[derive(Default)]
+pub(crate) struct PartitionTable {
+    by_name: BTreeMap<Arc<str>, Arc<TopicEntry>>,
+    by_id: HashMap<Uuid, Arc<TopicEntry>>,
 }
 
-impl<E: Env> Default for PartitionTable<E> {
-    fn default() -> PartitionTable<E> {
-        PartitionTable { by_name: BTreeMap::new(), by_id: HashMap::new() }
-    }
-}
-
-impl<E: Env> PartitionTable<E> {
+impl PartitionTable {
     /// Creates a table of these topics.
-    pub(crate) fn new(topics: impl IntoIterator<Item = Arc<TopicEntry<E>>>) -> PartitionTable<E> {
+    pub(crate) fn new(topics: impl IntoIterator<Item = Arc<TopicEntry>>) -> PartitionTable {
         let mut table = PartitionTable::default();
         for topic in topics {
             table.by_id.insert(topic.id, topic.clone());
@@ -119,33 +103,33 @@ impl<E: Env> PartitionTable<E> {
     }
 
     /// Returns the topic with this name.
-    pub(crate) fn topic(&self, name: &str) -> Option<&Arc<TopicEntry<E>>> {
+    pub(crate) fn topic(&self, name: &str) -> Option<&Arc<TopicEntry>> {
         self.by_name.get(name)
     }
 
     /// Returns the topic with this id.
-    pub(crate) fn topic_by_id(&self, id: Uuid) -> Option<&Arc<TopicEntry<E>>> {
+    pub(crate) fn topic_by_id(&self, id: Uuid) -> Option<&Arc<TopicEntry>> {
         self.by_id.get(&id)
     }
 
     /// Returns the topic that a request names by id. A topic that is not in the table yet counts as unknown: clients
     /// then refresh their metadata and retry.
-    pub(crate) fn find_id(&self, id: Uuid) -> Result<&Arc<TopicEntry<E>>, Unavailable> {
+    pub(crate) fn find_id(&self, id: Uuid) -> Result<&Arc<TopicEntry>, Unavailable> {
         self.topic_by_id(id).ok_or(Unavailable::UnknownId)
     }
 
     /// Returns a partition by topic name and index, if this broker leads it.
-    pub(crate) fn partition(&self, topic: &str, index: i32) -> Result<&Arc<Partition<E>>, Unavailable> {
+    pub(crate) fn partition(&self, topic: &str, index: i32) -> Result<&Arc<Partition>, Unavailable> {
         self.topic(topic).ok_or(Unavailable::Unknown)?.partition(index)
     }
 
     /// Returns this broker's replica of a partition, whether it leads or follows.
-    pub(crate) fn replica(&self, topic_id: Uuid, index: i32) -> Option<&Arc<Partition<E>>> {
+    pub(crate) fn replica(&self, topic_id: Uuid, index: i32) -> Option<&Arc<Partition>> {
         self.topic_by_id(topic_id)?.replica(index)
     }
 
     /// Returns all topics.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &Arc<TopicEntry<E>>> {
+    pub(crate) fn topics(&self) -> impl Iterator<Item = &Arc<TopicEntry>> {
         self.by_name.values()
     }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_client::{ClientConfig, Link, Runtime};
+use headwater_client::{ClientConfig, Link};
 use headwater_controller::{Answer, Endpoint, Lane, Peer, Transport, TransportError};
 use headwater_env::Env;
 use headwater_env::net::first_success;
@@ -73,17 +73,11 @@ pub(crate) struct Sender {
 }
 
 /// Connections to other nodes. Clones share them.
-pub(crate) struct Peers<E: Env>(Arc<Shared<E>>);
+#[derive(Clone)]
+pub(crate) struct Peers(Arc<Shared>);
 
-impl<E: Env> Clone for Peers<E> {
-    fn clone(&self) -> Self {
-        Peers(self.0.clone())
-    }
-}
-
-struct Shared<E: Env> {
-    env: E,
-    runtime: Runtime,
+struct Shared {
+    env: Env,
     config: ClientConfig,
     sender: Sender,
     security: Arc<BetweenNodes>,
@@ -111,20 +105,19 @@ impl Default for Slot {
     }
 }
 
-impl<E: Env> Peers<E> {
+impl Peers {
     /// Creates `Peers` without connections. Cancelling `stop` closes all connections.
     pub(crate) fn new(
-        env: E,
+        env: Env,
         sender: Sender,
         security: Arc<BetweenNodes>,
         stop: CancellationToken,
-    ) -> Peers<E> {
+    ) -> Peers {
         let config =
             ClientConfig { client_id: format!("headwater-node-{}", sender.node_id), ..Default::default() };
-        let runtime = Runtime::new(env.clone());
         let recycler = Recycler::new(FREE_BYTES_MAX);
         let (slots, down) = (Mutex::default(), Mutex::default());
-        Peers(Arc::new(Shared { env, runtime, config, sender, security, slots, down, recycler, stop }))
+        Peers(Arc::new(Shared { env, config, sender, security, slots, down, recycler, stop }))
     }
 
     /// Returns the listener and the credentials that the connections use.
@@ -177,7 +170,7 @@ impl<E: Env> Peers<E> {
     async fn open(&self, address: (&str, u16)) -> io::Result<Link> {
         let shared = &self.0;
         let config = (&shared.config, shared.security.credentials()?);
-        Link::connect(&shared.runtime, config, address, shared.recycler.clone(), &shared.stop).await
+        Link::connect(&shared.env, config, address, shared.recycler.clone(), &shared.stop).await
     }
 
     async fn exchange(&self, link: &Link, message: (Kind, Bytes), timeout: Duration) -> io::Result<Bytes> {
@@ -315,7 +308,7 @@ impl<E: Env> Peers<E> {
     }
 }
 
-impl<E: Env> Transport for Peers<E> {
+impl Transport for Peers {
     fn call(&self, peer: &Peer, lane: Lane, message: Bytes, timeout: Duration) -> Answer {
         let (peers, peer) = (self.clone(), peer.clone());
         Box::pin(async move {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
+use headwater_env::{Disk, OpenMode, crashsafe};
 use headwater_record::{Uuid, crc32c};
 
 /// The file's name in the data directory.
@@ -36,7 +36,7 @@ pub(crate) struct CreatedPartitions {
 
 impl CreatedPartitions {
     /// Reads the file of a data directory. A new directory has none.
-    pub(crate) fn load<D: Disk>(disk: &D, directory: &Path) -> io::Result<CreatedPartitions> {
+    pub(crate) fn load(disk: &Disk, directory: &Path) -> io::Result<CreatedPartitions> {
         let path = directory.join(FILE_NAME);
         if !disk.exists(&path)? {
             return Ok(CreatedPartitions { path, entries: BTreeSet::new(), all: false });
@@ -65,7 +65,7 @@ impl CreatedPartitions {
     }
 
     /// Replaces the list, and writes it durably if it has changed.
-    pub(crate) fn store<D: Disk>(&mut self, disk: &D, entries: BTreeSet<(Uuid, i32)>) -> io::Result<()> {
+    pub(crate) fn store(&mut self, disk: &Disk, entries: BTreeSet<(Uuid, i32)>) -> io::Result<()> {
         if self.entries != entries || self.all {
             crashsafe::write_file(disk, &self.path, &encode(&entries))?;
             self.entries = entries;

@@ -22,7 +22,7 @@ use headwater_controller::{
     ConfigResourceKind, LostReplica, METADATA_DIRECTORY, MetadataImage, PartitionError, PartitionImage,
     ProposeError, TopicImage, metadata_before_recovery,
 };
-use headwater_env::{Disk, Env};
+use headwater_env::Env;
 use headwater_log::{
     FoundLog, LoadedLogs, Log, LogIdentity, OpenDirError, OpenError, Placement, RecoveryReport,
 };
@@ -44,19 +44,19 @@ const CREATIONS_AT_ONCE: usize = 16;
 const CREATION_RETRY: Duration = Duration::from_secs(5);
 
 /// The parts of the broker that the task uses.
-pub(crate) struct ReconcileContext<E: Env> {
-    pub(crate) env: E,
+pub(crate) struct ReconcileContext {
+    pub(crate) env: Env,
     pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) cluster: Arc<Cluster<E>>,
-    pub(crate) partitions: Arc<LocalPartitions<E>>,
-    pub(crate) replication: Arc<Replication<E>>,
-    pub(crate) roles: Arc<RoleChanges<E>>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) partitions: Arc<LocalPartitions>,
+    pub(crate) replication: Arc<Replication>,
+    pub(crate) roles: Arc<RoleChanges>,
     pub(crate) stop: CancellationToken,
 }
 
 /// The task's state.
-pub(crate) struct Reconciler<E: Env> {
-    context: ReconcileContext<E>,
+pub(crate) struct Reconciler {
+    context: ReconcileContext,
     created: CreatedPartitions,
     /// The metadata that was last applied to the partition table.
     image: Arc<MetadataImage>,
@@ -67,10 +67,10 @@ pub(crate) struct Reconciler<E: Env> {
 
 /// Opens the logs on disk and builds the first partition table. The metadata must include the registration of this
 /// broker: older metadata may lack recent topics, and their logs would be treated as stray.
-pub(crate) async fn open_partitions<E: Env>(
-    context: ReconcileContext<E>,
+pub(crate) async fn open_partitions(
+    context: ReconcileContext,
     created: CreatedPartitions,
-) -> Result<Reconciler<E>, OpenDirError> {
+) -> Result<Reconciler, OpenDirError> {
     let image = context.cluster.controller.image();
     context
         .partitions
@@ -113,22 +113,22 @@ pub(crate) async fn open_partitions<E: Env>(
     Ok(reconciler)
 }
 
-type Logs<E> = HashMap<TopicPartition, Loaded<E>>;
+type Logs = HashMap<TopicPartition, Loaded>;
 
 /// The result of opening the log of a partition.
-enum Loaded<E: Env> {
-    Log(Log<E>),
+enum Loaded {
+    Log(Log),
     /// Records that were durable may be missing at its end.
-    Incomplete(Log<E>),
+    Incomplete(Log),
     /// The log could not be opened. If it is damaged, [`repair`](crate::repair) takes over.
     Unopened,
 }
 
-impl<E: Env> Loaded<E> {
+impl Loaded {
     fn new(
-        context: &ReconcileContext<E>,
+        context: &ReconcileContext,
         id: &TopicPartition,
-        opened: Result<(Log<E>, RecoveryReport), OpenError>,
+        opened: Result<(Log, RecoveryReport), OpenError>,
     ) -> Self {
         match opened {
             Ok((log, report)) if report.is_incomplete => Loaded::Incomplete(log),
@@ -147,7 +147,7 @@ impl<E: Env> Loaded<E> {
 }
 
 /// Reports the logs that could not be opened, and returns all results by partition.
-fn log_load_failures<E: Env>(context: &ReconcileContext<E>, loaded: LoadedLogs<E>) -> Logs<E> {
+fn log_load_failures(context: &ReconcileContext, loaded: LoadedLogs) -> Logs {
     let opened = loaded.logs.into_iter().map(|opened| (opened.0.identity().topic_partition(), Ok(opened)));
     let failed = loaded.failed.into_iter().map(|failure| (failure.topic_partition, Err(failure.error)));
     let logs =
@@ -158,14 +158,14 @@ fn log_load_failures<E: Env>(context: &ReconcileContext<E>, loaded: LoadedLogs<E
     logs
 }
 
-impl<E: Env> Reconciler<E> {
+impl Reconciler {
     /// Returns the task, which follows the metadata until the broker stops, and the way to have it replace logs.
-    pub(crate) fn start(self) -> (impl Future<Output = ()>, Replacements<E>) {
+    pub(crate) fn start(self) -> (impl Future<Output = ()>, Replacements) {
         let (sender, replacements) = mpsc::channel(1);
         (self.run(replacements), Replacements(sender))
     }
 
-    async fn run(mut self, mut replacements: mpsc::Receiver<Replacement<E>>) {
+    async fn run(mut self, mut replacements: mpsc::Receiver<Replacement>) {
         let mut images = self.context.cluster.controller.watch();
         // Outside the loop, because a busy cluster would otherwise postpone the retry forever.
         let mut retry_at = self.context.env.now() + CREATION_RETRY;
@@ -206,9 +206,9 @@ impl<E: Env> Reconciler<E> {
     }
 
     /// Returns whether a topic has partitions missing from the table, or replicas that moved to or from this broker.
-    fn assignment_changed(&self, table: &PartitionTable<E>, topic: &TopicImage) -> bool {
+    fn assignment_changed(&self, table: &PartitionTable, topic: &TopicImage) -> bool {
         let Some(entry) = table.topic_by_id(topic.id) else { return true };
-        let is_changed = |(slot, partition): (&Slot<E>, &Arc<PartitionImage>)| {
+        let is_changed = |(slot, partition): (&Slot, &Arc<PartitionImage>)| {
             // True if table and metadata disagree: the slot is elsewhere but assigned here, or here but not assigned.
             matches!(slot, Slot::Elsewhere) == partition.replicas.contains(&self.context.cluster.node_id)
         };
@@ -217,12 +217,7 @@ impl<E: Env> Reconciler<E> {
     }
 
     /// Deletes replicas of `topics` that moved away, creates newly assigned ones, and replaces the partition table.
-    async fn change_table(
-        &mut self,
-        image: &MetadataImage,
-        table: &PartitionTable<E>,
-        topics: &BTreeSet<Uuid>,
-    ) {
+    async fn change_table(&mut self, image: &MetadataImage, table: &PartitionTable, topics: &BTreeSet<Uuid>) {
         // Delete before creating, because a topic that was recreated under the same name needs the same folders. The
         // table is therefore built twice: first without the removed replicas, then with the new ones.
         let mut removed = self.leave_moved(image, table, topics).await;
@@ -260,9 +255,9 @@ impl<E: Env> Reconciler<E> {
     async fn leave_moved(
         &self,
         image: &MetadataImage,
-        table: &PartitionTable<E>,
+        table: &PartitionTable,
         topics: &BTreeSet<Uuid>,
-    ) -> Vec<Arc<Partition<E>>> {
+    ) -> Vec<Arc<Partition>> {
         let mut leaving = Vec::new();
         for topic in topics.iter().filter_map(|id| image.topics.by_id(*id)) {
             let online = table.topic_by_id(topic.id).into_iter().flat_map(|entry| entry.online());
@@ -274,7 +269,7 @@ impl<E: Env> Reconciler<E> {
         }
         // If newer metadata has already assigned the replica to this broker again, it stays.
         let leave =
-            |(partition, epoch): (Arc<Partition<E>>, i32)| partition.leave_in(epoch).then_some(partition);
+            |(partition, epoch): (Arc<Partition>, i32)| partition.leave_in(epoch).then_some(partition);
         match leaving.is_empty() {
             true => Vec::new(),
             false => self.context.env.blocking(move || leaving.into_iter().filter_map(leave).collect()).await,
@@ -282,7 +277,7 @@ impl<E: Env> Reconciler<E> {
     }
 
     /// Applies changed configs to existing replicas.
-    fn change_settings(&self, image: &MetadataImage, table: &PartitionTable<E>) {
+    fn change_settings(&self, image: &MetadataImage, table: &PartitionTable) {
         if Arc::ptr_eq(&image.configs, &self.image.configs) {
             return;
         }
@@ -304,7 +299,7 @@ impl<E: Env> Reconciler<E> {
     }
 
     /// Deletes the logs of these replicas, after replacing the partition table so that no request finds them.
-    async fn remove(&self, partitions: &[Arc<Partition<E>>], table: &Arc<PartitionTable<E>>) {
+    async fn remove(&self, partitions: &[Arc<Partition>], table: &Arc<PartitionTable>) {
         if partitions.is_empty() {
             return;
         }
@@ -325,9 +320,9 @@ impl<E: Env> Reconciler<E> {
         &self,
         image: &MetadataImage,
         topic: &TopicImage,
-        entry: Option<&Arc<TopicEntry<E>>>,
-        logs: &mut Logs<E>,
-    ) -> Arc<TopicEntry<E>> {
+        entry: Option<&Arc<TopicEntry>>,
+        logs: &mut Logs,
+    ) -> Arc<TopicEntry> {
         let settings = Arc::new(self.context.config.topic_settings(image, &topic.name));
         let mut requests = Vec::with_capacity(topic.partitions.len());
         for (index, partition) in (0..).zip(&topic.partitions) {
@@ -347,8 +342,8 @@ impl<E: Env> Reconciler<E> {
         image: &MetadataImage,
         topic: &TopicImage,
         settings: &Arc<TopicSettings>,
-        request: SlotRequest<E>,
-    ) -> Slot<E> {
+        request: SlotRequest,
+    ) -> Slot {
         match request.slot {
             Some(slot @ Slot::Online(_)) => return slot,
             _ if !request.is_ours => return Slot::Elsewhere,
@@ -452,7 +447,7 @@ impl<E: Env> Reconciler<E> {
         topic: &TopicImage,
         index: i32,
         settings: &TopicSettings,
-    ) -> Result<Log<E>, Arc<str>> {
+    ) -> Result<Log, Arc<str>> {
         let identity = LogIdentity::new(topic.name.clone(), topic.id, index);
         let (log_dir, config) = (self.context.partitions.log_dir.clone(), settings.log.clone());
         let create = move || match log_dir.create_log(identity.clone(), config.clone()) {
@@ -463,7 +458,7 @@ impl<E: Env> Reconciler<E> {
             }
             other => other,
         };
-        let created: Result<Log<E>, OpenError> = self.context.env.blocking(create).await;
+        let created: Result<Log, OpenError> = self.context.env.blocking(create).await;
         created.map_err(|error| {
             tracing::error!(topic = %topic.name, partition = index, %error, "cannot create the log");
             format!("cannot create the log of {}-{index}: {error}", topic.name).into()
@@ -471,7 +466,7 @@ impl<E: Env> Reconciler<E> {
     }
 
     /// Stores the list of created partitions, and replaces the partition table.
-    async fn publish(&mut self, topics: Vec<Arc<TopicEntry<E>>>) {
+    async fn publish(&mut self, topics: Vec<Arc<TopicEntry>>) {
         let created: BTreeSet<(Uuid, i32)> = topics
             .iter()
             .flat_map(|topic| (0..).zip(&topic.slots).map(move |(index, slot)| (topic.id, index, slot)))
@@ -489,18 +484,18 @@ impl<E: Env> Reconciler<E> {
             // The partitions work. But if one of them loses its folder, the next start will not notice.
             Err(error) => tracing::warn!(%error, "cannot write the list of created partitions"),
         }
-        let is_unlisted = |id: Uuid, (index, slot): (i32, &Slot<E>)| {
+        let is_unlisted = |id: Uuid, (index, slot): (i32, &Slot)| {
             matches!(slot, Slot::Online(_) | Slot::Missing(_)) && !self.created.contains(id, index)
         };
         let is_incomplete =
-            |topic: &&Arc<TopicEntry<E>>| (0..).zip(&topic.slots).any(|slot| is_unlisted(topic.id, slot));
+            |topic: &&Arc<TopicEntry>| (0..).zip(&topic.slots).any(|slot| is_unlisted(topic.id, slot));
         self.incomplete = topics.iter().filter(is_incomplete).map(|topic| topic.id).collect();
         self.context.partitions.replace_table(Arc::new(PartitionTable::new(topics)));
     }
 }
 
 /// A partition for which a slot is needed.
-struct SlotRequest<E: Env> {
+struct SlotRequest {
     index: i32,
     is_ours: bool,
     /// Whether this replica should have all committed records.
@@ -508,14 +503,14 @@ struct SlotRequest<E: Env> {
     /// Whether another replica has all committed records.
     others_have_it: bool,
     /// The slot in the current table.
-    slot: Option<Slot<E>>,
+    slot: Option<Slot>,
     /// The log that was found on disk.
-    log: Option<Loaded<E>>,
+    log: Option<Loaded>,
 }
 
-impl<E: Env> SlotRequest<E> {
+impl SlotRequest {
     /// Creates the request of a replica that has neither a slot nor a log.
-    fn new(node_id: i32, index: i32, partition: &PartitionImage) -> SlotRequest<E> {
+    fn new(node_id: i32, index: i32, partition: &PartitionImage) -> SlotRequest {
         let mut complete = partition.isr.iter().chain(&partition.elr);
         SlotRequest {
             index,

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use headwater_env::Env;
 use headwater_log::{LogIdentity, SegmentRebuild};
 use headwater_record::Uuid;
 use tokio::sync::{mpsc, oneshot};
@@ -12,34 +11,34 @@ use super::{Loaded, Reconciler, SlotRequest};
 use crate::partition::{Slot, TopicEntry};
 
 /// What a damaged log is replaced with.
-pub(crate) enum NewLog<E: Env> {
+pub(crate) enum NewLog {
     /// The same log with these segments.
-    Rebuilt(Vec<SegmentRebuild<E>>),
+    Rebuilt(Vec<SegmentRebuild>),
     /// An empty log, which then copies the leader's.
     Empty,
 }
 
-pub(super) struct Replacement<E: Env> {
+pub(super) struct Replacement {
     topic_id: Uuid,
     index: i32,
-    log: NewLog<E>,
+    log: NewLog,
     done: oneshot::Sender<bool>,
 }
 
 /// Sends replacements to the reconciler.
-pub(crate) struct Replacements<E: Env>(pub(super) mpsc::Sender<Replacement<E>>);
+pub(crate) struct Replacements(pub(super) mpsc::Sender<Replacement>);
 
-impl<E: Env> Replacements<E> {
+impl Replacements {
     /// Replaces the log of a replica. Returns `false` if the replica was removed, or if it must keep its records
     /// because no other replica has them.
-    pub(crate) async fn replace(&self, topic_id: Uuid, index: i32, log: NewLog<E>) -> bool {
+    pub(crate) async fn replace(&self, topic_id: Uuid, index: i32, log: NewLog) -> bool {
         let (done, answer) = oneshot::channel();
         self.0.send(Replacement { topic_id, index, log, done }).await.is_ok() && answer.await.unwrap_or(false)
     }
 }
 
-impl<E: Env> Reconciler<E> {
-    pub(super) async fn replace(&mut self, Replacement { topic_id, index, log, done }: Replacement<E>) {
+impl Reconciler {
+    pub(super) async fn replace(&mut self, Replacement { topic_id, index, log, done }: Replacement) {
         let table = self.context.partitions.table_owned();
         let (Some(entry), Some(topic)) =
             (table.topic_by_id(topic_id), self.image.topics.by_id(topic_id).cloned())

@@ -12,16 +12,16 @@ use crate::replication::Replication;
 use crate::tasks::Tasks;
 
 /// Applies the roles in the metadata to the replicas of this broker.
-pub(crate) struct RoleChanges<E: Env> {
-    pub(crate) env: E,
-    pub(crate) tasks: Arc<Tasks<E>>,
-    pub(crate) controller: Controller<E>,
-    pub(crate) partitions: Arc<LocalPartitions<E>>,
-    pub(crate) replication: Arc<Replication<E>>,
+pub(crate) struct RoleChanges {
+    pub(crate) env: Env,
+    pub(crate) tasks: Arc<Tasks>,
+    pub(crate) controller: Controller,
+    pub(crate) partitions: Arc<LocalPartitions>,
+    pub(crate) replication: Arc<Replication>,
     pub(crate) metrics: Metrics,
 }
 
-impl<E: Env> RoleChanges<E> {
+impl RoleChanges {
     /// Follows the metadata until the broker stops. New replicas take their first role when they are created.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut images = self.controller.watch();
@@ -69,8 +69,7 @@ impl<E: Env> RoleChanges<E> {
             else {
                 continue;
             };
-            let is_changed =
-                |partition: &&Arc<Partition<E>>| has_changed(old, topic, partition.id().partition);
+            let is_changed = |partition: &&Arc<Partition>| has_changed(old, topic, partition.id().partition);
             for partition in entry.online().filter(is_changed) {
                 self.take_role(image, topic, partition);
                 changed.push(partition);
@@ -89,7 +88,7 @@ impl<E: Env> RoleChanges<E> {
         self: &Arc<Self>,
         image: &MetadataImage,
         topic: &TopicImage,
-        partition: &Arc<Partition<E>>,
+        partition: &Arc<Partition>,
     ) {
         let Some(assigned) = topic.partition(partition.id().partition) else { return };
         let assignment = Assignment::of(image, topic, assigned);
@@ -117,7 +116,7 @@ impl<E: Env> RoleChanges<E> {
 }
 
 /// Returns the role in the metadata, or `None` if the partition was deleted.
-fn current_assignment<E: Env>(image: &MetadataImage, partition: &Partition<E>) -> Option<Assignment> {
+fn current_assignment(image: &MetadataImage, partition: &Partition) -> Option<Assignment> {
     let topic = image.topics.by_id(partition.topic_id())?;
     Some(Assignment::of(image, topic, topic.partition(partition.id().partition)?))
 }

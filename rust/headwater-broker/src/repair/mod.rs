@@ -40,21 +40,21 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The task's state.
-pub(crate) struct Repairs<E: Env> {
-    env: E,
-    cluster: Arc<Cluster<E>>,
-    partitions: Arc<LocalPartitions<E>>,
-    replacements: Replacements<E>,
+pub(crate) struct Repairs {
+    env: Env,
+    cluster: Arc<Cluster>,
+    partitions: Arc<LocalPartitions>,
+    replacements: Replacements,
     permits: Semaphore,
 }
 
-impl<E: Env> Repairs<E> {
+impl Repairs {
     pub(crate) fn new(
-        env: E,
-        cluster: Arc<Cluster<E>>,
-        partitions: Arc<LocalPartitions<E>>,
-        replacements: Replacements<E>,
-    ) -> Repairs<E> {
+        env: Env,
+        cluster: Arc<Cluster>,
+        partitions: Arc<LocalPartitions>,
+        replacements: Replacements,
+    ) -> Repairs {
         Repairs { env, cluster, partitions, replacements, permits: Semaphore::new(REPAIRS_AT_ONCE) }
     }
 
@@ -80,8 +80,8 @@ impl<E: Env> Repairs<E> {
 }
 
 /// The repair of one replica.
-struct Repair<'a, E: Env> {
-    context: &'a Repairs<E>,
+struct Repair<'a> {
+    context: &'a Repairs,
     topic_id: Uuid,
     id: TopicPartition,
 }
@@ -99,7 +99,7 @@ impl From<StorageError> for Failure {
     }
 }
 
-impl<E: Env> Repair<'_, E> {
+impl Repair<'_> {
     /// Tries until the replica has no known damage, or is removed from this broker.
     async fn run(self) -> TopicPartition {
         let Repairs { env, cluster, partitions, .. } = self.context;
@@ -149,7 +149,7 @@ impl<E: Env> Repair<'_, E> {
         match failure {
             Some(Failure::NoCopy(Some(offsets))) => {
                 // No other replica needs records that are not committed.
-                let blocks_followers = |replica: Arc<Partition<E>>| {
+                let blocks_followers = |replica: Arc<Partition>| {
                     replica.is_leader() && replica.log().high_watermark() <= offsets.start
                 };
                 (self.replica().is_some_and(blocks_followers) && self.has_successor())
@@ -202,7 +202,7 @@ impl<E: Env> Repair<'_, E> {
         if !prefers_whole_log && self.start_again().await { Ok(()) } else { Err(failure) }
     }
 
-    async fn rebuild(&self, mut segment: SegmentRebuild<E>) -> Result<SegmentRebuild<E>, Failure> {
+    async fn rebuild(&self, mut segment: SegmentRebuild) -> Result<SegmentRebuild, Failure> {
         if segment.may_lose_tail() && !self.is_complete_elsewhere() {
             return Err(Failure::NoCopy(None));
         }
@@ -218,7 +218,7 @@ impl<E: Env> Repair<'_, E> {
         self.is_leader_intact().await && self.replace(NewLog::Empty).await
     }
 
-    async fn replace(&self, log: NewLog<E>) -> bool {
+    async fn replace(&self, log: NewLog) -> bool {
         self.context.replacements.replace(self.topic_id, self.id.partition, log).await
     }
 
@@ -267,7 +267,7 @@ impl<E: Env> Repair<'_, E> {
     }
 
     /// Returns the replica, if its log is open.
-    fn replica(&self) -> Option<Arc<Partition<E>>> {
+    fn replica(&self) -> Option<Arc<Partition>> {
         self.context.partitions.table().replica(self.topic_id, self.id.partition).cloned()
     }
 

@@ -4,7 +4,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_log::{SegmentRebuild, StorageError};
 
 use super::Repair;
@@ -13,12 +12,9 @@ use crate::peers::{Kind, Purpose, RecordsRequest, RecordsResponse, decode, encod
 /// How long an answer may take. The other node may have to read a whole segment for it.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-impl<E: Env> Repair<'_, E> {
+impl Repair<'_> {
     /// Fills the holes of a segment, as far as the other replicas have their records.
-    pub(super) async fn fill(
-        &self,
-        mut segment: SegmentRebuild<E>,
-    ) -> Result<SegmentRebuild<E>, StorageError> {
+    pub(super) async fn fill(&self, mut segment: SegmentRebuild) -> Result<SegmentRebuild, StorageError> {
         loop {
             let before = segment.missing();
             for node_id in self.sources() {

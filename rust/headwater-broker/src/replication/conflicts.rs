@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_controller::TakeOver;
-use headwater_env::Env;
 use headwater_log::EpochEnd;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::fetch::PartitionData;
@@ -32,27 +31,22 @@ const RESPONSE_TIME: Duration = Duration::from_millis(500);
 const STOP_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The conflicts with the logs of one leader.
-pub(super) struct Conflicts<E: Env> {
-    context: Arc<ReplicationContext<E>>,
+pub(super) struct Conflicts {
+    context: Arc<ReplicationContext>,
     leader: i32,
     /// The subjects of the reported problems.
     reported: BTreeMap<Key, String>,
     take_overs: Vec<TakeOver>,
 }
 
-impl<E: Env> Conflicts<E> {
-    pub(super) fn new(context: Arc<ReplicationContext<E>>, leader: i32) -> Self {
+impl Conflicts {
+    pub(super) fn new(context: Arc<ReplicationContext>, leader: i32) -> Self {
         Conflicts { context, leader, reported: BTreeMap::new(), take_overs: Vec::new() }
     }
 
     /// Returns whether the response to a fetch from `position` must be ignored, because it would delete committed
     /// records.
-    pub(super) fn check(
-        &mut self,
-        partition: &Partition<E>,
-        position: &Position,
-        data: &PartitionData,
-    ) -> bool {
+    pub(super) fn check(&mut self, partition: &Partition, position: &Position, data: &PartitionData) -> bool {
         let end = EpochEnd { epoch: data.diverging_epoch.epoch, end_offset: data.diverging_epoch.end_offset };
         let deletes = match ErrorCode::from_wire(data.error_code) {
             ErrorCode::None => end.end_offset >= 0,
@@ -69,7 +63,7 @@ impl<E: Env> Conflicts<E> {
 
     fn keeps_records(
         &mut self,
-        partition: &Partition<E>,
+        partition: &Partition,
         position: &Position,
         data: &PartitionData,
         end: EpochEnd,
@@ -129,7 +123,7 @@ impl<E: Env> Conflicts<E> {
 }
 
 /// Saves the high watermarks until the broker stops, so that a replica knows its committed records after a crash.
-pub(super) async fn save_high_watermarks<E: Env>(context: Arc<ReplicationContext<E>>) {
+pub(super) async fn save_high_watermarks(context: Arc<ReplicationContext>) {
     let interval = context.config.duration("replica.high.watermark.checkpoint.interval.ms");
     let mut images = context.cluster.controller.watch();
     loop {
@@ -150,7 +144,7 @@ pub(super) async fn save_high_watermarks<E: Env>(context: Arc<ReplicationContext
 
 /// Waits before a stop until the followers on this broker know which of their records are committed. They learn it only
 /// from the next fetch response. A backup without it would give up acknowledged records for an older backup that leads.
-pub(crate) async fn learn_high_watermarks<E: Env>(config: &BrokerConfig, partitions: &LocalPartitions<E>) {
+pub(crate) async fn learn_high_watermarks(config: &BrokerConfig, partitions: &LocalPartitions) {
     let table = partitions.table_owned();
     let replicas = table.topics().flat_map(|topic| topic.online());
     let ends: Vec<_> = replicas.map(|replica| (replica, replica.log().log_end())).collect();

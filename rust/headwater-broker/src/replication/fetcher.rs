@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_env::time::sleep_until_some;
 use headwater_log::{AppendError, EpochEnd, Log};
 use headwater_protocol::ErrorCode;
@@ -43,10 +42,10 @@ const CONFLICT_RETRY: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The task's state.
-pub(super) struct Fetcher<E: Env> {
-    context: Arc<ReplicationContext<E>>,
+pub(super) struct Fetcher {
+    context: Arc<ReplicationContext>,
     leader: i32,
-    followed: watch::Receiver<Followed<E>>,
+    followed: watch::Receiver<Followed>,
     session: FetchSession,
     /// When to check the positions of all partitions.
     check_at: Instant,
@@ -58,14 +57,14 @@ pub(super) struct Fetcher<E: Env> {
     full: BTreeMap<Key, Instant>,
     /// Notified when a followed partition was flushed.
     flushed: Arc<Notify>,
-    conflicts: Conflicts<E>,
+    conflicts: Conflicts,
 }
 
-impl<E: Env> Fetcher<E> {
+impl Fetcher {
     pub(super) fn new(
-        context: Arc<ReplicationContext<E>>,
+        context: Arc<ReplicationContext>,
         leader: i32,
-        followed: watch::Receiver<Followed<E>>,
+        followed: watch::Receiver<Followed>,
         flushed: Arc<Notify>,
     ) -> Self {
         let (session, check_at) = (FetchSession::default(), context.env.now());
@@ -130,7 +129,7 @@ impl<E: Env> Fetcher<E> {
         self.full.retain(|_, until| *until > now);
         let bytes_max = self.context.config.int("replica.fetch.max.bytes");
         let to_check = std::mem::take(&mut self.to_check);
-        let mut check = |key: &Key, partition: &Partition<E>| {
+        let mut check = |key: &Key, partition: &Partition| {
             let allowance = self.context.is_throttled(partition).then(|| self.context.throttle.allowance());
             if allowance == Some(0) {
                 self.backoff_until.insert(*key, now + PAUSE);
@@ -196,7 +195,7 @@ impl<E: Env> Fetcher<E> {
 
     /// Returns whether there are partitions to fetch that the last request did not include.
     fn can_fetch_more(&self) -> bool {
-        let is_new = |(key, partition): (&Key, &Arc<Partition<E>>)| {
+        let is_new = |(key, partition): (&Key, &Arc<Partition>)| {
             self.session.get(key).is_none()
                 && !self.backoff_until.contains_key(key)
                 && partition.position(self.leader).is_some()
@@ -274,7 +273,7 @@ impl<E: Env> Fetcher<E> {
 
     /// Moves the log starts of one response with a single write. The next request reports them, so they must be durable
     /// before.
-    async fn move_log_starts(&self, log_starts: Vec<(Log<E>, i64)>) {
+    async fn move_log_starts(&self, log_starts: Vec<(Log, i64)>) {
         if log_starts.is_empty() {
             return;
         }
@@ -287,10 +286,10 @@ impl<E: Env> Fetcher<E> {
     /// move, it is added to `log_starts`.
     async fn apply_partition_response(
         &self,
-        partition: Arc<Partition<E>>,
+        partition: Arc<Partition>,
         position: Position,
         data: PartitionData,
-        log_starts: &mut Vec<(Log<E>, i64)>,
+        log_starts: &mut Vec<(Log, i64)>,
     ) -> Applied {
         let diverging =
             EpochEnd { epoch: data.diverging_epoch.epoch, end_offset: data.diverging_epoch.end_offset };

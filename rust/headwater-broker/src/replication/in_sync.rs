@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_controller::{AlterPartition, IsrMember, PartitionError};
-use headwater_env::Env;
 
 use super::ReplicationContext;
 use crate::cluster::Cluster;
@@ -14,17 +13,14 @@ use crate::partition::{IsrProposal, Partition, PendingPartitions};
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A proposed ISR of one partition.
-struct Proposal<E: Env> {
-    partition: Arc<Partition<E>>,
+struct Proposal {
+    partition: Arc<Partition>,
     epoch: i32,
     change: IsrProposal,
 }
 
 /// Maintains the ISRs until the broker stops. `caught_up` receives the partitions whose ISR a follower could join.
-pub(super) async fn maintain_isrs<E: Env>(
-    context: Arc<ReplicationContext<E>>,
-    caught_up: Arc<PendingPartitions>,
-) {
+pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: Arc<PendingPartitions>) {
     let lag_max = context.config.replica_lag_max();
     let mut applied = context.partitions.watch_applied();
     // Outside the loop, because a busy cluster would otherwise postpone the check forever.
@@ -32,7 +28,7 @@ pub(super) async fn maintain_isrs<E: Env>(
     loop {
         applied.borrow_and_update();
         let has_others = context.cluster.controller.image().brokers.len() > 1;
-        let candidates: Vec<Arc<Partition<E>>> = tokio::select! { biased;
+        let candidates: Vec<Arc<Partition>> = tokio::select! { biased;
             () = context.tasks.stop.cancelled() => return,
             () = tokio::time::sleep_until(check_lag_at), if has_others => {
                 check_lag_at = context.env.now() + lag_max / 2;
@@ -44,11 +40,11 @@ pub(super) async fn maintain_isrs<E: Env>(
             }
             changed = applied.changed() => if changed.is_err() { return } else { continue },
         };
-        let propose = |partition: Arc<Partition<E>>| {
+        let propose = |partition: Arc<Partition>| {
             let (epoch, change) = partition.propose_isr()?;
             Some(Proposal { partition, epoch, change })
         };
-        let proposals: Vec<Proposal<E>> = candidates.into_iter().filter_map(propose).collect();
+        let proposals: Vec<Proposal> = candidates.into_iter().filter_map(propose).collect();
         if !proposals.is_empty() {
             context
                 .tasks
@@ -59,7 +55,7 @@ pub(super) async fn maintain_isrs<E: Env>(
 
 /// Sends proposals until each is answered. If an answer is lost, the change may have been applied, so the same proposal
 /// is sent again.
-async fn send_proposals<E: Env>(context: Arc<ReplicationContext<E>>, mut proposals: Vec<Proposal<E>>) {
+async fn send_proposals(context: Arc<ReplicationContext>, mut proposals: Vec<Proposal>) {
     while !proposals.is_empty() {
         let requests = proposals.iter().map(|proposal| proposal.request(&context.cluster)).collect();
         let answers = context.cluster.controller.alter_partitions(requests).await;
@@ -92,8 +88,8 @@ async fn send_proposals<E: Env>(context: Arc<ReplicationContext<E>>, mut proposa
     }
 }
 
-impl<E: Env> Proposal<E> {
-    fn request(&self, cluster: &Cluster<E>) -> AlterPartition {
+impl Proposal {
+    fn request(&self, cluster: &Cluster) -> AlterPartition {
         let own_epoch = cluster.broker_epoch();
         let member = |member: &IsrMember| match member.node_id == cluster.node_id {
             true => IsrMember { broker_epoch: own_epoch, ..*member },

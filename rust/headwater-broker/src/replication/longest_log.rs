@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_controller::NO_LEADER;
-use headwater_env::Env;
 use tokio::time::timeout;
 
 use super::session::Key;
@@ -28,9 +27,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 type LogEnd = Option<(i32, i64)>;
 
 /// Returns the ends of this broker's logs; `None` until it has opened them.
-pub(crate) fn log_ends<E: Env>(
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
+pub(crate) fn log_ends(
+    cluster: &Cluster,
+    partitions: &LocalPartitions,
     requested: &[Key],
 ) -> Option<Vec<LogEnd>> {
     if partitions.applied() == 0 {
@@ -47,10 +46,7 @@ pub(crate) fn log_ends<E: Env>(
 }
 
 /// Returns the partitions without a leader that this broker could lead, but of which another one has more.
-pub(crate) async fn find_shorter_logs<E: Env>(
-    cluster: &Cluster<E>,
-    partitions: &LocalPartitions<E>,
-) -> BTreeSet<Key> {
+pub(crate) async fn find_shorter_logs(cluster: &Cluster, partitions: &LocalPartitions) -> BTreeSet<Key> {
     let mut shared: BTreeMap<i32, Vec<Key>> = BTreeMap::new();
     for topic in cluster.controller.image().topics.iter() {
         for (index, partition) in (0..).zip(&topic.partitions) {
@@ -72,7 +68,7 @@ pub(crate) async fn find_shorter_logs<E: Env>(
 }
 
 /// Asks a node for the ends of its logs until it has opened them. Returns `None` if it does not answer.
-async fn ask<E: Env>(cluster: &Cluster<E>, node_id: i32, keys: &[Key]) -> Option<Vec<LogEnd>> {
+async fn ask(cluster: &Cluster, node_id: i32, keys: &[Key]) -> Option<Vec<LogEnd>> {
     let request = encode(&keys);
     loop {
         let (peer, message) = (cluster.peer(node_id)?, (Kind::LogEnds, request.clone()));

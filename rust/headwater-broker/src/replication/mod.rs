@@ -42,26 +42,26 @@ use crate::partition::{LocalPartitions, Partition, PendingPartitions};
 use crate::tasks::Tasks;
 
 /// The partitions that are followed from one node, by topic id and index.
-type Followed<E> = BTreeMap<Key, Arc<Partition<E>>>;
+type Followed = BTreeMap<Key, Arc<Partition>>;
 
 /// The leaders that this broker follows, and the partitions that it follows from each.
-pub(crate) struct Replication<E: Env> {
-    leaders: Mutex<BTreeMap<i32, Leader<E>>>,
+pub(crate) struct Replication {
+    leaders: Mutex<BTreeMap<i32, Leader>>,
     /// Notified when a leader is added.
     added: Notify,
     caught_up: Arc<PendingPartitions>,
 }
 
 /// Another node, which leads partitions that this broker follows.
-struct Leader<E: Env> {
-    followed: watch::Sender<Followed<E>>,
+struct Leader {
+    followed: watch::Sender<Followed>,
     flushed: Arc<Notify>,
     has_task: bool,
 }
 
-impl<E: Env> Replication<E> {
+impl Replication {
     /// Creates the state without any leaders.
-    pub(crate) fn new() -> Replication<E> {
+    pub(crate) fn new() -> Replication {
         Replication { leaders: Mutex::default(), added: Notify::new(), caught_up: Arc::default() }
     }
 
@@ -76,7 +76,7 @@ impl<E: Env> Replication<E> {
     }
 
     /// Assigns `partitions` to the fetchers of their current leaders, after their roles have changed.
-    pub(crate) fn assign(&self, partitions: &[&Arc<Partition<E>>]) {
+    pub(crate) fn assign(&self, partitions: &[&Arc<Partition>]) {
         // Read the roles under the lock. Otherwise a concurrent call could finish last with older ones.
         for (node_id, leader) in self.lock().iter() {
             leader.followed.send_if_modified(|followed| {
@@ -98,40 +98,40 @@ impl<E: Env> Replication<E> {
         self.lock().clear();
     }
 
-    fn leader<'a>(&self, leaders: &'a mut BTreeMap<i32, Leader<E>>, node_id: i32) -> &'a Leader<E> {
+    fn leader<'a>(&self, leaders: &'a mut BTreeMap<i32, Leader>, node_id: i32) -> &'a Leader {
         leaders.entry(node_id).or_insert_with(|| {
             self.added.notify_one();
             Leader { followed: watch::Sender::default(), flushed: Arc::default(), has_task: false }
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, Leader<E>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<i32, Leader>> {
         self.leaders.lock()
     }
 }
 
 /// The parts of the broker that the replication tasks use.
-pub(crate) struct ReplicationContext<E: Env> {
-    pub(crate) env: E,
-    pub(crate) tasks: Arc<Tasks<E>>,
+pub(crate) struct ReplicationContext {
+    pub(crate) env: Env,
+    pub(crate) tasks: Arc<Tasks>,
     pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) cluster: Arc<Cluster<E>>,
-    pub(crate) partitions: Arc<LocalPartitions<E>>,
-    pub(crate) failed_brokers: Arc<FailedBrokers<E>>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) partitions: Arc<LocalPartitions>,
+    pub(crate) failed_brokers: Arc<FailedBrokers>,
     /// Limits what the throttled replicas of this broker receive.
-    pub(crate) throttle: Throttle<E>,
+    pub(crate) throttle: Throttle,
 }
 
-impl<E: Env> ReplicationContext<E> {
+impl ReplicationContext {
     /// Returns whether what a replica of this broker receives is throttled.
-    fn is_throttled(&self, partition: &Partition<E>) -> bool {
+    fn is_throttled(&self, partition: &Partition) -> bool {
         partition.settings().throttled_as_follower.contains(partition.id().partition)
             && !self.cluster.is_in_sync(partition.id())
     }
 }
 
 /// Starts the tasks.
-pub(crate) fn start<E: Env>(context: ReplicationContext<E>, replication: &Arc<Replication<E>>) {
+pub(crate) fn start(context: ReplicationContext, replication: &Arc<Replication>) {
     let context = Arc::new(context);
     context
         .tasks
@@ -140,7 +140,7 @@ pub(crate) fn start<E: Env>(context: ReplicationContext<E>, replication: &Arc<Re
     context.tasks.spawn("replication", follow_leaders(context.clone(), replication.clone()));
 }
 
-async fn follow_leaders<E: Env>(context: Arc<ReplicationContext<E>>, replication: Arc<Replication<E>>) {
+async fn follow_leaders(context: Arc<ReplicationContext>, replication: Arc<Replication>) {
     loop {
         {
             let mut leaders = replication.lock();

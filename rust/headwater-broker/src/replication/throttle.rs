@@ -13,22 +13,22 @@ use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 
 /// A token bucket that holds the bytes of one second. A batch cannot be split, so the balance can become negative.
-pub(crate) struct Throttle<E: Env> {
-    env: E,
+pub(crate) struct Throttle {
+    env: Env,
     config: Arc<BrokerConfig>,
-    cluster: Arc<Cluster<E>>,
+    cluster: Arc<Cluster>,
     /// The name of the setting with the rate.
     setting: &'static str,
     /// The bytes that could be copied at an instant.
     balance: Mutex<(f64, Instant)>,
 }
 
-impl<E: Env> Throttle<E> {
+impl Throttle {
     /// Creates a throttle that follows the broker setting with this name, in bytes per second.
     pub(crate) fn new(
-        env: E,
+        env: Env,
         config: Arc<BrokerConfig>,
-        cluster: Arc<Cluster<E>>,
+        cluster: Arc<Cluster>,
         setting: &'static str,
     ) -> Self {
         Throttle { balance: Mutex::new((0.0, env.now())), env, config, cluster, setting }

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_controller::BrokerImage;
-use headwater_env::Env;
 use headwater_protocol::Message;
 
 use crate::request::context::{Order, RequestContext};
@@ -55,7 +54,7 @@ impl Call {
     }
 
     /// Encodes `response` in the version of the request.
-    pub(crate) fn reply<E: Env, M: Message>(&self, response: &M) -> Result<Reply<E>, HandlerError> {
+    pub(crate) fn reply<M: Message>(&self, response: &M) -> Result<Reply, HandlerError> {
         Reply::message(&self.context, response, self.throttle_ms())
     }
 

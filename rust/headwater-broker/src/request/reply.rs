@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headwater_env::{Disk, DiskFile, Env};
+use headwater_env::{DiskFile, Env};
 use headwater_protocol::{EncodeError, Message, RequestHeader, ResponseHeader, Writer, frame};
 
 use crate::request::context::RequestContext;
@@ -17,25 +17,25 @@ use crate::request::context::RequestContext;
 const INLINE_READ_BYTES_MAX: usize = 1024 * 1024;
 
 /// A piece of a reply.
-pub(crate) enum Chunk<E: Env> {
+pub(crate) enum Chunk {
     /// Encoded bytes.
     Bytes(Bytes),
     /// A range of a segment file.
-    File(FileRange<E>),
+    File(FileRange),
 }
 
 /// A range of a segment file. Its bytes never change: logs are append-only, and truncation only removes records above
 /// the high watermark, where clients cannot read.
-pub(crate) struct FileRange<E: Env> {
+pub(crate) struct FileRange {
     /// The open file, which stays readable after the segment is deleted.
-    pub(crate) file: Arc<<E::Disk as Disk>::File>,
+    pub(crate) file: Arc<DiskFile>,
     /// The start of the range, in bytes.
     pub(crate) position: u64,
     /// The length of the range, in bytes.
     pub(crate) length: usize,
 }
 
-impl<E: Env> Chunk<E> {
+impl Chunk {
     /// Returns the length in bytes.
     pub(crate) fn length(&self) -> usize {
         match self {
@@ -45,9 +45,9 @@ impl<E: Env> Chunk<E> {
     }
 }
 
-impl<E: Env> FileRange<E> {
+impl FileRange {
     /// Reads the range, on the blocking pool if it is large.
-    pub(crate) async fn read(self, env: &E) -> io::Result<Bytes> {
+    pub(crate) async fn read(self, env: &Env) -> io::Result<Bytes> {
         match self.length > INLINE_READ_BYTES_MAX {
             true => env.blocking(move || self.read_now()).await,
             false => self.read_now(),
@@ -63,16 +63,16 @@ impl<E: Env> FileRange<E> {
 }
 
 /// Returns the length prefix that precedes a reply in a byte stream.
-pub(crate) fn length_prefix<E: Env>(chunks: &[Chunk<E>]) -> io::Result<Bytes> {
+pub(crate) fn length_prefix(chunks: &[Chunk]) -> io::Result<Bytes> {
     let length: usize = chunks.iter().map(Chunk::length).sum();
     let prefix = frame::length_prefix(length).map_err(io::Error::other)?;
     Ok(Bytes::copy_from_slice(&prefix))
 }
 
 /// The reply to one request.
-pub(crate) struct Reply<E: Env> {
+pub(crate) struct Reply {
     /// `None` for a request that has no response (`acks=0`).
-    pub(crate) chunks: Option<Vec<Chunk<E>>>,
+    pub(crate) chunks: Option<Vec<Chunk>>,
     /// How long the connection stops reading after this reply, in milliseconds (KIP-219).
     pub(crate) throttle_ms: i32,
 }
@@ -98,16 +98,16 @@ pub(crate) enum HandlerError {
 }
 
 /// The outcome of a handler.
-pub(crate) type HandlerResult<E> = Result<Reply<E>, HandlerError>;
+pub(crate) type HandlerResult = Result<Reply, HandlerError>;
 
-impl<E: Env> Reply<E> {
+impl Reply {
     /// Returns the reply to a request that expects no response.
-    pub(crate) fn none(throttle_ms: i32) -> Reply<E> {
+    pub(crate) fn none(throttle_ms: i32) -> Reply {
         Reply { chunks: None, throttle_ms }
     }
 
     /// Encodes the response to a request that has reached no handler.
-    pub(crate) fn to<M: Message>(request: &RequestHeader, response: &M) -> HandlerResult<E> {
+    pub(crate) fn to<M: Message>(request: &RequestHeader, response: &M) -> HandlerResult {
         let writer =
             frame::encode_response(response, request.api_key, request.api_version, request.correlation_id)?;
         Ok(Reply::from_writer(writer, 0))
@@ -118,8 +118,8 @@ impl<E: Env> Reply<E> {
         context: &RequestContext,
         response: &M,
         throttle_ms: i32,
-    ) -> Result<Reply<E>, HandlerError> {
-        let mut writer = Reply::<E>::begin(context)?;
+    ) -> Result<Reply, HandlerError> {
+        let mut writer = Reply::begin(context)?;
         response.encode(&mut writer, context.api_version)?;
         Ok(Reply::from_writer(writer, throttle_ms))
     }
@@ -133,7 +133,7 @@ impl<E: Env> Reply<E> {
     }
 
     /// Turns the contents of `writer` into a reply.
-    pub(crate) fn from_writer(writer: Writer, throttle_ms: i32) -> Reply<E> {
+    pub(crate) fn from_writer(writer: Writer, throttle_ms: i32) -> Reply {
         let chunks = writer.into_chunks().into_iter().map(Chunk::Bytes).collect();
         Reply { chunks: Some(chunks), throttle_ms }
     }

@@ -19,8 +19,8 @@ const WARNING_MS: i64 = 30 * DAY_MS;
 const PROBLEM_MS: i64 = 7 * DAY_MS;
 
 /// Watches the files of a listener with TLS. `set_problem` receives the listener's problem, if any, after each check.
-pub(crate) async fn watch<E: Env>(
-    env: E,
+pub(crate) async fn watch(
+    env: Env,
     listener: Arc<SecuredListener>,
     between_nodes: Arc<BetweenNodes>,
     set_problem: impl Fn(Option<String>),
@@ -54,8 +54,8 @@ pub(crate) async fn watch<E: Env>(
 }
 
 /// Reads the files if they differ from those in use, and returns whether they did. Blocking.
-fn reload<E: Env>(
-    env: &E,
+fn reload(
+    env: &Env,
     listener: &SecuredListener,
     between_nodes: &BetweenNodes,
 ) -> Result<bool, SettingsError> {

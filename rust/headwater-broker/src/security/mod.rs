@@ -56,7 +56,7 @@ pub(crate) struct BetweenNodes {
 
 impl Security {
     /// Checks the settings, and reads the files that they name.
-    pub(crate) async fn load<E: Env>(env: &E, config: &BrokerConfig) -> Result<Self, ConfigError> {
+    pub(crate) async fn load(env: &Env, config: &BrokerConfig) -> Result<Self, ConfigError> {
         if !config.has_secured_listener() {
             // Does not wait for the blocking pool, which a disk that hangs may occupy.
             return Self::read(env, config);
@@ -87,7 +87,7 @@ impl Security {
         }
     }
 
-    fn read<E: Env>(env: &E, config: &BrokerConfig) -> Result<Self, ConfigError> {
+    fn read(env: &Env, config: &BrokerConfig) -> Result<Self, ConfigError> {
         config.check_listener_names()?;
         let between_nodes = config.listener_between_nodes();
         let mut credentials = Ok(ClientSecurity::default());

@@ -53,7 +53,7 @@ impl Session {
     }
 
     /// Returns whether the client must log in again before it sends other requests.
-    pub(crate) fn has_expired(&self, env: &impl Env) -> bool {
+    pub(crate) fn has_expired(&self, env: &Env) -> bool {
         self.state.lock().expires_at.is_some_and(|at| at <= env.now())
     }
 
@@ -89,7 +89,7 @@ impl Session {
     /// Why the connection must close without a response. Clients do not retry after a response with an error.
     pub(crate) async fn authenticate<F: Future<Output = Vec<ScramCredential>>>(
         &self,
-        env: &impl Env,
+        env: &Env,
         peer: impl Display,
         message: &[u8],
         users: impl FnOnce(String) -> F,
@@ -128,12 +128,7 @@ impl Session {
     }
 
     /// Starts or extends the session. Returns its lifetime in milliseconds, 0 for no limit; `None` for another user.
-    fn accept(
-        &self,
-        env: &impl Env,
-        (mechanism, user): (&str, &str),
-        expires_at_ms: Option<i64>,
-    ) -> Option<i64> {
+    fn accept(&self, env: &Env, (mechanism, user): (&str, &str), expires_at_ms: Option<i64>) -> Option<i64> {
         let (mut state, login) = (self.state.lock(), (mechanism.to_owned(), user.to_owned()));
         if *state.login.get_or_insert_with(|| login.clone()) != login {
             return None;

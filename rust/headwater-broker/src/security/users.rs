@@ -16,8 +16,8 @@ pub(crate) fn credentials(access: &Access, user: &str) -> Vec<ScramCredential> {
 }
 
 /// Reads the setting. Each element is `NAME:PASSWORD` or `NAME:VERIFIER`.
-pub(super) fn initial<E: Env>(
-    env: &E,
+pub(super) fn initial(
+    env: &Env,
     config: &BrokerConfig,
 ) -> Result<Vec<(String, ScramCredential)>, ConfigError> {
     let invalid = || ConfigError::Invalid {
@@ -40,8 +40,8 @@ pub(super) fn initial<E: Env>(
 
 /// Creates the initial users if the cluster has none. A cluster from before there were users is upgraded first, because
 /// no administrator could log in to do that.
-pub(crate) async fn create_initial<E: Env>(
-    controller: &Controller<E>,
+pub(crate) async fn create_initial(
+    controller: &Controller,
     users: &[(String, ScramCredential)],
 ) -> Result<(), AccessError> {
     if users.is_empty() || !controller.image().access.users.is_empty() {

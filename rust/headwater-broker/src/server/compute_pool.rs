@@ -7,14 +7,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
 /// Limits how many CPU-intensive jobs run at the same time.
-pub(crate) struct ComputePool<E: Env> {
-    env: E,
+pub(crate) struct ComputePool {
+    env: Env,
     permits: Arc<Semaphore>,
 }
 
-impl<E: Env> ComputePool<E> {
+impl ComputePool {
     /// Creates a pool for the current runtime.
-    pub(crate) fn new(env: E) -> Self {
+    pub(crate) fn new(env: Env) -> Self {
         ComputePool { env, permits: Arc::new(Semaphore::new(Handle::current().metrics().num_workers())) }
     }
 

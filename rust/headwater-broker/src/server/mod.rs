@@ -29,30 +29,30 @@ use crate::startup::Startup;
 use crate::tasks::Tasks;
 
 /// Serves the requests of clients and of other nodes.
-pub(crate) struct Server<E: Env> {
-    pub(crate) env: E,
-    pub(crate) tasks: Arc<Tasks<E>>,
+pub(crate) struct Server {
+    pub(crate) env: Env,
+    pub(crate) tasks: Arc<Tasks>,
     pub(crate) startup: Arc<Startup>,
     pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) cluster: Arc<Cluster<E>>,
-    pub(crate) partitions: Arc<LocalPartitions<E>>,
-    pub(crate) session_expiry: Arc<SessionExpiry<E>>,
-    pub(crate) failed_brokers: Arc<FailedBrokers<E>>,
-    pub(crate) departures: Arc<Departures<E>>,
-    pub(crate) producer_ids: Arc<ProducerIds<E>>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) partitions: Arc<LocalPartitions>,
+    pub(crate) session_expiry: Arc<SessionExpiry>,
+    pub(crate) failed_brokers: Arc<FailedBrokers>,
+    pub(crate) departures: Arc<Departures>,
+    pub(crate) producer_ids: Arc<ProducerIds>,
     pub(crate) metrics: Metrics,
     /// The groups that this broker coordinates.
-    pub(crate) groups: Arc<GroupCoordinator<E>>,
+    pub(crate) groups: Arc<GroupCoordinator>,
     /// The transactional ids that this broker coordinates.
-    pub(crate) transactions: Arc<TransactionCoordinator<E>>,
-    pub(crate) pending_markers: PendingMarkers<E>,
+    pub(crate) transactions: Arc<TransactionCoordinator>,
+    pub(crate) pending_markers: PendingMarkers,
     /// Limits what this broker sends to throttled replicas.
-    pub(crate) throttle: Throttle<E>,
+    pub(crate) throttle: Throttle,
     /// The fetch sessions of all connections.
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) limits: Limits,
-    pub(crate) quotas: Arc<QuotaUsage<E>>,
-    pub(crate) compute_pool: ComputePool<E>,
+    pub(crate) quotas: Arc<QuotaUsage>,
+    pub(crate) compute_pool: ComputePool,
     /// The name of the socket for clients on the same machine, if there is one.
     pub(crate) local_name: Option<Arc<str>>,
     pub(crate) tcp_clients: TcpClients,

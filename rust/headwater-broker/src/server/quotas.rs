@@ -16,8 +16,8 @@ use crate::request::call::Call;
 use crate::request::context::RequestContext;
 
 /// The usage of all quotas.
-pub(crate) struct QuotaUsage<E> {
-    env: E,
+pub(crate) struct QuotaUsage {
+    env: Env,
     buckets: Mutex<Buckets>,
     /// `quota.window.size.seconds`.
     pub(crate) window: Duration,
@@ -26,8 +26,8 @@ pub(crate) struct QuotaUsage<E> {
     mutation_burst: Duration,
 }
 
-impl<E: Env> QuotaUsage<E> {
-    pub(crate) fn new(env: E, config: &BrokerConfig) -> Self {
+impl QuotaUsage {
+    pub(crate) fn new(env: Env, config: &BrokerConfig) -> Self {
         let seconds = |name| Duration::from_secs(config.long(name).unsigned_abs());
         let count = |name| config.int(name).unsigned_abs();
         let window = seconds("quota.window.size.seconds");
@@ -74,20 +74,20 @@ impl<E: Env> QuotaUsage<E> {
 
     /// Starts to count the partitions that a request creates or deletes (KIP-599). `can_reject` says whether its version
     /// has THROTTLING_QUOTA_EXCEEDED.
-    pub(crate) fn mutations<'a>(&'a self, context: &'a RequestContext, can_reject: bool) -> Mutations<'a, E> {
+    pub(crate) fn mutations<'a>(&'a self, context: &'a RequestContext, can_reject: bool) -> Mutations<'a> {
         Mutations { usage: self, quota: context.quota(QuotaKind::Mutations), can_reject, has_rejected: false }
     }
 }
 
 /// The partitions that one request creates or deletes.
-pub(crate) struct Mutations<'a, E> {
-    usage: &'a QuotaUsage<E>,
+pub(crate) struct Mutations<'a> {
+    usage: &'a QuotaUsage,
     quota: Option<Quota<'a>>,
     can_reject: bool,
     has_rejected: bool,
 }
 
-impl<E: Env> Mutations<'_, E> {
+impl Mutations<'_> {
     /// Counts the partitions of one topic. Returns false instead if the quota is already exceeded.
     pub(crate) fn admit(&mut self, partitions: usize) -> bool {
         if self.can_reject && !self.charge(0.0).is_zero() {

@@ -18,12 +18,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use headwater_client::admin::NewTopic;
-use headwater_client::{
-    Admin, AdminConfig, Bootstrap, Consumer, ConsumerConfig, Producer, ProducerConfig, Runtime,
-};
+use headwater_client::{Admin, AdminConfig, Bootstrap, Consumer, ConsumerConfig, Producer, ProducerConfig};
+use headwater_env::TaskHandle;
 use headwater_env::sim::SimEnv;
 use headwater_env::sync::Mutex;
-use headwater_env::{Env, TaskHandle};
 use headwater_record::TopicPartition;
 pub(super) use producers::key_of;
 use tokio::sync::mpsc;
@@ -341,7 +339,7 @@ impl Client {
         let id = (!has_id).then(|| self.client_id());
         let config =
             ProducerConfig::from_pairs([&patient, self.login, settings, id.as_slice()].concat()).unwrap();
-        Producer::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), config).unwrap()
+        Producer::new(self.env.clone().into(), self.bootstrap.clone(), config).unwrap()
     }
 
     fn consumer(&self, group: &str, settings: &[(&str, &str)]) -> Consumer {
@@ -354,11 +352,11 @@ impl Client {
             self.client_id(),
         ];
         let config = ConsumerConfig::from_pairs([&usual, self.login, settings].concat()).unwrap();
-        Consumer::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), config).unwrap()
+        Consumer::new(self.env.clone().into(), self.bootstrap.clone(), config).unwrap()
     }
 
     fn admin(&self) -> Admin {
         let config = AdminConfig::from_pairs(self.login.iter().copied()).unwrap();
-        Admin::new(Runtime::new(self.env.clone()), self.bootstrap.clone(), config).unwrap()
+        Admin::new(self.env.clone().into(), self.bootstrap.clone(), config).unwrap()
     }
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use headwater_broker::{Broker, BrokerHandle, Listener, StartError};
+use headwater_env::TaskHandle;
 use headwater_env::sim::SimEnv;
-use headwater_env::{Env, TaskHandle};
 use tokio::time::Instant;
 
 use super::backup::Backup;
@@ -30,7 +30,7 @@ struct Started {
     /// The id of the original, and how often it was started.
     original: (i32, u32),
     until: Instant,
-    start: TaskHandle<Result<BrokerHandle<SimEnv>, StartError>>,
+    start: TaskHandle<Result<BrokerHandle, StartError>>,
 }
 
 impl Copies {
@@ -48,7 +48,7 @@ impl Copies {
         backup.restore(&machine);
         let mut config = node.config.clone();
         config.listen(vec![Listener::plaintext(machine.ip().to_string(), PORT)]);
-        let start = machine.spawn("start", Broker::start(machine.clone(), config, None));
+        let start = machine.spawn("start", Broker::start(machine.clone().into(), config, None));
         let until = machine.now() + COPY_LIFETIME;
         self.started.push(Started { machine, original: (node.id, node.starts), until, start });
     }

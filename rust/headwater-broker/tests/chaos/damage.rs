@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_env::{OpenMode, crashsafe};
 use headwater_log::OpenHints;
 use headwater_log::verify::verify_partition;
 

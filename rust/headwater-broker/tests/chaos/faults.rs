@@ -9,7 +9,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use headwater_env::sim::{self, Operation, SimEnv};
-use headwater_env::{Disk, Env};
 use tokio::time::Instant;
 
 use super::clients::{Clients, EVENTS};

@@ -28,7 +28,6 @@ use std::time::Duration;
 
 use clients::{Clients, Event};
 use faults::Faults;
-use headwater_env::Env;
 use headwater_env::sim::{self, SimEnv};
 use invariants::{Invariant, Violation};
 use membership::Membership;

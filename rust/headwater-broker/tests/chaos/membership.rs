@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_client::admin::{ConfigChange, ConfigResource};
-use headwater_client::{Admin, AdminConfig, Bootstrap, ClientError, ErrorCode, Runtime};
+use headwater_client::{Admin, AdminConfig, Bootstrap, ClientError, ErrorCode};
 use headwater_controller::MetadataImage;
+use headwater_env::TaskHandle;
 use headwater_env::sim::SimEnv;
-use headwater_env::{Env, TaskHandle};
 use headwater_record::TopicPartition;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
@@ -61,7 +61,7 @@ impl Membership {
         let bootstrap = Bootstrap::parse(&nodes.addresses).unwrap();
         let timeouts = [("default.api.timeout.ms", "5000"), ("request.timeout.ms", "5000")];
         let config = AdminConfig::from_pairs([&timeouts, nodes.login].concat());
-        let admin = Admin::new(Runtime::new(env.clone()), bootstrap, config.unwrap()).unwrap();
+        let admin = Admin::new(env.clone().into(), bootstrap, config.unwrap()).unwrap();
         let (sender, orders) = mpsc::unbounded_channel();
         let (step, waits_for) = watch::channel(String::new());
         let (is_repaired, repaired) = watch::channel(false);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use headwater_broker::{Broker, BrokerConfig, BrokerHandle, Listener, LocalReplica, StartError};
 use headwater_controller::MetadataImage;
 use headwater_env::sim::SimEnv;
-use headwater_env::{Disk, Env, TaskHandle, crashsafe};
+use headwater_env::{TaskHandle, crashsafe};
 use headwater_log::verify::verify_directory;
 use tokio::time::{Instant, sleep};
 
@@ -84,9 +84,9 @@ pub(super) struct Node {
 
 enum Process {
     Ended,
-    Starting(TaskHandle<Result<BrokerHandle<SimEnv>, StartError>>),
-    Running(BrokerHandle<SimEnv>),
-    Stopping(BrokerHandle<SimEnv>, TaskHandle<()>),
+    Starting(TaskHandle<Result<BrokerHandle, StartError>>),
+    Running(BrokerHandle),
+    Stopping(BrokerHandle, TaskHandle<()>),
 }
 
 /// The state of a running broker.
@@ -95,7 +95,7 @@ pub(super) struct NodeState {
     /// How often the node was started.
     pub(super) starts: u32,
     pub(super) image: Arc<MetadataImage>,
-    pub(super) replicas: Vec<LocalReplica<SimEnv>>,
+    pub(super) replicas: Vec<LocalReplica>,
 }
 
 impl Nodes {
@@ -257,7 +257,7 @@ impl Node {
                 if self.starts == 1 || self.env.random_below(2) == 0 {
                     config.set("node.id", &self.id.to_string()).unwrap();
                 }
-                let start = Broker::start(self.env.clone(), config, None);
+                let start = Broker::start(self.env.clone().into(), config, None);
                 self.process = Process::Starting(self.env.spawn("start", start));
             }
             Process::Starting(start) if start.is_finished() => match start.await.unwrap() {

@@ -3,8 +3,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use headwater_env::Disk;
+use headwater_env::Disk;
+use headwater_env::{Disk, crashsafe};
 use headwater_env::sim::SimEnv;
-use headwater_env::{Disk, Env, crashsafe};
 
 /// The content of a folder at one moment, like a snapshot of the file system.
 pub(crate) struct Backup {
@@ -20,7 +22,7 @@ impl Backup {
         Ok(backup)
     }
 
-    fn add(&mut self, disk: &impl Disk, folder: &Path) -> io::Result<()> {
+    fn add(&mut self, disk: &Disk, folder: &Path) -> io::Result<()> {
         self.entries.push((folder.to_owned(), None));
         for entry in disk.read_dir(folder)? {
             let path = folder.join(entry.name);

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use bytes::{Bytes, BytesMut};
 use headwater_broker::BrokerHandle;
-use headwater_env::Env;
 use headwater_env::net::{Connection, MemoryConnection, TcpStream, connect};
 use headwater_env::sim::SimEnv;
 use headwater_protocol::{Request, frame};
@@ -29,7 +28,7 @@ impl Client {
         Client { wire: Wire::Tcp { stream, received: BytesMut::new() }, next_id: 0 }
     }
 
-    pub(crate) async fn memory<E: Env>(broker: &BrokerHandle<E>) -> Client {
+    pub(crate) async fn memory(broker: &BrokerHandle) -> Client {
         let network = broker.memory_network().unwrap();
         let connection = network.connect(broker.node_id()).await.unwrap();
         Client { wire: Wire::Memory(connection), next_id: 0 }

@@ -28,8 +28,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use headwater_broker::{Broker, BrokerConfig, BrokerFailure, BrokerHandle, Listener};
-use headwater_client::{Bootstrap, ProduceRecord, Producer, ProducerConfig, Runtime};
-use headwater_env::Env;
+use headwater_client::{Bootstrap, ProduceRecord, Producer, ProducerConfig};
 use headwater_env::net::MemoryNetwork;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_env::sync::Mutex;
@@ -57,7 +56,7 @@ pub(crate) struct Machine {
     listener: Listener,
     /// The configured node id, if any.
     node_id: Option<i32>,
-    broker: Option<BrokerHandle<SimEnv>>,
+    broker: Option<BrokerHandle>,
 }
 
 impl Machine {
@@ -108,7 +107,7 @@ impl Cluster {
     async fn start(&mut self, indexes: &[usize]) {
         let starting = indexes.iter().map(|index| {
             let env = self.machines[*index].env.clone();
-            let broker = Broker::start(env.clone(), self.config(*index), Some(MemoryNetwork::new()));
+            let broker = Broker::start(env.clone().into(), self.config(*index), Some(MemoryNetwork::new()));
             async move { env.spawn("starts a broker", broker).await.unwrap().unwrap() }
         });
         let started = timeout(Duration::from_secs(120), join_all(starting)).await.expect("they start");
@@ -155,7 +154,7 @@ impl Cluster {
         self.start(&[0, 1, 2]).await;
     }
 
-    pub(crate) fn broker(&self, index: usize) -> &BrokerHandle<SimEnv> {
+    pub(crate) fn broker(&self, index: usize) -> &BrokerHandle {
         self.machines[index].broker.as_ref().expect("it runs")
     }
 
@@ -214,7 +213,7 @@ impl Cluster {
     fn producer(&self, env: &SimEnv) -> Producer {
         let config = ProducerConfig { delivery_timeout_ms: 600_000, ..ProducerConfig::default() };
         let bootstrap = Bootstrap::parse(&self.addresses).unwrap();
-        Producer::new(Runtime::new(env.clone()), bootstrap, config).unwrap()
+        Producer::new(env.clone().into(), bootstrap, config).unwrap()
     }
 
     /// Stops all brokers cleanly and checks that their logs are identical. Returns the records of each partition.
@@ -229,7 +228,7 @@ impl Cluster {
         }
         drop(brokers);
         let read = |machine: &Machine, partition: i32| {
-            let directory = ReadOnlyDir::open(machine.env.clone(), Path::new("/data")).unwrap();
+            let directory = ReadOnlyDir::open(machine.env.clone().into(), Path::new("/data")).unwrap();
             let log = directory.open_log(&TopicPartition::new(TOPIC, partition)).unwrap();
             let mut found = Vec::new();
             let mut next = log.progress().log_start;
@@ -353,7 +352,7 @@ fn another_broker_leads_when_the_leader_is_killed() {
 }
 
 /// Returns the leader of partition 0 according to a broker.
-async fn leader_in_metadata(broker: &BrokerHandle<SimEnv>) -> i32 {
+async fn leader_in_metadata(broker: &BrokerHandle) -> i32 {
     let metadata = Client::memory(broker).await.call(&all_topics(), 12).await;
     metadata.topics[0].partitions[0].leader_id
 }
@@ -537,7 +536,7 @@ fn the_id_of_a_fenced_broker_is_not_given_away_while_it_runs() {
         let mut cluster = cluster;
         cluster.machines.push(newcomer);
         let (machine, config) = (cluster.machines[3].env.clone(), cluster.config(3));
-        let start = Broker::start(machine.clone(), config, Some(MemoryNetwork::new()));
+        let start = Broker::start(machine.clone().into(), config, Some(MemoryNetwork::new()));
         let outcome = machine.spawn("starts with an id in use", start).await.unwrap();
         let error = outcome.err().expect("the id is in use").to_string();
         assert!(error.contains("belongs to a running node"), "{error}");

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_env::sim;
 use headwater_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource as LegacyResource, AlterableConfig as LegacyConfig,

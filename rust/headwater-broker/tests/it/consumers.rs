@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headwater_broker::BrokerHandle;
 use headwater_client::{
-    Admin, AdminConfig, Bootstrap, ClientError, Consumer, ConsumerConfig, PollLimits, RebalanceKind, Runtime,
+    Admin, AdminConfig, Bootstrap, ClientError, Consumer, ConsumerConfig, PollLimits, RebalanceKind,
 };
 use headwater_env::sim::{self, SimEnv};
 use headwater_record::TopicPartition;
@@ -20,7 +20,7 @@ const QUIET_TIME: Duration = Duration::from_secs(5);
 
 struct Cluster {
     env: SimEnv,
-    broker: BrokerHandle<SimEnv>,
+    broker: BrokerHandle,
     client: Client,
 }
 
@@ -37,7 +37,7 @@ impl Cluster {
 
     fn consumer(&self, settings: &[(&str, &str)]) -> Consumer {
         let config = ConsumerConfig::from_pairs(settings.iter().copied()).unwrap();
-        Consumer::new(Runtime::new(self.env.clone()), self.bootstrap(), config).unwrap()
+        Consumer::new(self.env.clone().into(), self.bootstrap(), config).unwrap()
     }
 
     async fn fill(&mut self, topic: &str, values: &[&str]) {
@@ -46,8 +46,8 @@ impl Cluster {
     }
 
     async fn delete(&self, topic: &str) {
-        let runtime = Runtime::new(self.env.clone());
-        let admin = Admin::new(runtime, self.bootstrap(), AdminConfig::default()).unwrap();
+        let env = self.env.clone();
+        let admin = Admin::new(env.into(), self.bootstrap(), AdminConfig::default()).unwrap();
         admin.delete_topics(&[topic]).await.unwrap()[topic].as_ref().unwrap();
     }
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
 use headwater_protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -175,7 +174,7 @@ async fn a_long_poll_ends_with_data_or_its_timeout() {
 
     request.topics[0].partitions[1].fetch_offset = 1;
     request.max_wait_ms = 150;
-    let began = RealEnv::new().now();
+    let began = Env::real().now();
     let response = consumer.call(&request, FETCH).await;
     assert!(began.elapsed() >= Duration::from_millis(150), "the poll ended before its timeout");
     assert!(

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use headwater_client::{Bootstrap, Consumer, ConsumerConfig, PollLimits, Runtime};
-use headwater_env::real::RealEnv;
+use headwater_client::{Bootstrap, Consumer, ConsumerConfig, PollLimits};
+use headwater_env::Env;
 use headwater_protocol::Str;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_record::TopicPartition;
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 fn consumer(server: &Server, settings: &[(&str, &str)]) -> Consumer {
     let address = server.broker.local_address().unwrap().to_string();
     let config = ConsumerConfig::from_pairs(settings.iter().copied()).unwrap();
-    Consumer::new(Runtime::new(RealEnv::new()), Bootstrap::parse(&address).unwrap(), config).unwrap()
+    Consumer::new(Env::real(), Bootstrap::parse(&address).unwrap(), config).unwrap()
 }
 
 /// Reads `count` values from the beginning of partition 0 of `t`.

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use headwater_broker::{Broker, BrokerConfig, Listener, StartError};
 use headwater_env::net::MemoryNetwork;
-use headwater_env::real::RealEnv;
-use headwater_env::sim;
+use headwater_env::{Env, sim};
 use headwater_protocol::Str;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::messages::fetch::FetchRequest;
@@ -119,7 +118,7 @@ async fn stopping_closes_connections_and_unlocks_the_directory() {
     let mut request = fetch_request("t", 0, 0);
     request.max_wait_ms = 600_000;
     client.send(&request, FETCH).await;
-    let second = Broker::start(RealEnv::new(), BrokerConfig::new(server.directory.path()), None).await;
+    let second = Broker::start(Env::real(), BrokerConfig::new(server.directory.path()), None).await;
     assert!(matches!(second, Err(StartError::Directory(_))), "the directory must be locked");
     tokio::time::timeout(TIMEOUT, server.broker.stop()).await.expect("the stop timed out").unwrap();
     server.broker.stop().await.unwrap();
@@ -147,7 +146,7 @@ async fn the_sample_configuration_of_kafka_starts_a_single_node() {
     ];
     let directory = tempfile::tempdir().unwrap();
     let (config, _) = BrokerConfig::from_properties(Some(directory.path().to_owned()), pairs).unwrap();
-    let starting = Broker::start(RealEnv::new(), config, None);
+    let starting = Broker::start(Env::real(), config, None);
     let broker = tokio::time::timeout(TIMEOUT, starting).await.expect("the node waits for others").unwrap();
     broker.stop().await.unwrap();
 }
@@ -159,7 +158,7 @@ async fn an_address_in_use_is_reported_and_the_directory_is_unlocked() {
     let directory = tempfile::tempdir().unwrap();
     let mut config = BrokerConfig::new(directory.path());
     config.listen(vec![Listener::plaintext("127.0.0.1", taken.port())]);
-    let error = match Broker::start(RealEnv::new(), config, None).await {
+    let error = match Broker::start(Env::real(), config, None).await {
         Err(error) => error.to_string(),
         Ok(_) => panic!("the port must be in use"),
     };
@@ -176,8 +175,7 @@ async fn several_brokers_run_in_one_process() {
         let mut config = BrokerConfig::new(directory.path());
         config.set("node.id", &id.to_string()).unwrap();
         config.listen(Vec::new());
-        brokers
-            .push((Broker::start(RealEnv::new(), config, Some(network.clone())).await.unwrap(), directory));
+        brokers.push((Broker::start(Env::real(), config, Some(network.clone())).await.unwrap(), directory));
     }
     for (broker, _) in &brokers {
         assert_eq!(broker.local_address(), None);

@@ -44,7 +44,7 @@ async fn a_partition_with_a_missing_folder_is_offline() {
     produce_ok(&mut client, "t", 1, batch(&["kept"])).await;
     server.broker.stop().await.unwrap();
     let folder = server.directory.path().join("t-0");
-    headwater_env::Disk::remove_dir_all(&headwater_env::real::RealDisk, &folder).unwrap();
+    headwater_env::Disk::remove_dir_all(&headwater_env::Disk::REAL, &folder).unwrap();
     let broker = start_in(&server.directory, &[]).await;
     let mut client = Client::memory(&broker).await;
     let rejected = produce(&mut client, "t", 0, batch(&["x"])).await;
@@ -66,7 +66,7 @@ async fn the_folder_of_an_unknown_topic_is_moved_aside() {
     let mut client = server.tcp().await;
     create_topic(&mut client, "t", 1, &[]).await;
     server.broker.stop().await.unwrap();
-    let disk = headwater_env::real::RealDisk;
+    let disk = headwater_env::Disk::REAL;
     let stranger = server.directory.path().join("stranger-0");
     headwater_env::Disk::create_dir_all(&disk, &stranger).unwrap();
     let broker = start_in(&server.directory, &[]).await;

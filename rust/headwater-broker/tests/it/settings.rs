@@ -72,7 +72,8 @@ fn a_stored_value_that_is_no_longer_accepted_prevents_nothing() {
         drop(broker);
         // Without the broker's policy, the controller accepts every value.
         let directory = Path::new("/data").join(METADATA_DIRECTORY);
-        let controller = Controller::open(env.clone(), directory, ControllerOptions::new(1)).await.unwrap();
+        let controller =
+            Controller::open(env.clone().into(), directory, ControllerOptions::new(1)).await.unwrap();
         let (key, value) = ("remote.storage.enable".to_owned(), Some("true".to_owned()));
         let operations = vec![ConfigOperation { key, kind: ConfigOperationKind::Set, value }];
         let change = ConfigChange { resource: ConfigResource::topic("t"), operations };
@@ -111,7 +112,7 @@ fn flush_ms_limits_how_long_records_stay_unflushed() {
             assert_eq!(log.progress().flushed, flushed + 2);
         }
         drop((log, broker));
-        let broker = start_simulated(&env.power_cut().await, &[]).await;
+        let broker = start_simulated(&env.power_cut().await.into(), &[]).await;
         assert_eq!(read_all(&mut Client::memory(&broker).await, "t", 0).await.len(), 5);
     });
 }

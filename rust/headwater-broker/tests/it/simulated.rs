@@ -12,8 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_broker::{Broker, BrokerConfig, BrokerHandle, Listener};
-use headwater_client::{Bootstrap, ProduceRecord, Producer, ProducerConfig, Runtime};
-use headwater_env::Env;
+use headwater_client::{Bootstrap, ProduceRecord, Producer, ProducerConfig};
 use headwater_env::net::MemoryNetwork;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_env::sync::Mutex;
@@ -188,7 +187,7 @@ async fn committed(client: &mut Client, group: &str) -> i64 {
     panic!("the coordinator of {group} did not load: {last:?}")
 }
 
-async fn check(broker: &BrokerHandle<SimEnv>, history: &History) {
+async fn check(broker: &BrokerHandle, history: &History) {
     let mut client = Client::memory(broker).await;
     for (topic, acknowledged) in &history.records {
         assert!(broker.topics().contains(topic), "the acknowledged topic {topic} is missing");
@@ -216,10 +215,7 @@ fn transactional_id(number: usize) -> String {
 }
 
 /// Checks that all committed transactions are complete, and that no aborted ones are visible.
-async fn check_transactions(
-    broker: &BrokerHandle<SimEnv>,
-    (committed, aborted): &(Vec<String>, Vec<String>),
-) {
+async fn check_transactions(broker: &BrokerHandle, (committed, aborted): &(Vec<String>, Vec<String>)) {
     let mut client = Client::memory(broker).await;
     if !broker.topics().iter().any(|topic| topic == PAIRS) {
         return assert!(committed.is_empty());
@@ -242,7 +238,7 @@ async fn check_transactions(
 }
 
 /// Starts a broker. The power may be cut during the start, which is then repeated.
-async fn start_through_cuts(env: &mut SimEnv) -> BrokerHandle<SimEnv> {
+async fn start_through_cuts(env: &mut SimEnv) -> BrokerHandle {
     loop {
         if env.random_below(2) == 0 {
             env.disk().crash_at_op(1 + env.random_below(60));
@@ -251,7 +247,7 @@ async fn start_through_cuts(env: &mut SimEnv) -> BrokerHandle<SimEnv> {
         config.listen(Vec::new());
         config.set("offsets.topic.num.partitions", "2").unwrap();
         config.set("transaction.state.log.num.partitions", "2").unwrap();
-        let started = Broker::start(env.clone(), config, Some(MemoryNetwork::new())).await;
+        let started = Broker::start(env.clone().into(), config, Some(MemoryNetwork::new())).await;
         match started {
             Ok(broker) if env.disk().is_powered() => {
                 env.disk().crash_at_op(0);
@@ -355,13 +351,13 @@ fn a_producer_survives_a_restart_of_the_broker() {
             let start = async |env: &SimEnv| {
                 let mut config = BrokerConfig::new("/data");
                 config.listen(vec![Listener::plaintext("", 9092)]);
-                let starting = Broker::start(env.clone(), config, Some(MemoryNetwork::new()));
+                let starting = Broker::start(env.clone().into(), config, Some(MemoryNetwork::new()));
                 env.spawn("starts a broker", starting).await.unwrap().unwrap()
             };
             let broker = start(&env).await;
             let bootstrap = Bootstrap::parse(&format!("{}:9092", env.ip())).unwrap();
-            let runtime = Runtime::new(env.new_machine());
-            let producer = Producer::new(runtime, bootstrap, ProducerConfig::default()).unwrap();
+            let client = env.new_machine();
+            let producer = Producer::new(client.into(), bootstrap, ProducerConfig::default()).unwrap();
             create_topic(&mut Client::memory(&broker).await, "t", 1, &[]).await;
             let topic = producer.topic("t").unwrap();
             let record = |value| ProduceRecord { value: Some(value), ..ProduceRecord::default() };

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use headwater_broker::{Broker, BrokerConfig, BrokerHandle};
 use headwater_env::Env;
 use headwater_env::net::MemoryNetwork;
-use headwater_env::real::RealEnv;
 use headwater_protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -27,7 +26,7 @@ pub(crate) const FETCH: i16 = 12;
 /// A broker on the real disk.
 pub(crate) struct Server {
     pub(crate) directory: TempDir,
-    pub(crate) broker: BrokerHandle<RealEnv>,
+    pub(crate) broker: BrokerHandle,
 }
 
 impl Server {
@@ -57,16 +56,16 @@ impl Server {
     }
 }
 
-pub(crate) async fn start_in(directory: &TempDir, configs: &[(&str, &str)]) -> BrokerHandle<RealEnv> {
+pub(crate) async fn start_in(directory: &TempDir, configs: &[(&str, &str)]) -> BrokerHandle {
     let mut config = BrokerConfig::new(directory.path());
     for (key, value) in configs {
         config.set(key, value).unwrap();
     }
-    Broker::start(RealEnv::new(), config, Some(MemoryNetwork::new())).await.unwrap()
+    Broker::start(Env::real(), config, Some(MemoryNetwork::new())).await.unwrap()
 }
 
 /// Starts a broker without listeners in a simulated environment.
-pub(crate) async fn start_simulated<E: Env>(env: &E, configs: &[(&str, &str)]) -> BrokerHandle<E> {
+pub(crate) async fn start_simulated(env: &Env, configs: &[(&str, &str)]) -> BrokerHandle {
     let mut config = BrokerConfig::new("/data");
     config.listen(Vec::new());
     for (key, value) in configs {
@@ -128,7 +127,7 @@ pub(crate) fn sequenced(producer_id: i64, sequence: i32, values: &[&str]) -> Byt
     let mut builder = BatchBuilder::new(Compression::None);
     builder.set_producer(producer_id, 0, sequence);
     // Producer state expires according to the timestamps of its batches.
-    let now_ms = RealEnv::new().wall_ms();
+    let now_ms = Env::real().wall_ms();
     for value in values {
         builder.append(now_ms, None, Some(value.as_bytes()), &[]).unwrap();
     }

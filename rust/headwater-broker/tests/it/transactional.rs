@@ -44,7 +44,7 @@ pub(crate) fn init(transactional_id: &str, timeout_ms: i32) -> InitProducerIdReq
 }
 
 impl Identity {
-    pub(crate) fn of(env: &impl Env, transactional_id: &str, given: &InitProducerIdResponse) -> Identity {
+    pub(crate) fn of(env: &Env, transactional_id: &str, given: &InitProducerIdResponse) -> Identity {
         assert_eq!(ErrorCode::from_wire(given.error_code), ErrorCode::None);
         let (id, epoch) = (given.producer_id, given.producer_epoch);
         let (transactional_id, sequences) = (transactional_id.into(), BTreeMap::new());

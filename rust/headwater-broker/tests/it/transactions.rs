@@ -1,7 +1,6 @@
 //! Transactions over several partitions and committed offsets, also after failures.
 
 use headwater_broker::BrokerHandle;
-use headwater_env::real::RealEnv;
 use headwater_env::{Env, sim};
 use headwater_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use headwater_protocol::messages::describe_transactions::DescribeTransactionsRequest;
@@ -34,15 +33,10 @@ struct Producer {
 
 impl Producer {
     async fn new(server: &Server, transactional_id: &str) -> Producer {
-        Producer::start(&RealEnv::new(), &server.broker, transactional_id, 60_000).await
+        Producer::start(&Env::real(), &server.broker, transactional_id, 60_000).await
     }
 
-    async fn start<E: Env>(
-        env: &E,
-        broker: &BrokerHandle<E>,
-        transactional_id: &str,
-        timeout_ms: i32,
-    ) -> Producer {
+    async fn start(env: &Env, broker: &BrokerHandle, transactional_id: &str, timeout_ms: i32) -> Producer {
         let mut client = Client::memory(broker).await;
         let found = client.call(&find(transactional_id), 3).await;
         assert_eq!((found.error_code, found.node_id), (0, broker.node_id()), "{:?}", found.error_message);

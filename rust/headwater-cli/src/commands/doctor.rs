@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::Args;
 use headwater_doctor::{Options, Report, Severity, examine};
-use headwater_env::Env;
 
 use crate::arguments::examples;
 use crate::connect::Connect;

@@ -18,9 +18,8 @@ use headwater_arrow::{
     BytesLayout, CancelFlag, Coverage, DecodeError, ExportError, ExportOptions, ExportProgress, ExportReport,
     Interruption, OnDataLoss, ScanBound, ScanError, ScanPlan, Schemas, SourceError, export,
 };
-use headwater_client::{Bootstrap, ClientError, Consumer, ConsumerConfig, Runtime};
-use headwater_env::Env;
-use headwater_env::real::{RealDisk, RealEnv};
+use headwater_client::{Bootstrap, ClientError, Consumer, ConsumerConfig};
+use headwater_env::{Disk, Env};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 use tokio::runtime::Handle;
@@ -189,7 +188,7 @@ impl Export {
         if let Some(data) = &self.data {
             return Ok(Origin::Directory(data.clone(), config.isolation_level.into()));
         }
-        let cluster = Cluster { runtime: session.runtime(), servers: self.connect.servers()?, config };
+        let cluster = Cluster { env: session.env.clone(), servers: self.connect.servers()?, config };
         self.connect.check_reachable(session, cluster.consumer()?.client()).await?;
         Ok(Origin::Cluster(Box::new(cluster)))
     }
@@ -282,14 +281,14 @@ enum Origin {
 
 /// What a consumer is made from. Each pass over the records has its own.
 struct Cluster {
-    runtime: Runtime,
+    env: Env,
     servers: Bootstrap,
     config: ConsumerConfig,
 }
 
 impl Cluster {
     fn consumer(&self) -> Result<Consumer, ClientError> {
-        ClusterSources::consumer(self.runtime.clone(), self.servers.clone(), self.config.clone())
+        ClusterSources::consumer(self.env.clone(), self.servers.clone(), self.config.clone())
     }
 }
 
@@ -301,7 +300,7 @@ struct Job {
     target: PathBuf,
     options: ExportOptions,
     progress: ProgressBar,
-    env: RealEnv,
+    env: Env,
 }
 
 impl Job {
@@ -329,7 +328,7 @@ impl Job {
             bar.set_position(progress.offsets_done);
         };
         let open = || self.sources().map_err(|failure| ScanError::Open(Box::new(failure)));
-        let outcome = export(&RealDisk, &self.plan, &open, &self.target, &self.options, &mut show);
+        let outcome = export(&Disk::REAL, &self.plan, &open, &self.target, &self.options, &mut show);
         bar.finish_and_clear();
         outcome.map_err(export_failure)
     }

@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use headwater_client::ErrorCode;
 use headwater_client::admin::ItemResults;
-use headwater_env::Env;
 
 use crate::arguments::{Command, ToolCommand};
 use crate::connect::explain_outage;

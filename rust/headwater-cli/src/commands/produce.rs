@@ -145,7 +145,7 @@ impl Produce {
         let length_max = if self.json { json_line_bytes_max(record_bytes_max) } else { record_bytes_max };
         let tally = Arc::new(Tally::default());
         let sink: Arc<dyn DeliverySink> = Arc::clone(&tally) as _;
-        let producer = Producer::with_sink(session.runtime(), self.connect.servers()?, config, sink)?;
+        let producer = Producer::with_sink(session.env.clone(), self.connect.servers()?, config, sink)?;
         session.unless_interrupted(self.connect.check_reachable(session, producer.client())).await?;
 
         let bytes = |argument: &Option<Unescaped>| argument.clone().map(|Unescaped(bytes)| bytes);

@@ -4,7 +4,6 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::Args;
-use headwater_env::real::RealEnv;
 use headwater_env::{Env, LockError};
 use headwater_log::{OpenDirError, ReadOnlyDir, SegmentRebuild};
 use headwater_record::TopicPartition;
@@ -49,8 +48,8 @@ pub(crate) struct Repair {
 /// What a repair would change.
 struct Plan {
     /// Keeps the directory locked.
-    directory: ReadOnlyDir<RealEnv>,
-    segments: Vec<SegmentRebuild<RealEnv>>,
+    directory: ReadOnlyDir,
+    segments: Vec<SegmentRebuild>,
     rows: Vec<Row>,
 }
 
@@ -99,7 +98,7 @@ impl Repair {
     }
 }
 
-fn plan(env: RealEnv, path: &std::path::Path, names: &[String]) -> Result<Plan, Failure> {
+fn plan(env: Env, path: &std::path::Path, names: &[String]) -> Result<Plan, Failure> {
     let directory = ReadOnlyDir::open(env, path).map_err(|error| match error {
         OpenDirError::Lock(LockError::Held { holder, .. }) => {
             Failure::new(format!("`{}` is in use by {holder}", path.display())).hint("stop the server first")

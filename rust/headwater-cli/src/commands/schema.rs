@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use headwater_env::Disk;
 use headwater_env::crashsafe::read_file;
-use headwater_env::real::RealDisk;
 use headwater_registry::{LEVELS, MODES, POLICIES, Registry, Request};
 use serde_json::{Value, json};
 
@@ -282,7 +282,7 @@ impl File {
             (_, Some("proto")) => "protobuf",
             _ => return Err(Failure::usage(format!("unknown format of `{name}`")).hint("add `--format`")),
         };
-        let bytes = read_file(&RealDisk, &self.file, FILE_BYTES_MAX)
+        let bytes = read_file(&Disk::REAL, &self.file, FILE_BYTES_MAX)
             .map_err(|error| Failure::io(format_args!("cannot read `{name}`"), &error))?;
         let schema = String::from_utf8(bytes).map_err(|_| Failure::new(format!("`{name}` is not UTF-8")))?;
         let references = self.reference.iter().map(|(name, place)| {

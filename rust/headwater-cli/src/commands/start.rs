@@ -10,8 +10,8 @@ use clap::Args;
 use headwater_broker::config::{PLAINTEXT, settings_without_file};
 use headwater_broker::{Broker, BrokerConfig, Listener, StartError};
 use headwater_client::config::properties;
-use headwater_env::real::{RealDisk, private};
-use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
+use headwater_env::real::private;
+use headwater_env::{Disk, OpenMode, crashsafe};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -157,7 +157,7 @@ pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>, Fail
         pairs.iter_mut().filter(|(key, value)| key.ends_with("store.location") && !value.is_empty())
     {
         let beside = crashsafe::parent(path).join(&value);
-        if RealDisk.exists(&beside).unwrap_or(false) {
+        if Disk::REAL.exists(&beside).unwrap_or(false) {
             *value = beside.to_string_lossy().into_owned();
         }
     }
@@ -165,7 +165,7 @@ pub(crate) fn read_properties(path: &Path) -> Result<Vec<(String, String)>, Fail
 }
 
 fn read_text(path: &Path) -> io::Result<String> {
-    let file = RealDisk.open(path, OpenMode::Read)?;
+    let file = Disk::REAL.open(path, OpenMode::Read)?;
     let length = file.len()?;
     if length > CONFIG_BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, "too long for a configuration"));
@@ -197,7 +197,7 @@ impl Server {
             }
             None => None,
         };
-        let started = Broker::start_real(session.env.clone(), self.config, None);
+        let started = Broker::start(session.env.clone(), self.config, None);
         let broker = session
             .unless_interrupted(async { started.await.map_err(|error| start_failure(&error, &data)) })
             .await?;
@@ -223,7 +223,7 @@ impl Server {
         if let Some(http) = http {
             http.stop().await;
         }
-        broker.stop_real().await.map_err(|error| {
+        broker.stop().await.map_err(|error| {
             Failure::new(format!("the data directory was not closed cleanly: {error}"))
                 .hint("the next start recovers it")
         })?;

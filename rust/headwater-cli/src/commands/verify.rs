@@ -4,8 +4,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use headwater_env::real::RealDisk;
-use headwater_env::{DirLock, Disk, Env, LockError};
+use headwater_env::{DirLock, Disk, LockError};
 use headwater_log::lock_to_keep;
 use headwater_log::verify::{Finding, Severity, VerifyReport, compare_replicas, verify_directory};
 use serde::Serialize;
@@ -92,19 +91,20 @@ fn verify(directories: &[PathBuf]) -> Result<Verified, Failure> {
         directories.iter().map(|directory| lock(directory)).collect::<Result<_, _>>()?;
     let mut report = VerifyReport::default();
     for directory in directories {
-        report.merge(verify_directory(&RealDisk, directory).map_err(|error| unreadable(directory, &error))?);
+        report
+            .merge(verify_directory(&Disk::REAL, directory).map_err(|error| unreadable(directory, &error))?);
     }
-    let replicas = compare_replicas(&RealDisk, directories)
+    let replicas = compare_replicas(&Disk::REAL, directories)
         .map_err(|error| Failure::io("cannot compare the replicas".to_owned(), &error))?;
     report.findings.extend(replicas.findings);
     Ok(Verified { report, compared: replicas.partitions })
 }
 
 fn lock(directory: &Path) -> Result<DirLock, Failure> {
-    if !RealDisk.exists(directory).map_err(|error| unreadable(directory, &error))? {
+    if !Disk::REAL.exists(directory).map_err(|error| unreadable(directory, &error))? {
         return Err(Failure::new(format!("there is no directory `{}`", directory.display())));
     }
-    lock_to_keep(&RealDisk, directory).map_err(|error| match error {
+    lock_to_keep(&Disk::REAL, directory).map_err(|error| match error {
         LockError::Held { holder, .. } => {
             Failure::new(format!("`{}` is in use by {holder}", directory.display()))
                 .hint("only the directory of a stopped server can be checked")

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 pub use acls::{Acl, AclFilter, AclOperation, PatternType, Permission, ResourceType};
 pub use features::{Feature, Features, UpgradeType};
+use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
 pub use headwater_security::ScramMechanism;
@@ -47,7 +48,6 @@ use crate::config::AdminConfig;
 use crate::error::ClientError;
 use crate::metadata::Node;
 use crate::net::Bootstrap;
-use crate::runtime::Runtime;
 
 /// One result per requested item.
 pub type ItemResults<K, T> = BTreeMap<K, Result<T, ClientError>>;
@@ -63,9 +63,9 @@ pub struct Admin {
 
 impl Admin {
     /// Creates an admin client. It connects on first use.
-    pub fn new(runtime: Runtime, bootstrap: Bootstrap, config: AdminConfig) -> Result<Self, ClientError> {
+    pub fn new(env: Env, bootstrap: Bootstrap, config: AdminConfig) -> Result<Self, ClientError> {
         config.validate()?;
-        let client = Client::new(runtime, bootstrap, config.client.clone())?;
+        let client = Client::new(env, bootstrap, config.client.clone())?;
         Ok(Self::with_client(client, config))
     }
 

@@ -139,8 +139,12 @@ impl Admin {
             let (min, max) = allowed.into_inner();
             return Err(unacceptable(format!("expected {min} to {max} iterations, got {iterations}")));
         };
-        let runtime = self.client.runtime();
-        let salt = salt.unwrap_or_else(|| runtime.random_bytes(SALT_BYTES));
+        let env = self.client.env();
+        let salt = salt.unwrap_or_else(|| {
+            let mut salt = vec![0; SALT_BYTES];
+            env.fill_random(&mut salt);
+            salt
+        });
         let name = Str::from(user);
         let derive = move || ScramCredentialUpsertion {
             name,
@@ -149,7 +153,7 @@ impl Admin {
             salted_password: mechanism.salted_password(&password, &salt, rounds).into(),
             salt: salt.into(),
         };
-        runtime.blocking(derive).await.ok_or(ClientError::Closed)
+        Ok(env.blocking(derive).await)
     }
 }
 

@@ -104,8 +104,8 @@ impl Admin {
     where
         A: Future<Output = Result<(ItemResults<String, T>, i32), ClientError>>,
     {
-        let (runtime, operation) = (self.client.runtime(), || operation.to_owned());
-        let deadline = runtime.now() + self.limit();
+        let (env, operation) = (self.client.env(), || operation.to_owned());
+        let deadline = env.now() + self.limit();
         let (mut outcomes, mut limit) = (ItemResults::new(), self.limit());
         loop {
             let items: Vec<I> = topics.iter().map(|(_, item)| item.clone()).collect();
@@ -131,8 +131,8 @@ impl Admin {
                 outcomes.get(*name).is_some_and(|one| one.as_ref().is_err_and(is_throttled))
             });
             let throttle_time = Duration::from_millis(throttle_time_ms.try_into().unwrap_or(0));
-            let pause = throttle_time.max(self.client.backoff().next(runtime));
-            limit = deadline.saturating_duration_since(runtime.now() + pause);
+            let pause = throttle_time.max(self.client.backoff().next(env));
+            limit = deadline.saturating_duration_since(env.now() + pause);
             if topics.is_empty() || limit.is_zero() {
                 return Ok(outcomes);
             }

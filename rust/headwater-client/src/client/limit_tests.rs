@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use headwater_env::{Env, sim};
+use headwater_env::sim;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::produce::ProduceRequest;
 use headwater_record::TopicPartition;
@@ -12,7 +12,7 @@ use crate::fake::{FakeBroker, Fault, Script};
 use crate::net::Lane;
 use crate::{
     Admin, AdminConfig, Bootstrap, Client, ClientConfig, ClientError, Consumer, ConsumerConfig, Destination,
-    PollLimits, ProduceRecord, Producer, ProducerConfig, Runtime,
+    PollLimits, ProduceRecord, Producer, ProducerConfig,
 };
 
 /// Longer than `request.timeout.ms`, shorter than `default.api.timeout.ms`.
@@ -21,11 +21,10 @@ const SECOND: Duration = Duration::from_secs(1);
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
 /// Starts a broker that throttles its first `throttles` responses to Produce and CreateTopics.
-fn start(env: &sim::SimEnv, throttles: usize) -> (Runtime, Bootstrap, FakeBroker) {
-    let runtime = Runtime::new(env.clone());
+fn start(env: &sim::SimEnv, throttles: usize) -> (Bootstrap, FakeBroker) {
     let throttles = vec![THROTTLE; throttles].into();
-    let broker = FakeBroker::start(&runtime, Script { throttles, api_versions_max: 4, ..Script::default() });
-    (runtime, Bootstrap::Memory(broker.network.clone()), broker)
+    let broker = FakeBroker::start(env, Script { throttles, api_versions_max: 4, ..Script::default() });
+    (Bootstrap::Memory(broker.network.clone()), broker)
 }
 
 async fn deliver(producer: &Producer) -> Result<(), ClientError> {
@@ -38,9 +37,9 @@ async fn deliver(producer: &Producer) -> Result<(), ClientError> {
 #[test]
 fn a_throttled_connection_sends_nothing_and_its_timeouts_start_afterwards() {
     sim::run(1, |env| async move {
-        let (runtime, bootstrap, broker) = start(&env, 1);
+        let (bootstrap, broker) = start(&env, 1);
         broker.script().produce = [Fault::Reject(ErrorCode::None), Fault::Silence].into();
-        let client = Client::new(runtime, bootstrap, ClientConfig::default()).unwrap();
+        let client = Client::new(env.clone().into(), bootstrap, ClientConfig::default()).unwrap();
         let connection = client.connection(&Destination::Node(1), Lane::General).await.unwrap();
         let request = ProduceRequest::default();
         let submit = || connection.submit(&request, 9, 5 * SECOND).unwrap();
@@ -60,11 +59,12 @@ fn a_throttled_connection_sends_nothing_and_its_timeouts_start_afterwards() {
 #[test]
 fn requests_in_flight_survive_several_throttle_times() {
     sim::run(2, |env| async move {
-        let (runtime, bootstrap, broker) = start(&env, 2);
+        let (bootstrap, broker) = start(&env, 2);
         let settings =
             [("linger.ms", "0"), ("batch.size", "1"), ("headwater.batch.size.max", "0"), ("retries", "1")];
         let producer =
-            Producer::new(runtime, bootstrap, ProducerConfig::from_pairs(settings).unwrap()).unwrap();
+            Producer::new(env.clone().into(), bootstrap, ProducerConfig::from_pairs(settings).unwrap())
+                .unwrap();
         let (topic, began) = (producer.topic("t").unwrap(), env.now());
         for number in 0..20 {
             producer
@@ -83,10 +83,11 @@ fn requests_in_flight_survive_several_throttle_times() {
 #[test]
 fn a_record_that_expires_during_a_throttle_time_names_the_quota_and_is_not_sent() {
     sim::run(3, |env| async move {
-        let (runtime, bootstrap, broker) = start(&env, 1);
+        let (bootstrap, broker) = start(&env, 1);
         let settings = [("request.timeout.ms", "5000"), ("delivery.timeout.ms", "10000")];
         let producer =
-            Producer::new(runtime, bootstrap, ProducerConfig::from_pairs(settings).unwrap()).unwrap();
+            Producer::new(env.clone().into(), bootstrap, ProducerConfig::from_pairs(settings).unwrap())
+                .unwrap();
         deliver(&producer).await.unwrap();
         let error = deliver(&producer).await.unwrap_err();
         assert!(error.to_string().contains("quota"), "{error}");
@@ -98,8 +99,8 @@ fn a_record_that_expires_during_a_throttle_time_names_the_quota_and_is_not_sent(
 #[test]
 fn only_throttled_topics_are_retried_and_only_within_the_timeout() {
     sim::run(4, |env| async move {
-        let (runtime, bootstrap, broker) = start(&env, 2);
-        let admin = Admin::new(runtime, bootstrap, AdminConfig::default()).unwrap();
+        let (bootstrap, broker) = start(&env, 2);
+        let admin = Admin::new(env.clone().into(), bootstrap, AdminConfig::default()).unwrap();
         let topics = ["a", "b", "c"].map(|name| NewTopic { name: name.into(), ..Default::default() });
         let outcomes = admin.create_topics(&topics, false).await.unwrap();
         let codes: Vec<_> =
@@ -113,8 +114,8 @@ fn only_throttled_topics_are_retried_and_only_within_the_timeout() {
 #[test]
 fn a_producer_reports_a_denied_topic_at_once_and_recovers() {
     sim::run(5, |env| async move {
-        let (runtime, bootstrap, broker) = start(&env, 0);
-        let producer = Producer::new(runtime, bootstrap, ProducerConfig::default()).unwrap();
+        let (bootstrap, broker) = start(&env, 0);
+        let producer = Producer::new(env.clone().into(), bootstrap, ProducerConfig::default()).unwrap();
         let began = env.now();
         // First the topic is unknown to the producer, then it is known.
         for _ in 0..2 {
@@ -133,9 +134,9 @@ fn a_producer_reports_a_denied_topic_at_once_and_recovers() {
 #[test]
 fn a_consumer_reports_a_denied_topic_at_once() {
     sim::run(6, |env| async move {
-        let (runtime, bootstrap, broker) = start(&env, 0);
+        let (bootstrap, broker) = start(&env, 0);
         broker.script().topic_error = Some(DENIED);
-        let consumer = Consumer::new(runtime, bootstrap, ConsumerConfig::default()).unwrap();
+        let consumer = Consumer::new(env.clone().into(), bootstrap, ConsumerConfig::default()).unwrap();
         let partition = TopicPartition::new("t", 0);
         consumer.assign(std::slice::from_ref(&partition)).unwrap();
         assert_eq!(consumer.position(&partition).await.unwrap_err().code(), Some(DENIED));

@@ -9,11 +9,10 @@ use crate::fake::{FakeBroker, Fault, Script};
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn start(env: sim::SimEnv) -> (Client, FakeBroker) {
-    let runtime = Runtime::new(env);
     let script = Script { forever: Some(Fault::Silence), api_versions_max: 4, ..Script::default() };
-    let broker = FakeBroker::start(&runtime, script);
+    let broker = FakeBroker::start(&env, script);
     let bootstrap = Bootstrap::Memory(broker.network.clone());
-    (Client::new(runtime, bootstrap, ClientConfig::default()).unwrap(), broker)
+    (Client::new(env.into(), bootstrap, ClientConfig::default()).unwrap(), broker)
 }
 
 #[test]
@@ -48,10 +47,10 @@ fn connecting_ends_when_the_broker_is_not_in_refreshed_metadata() {
     sim::run(3, |env| async move {
         let (client, broker) = start(env);
         let _silent = broker.network.listen(2);
-        let began = client.runtime().now();
+        let began = client.env().now();
         let error = client.connection(&Destination::Node(2), Lane::Group).await.err().unwrap();
         assert!(error.to_string().contains("not in the metadata"), "{error}");
-        assert!(client.runtime().now() - began < Duration::from_secs(5));
+        assert!(client.env().now() - began < Duration::from_secs(5));
     });
 }
 

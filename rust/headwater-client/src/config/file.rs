@@ -27,7 +27,7 @@ impl ConfigFile {
     ///
     /// # Errors
     /// If the file is unreadable, or has an unknown security setting, which is not safe to ignore.
-    pub fn read(disk: &impl Disk, path: &Path) -> Result<Self, ConfigError> {
+    pub fn read(disk: &Disk, path: &Path) -> Result<Self, ConfigError> {
         let failed = |reason| ConfigError::File { path: path.to_owned(), reason };
         let bytes =
             crashsafe::read_file(disk, path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;

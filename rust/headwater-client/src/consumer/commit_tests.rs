@@ -8,16 +8,14 @@ use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
 use crate::fake::{FakeBroker, Script};
-use crate::{Bootstrap, ClientError, Consumer, ConsumerConfig, Runtime};
+use crate::{Bootstrap, ClientError, Consumer, ConsumerConfig};
 
 /// Starts a broker whose coordinator rejects the first `failures` commits with a retriable error.
 fn start(env: sim::SimEnv, failures: usize) -> (Consumer, FakeBroker) {
-    let runtime = Runtime::new(env);
     let commit_errors = vec![ErrorCode::CoordinatorLoadInProgress; failures].into();
-    let broker =
-        FakeBroker::start(&runtime, Script { commit_errors, api_versions_max: 4, ..Script::default() });
+    let broker = FakeBroker::start(&env, Script { commit_errors, api_versions_max: 4, ..Script::default() });
     let config = ConsumerConfig::from_pairs([("group.id", "g"), ("enable.auto.commit", "false")]).unwrap();
-    (Consumer::new(runtime, Bootstrap::Memory(broker.network.clone()), config).unwrap(), broker)
+    (Consumer::new(env.into(), Bootstrap::Memory(broker.network.clone()), config).unwrap(), broker)
 }
 
 /// Commits `offset` after that many milliseconds.

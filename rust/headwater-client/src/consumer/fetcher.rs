@@ -130,7 +130,7 @@ impl Fetcher {
     }
 
     fn now(&self) -> Instant {
-        self.shared.client.runtime().now()
+        self.shared.client.env().now()
     }
 
     fn metadata_changed(&self) {
@@ -209,7 +209,7 @@ impl Fetcher {
         let mut listed = Versions::new();
         let mut without_offset = Vec::new();
         let policy = self.shared.config.offset_reset();
-        let now_ms = self.shared.client.runtime().wall_ms();
+        let now_ms = self.shared.client.env().wall_ms();
         for (name, partition) in &mut state.partitions {
             if partition.resolving || matches!(partition.position, Position::At(_)) {
                 continue;

@@ -32,6 +32,7 @@ use group::Member;
 pub(crate) use group::assignment_of;
 #[cfg(fuzzing)]
 pub(crate) use group::read_group_bytes;
+use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
@@ -50,7 +51,6 @@ use crate::error::ClientError;
 use crate::metadata::Scope;
 use crate::net::Bootstrap;
 use crate::offsets::{self, Committer, GroupMetadata, OffsetAndMetadata};
-use crate::runtime::Runtime;
 
 /// Reads partitions. Cheap to clone; all clones share one consumer. Only one thread may poll; all other calls may come
 /// from any thread.
@@ -73,7 +73,7 @@ struct Polling<'a>(&'a Shared);
 
 impl Drop for Polling<'_> {
     fn drop(&mut self) {
-        let now = self.0.client.runtime().now();
+        let now = self.0.client.env().now();
         let mut state = self.0.state();
         state.polling = state.polling.saturating_sub(1);
         state.last_poll = Some(now);
@@ -82,9 +82,9 @@ impl Drop for Polling<'_> {
 
 impl Consumer {
     /// Creates a consumer without a subscription. Does no I/O, and needs no runtime context on the calling thread.
-    pub fn new(runtime: Runtime, bootstrap: Bootstrap, config: ConsumerConfig) -> Result<Self, ClientError> {
+    pub fn new(env: Env, bootstrap: Bootstrap, config: ConsumerConfig) -> Result<Self, ClientError> {
         config.validate()?;
-        let client = Client::new(runtime.clone(), bootstrap, config.client.clone())?;
+        let client = Client::new(env.clone(), bootstrap, config.client.clone())?;
         let closing = client.closed().child_token();
         let shared = Arc::new(Shared {
             client,
@@ -99,9 +99,9 @@ impl Consumer {
             left: CancellationToken::new(),
             closing: closing.clone(),
         });
-        runtime.spawn("client-fetcher", Fetcher::new(Arc::clone(&shared)).run());
+        env.spawn("client-fetcher", Fetcher::new(Arc::clone(&shared)).run());
         match shared.config.group_id.clone() {
-            Some(group) => runtime.spawn("client-group", Member::new(Arc::clone(&shared), group).run()),
+            Some(group) => drop(env.spawn("client-group", Member::new(Arc::clone(&shared), group).run())),
             None => shared.left.cancel(),
         }
         Ok(Self { inner: Arc::new(Inner { shared, _ends_tasks: closing.drop_guard() }), limit: None })
@@ -165,7 +165,7 @@ impl Consumer {
                 "subscribing needs a group.id; without one, assign topics or partitions".into(),
             ));
         }
-        let now = shared.client.runtime().now();
+        let now = shared.client.env().now();
         {
             let mut state = shared.state();
             if !state.subscription.is_membership() {
@@ -267,7 +267,7 @@ impl Consumer {
     /// `max.poll.interval.ms` and marks the records of earlier polls as processed.
     pub fn try_poll(&self, limits: PollLimits) -> Result<Polled, ClientError> {
         self.open()?;
-        self.shared().state().begin_poll(self.client().runtime().now());
+        self.shared().state().begin_poll(self.client().env().now());
         Ok(self.take(limits, None)?.unwrap_or_default())
     }
 
@@ -315,7 +315,7 @@ impl Consumer {
         let shared = self.shared();
         {
             let mut state = shared.state();
-            state.begin_poll(shared.client.runtime().now());
+            state.begin_poll(shared.client.env().now());
             state.polling += 1;
         }
         let _polling = Polling(shared);

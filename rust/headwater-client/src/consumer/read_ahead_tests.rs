@@ -5,7 +5,7 @@ use headwater_env::net::MemoryNetwork;
 use headwater_env::sim;
 
 use super::*;
-use crate::{Bootstrap, ConsumerConfig, Runtime};
+use crate::{Bootstrap, ConsumerConfig};
 
 const EPOCH: i32 = 7;
 
@@ -36,8 +36,7 @@ fn partition(index: i32) -> TopicPartition {
 fn with_consumer(test: impl Fn(&ReadAhead<Offsets>) + Copy + Send + 'static) {
     sim::run(1, |env| async move {
         let config = ConsumerConfig::from_pairs([("enable.auto.commit", "false")]).unwrap();
-        let consumer =
-            Consumer::new(Runtime::new(env), Bootstrap::Memory(MemoryNetwork::new()), config).unwrap();
+        let consumer = Consumer::new(env.into(), Bootstrap::Memory(MemoryNetwork::new()), config).unwrap();
         consumer.assign(&[partition(0), partition(1)]).unwrap();
         test(&ReadAhead::new(consumer));
     });

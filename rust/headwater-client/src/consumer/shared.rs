@@ -152,7 +152,7 @@ impl Shared {
         }
         let (shared, committer, offsets) = (Arc::clone(self), committer.clone(), offsets.clone());
         let (mut done, outcome) = oneshot::channel();
-        self.client.runtime().spawn("client-commit", async move {
+        self.client.env().spawn("client-commit", async move {
             let commit = async {
                 let (_in_order, left) = shared.wait_for_earlier_commits(limit).await?;
                 offsets::commit(&shared.client, &group, &committer, &offsets, left).await?;
@@ -176,10 +176,10 @@ impl Shared {
         if let Ok(guard) = self.committing.try_lock() {
             return Ok((guard, limit));
         }
-        let started = self.client.runtime().now();
+        let started = self.client.env().now();
         let timed_out =
             |_| ClientError::TimedOut { operation: "waiting for an earlier commit".into(), after: limit };
         let guard = tokio::time::timeout(limit, self.committing.lock()).await.map_err(timed_out)?;
-        Ok((guard, limit.saturating_sub(self.client.runtime().now() - started)))
+        Ok((guard, limit.saturating_sub(self.client.env().now() - started)))
     }
 }

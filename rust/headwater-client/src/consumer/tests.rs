@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_env::{Env, sim};
+use headwater_env::sim;
 use headwater_record::control::ControlType;
 use headwater_record::{AbortedTransaction, BatchBuilder, Compression, TopicPartition};
 

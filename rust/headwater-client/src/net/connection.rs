@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use headwater_env::Env;
 use headwater_env::net::Frame;
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse, NodeStatus};
@@ -26,7 +27,6 @@ use super::throttle::throttle_time;
 use super::transport::{FrameReader, FrameWriter};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
-use crate::runtime::Runtime;
 
 /// After this time without a response, a broker may be paused or cut off.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ pub(crate) struct Connection {
 }
 
 struct Shared {
-    runtime: Runtime,
+    env: Env,
     node: String,
     client_id: Str,
     next_correlation_id: AtomicI32,
@@ -103,7 +103,7 @@ impl Shared {
     ) -> Result<(Outgoing, oneshot::Receiver<Bytes>), ClientError> {
         let (correlation_id, frame) = self.encode(request, version)?;
         let (answer, answered) = oneshot::channel();
-        let pending = Pending { correlation_id, queued_at: self.runtime.now(), timeout, answer };
+        let pending = Pending { correlation_id, queued_at: self.env.now(), timeout, answer };
         Ok((Outgoing { frame, pending: Some(pending), written: None }, answered))
     }
 
@@ -128,7 +128,7 @@ impl Shared {
         if let Some(time) = throttle_time(&answer, version) {
             tracing::debug!(node = self.node, api = R::API_KEY.name(), ?time, "throttled by a quota");
             let mut end = self.throttle_end.lock();
-            *end = (*end).max(Some(self.runtime.now() + time));
+            *end = (*end).max(Some(self.env.now() + time));
         }
         Ok(answer)
     }
@@ -138,14 +138,14 @@ impl Shared {
     }
 
     fn throttled_until(&self) -> Option<Instant> {
-        self.throttle_end().filter(|end| *end > self.runtime.now())
+        self.throttle_end().filter(|end| *end > self.env.now())
     }
 
     /// Returns whether the oldest request has waited longer than `limit` since it was queued and the throttle time ended.
     fn has_waited(&self, limit: impl FnOnce(&Pending) -> Duration) -> bool {
         let oldest = self.pending().front().map(|oldest| (oldest.queued_at, limit(oldest)));
         let Some((queued_at, limit)) = oldest else { return false };
-        let is_long_ago = |time| self.runtime.now().saturating_duration_since(time) > limit;
+        let is_long_ago = |time| self.env.now().saturating_duration_since(time) > limit;
         is_long_ago(queued_at) && self.throttle_end().is_none_or(is_long_ago)
     }
 
@@ -171,7 +171,7 @@ impl Shared {
             if let Ok(outcome) = tokio::time::timeout(left, &mut outcome).await {
                 return outcome.ok_or_else(|| self.disconnected(api));
             }
-            let now = self.runtime.now();
+            let now = self.env.now();
             match self.throttle_end().map(|end| end + timeout).filter(|deadline| *deadline > now) {
                 Some(deadline) => left = deadline - now,
                 None => break,
@@ -201,14 +201,14 @@ impl Connection {
 
     /// Starts the tasks of a new connection without a version handshake.
     pub(crate) fn start(
-        runtime: &Runtime,
+        env: &Env,
         config: &ClientConfig,
         node: String,
         (writer, reader): (FrameWriter, FrameReader),
         parent: &CancellationToken,
     ) -> Self {
         let shared = Arc::new(Shared {
-            runtime: runtime.clone(),
+            env: env.clone(),
             node,
             client_id: Str::from(config.client_id.as_str()),
             next_correlation_id: AtomicI32::new(0),
@@ -222,8 +222,8 @@ impl Connection {
         let (outgoing, queue) = mpsc::channel(config.headwater_connection_queue_requests_max);
         let idle = Duration::from_millis(config.connections_max_idle_ms);
         let (session, logged_in) = oneshot::channel();
-        runtime.spawn("client-connection-writer", write(Arc::clone(&shared), writer, queue, logged_in, idle));
-        runtime.spawn("client-connection-reader", read(Arc::clone(&shared), reader));
+        env.spawn("client-connection-writer", write(Arc::clone(&shared), writer, queue, logged_in, idle));
+        env.spawn("client-connection-reader", read(Arc::clone(&shared), reader));
         Self {
             shared,
             outgoing,
@@ -428,8 +428,8 @@ mod tests {
     fn connect(env: SimEnv) -> (Connection, MemoryConnection) {
         let (near, far) = MemoryConnection::pair(1);
         let streams = over_memory(near, Recycler::new(0));
-        let (runtime, config) = (Runtime::new(env), ClientConfig::default());
-        (Connection::start(&runtime, &config, "a broker".into(), streams, &CancellationToken::new()), far)
+        let config = ClientConfig::default();
+        (Connection::start(&env, &config, "a broker".into(), streams, &CancellationToken::new()), far)
     }
 
     #[test]

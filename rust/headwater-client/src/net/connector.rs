@@ -5,6 +5,7 @@
 
 use std::io;
 
+use headwater_env::Env;
 use headwater_env::net::{self, MemoryConnection, MemoryNetwork};
 use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_record::Recycler;
@@ -17,13 +18,12 @@ use super::pool::Address;
 use super::transport::{FrameReader, FrameWriter, SpeaksTls, over_tcp, over_tls};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
-use crate::runtime::Runtime;
 
 /// Both directions of a connection.
 pub(super) type FrameStreams = (FrameWriter, FrameReader);
 
 pub(crate) struct Connector {
-    pub(crate) runtime: Runtime,
+    pub(crate) env: Env,
     pub(crate) config: ClientConfig,
     pub(crate) security: ClientSecurity,
     pub(crate) memory: Option<MemoryNetwork>,
@@ -98,7 +98,7 @@ impl Connector {
     }
 
     pub(super) fn start(&self, address: &Address, streams: FrameStreams) -> Connection {
-        Connection::start(&self.runtime, &self.config, address.to_string(), streams, &self.closed)
+        Connection::start(&self.env, &self.config, address.to_string(), streams, &self.closed)
     }
 
     /// Returns the streams of a new connection, and whether the peer has an address of this machine.
@@ -111,7 +111,7 @@ impl Connector {
             )),
             (Address::Memory(_), None) => Err(unreachable(io::ErrorKind::Unsupported.into())),
             (Address::Tcp { host, port }, _) => {
-                let connection = self.runtime.connect(host, *port).await.map_err(unreachable)?;
+                let connection = self.env.connect(host, *port).await.map_err(unreachable)?;
                 let same_machine = is_on_this_machine(&connection);
                 Ok((self.secure(connection, address, (host, *port)).await?, same_machine))
             }
@@ -162,7 +162,7 @@ impl Connector {
             return Err(explained);
         }
         // The version handshake has no secrets, and nothing else is sent on this connection.
-        if let Ok(plain) = self.runtime.connect(host, port).await
+        if let Ok(plain) = self.env.connect(host, port).await
             && self
                 .start(address, self.unencrypted(plain))
                 .negotiate(self.config.request_timeout(), false)

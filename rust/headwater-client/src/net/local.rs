@@ -130,8 +130,7 @@ fn invalid_data(text: &str) -> io::Error {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use headwater_env::net::{connect_local, listen_local};
-    use headwater_env::real::RealDisk;
-    use headwater_env::{Disk, DiskFile, OpenMode};
+    use headwater_env::{Disk, OpenMode};
     use tokio::io::AsyncWriteExt;
 
     use super::*;
@@ -161,7 +160,7 @@ mod tests {
     /// An open file of `length` bytes that is already deleted.
     fn file(length: usize) -> ReadOnlyFile {
         let directory = tempfile::tempdir().unwrap();
-        let file = RealDisk.open(&directory.path().join("file"), OpenMode::Create).unwrap();
+        let file = Disk::REAL.open(&directory.path().join("file"), OpenMode::Create).unwrap();
         file.write_all_at(&content(length), 0).unwrap();
         ReadOnlyFile::of(file.raw_fd().unwrap()).unwrap()
     }

@@ -4,21 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::Env;
 use headwater_env::net::{MemoryNetwork, connect_local};
 use headwater_env::sync::{Mutex, MutexGuard};
 use headwater_protocol::local_response::LOCAL_NAME_PREFIX;
 use headwater_protocol::messages::api_versions::NodeStatus;
 use headwater_record::Recycler;
+use headwater_security::ClientSecurity;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::connection::Connection;
 use super::connector::{Connector, Opened, Purpose};
 use super::transport::over_local;
+use crate::backoff::Backoff;
 use crate::config::{ClientConfig, ConfigError};
 use crate::error::ClientError;
 use crate::metadata::Node;
-use crate::runtime::{Backoff, Runtime};
 
 /// At this many slots, those without an open connection are removed.
 const SLOTS_MAX: usize = 4096;
@@ -100,13 +102,14 @@ impl Slot {
 
 impl Pool {
     pub(crate) fn new(
-        runtime: Runtime,
+        env: Env,
         config: ClientConfig,
         memory: Option<MemoryNetwork>,
         closed: CancellationToken,
     ) -> Result<Self, ConfigError> {
-        let (security, recycler) = (runtime.load_security(&config.security)?, Recycler::new(FREE_BYTES_MAX));
-        let connector = Connector { runtime, config, security, memory, recycler, closed };
+        let (security, recycler) =
+            (ClientSecurity::load(&env, &config.security)?, Recycler::new(FREE_BYTES_MAX));
+        let connector = Connector { env, config, security, memory, recycler, closed };
         Ok(Self { connector, slots: Mutex::default() })
     }
 
@@ -163,35 +166,34 @@ impl Pool {
         if let Some(at) = attempts.not_before {
             tokio::time::sleep_until(at).await;
         }
-        let Connector { runtime, config, closed, .. } = &self.connector;
+        let Connector { env, config, closed, .. } = &self.connector;
         if closed.is_cancelled() {
             return Err(ClientError::Closed);
         }
         let former =
             |check: fn(&Connection) -> bool| slot.current().as_ref().is_some_and(|(_, former)| check(former));
         if former(Connection::received_invalid_data) {
-            attempts.local_not_before = Some(runtime.now() + LOCAL_PAUSE);
+            attempts.local_not_before = Some(env.now() + LOCAL_PAUSE);
         }
         let purpose = if former(Connection::was_hung_up) { Purpose::AfterHangup } else { Purpose::Requests };
         match self.connect(address, purpose).await {
             Ok(Opened { mut connection, may_be_local, .. }) => {
                 let may_be_local = may_be_local && lane == Lane::Fetch && config.headwater_local_reads;
-                if may_be_local && attempts.local_not_before.is_none_or(|at| at <= runtime.now()) {
+                if may_be_local && attempts.local_not_before.is_none_or(|at| at <= env.now()) {
                     match self.open_local(&connection, address).await {
                         Some(local) => connection = local,
-                        None => attempts.local_not_before = Some(runtime.now() + LOCAL_PAUSE),
+                        None => attempts.local_not_before = Some(env.now() + LOCAL_PAUSE),
                     }
                 }
                 attempts.backoff.reset();
                 // Also limits reconnects to a broker that accepts connections and closes them immediately.
-                attempts.not_before =
-                    Some(runtime.now() + Duration::from_millis(config.reconnect_backoff_ms));
+                attempts.not_before = Some(env.now() + Duration::from_millis(config.reconnect_backoff_ms));
                 let connection = Arc::new(connection);
                 *slot.current() = Some((address.clone(), Arc::clone(&connection)));
                 Ok(connection)
             }
             Err(error) => {
-                attempts.not_before = Some(runtime.now() + attempts.backoff.next(runtime));
+                attempts.not_before = Some(env.now() + attempts.backoff.next(env));
                 Err(error)
             }
         }
@@ -276,8 +278,8 @@ impl Pool {
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use bytes::{Bytes, BytesMut};
+    use headwater_env::Env;
     use headwater_env::net::{listen, listen_local};
-    use headwater_env::real::RealEnv;
     use headwater_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
     use headwater_protocol::{ApiKey, RequestHeader, Str, frame};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -314,7 +316,7 @@ mod tests {
         let tcp = listen("127.0.0.1:0").await.unwrap();
         let address = Address::Tcp { host: "127.0.0.1".into(), port: tcp.local_addr().unwrap().port() };
         let config = ClientConfig { reconnect_backoff_ms: 0, ..ClientConfig::default() };
-        let pool = Pool::new(Runtime::new(RealEnv::new()), config, None, CancellationToken::new()).unwrap();
+        let pool = Pool::new(Env::real(), config, None, CancellationToken::new()).unwrap();
         let serve_tcp = async || shake_hands(tcp.accept().await.unwrap().0, Some(&name), false).await;
         let serve_local = async || shake_hands(local.accept().await.unwrap(), None, true).await;
 
@@ -344,7 +346,7 @@ mod tests {
 
         // After the pause, the local socket is tried again.
         let slot = pool.slot(Target::Node(1), Lane::Fetch);
-        slot.connecting.lock().await.local_not_before = Some(pool.connector.runtime.now());
+        slot.connecting.lock().await.local_not_before = Some(pool.connector.env.now());
         let (third, _tcp_4, _near) =
             tokio::join!(pool.get(Target::Node(1), Lane::Fetch, &address), serve_tcp(), serve_local());
         assert!(third.unwrap().is_open());
@@ -357,9 +359,7 @@ mod tests {
         let address = Address::Tcp { host: "127.0.0.1".into(), port: tcp.local_addr().unwrap().port() };
         // Shorter than the timeout of the local socket, which must not count against the TCP connection.
         let config = ClientConfig { socket_connection_setup_timeout_ms: 200, ..ClientConfig::default() };
-        let pool = || {
-            Pool::new(Runtime::new(RealEnv::new()), config.clone(), None, CancellationToken::new()).unwrap()
-        };
+        let pool = || Pool::new(Env::real(), config.clone(), None, CancellationToken::new()).unwrap();
         let serve_tcp = async || shake_hands(tcp.accept().await.unwrap().0, Some(&name), false).await;
 
         let missing = pool();

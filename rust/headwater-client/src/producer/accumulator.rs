@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use headwater_record::{BATCH_OVERHEAD, BatchBuilder};
 use tokio::sync::Notify;
@@ -27,7 +28,6 @@ use crate::config::ProducerConfig;
 use crate::error::{Blocked, ClientError, ProduceError};
 use crate::metadata::TopicMetadata;
 use crate::partitioner::partition_for_key;
-use crate::runtime::Runtime;
 
 /// A topic of one producer, looked up once. Cheap to clone.
 #[derive(Clone)]
@@ -125,7 +125,7 @@ impl Batch {
 /// What the partitions of one producer share.
 pub(crate) struct Accumulator {
     pub(crate) config: ProducerConfig,
-    runtime: Runtime,
+    env: Env,
     topics: Mutex<BTreeMap<Arc<str>, Arc<Topic>>>,
     /// Partitions that have something for the sender, each listed once.
     announced: Mutex<Vec<Arc<PartitionQueue>>>,
@@ -166,10 +166,10 @@ impl Drop for CounterGuard<'_> {
 }
 
 impl Accumulator {
-    pub(crate) fn new(config: ProducerConfig, runtime: Runtime) -> Self {
+    pub(crate) fn new(config: ProducerConfig, env: Env) -> Self {
         Self {
             config,
-            runtime,
+            env,
             topics: Mutex::default(),
             announced: Mutex::default(),
             wake_sender: Notify::new(),
@@ -272,7 +272,7 @@ impl Accumulator {
         let queue = usize::try_from(partition).ok().and_then(|index| queues.get(index)).ok_or_else(|| {
             ProduceError::NoSuchPartition { topic: Arc::clone(&topic.name), partition, count: queues.len() }
         })?;
-        let timestamp = record.timestamp.unwrap_or_else(|| self.runtime.wall_ms());
+        let timestamp = record.timestamp.unwrap_or_else(|| self.env.wall_ms());
         let handle = self.append_to(queue, record, timestamp, size, tracked)?;
         if sticky {
             self.count_sticky(topic, size, partition, available);
@@ -347,7 +347,7 @@ impl Accumulator {
             self.wake_sender.notify_one();
             return Err(ProduceError::WouldBlock(Blocked::Memory));
         }
-        let batch = self.new_batch(&queue.topic, queue.partition, reserved, self.runtime.now());
+        let batch = self.new_batch(&queue.topic, queue.partition, reserved, self.env.now());
         Ok(Batch { stamp, ..batch })
     }
 
@@ -490,7 +490,7 @@ impl Accumulator {
     #[cold]
     fn next_sticky(&self, topic: &Topic, before: i32, available: &[i32]) -> i32 {
         let others = available.len() - usize::from(available.len() > 1 && available.contains(&before));
-        let choice = self.runtime.random_below(others as u64) as usize;
+        let choice = self.env.random_below(others as u64) as usize;
         let mut candidates =
             available.iter().filter(|partition| others == available.len() || **partition != before);
         let next = candidates.nth(choice).copied().unwrap_or(0);

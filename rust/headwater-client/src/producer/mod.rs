@@ -19,6 +19,7 @@ use accumulator::{Accumulator, CounterGuard, Partitions};
 pub use delivery::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, RecordMetadata, ReportedRecord,
 };
+use headwater_env::Env;
 pub use headwater_record::RecordHeader;
 use sender::{Sender, Unclaimed};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -29,7 +30,6 @@ use crate::config::ProducerConfig;
 use crate::error::{ClientError, ProduceError};
 use crate::metadata::PartitionMetadata;
 use crate::net::Bootstrap;
-use crate::runtime::Runtime;
 
 /// The newest InitProducerId version that the producer sends, with or without transactions.
 const INIT_PRODUCER_ID_VERSION_MAX: i16 = 5;
@@ -71,29 +71,29 @@ struct Inner {
 impl Producer {
     /// Creates a producer without a sink: tokens are ignored. Does no I/O, and needs no runtime context on the calling
     /// thread.
-    pub fn new(runtime: Runtime, bootstrap: Bootstrap, config: ProducerConfig) -> Result<Self, ClientError> {
-        Self::start(runtime, bootstrap, config, None)
+    pub fn new(env: Env, bootstrap: Bootstrap, config: ProducerConfig) -> Result<Self, ClientError> {
+        Self::start(env, bootstrap, config, None)
     }
 
     /// Creates a producer that reports every record with a token to `sink`, exactly once.
     pub fn with_sink(
-        runtime: Runtime,
+        env: Env,
         bootstrap: Bootstrap,
         config: ProducerConfig,
         sink: Arc<dyn DeliverySink>,
     ) -> Result<Self, ClientError> {
-        Self::start(runtime, bootstrap, config, Some(sink))
+        Self::start(env, bootstrap, config, Some(sink))
     }
 
     fn start(
-        runtime: Runtime,
+        env: Env,
         bootstrap: Bootstrap,
         config: ProducerConfig,
         sink: Option<Arc<dyn DeliverySink>>,
     ) -> Result<Self, ClientError> {
         config.validate()?;
-        let client = Client::new(runtime.clone(), bootstrap, config.client.clone())?;
-        let accumulator = Arc::new(Accumulator::new(config, runtime.clone()));
+        let client = Client::new(env.clone(), bootstrap, config.client.clone())?;
+        let accumulator = Arc::new(Accumulator::new(config, env.clone()));
         let transactions = Transactions::new(&client, &accumulator);
         let unclaimed = Arc::new(Unclaimed::default());
         let closing = client.closed().child_token();
@@ -105,7 +105,7 @@ impl Producer {
             Arc::clone(&unclaimed),
             closing.clone(),
         );
-        runtime.spawn("client-producer", sender.run());
+        env.spawn("client-producer", sender.run());
         let _ends_sender = closing.clone().drop_guard();
         let inner = Inner { client, accumulator, transactions, unclaimed, closing, _ends_sender };
         Ok(Self { inner: Arc::new(inner) })
@@ -168,11 +168,11 @@ impl Producer {
         record: &ProduceRecord<'_>,
     ) -> Result<DeliveryHandle, ClientError> {
         let limit = Duration::from_millis(self.config().max_block_ms);
-        let deadline = self.inner.client.runtime().now() + limit;
+        let deadline = self.inner.client.env().now() + limit;
         loop {
             match self.produce_tracked(topic, record) {
                 Err(ProduceError::WouldBlock(_)) => {
-                    let left = deadline.saturating_duration_since(self.inner.client.runtime().now());
+                    let left = deadline.saturating_duration_since(self.inner.client.env().now());
                     self.ready_within(topic, record, left).await?;
                 }
                 other => return Ok(other?),

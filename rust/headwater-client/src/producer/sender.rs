@@ -157,7 +157,7 @@ impl Sender {
             // task.
             accumulator.sender_idle.store(true, Ordering::Release);
             self.register_partitions();
-            let now = self.client.runtime().now();
+            let now = self.client.env().now();
             let next = self.dispatch(now);
             let linger = Duration::from_millis(accumulator.config.linger_ms);
             if next.is_some_and(|next| next <= now + linger) {
@@ -228,7 +228,7 @@ impl Sender {
 
     fn refresh_later(&mut self) {
         let pause = Duration::from_millis(self.client.config().retry_backoff_ms);
-        let at = self.client.runtime().now() + pause;
+        let at = self.client.env().now() + pause;
         self.metadata_not_before.get_or_insert(at);
     }
 

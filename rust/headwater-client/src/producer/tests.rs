@@ -14,7 +14,6 @@ use crate::error::{ClientError, ProduceError};
 use crate::fake::{FakeBroker, Fault, Script};
 use crate::metadata::{PartitionMetadata, TopicMetadata};
 use crate::net::Bootstrap;
-use crate::runtime::Runtime;
 
 /// One record per batch, so that each record can have a separate fault.
 const ONE_BY_ONE: [(&str, &str); 3] =
@@ -25,10 +24,9 @@ fn script(faults: &[Fault]) -> Script {
 }
 
 fn start(env: sim::SimEnv, script: Script, settings: &[(&str, &str)]) -> (Producer, FakeBroker) {
-    let runtime = Runtime::new(env);
-    let broker = FakeBroker::start(&runtime, script);
+    let broker = FakeBroker::start(&env, script);
     let config = ProducerConfig::from_pairs(settings.iter().copied()).unwrap();
-    (Producer::new(runtime, Bootstrap::Memory(broker.network.clone()), config).unwrap(), broker)
+    (Producer::new(env.into(), Bootstrap::Memory(broker.network.clone()), config).unwrap(), broker)
 }
 
 async fn send(producer: &Producer, count: u32) -> Vec<DeliveryHandle> {
@@ -234,12 +232,11 @@ fn undelivered_records_fail_on_close() {
     sim::run(6, |env| async move {
         let mut silent = script(&[]);
         silent.forever = Some(Fault::Silence);
-        let runtime = Runtime::new(env);
-        let broker = FakeBroker::start(&runtime, silent);
+        let broker = FakeBroker::start(&env, silent);
         let config = ProducerConfig::from_pairs(ONE_BY_ONE).unwrap();
         let queue = DeliveryQueue::new();
         let bootstrap = Bootstrap::Memory(broker.network.clone());
-        let producer = Producer::with_sink(runtime, bootstrap, config, queue.clone()).unwrap();
+        let producer = Producer::with_sink(env.into(), bootstrap, config, queue.clone()).unwrap();
         let topic = producer.topic("t").unwrap();
         let mut handles = Vec::new();
         for token in 0..3 {
@@ -267,7 +264,7 @@ fn one_request_at_a_time_keeps_the_order_when_the_leader_changes() {
         let in_order = [("enable.idempotence", "false"), ("max.in.flight.requests.per.connection", "1")];
         let settings = [&ONE_BY_ONE[..], &in_order[..]].concat();
         let (producer, broker) = start(env.clone(), script(&[Fault::Silence]), &settings);
-        broker.listen(&Runtime::new(env), 2);
+        broker.listen(&env, 2);
         send(&producer, 5).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         broker.script().moved_to = Some(2);
@@ -281,7 +278,7 @@ fn a_batch_without_a_response_is_still_known_to_the_next_leader() {
     sim::run(8, |env| async move {
         let faults = script(&[Fault::None, Fault::HandleSilently]);
         let (producer, broker) = start(env.clone(), faults, &ONE_BY_ONE);
-        broker.listen(&Runtime::new(env), 2);
+        broker.listen(&env, 2);
         let mut handles = send(&producer, 2).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         broker.script().moved_to = Some(2);
@@ -299,7 +296,7 @@ fn a_batch_without_a_response_is_not_duplicated_when_the_next_one_is_rejected() 
     sim::run(8, |env| async move {
         let faults = script(&[Fault::None, Fault::HandleSilently, Fault::Reject(ErrorCode::InvalidRecord)]);
         let (producer, broker) = start(env.clone(), faults, &ONE_BY_ONE);
-        broker.listen(&Runtime::new(env), 2);
+        broker.listen(&env, 2);
         send(&producer, 2).await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         broker.script().moved_to = Some(2);
@@ -328,7 +325,7 @@ fn led_by_last(count: i32) -> TopicMetadata {
 #[test]
 fn a_recreated_topic_may_have_fewer_partitions() {
     sim::run(9, |env| async move {
-        let accumulator = Accumulator::new(ProducerConfig::default(), Runtime::new(env));
+        let accumulator = Accumulator::new(ProducerConfig::default(), env.into());
         let (topic, _) = accumulator.topic("t").unwrap();
         let keys: Vec<String> = (0..20).map(|number| format!("key {number}")).collect();
         let append = |partition, key: Option<&String>| {

@@ -36,7 +36,7 @@ async fn tokens_are_reported_once_each() {
     let queue = DeliveryQueue::new();
     let config = ProducerConfig::from_pairs([("compression.type", "lz4"), ("linger.ms", "1")]).unwrap();
     let producer =
-        Producer::with_sink(server.runtime.clone(), server.bootstrap.clone(), config, queue.clone()).unwrap();
+        Producer::with_sink(server.env.clone(), server.bootstrap.clone(), config, queue.clone()).unwrap();
     let topic = producer.topic(&name).unwrap();
     for token in 0..5_000_u64 {
         let record = ProduceRecord { value: Some(b"v"), token: Some(token), ..Default::default() };

@@ -6,16 +6,14 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use headwater_client::admin::NewTopic;
-use headwater_client::{
-    Admin, AdminConfig, Bootstrap, Consumer, ConsumerConfig, Producer, ProducerConfig, Runtime,
-};
-use headwater_env::real::RealEnv;
+use headwater_client::{Admin, AdminConfig, Bootstrap, Consumer, ConsumerConfig, Producer, ProducerConfig};
+use headwater_env::Env;
 
 static TOPICS: AtomicU32 = AtomicU32::new(0);
 
 pub(crate) struct Server {
     pub(crate) bootstrap: Bootstrap,
-    pub(crate) runtime: Runtime,
+    pub(crate) env: Env,
 }
 
 /// Returns the server, or `None` after a message on standard error.
@@ -24,22 +22,22 @@ pub(crate) fn server() -> Option<Server> {
         eprintln!("skipped: HEADWATER_TEST_BOOTSTRAP is not set");
         return None;
     };
-    Some(Server { bootstrap: Bootstrap::parse(&address).unwrap(), runtime: Runtime::new(RealEnv::new()) })
+    Some(Server { bootstrap: Bootstrap::parse(&address).unwrap(), env: Env::real() })
 }
 
 impl Server {
     pub(crate) fn admin(&self) -> Admin {
-        Admin::new(self.runtime.clone(), self.bootstrap.clone(), AdminConfig::default()).unwrap()
+        Admin::new(self.env.clone(), self.bootstrap.clone(), AdminConfig::default()).unwrap()
     }
 
     pub(crate) fn producer(&self, settings: &[(&str, &str)]) -> Producer {
         let config = ProducerConfig::from_pairs(settings.iter().copied()).unwrap();
-        Producer::new(self.runtime.clone(), self.bootstrap.clone(), config).unwrap()
+        Producer::new(self.env.clone(), self.bootstrap.clone(), config).unwrap()
     }
 
     pub(crate) fn consumer(&self, settings: &[(&str, &str)]) -> Consumer {
         let config = ConsumerConfig::from_pairs(settings.iter().copied()).unwrap();
-        Consumer::new(self.runtime.clone(), self.bootstrap.clone(), config).unwrap()
+        Consumer::new(self.env.clone(), self.bootstrap.clone(), config).unwrap()
     }
 
     /// Creates a topic with a name that is unique to this run.

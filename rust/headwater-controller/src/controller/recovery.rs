@@ -17,12 +17,12 @@ impl Owner {
     ///
     /// # Errors
     /// [`OpenError`] as from [`Controller::open`].
-    pub fn rejoin<E: Env>(env: &E, directory: &Path, membership: Membership) -> Result<(), OpenError> {
+    pub fn rejoin(env: &Env, directory: &Path, membership: Membership) -> Result<(), OpenError> {
         crate::quorum::create_rejoined(env, directory, membership)
     }
 }
 
-impl<E: Env> Controller<E> {
+impl Controller {
     /// Returns the generation of this node's quorum, and how much of the metadata it has.
     pub fn standing(&self) -> Standing {
         self.inner.quorum.standing()

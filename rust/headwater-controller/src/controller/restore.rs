@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use headwater_env::Env;
 use headwater_record::Uuid;
 
 use super::{Controller, Inner};
@@ -14,7 +13,7 @@ use crate::decide::restore::TakeOver;
 use crate::error::{BrokerError, PartitionError};
 use crate::peer::REGISTERED;
 
-impl<E: Env> Controller<E> {
+impl Controller {
     /// Lets this node take part in the elections of the quorum, unless its directory may lack entries that it has
     /// acknowledged. Run this while its broker registers. `report` receives what the operator has to do.
     ///

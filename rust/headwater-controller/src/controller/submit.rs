@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use tokio::sync::oneshot;
 
 use super::{Controller, FORWARD_TIMEOUT, Inner};
@@ -19,7 +18,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause before the next attempt to reach a leader.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-impl<E: Env> Controller<E> {
+impl Controller {
     /// Executes a command on the leader, on whichever node that is, and waits until the image here contains the result.
     pub(super) async fn submit(&self, command: Command) -> Result<Reply, ProposeError> {
         let request_id = crate::quorum::random_uuid(&self.inner.env);

@@ -46,12 +46,12 @@ pub(crate) struct Identity {
 }
 
 /// Returns a random id.
-pub(crate) fn random_uuid<E: Env>(env: &E) -> Uuid {
+pub(crate) fn random_uuid(env: &Env) -> Uuid {
     Uuid::random(|bytes| env.fill_random(bytes))
 }
 
 /// Returns the identity of the first node of a new cluster.
-pub(super) fn first<E: Env>(env: &E, node_id: i32, cluster_id: Option<Uuid>) -> Identity {
+pub(super) fn first(env: &Env, node_id: i32, cluster_id: Option<Uuid>) -> Identity {
     Identity {
         cluster_id: cluster_id.unwrap_or_else(|| random_uuid(env)),
         node_id,
@@ -62,7 +62,7 @@ pub(super) fn first<E: Env>(env: &E, node_id: i32, cluster_id: Option<Uuid>) -> 
 }
 
 /// Reads the identity of the directory; `None` if it has none yet.
-pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> Result<Option<Identity>, OpenError> {
+pub(crate) fn read(disk: &Disk, directory: &Path) -> Result<Option<Identity>, OpenError> {
     let path = directory.join(FILE_NAME);
     if !disk.exists(&path).map_err(|source| io_error("look for", &path, source))? {
         return Ok(None);
@@ -72,7 +72,7 @@ pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> Result<Option<Identit
     parse(&bytes, &path).map(Some)
 }
 
-pub(super) fn write<D: Disk>(disk: &D, directory: &Path, identity: &Identity) -> Result<(), OpenError> {
+pub(super) fn write(disk: &Disk, directory: &Path, identity: &Identity) -> Result<(), OpenError> {
     let path = directory.join(FILE_NAME);
     crashsafe::write_file(disk, &path, format(identity).as_bytes())
         .map_err(|source| io_error("write", &path, source))

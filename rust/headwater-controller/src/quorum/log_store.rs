@@ -4,7 +4,6 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
 
-use headwater_env::Env;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
 
@@ -16,23 +15,18 @@ use super::wal::Wal;
 const READ_ENTRIES_MAX: u64 = 1024;
 
 /// Reads and writes the log for openraft.
-pub(super) struct LogStore<E: Env> {
-    wal: Wal<E>,
+#[derive(Clone)]
+pub(super) struct LogStore {
+    wal: Wal,
 }
 
-impl<E: Env> LogStore<E> {
-    pub(super) fn new(wal: Wal<E>) -> LogStore<E> {
+impl LogStore {
+    pub(super) fn new(wal: Wal) -> LogStore {
         LogStore { wal }
     }
 }
 
-impl<E: Env> Clone for LogStore<E> {
-    fn clone(&self) -> Self {
-        LogStore { wal: self.wal.clone() }
-    }
-}
-
-impl<E: Env> RaftLogReader<TypeConfig> for LogStore<E> {
+impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -49,8 +43,8 @@ impl<E: Env> RaftLogReader<TypeConfig> for LogStore<E> {
     }
 }
 
-impl<E: Env> RaftLogStorage<TypeConfig> for LogStore<E> {
-    type LogReader = LogStore<E>;
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = LogStore;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         let status = self.wal.status();

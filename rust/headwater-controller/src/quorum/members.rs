@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use headwater_env::Env;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant};
@@ -31,7 +30,7 @@ pub(crate) struct MemberStatus {
     pub(crate) answers: bool,
 }
 
-impl<E: Env> Quorum<E> {
+impl Quorum {
     /// Returns the members by raft id. Only the leader knows their progress.
     pub(crate) fn members(&self) -> BTreeMap<u64, MemberStatus> {
         let metrics = self.raft.metrics().borrow_watched().clone();

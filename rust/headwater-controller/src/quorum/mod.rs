@@ -45,7 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headwater_env::sync::Mutex;
-use headwater_env::{Disk, Env, LockError, crashsafe, is_full};
+use headwater_env::{Env, LockError, crashsafe, is_full};
 use headwater_record::Uuid;
 use identity::Origin;
 pub(crate) use identity::{Identity, random_uuid, read as read_identity};
@@ -100,7 +100,7 @@ const HEARTBEAT_MS: u64 = 250;
 const ELECTION_MIN_MS: u64 = 500;
 const ELECTION_MAX_MS: u64 = 1000;
 
-type MetadataRaft<E> = Raft<TypeConfig, StateMachine<E>>;
+type MetadataRaft = Raft<TypeConfig, StateMachine>;
 
 /// Options for opening the quorum; see `ControllerOptions`.
 #[derive(Clone)]
@@ -114,13 +114,13 @@ pub(crate) struct QuorumOptions {
 }
 
 /// This node's member of the metadata quorum.
-pub(crate) struct Quorum<E: Env> {
-    env: E,
+pub(crate) struct Quorum {
+    env: Env,
     /// When this node last handed over because its disk was full.
     full_disk_handover_at: Mutex<Option<Instant>>,
-    raft: MetadataRaft<E>,
-    wal: Wal<E>,
-    snapshots: SnapshotStore<E>,
+    raft: MetadataRaft,
+    wal: Wal,
+    snapshots: SnapshotStore,
     published: Arc<Published>,
     identity: Identity,
     limits: Limits,
@@ -151,18 +151,18 @@ struct Limits {
 }
 
 impl Limits {
-    fn reached<E: Env>(&self, wal: &Wal<E>) -> bool {
+    fn reached(&self, wal: &Wal) -> bool {
         let status = wal.status();
         status.live_bytes >= self.bytes || status.live_entries >= self.entries
     }
 }
 
-impl<E: Env> Quorum<E> {
+impl Quorum {
     pub(crate) async fn open(
-        env: E,
+        env: Env,
         directory: PathBuf,
         options: QuorumOptions,
-    ) -> Result<Quorum<E>, OpenError> {
+    ) -> Result<Quorum, OpenError> {
         let stored = {
             let (env, options, directory) = (env.clone(), options.clone(), directory.clone());
             env.clone()
@@ -344,7 +344,7 @@ impl<E: Env> Quorum<E> {
     }
 
     /// Takes snapshots and deletes the log before them. Sleeps until the log has grown.
-    fn start_housekeeping(&self, env: &E) {
+    fn start_housekeeping(&self, env: &Env) {
         let (raft, wal, limits) = (self.raft.clone(), self.wal.clone(), self.limits);
         let (grown, stop) = (self.grown.clone(), self.stop.clone());
         let mut images = self.published.subscribe();
@@ -375,23 +375,23 @@ impl<E: Env> Quorum<E> {
 }
 
 /// The contents of a metadata directory.
-struct Stored<E: Env> {
+struct Stored {
     identity: Identity,
-    wal: Wal<E>,
-    snapshots: SnapshotStore<E>,
+    wal: Wal,
+    snapshots: SnapshotStore,
 }
 
-impl<E: Env> Stored<E> {
+impl Stored {
     /// Opens or creates the directory. The log is created first, so an identity without a log means that data was lost,
     /// while a log without an identity means that the creation was interrupted.
     ///
     /// A new directory gets the identity `new`. An existing one must belong to the same node, and to `cluster_id`.
     fn open(
-        env: &E,
+        env: &Env,
         directory: &Path,
         cluster_id: Option<Uuid>,
         new: Identity,
-    ) -> Result<Stored<E>, OpenError> {
+    ) -> Result<Stored, OpenError> {
         let disk = env.disk();
         crashsafe::create_dir_all(disk, directory)
             .map_err(|source| scan::io_error("create", directory, source))?;
@@ -425,8 +425,8 @@ impl<E: Env> Stored<E> {
 }
 
 /// See `Owner::join`.
-pub(crate) fn create_joined<E: Env>(
-    env: &E,
+pub(crate) fn create_joined(
+    env: &Env,
     path: &Path,
     directory: Uuid,
     Membership { cluster_id, node_id, raft_id }: Membership,
@@ -483,13 +483,13 @@ fn config(identity: &Identity) -> Config {
 
 /// Starts raft. When this returns, a single voter has committed and replayed its whole log; a member of a larger quorum
 /// has replayed the entries that it knows to be committed.
-async fn start<E: Env>(
+async fn start(
     identity: &Identity,
-    wal: &Wal<E>,
-    machine: StateMachine<E>,
+    wal: &Wal,
+    machine: StateMachine,
     network: Network,
     guards_vote: bool,
-) -> Result<MetadataRaft<E>, String> {
+) -> Result<MetadataRaft, String> {
     let config = Config { enable_elect: !guards_vote, ..config(identity) };
     let config = config.validate().map_err(|error| error.to_string())?;
     let log = LogStore::new(wal.clone());
@@ -504,10 +504,10 @@ async fn start<E: Env>(
     started.map(|()| raft)
 }
 
-async fn take_part<E: Env>(
+async fn take_part(
     identity: &Identity,
-    wal: &Wal<E>,
-    raft: &MetadataRaft<E>,
+    wal: &Wal,
+    raft: &MetadataRaft,
     guards_vote: bool,
 ) -> Result<(), String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
@@ -549,7 +549,7 @@ fn start_error(published: &Published, path: PathBuf, reason: String) -> OpenErro
 }
 
 /// Takes a snapshot and deletes most of the log before it. Returns false if that was not possible.
-async fn compact<E: Env>(raft: &MetadataRaft<E>, wal: &Wal<E>, limits: Limits) -> bool {
+async fn compact(raft: &MetadataRaft, wal: &Wal, limits: Limits) -> bool {
     let Some(target) = raft.data_metrics().borrow_watched().last_applied.map(|id| id.index) else {
         return false;
     };

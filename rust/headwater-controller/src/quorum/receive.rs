@@ -3,8 +3,8 @@
 use std::io;
 
 use bytes::Bytes;
+use headwater_env::is_full;
 use headwater_env::sync::Mutex;
-use headwater_env::{Env, is_full};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{SnapshotResponse, VoteResponse};
 use openraft::storage::Snapshot;
@@ -60,7 +60,7 @@ impl IncomingSnapshot {
     }
 }
 
-impl<E: Env> Quorum<E> {
+impl Quorum {
     /// Handles a request of another member.
     pub(crate) async fn receive(&self, bytes: Bytes) -> Result<Bytes, PeerError> {
         let (target, request) =

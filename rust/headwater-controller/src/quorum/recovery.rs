@@ -97,7 +97,7 @@ impl Standing {
     }
 }
 
-impl<E: Env> Quorum<E> {
+impl Quorum {
     pub(crate) fn standing(&self) -> Standing {
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
         Standing::new(&self.identity, self.wal.status().last, members.membership(), &self.published.load())
@@ -119,7 +119,7 @@ impl Survivor {
     ///
     /// # Errors
     /// [`OpenError`] as from [`Controller::open`](crate::Controller::open).
-    pub async fn read<E: Env>(env: &E, directory: PathBuf) -> Result<Option<Survivor>, OpenError> {
+    pub async fn read(env: &Env, directory: PathBuf) -> Result<Option<Survivor>, OpenError> {
         let (owned_env, path) = (env.clone(), directory.clone());
         let open = move || {
             finish_replacement(owned_env.disk(), &path)?;
@@ -140,7 +140,7 @@ impl Survivor {
     ///
     /// # Errors
     /// [`OpenError::Io`]; the directory is then either unchanged or recovered.
-    pub async fn recover<E: Env>(self, env: &E) -> Result<(), OpenError> {
+    pub async fn recover(self, env: &Env) -> Result<(), OpenError> {
         let Survivor { directory, identity, image, .. } = self;
         let generation = Generation::of(identity.raft_id).next(env.random_u64() as u16);
         let identity = Identity { raft_id: generation.first_raft_id(), origin: Origin::Joined, ..identity };
@@ -177,7 +177,7 @@ impl Survivor {
 }
 
 /// See `Owner::rejoin`.
-pub(crate) fn create_rejoined<E: Env>(env: &E, path: &Path, membership: Membership) -> Result<(), OpenError> {
+pub(crate) fn create_rejoined(env: &Env, path: &Path, membership: Membership) -> Result<(), OpenError> {
     let (disk, new) = (env.disk(), path.with_extension(NEW));
     let identity = identity::read(disk, path)?.ok_or_else(|| damaged(path, 0, "it has no identity"))?;
     remove_if_present(disk, &new)?;
@@ -190,7 +190,7 @@ pub fn metadata_before_recovery(directory: &Path) -> PathBuf {
     directory.with_extension(OLD)
 }
 
-fn replace<D: Disk>(disk: &D, directory: &Path) -> Result<(), OpenError> {
+fn replace(disk: &Disk, directory: &Path) -> Result<(), OpenError> {
     let old = metadata_before_recovery(directory);
     remove_if_present(disk, &old)?;
     crashsafe::rename(disk, directory, &old).map_err(|source| io_error("rename", directory, source))?;
@@ -198,7 +198,7 @@ fn replace<D: Disk>(disk: &D, directory: &Path) -> Result<(), OpenError> {
 }
 
 /// Moves the new directory into place if the old one has been renamed, which proves that the new one is complete.
-pub(crate) fn finish_replacement<D: Disk>(disk: &D, directory: &Path) -> Result<(), OpenError> {
+pub(crate) fn finish_replacement(disk: &Disk, directory: &Path) -> Result<(), OpenError> {
     let new = directory.with_extension(NEW);
     if exists(disk, &new)? && !exists(disk, directory)? && exists(disk, &metadata_before_recovery(directory))?
     {
@@ -207,13 +207,13 @@ pub(crate) fn finish_replacement<D: Disk>(disk: &D, directory: &Path) -> Result<
     Ok(())
 }
 
-fn remove_if_present<D: Disk>(disk: &D, path: &Path) -> Result<(), OpenError> {
+fn remove_if_present(disk: &Disk, path: &Path) -> Result<(), OpenError> {
     match exists(disk, path)? {
         true => crashsafe::remove_dir_durably(disk, path).map_err(|source| io_error("remove", path, source)),
         false => Ok(()),
     }
 }
 
-fn exists<D: Disk>(disk: &D, path: &Path) -> Result<bool, OpenError> {
+fn exists(disk: &Disk, path: &Path) -> Result<bool, OpenError> {
     disk.exists(path).map_err(|source| io_error("look for", path, source))
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use headwater_env::{TaskError, TaskHandle, ambient};
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
-use rand_of_openraft::SeedableRng;
-use rand_of_openraft::rngs::SmallRng;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 
 /// The tokio runtime, with tasks and random numbers that a simulation can control.
 #[derive(Debug)]

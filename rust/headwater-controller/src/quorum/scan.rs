@@ -21,10 +21,10 @@ const SUFFIX: &str = ".log";
 
 /// One file of the log.
 #[derive(Debug)]
-pub(super) struct Segment<F> {
+pub(super) struct Segment {
     pub(super) number: u64,
     pub(super) path: PathBuf,
-    pub(super) file: Arc<F>,
+    pub(super) file: Arc<DiskFile>,
     /// Highest index of all entries that were ever written to it.
     pub(super) last_index: Option<u64>,
     /// Bytes used by frames.
@@ -35,11 +35,11 @@ pub(super) struct Segment<F> {
 
 /// The combined contents of all segments.
 #[derive(Debug)]
-pub(super) struct Content<F> {
+pub(super) struct Content {
     /// In order; the last one is the active segment.
-    pub(super) segments: VecDeque<Segment<F>>,
+    pub(super) segments: VecDeque<Segment>,
     /// The live entries, from `first_index` on.
-    pub(super) slots: VecDeque<Slot<F>>,
+    pub(super) slots: VecDeque<Slot>,
     pub(super) first_index: u64,
     pub(super) purged: Option<RaftLogId>,
     pub(super) vote: Option<RaftVote>,
@@ -49,8 +49,8 @@ pub(super) struct Content<F> {
     pub(super) live_bytes: u64,
 }
 
-impl<F> Content<F> {
-    fn new() -> Content<F> {
+impl Content {
+    fn new() -> Content {
         Content {
             segments: VecDeque::new(),
             slots: VecDeque::new(),
@@ -64,7 +64,7 @@ impl<F> Content<F> {
     }
 
     /// Applies a frame to the state. Frames that are being written use the same code.
-    pub(super) fn replay(&mut self, frame: &Frame, slot: impl FnOnce() -> Slot<F>) -> Result<(), String> {
+    pub(super) fn replay(&mut self, frame: &Frame, slot: impl FnOnce() -> Slot) -> Result<(), String> {
         match frame {
             Frame::Entry(entry) => {
                 let next = self.first_index + self.slots.len() as u64;
@@ -102,7 +102,7 @@ pub(super) fn segment_path(directory: &Path, number: u64) -> PathBuf {
 }
 
 /// Returns the numbers of the segments in `directory`, in order.
-pub(super) fn segment_numbers<D: Disk>(disk: &D, directory: &Path) -> Result<Vec<u64>, OpenError> {
+pub(super) fn segment_numbers(disk: &Disk, directory: &Path) -> Result<Vec<u64>, OpenError> {
     let entries = disk.read_dir(directory).map_err(|source| io_error("list", directory, source))?;
     let number = |name: &str| name.strip_suffix(SUFFIX).filter(|stem| stem.len() == 20)?.parse().ok();
     let mut numbers: Vec<u64> = entries.iter().filter_map(|entry| number(&entry.name)).collect();
@@ -115,13 +115,13 @@ pub(super) fn io_error(action: &'static str, path: &Path, source: std::io::Error
 }
 
 /// Atomically creates a synced segment with `frames`.
-pub(super) fn create_segment<D: Disk>(
-    disk: &D,
+pub(super) fn create_segment(
+    disk: &Disk,
     directory: &Path,
     number: u64,
     frames: &[Frame],
     first_sequence: u64,
-) -> std::io::Result<Segment<D::File>> {
+) -> std::io::Result<Segment> {
     let mut encoder = Encoder::new();
     encode_segment_header(&mut encoder, number, first_sequence);
     for (frame, sequence) in frames.iter().zip(first_sequence..) {
@@ -140,7 +140,7 @@ pub(super) fn create_segment<D: Disk>(
 
 /// Reads all segments. A torn tail of the last one is erased, durably. Anything else that is wrong is an error, and
 /// nothing is changed.
-pub(super) fn read_log<D: Disk>(disk: &D, directory: &Path) -> Result<Content<D::File>, OpenError> {
+pub(super) fn read_log(disk: &Disk, directory: &Path) -> Result<Content, OpenError> {
     let numbers = segment_numbers(disk, directory)?;
     let mut content = Content::new();
     for (index, number) in numbers.iter().enumerate() {
@@ -156,7 +156,7 @@ pub(super) fn read_log<D: Disk>(disk: &D, directory: &Path) -> Result<Content<D:
 }
 
 /// Checks that no needed entry is missing: the first one must follow the purged ones.
-fn check_start<F>(content: &Content<F>) -> Result<(), OpenError> {
+fn check_start(content: &Content) -> Result<(), OpenError> {
     let expected = content.purged.map_or(0, |purged| purged.index + 1);
     match content.segments.front() {
         Some(segment) if !content.slots.is_empty() && content.first_index != expected => Err(damaged(
@@ -168,12 +168,12 @@ fn check_start<F>(content: &Content<F>) -> Result<(), OpenError> {
     }
 }
 
-fn read_segment<D: Disk>(
-    disk: &D,
+fn read_segment(
+    disk: &Disk,
     path: &Path,
     number: u64,
     is_last: bool,
-    content: &mut Content<D::File>,
+    content: &mut Content,
 ) -> Result<(), OpenError> {
     let bytes = crashsafe::read_file(disk, path, SEGMENT_SIZE_MAX)
         .map_err(|source| io_error("read", path, source))?;
@@ -212,11 +212,11 @@ fn read_segment<D: Disk>(
 }
 
 /// Replays the frames of a segment. Returns the position of the first one that no later frame proves to be synced.
-fn read_frames<F: DiskFile>(
+fn read_frames(
     bytes: &[u8],
-    segment: &mut Segment<F>,
+    segment: &mut Segment,
     is_last: bool,
-    content: &mut Content<F>,
+    content: &mut Content,
 ) -> Result<u64, OpenError> {
     // Sequence numbers and positions.
     let mut unsynced = VecDeque::new();
@@ -245,11 +245,7 @@ fn read_frames<F: DiskFile>(
     }
 }
 
-fn take_frame<F>(
-    framed: Framed,
-    segment: &mut Segment<F>,
-    content: &mut Content<F>,
-) -> Result<(), OpenError> {
+fn take_frame(framed: Framed, segment: &mut Segment, content: &mut Content) -> Result<(), OpenError> {
     let position = segment.end;
     if framed.sequence != content.next_sequence {
         let reason = format!("expected frame {}, found {}", content.next_sequence, framed.sequence);
@@ -271,11 +267,7 @@ fn take_frame<F>(
 /// A sync alone is not enough: after a failed one, the operating system still returns the frames, but never writes
 /// them. So the frames from `unsynced_from` on are written again. The file keeps its size, because votes need the
 /// preallocated space if the disk is full.
-fn rewrite_tail<F: DiskFile>(
-    mut bytes: Vec<u8>,
-    unsynced_from: u64,
-    segment: &Segment<F>,
-) -> Result<(), OpenError> {
+fn rewrite_tail(mut bytes: Vec<u8>, unsynced_from: u64, segment: &Segment) -> Result<(), OpenError> {
     let end = segment.end as usize;
     let torn = bytes[end..].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     if torn > 0 {

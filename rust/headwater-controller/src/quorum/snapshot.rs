@@ -149,27 +149,17 @@ pub(crate) fn decode_twice(bytes: &[u8]) -> Option<(MetadataImage, MetadataImage
 }
 
 /// The snapshot file of a metadata directory. Clones share it.
-pub(super) struct SnapshotStore<E: Env> {
-    env: E,
+#[derive(Clone)]
+pub(super) struct SnapshotStore {
+    env: Env,
     directory: PathBuf,
     current: Arc<Mutex<Option<(Meta, PathBuf)>>>,
     writing: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl<E: Env> Clone for SnapshotStore<E> {
-    fn clone(&self) -> Self {
-        SnapshotStore {
-            env: self.env.clone(),
-            directory: self.directory.clone(),
-            current: self.current.clone(),
-            writing: self.writing.clone(),
-        }
-    }
-}
-
-impl<E: Env> SnapshotStore<E> {
+impl SnapshotStore {
     /// Finds the newest snapshot in `directory`. Blocking.
-    pub(super) fn open(env: &E, directory: &Path) -> Result<SnapshotStore<E>, OpenError> {
+    pub(super) fn open(env: &Env, directory: &Path) -> Result<SnapshotStore, OpenError> {
         let disk = env.disk();
         let entries = disk.read_dir(directory).map_err(|source| io_error("list", directory, source))?;
         // Names begin with the index, so the last one is the newest. Older ones are left over from a crash before their
@@ -263,7 +253,7 @@ impl<E: Env> SnapshotStore<E> {
 
 /// Removes older snapshots and the files of interrupted attempts. Newer files stay: one of them may be a snapshot from
 /// the leader that openraft is about to install.
-fn remove_others<D: Disk>(disk: &D, directory: &Path, keep: &Path) -> io::Result<()> {
+fn remove_others(disk: &Disk, directory: &Path, keep: &Path) -> io::Result<()> {
     for entry in disk.read_dir(directory)? {
         let path = directory.join(&entry.name);
         // The names start with the index of the last entry.

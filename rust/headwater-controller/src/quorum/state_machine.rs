@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use futures_util::{Stream, StreamExt};
-use headwater_env::Env;
 use headwater_env::sync::{Mutex, MutexGuard};
 use openraft::OptionalSend;
 use openraft::impls::EntryPayload;
@@ -113,8 +112,8 @@ impl Published {
 }
 
 /// Applies committed entries to the image for openraft, and publishes the result.
-pub(super) struct StateMachine<E: Env> {
-    snapshots: SnapshotStore<E>,
+pub(super) struct StateMachine {
+    snapshots: SnapshotStore,
     published: Arc<Published>,
     image: MetadataImage,
     applied: Option<RaftLogId>,
@@ -123,8 +122,8 @@ pub(super) struct StateMachine<E: Env> {
     is_live: bool,
 }
 
-impl<E: Env> StateMachine<E> {
-    pub(super) fn new(snapshots: SnapshotStore<E>, published: Arc<Published>) -> StateMachine<E> {
+impl StateMachine {
+    pub(super) fn new(snapshots: SnapshotStore, published: Arc<Published>) -> StateMachine {
         let image = published.load().as_ref().clone();
         StateMachine {
             snapshots,
@@ -143,7 +142,7 @@ impl<E: Env> StateMachine<E> {
     }
 
     /// Replays the snapshot and every entry after it, committed or not, without raft.
-    pub(super) async fn replay_all(mut self, wal: &Wal<E>) -> io::Result<(MetadataImage, Meta)> {
+    pub(super) async fn replay_all(mut self, wal: &Wal) -> io::Result<(MetadataImage, Meta)> {
         if let Some((meta, snapshot)) = self.snapshots.read().await? {
             self.install_snapshot(&meta, snapshot).await?;
         }
@@ -211,9 +210,9 @@ impl<E: Env> StateMachine<E> {
     }
 }
 
-impl<E: Env> RaftStateMachine<TypeConfig> for StateMachine<E> {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotBytes;
-    type SnapshotBuilder = SnapshotBuilder<E>;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<RaftLogId>, StoredMembers), io::Error> {
         Ok((self.applied, self.members.clone()))
@@ -260,13 +259,13 @@ impl<E: Env> RaftStateMachine<TypeConfig> for StateMachine<E> {
 }
 
 /// Writes an image to disk.
-pub(super) struct SnapshotBuilder<E: Env> {
-    snapshots: SnapshotStore<E>,
+pub(super) struct SnapshotBuilder {
+    snapshots: SnapshotStore,
     image: MetadataImage,
     meta: Meta,
 }
 
-impl<E: Env> RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder<E> {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotBytes;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {

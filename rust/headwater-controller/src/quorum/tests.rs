@@ -2,9 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use headwater_env::real::RealEnv;
 use headwater_env::sim::{self, SimEnv};
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
+use headwater_env::{Env, OpenMode};
 use headwater_record::Uuid;
 use openraft::StorageError;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
@@ -20,7 +19,7 @@ use crate::error::OpenError;
 use crate::image::MetadataImage;
 
 /// Opens the log in `directory`, without the rest of a metadata directory.
-fn open_wal<E: Env>(env: &E, directory: &Path) -> Result<Wal<E>, OpenError> {
+fn open_wal(env: &Env, directory: &Path) -> Result<Wal, OpenError> {
     headwater_env::crashsafe::create_dir_all(env.disk(), directory).unwrap();
     let lock = env.disk().lock(&directory.join(".lock")).unwrap();
     let wal = wal::open(env, directory.to_owned(), lock)?;
@@ -28,13 +27,13 @@ fn open_wal<E: Env>(env: &E, directory: &Path) -> Result<Wal<E>, OpenError> {
     Ok(wal)
 }
 
-struct Builder<E: Env> {
-    env: E,
+struct Builder {
+    env: Env,
     root: PathBuf,
 }
 
-impl<E: Env> StoreBuilder<TypeConfig, LogStore<E>, StateMachine<E>> for Builder<E> {
-    async fn build(&self) -> Result<((), LogStore<E>, StateMachine<E>), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine> for Builder {
+    async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError<TypeConfig>> {
         let directory = self.root.join(super::random_uuid(&self.env).to_string());
         let wal = open_wal(&self.env, &directory).unwrap();
         let snapshots = SnapshotStore::open(&self.env, &directory).unwrap();
@@ -46,7 +45,7 @@ impl<E: Env> StoreBuilder<TypeConfig, LogStore<E>, StateMachine<E>> for Builder<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openrafts_suite_on_the_real_disk() {
     let root = tempfile::tempdir().unwrap();
-    let builder = Builder { env: RealEnv::new(), root: root.path().into() };
+    let builder = Builder { env: Env::real(), root: root.path().into() };
     Suite::test_all(builder).await.unwrap();
 }
 
@@ -54,7 +53,7 @@ async fn openrafts_suite_on_the_real_disk() {
 fn openrafts_suite_on_the_simulated_disk() {
     for seed in 0..4 {
         sim::run(seed, |env| async move {
-            Suite::test_all(Builder { env, root: "/suite".into() }).await.unwrap();
+            Suite::test_all(Builder { env: env.into(), root: "/suite".into() }).await.unwrap();
         });
     }
 }
@@ -79,7 +78,7 @@ struct Expected {
 
 /// Runs random operations until the power is cut or all are done. `expected` then contains what is certain: an
 /// interrupted truncation or purge may have happened or not.
-async fn work(env: &SimEnv, log: &mut LogStore<SimEnv>, expected: &mut Expected) {
+async fn work(env: &SimEnv, log: &mut LogStore, expected: &mut Expected) {
     for _ in 0..40 {
         let mut attempted = expected.clone();
         match step(env, log, &mut attempted).await {
@@ -93,7 +92,7 @@ async fn work(env: &SimEnv, log: &mut LogStore<SimEnv>, expected: &mut Expected)
     }
 }
 
-async fn step(env: &SimEnv, log: &mut LogStore<SimEnv>, after: &mut Expected) -> std::io::Result<()> {
+async fn step(env: &SimEnv, log: &mut LogStore, after: &mut Expected) -> std::io::Result<()> {
     let next = after.entries.len() as u64;
     match env.random_below(10) {
         0 => {
@@ -121,7 +120,7 @@ async fn step(env: &SimEnv, log: &mut LogStore<SimEnv>, after: &mut Expected) ->
 }
 
 /// Checks that all acknowledged entries are there with their content, and that the vote is not older than the last one.
-async fn check(log: &mut LogStore<SimEnv>, expected: &Expected) {
+async fn check(log: &mut LogStore, expected: &Expected) {
     let state = log.get_log_state().await.unwrap();
     let entries = log.try_get_log_entries(..).await.unwrap();
     let first = state.last_purged_log_id.map_or(0, |id| id.index + 1);
@@ -160,7 +159,7 @@ fn what_was_acknowledged_survives_power_cuts() {
 }
 
 /// The log may contain more than was acknowledged: continue from its actual content.
-async fn adopt(log: &mut LogStore<SimEnv>, expected: &mut Expected) {
+async fn adopt(log: &mut LogStore, expected: &mut Expected) {
     let state = log.get_log_state().await.unwrap();
     let purged = state.last_purged_log_id.map_or(0, |id| id.index + 1);
     expected.purged = purged;
@@ -170,7 +169,7 @@ async fn adopt(log: &mut LogStore<SimEnv>, expected: &mut Expected) {
     expected.vote = log.read_vote().await.unwrap().map_or(0, |vote| vote.leader_id.term);
 }
 
-async fn filled<E: Env>(env: &E, directory: &Path) {
+async fn filled(env: &Env, directory: &Path) {
     let wal = open_wal(env, directory).unwrap();
     let mut log = LogStore::new(wal.clone());
     for index in 0..20 {
@@ -179,7 +178,7 @@ async fn filled<E: Env>(env: &E, directory: &Path) {
     wal.close().await;
 }
 
-fn only_segment<E: Env>(env: &E, directory: &Path) -> PathBuf {
+fn only_segment(env: &Env, directory: &Path) -> PathBuf {
     let entries = env.disk().read_dir(directory).unwrap();
     let segments: Vec<_> = entries.iter().filter(|entry| entry.name.ends_with(".log")).collect();
     assert_eq!(segments.len(), 1);
@@ -257,7 +256,8 @@ fn a_record_of_a_newer_version_stops_the_start() {
             transport: std::sync::Arc::new(crate::NoTransport),
             guards_vote: false,
         };
-        let quorum = super::Quorum::open(env.clone(), directory.clone(), options.clone()).await.unwrap();
+        let quorum =
+            super::Quorum::open(env.clone().into(), directory.clone(), options.clone()).await.unwrap();
         let last = quorum.status().last_index;
         quorum.shutdown().await;
         let wal = open_wal(&env, &directory).unwrap();
@@ -268,7 +268,7 @@ fn a_record_of_a_newer_version_stops_the_start() {
         let entry = RaftEntry { log_id: log_id(term, last + 1), payload: newer };
         LogStore::new(wal.clone()).blocking_append([entry]).await.unwrap();
         wal.close().await;
-        let opened = super::Quorum::open(env.clone(), directory, options).await;
+        let opened = super::Quorum::open(env.clone().into(), directory, options).await;
         assert!(matches!(opened.err(), Some(OpenError::NewerRecord { record_type: 0x7777, version: 1, .. })));
     });
 }
@@ -276,7 +276,7 @@ fn a_record_of_a_newer_version_stops_the_start() {
 #[tokio::test]
 async fn concurrent_appends_share_syncs() {
     let root = tempfile::tempdir().unwrap();
-    let wal = open_wal(&RealEnv::new(), root.path()).unwrap();
+    let wal = open_wal(&Env::real(), root.path()).unwrap();
     let mut waiting = Vec::new();
     for index in 0..500 {
         waiting.push(wal.write_durably(super::frame::Frame::Entry(entry(1, index))));

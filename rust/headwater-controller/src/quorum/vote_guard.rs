@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use headwater_env::Env;
 use headwater_record::Uuid;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
@@ -99,7 +98,7 @@ struct Evidence {
     committed: (Position, i32),
 }
 
-impl<E: Env> Quorum<E> {
+impl Quorum {
     /// Answers the question of the starting node `node_id`.
     pub(crate) fn history(&self, node_id: i32) -> History {
         let image = self.published.load();

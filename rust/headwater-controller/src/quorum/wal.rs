@@ -36,21 +36,20 @@ const ROLL_SIZE_MIN: u64 = 64 << 10;
 /// Size of the cache of recent entries: openraft nearly always applies entries that were just appended.
 const CACHE_BYTES_MAX: usize = 1 << 20;
 
-type File<E> = <<E as Env>::Disk as Disk>::File;
 pub(super) type Flushed = IOFlushed<TypeConfig>;
 
 /// The position of an entry in the files.
 #[derive(Debug)]
-pub(super) struct Slot<F> {
+pub(super) struct Slot {
     term: u64,
     pub(super) size: usize,
     position: u64,
-    file: Arc<F>,
+    file: Arc<DiskFile>,
     cached: Option<RaftEntry>,
 }
 
-impl<F> Slot<F> {
-    pub(super) fn on_disk(framed: &Framed, file: Arc<F>, position: u64) -> Slot<F> {
+impl Slot {
+    pub(super) fn on_disk(framed: &Framed, file: Arc<DiskFile>, position: u64) -> Slot {
         let term = match &framed.frame {
             Frame::Entry(entry) => entry.log_id.leader_id.term,
             _ => 0,
@@ -59,8 +58,8 @@ impl<F> Slot<F> {
     }
 }
 
-struct State<F> {
-    content: Content<F>,
+struct State {
+    content: Content,
     /// `synced_sequence < next_sequence`: frames up to here are on stable storage.
     synced_sequence: u64,
     /// Called, in order, when all frames written before them are synced.
@@ -74,20 +73,15 @@ struct State<F> {
 }
 
 /// The log of one metadata directory. Clones share it.
-pub(super) struct Wal<E: Env> {
-    shared: Arc<Shared<E>>,
+#[derive(Clone)]
+pub(super) struct Wal {
+    shared: Arc<Shared>,
 }
 
-impl<E: Env> Clone for Wal<E> {
-    fn clone(&self) -> Self {
-        Wal { shared: self.shared.clone() }
-    }
-}
-
-struct Shared<E: Env> {
-    env: E,
+struct Shared {
+    env: Env,
     directory: PathBuf,
-    state: Mutex<State<File<E>>>,
+    state: Mutex<State>,
     dirty: Notify,
 }
 
@@ -105,7 +99,7 @@ pub(super) struct WalStatus {
 }
 
 /// Opens the log in `directory`, and creates it if there is none. Blocking.
-pub(super) fn open<E: Env>(env: &E, directory: PathBuf, lock: DirLock) -> Result<Wal<E>, OpenError> {
+pub(super) fn open(env: &Env, directory: PathBuf, lock: DirLock) -> Result<Wal, OpenError> {
     let disk = env.disk();
     let mut content = read_log(disk, &directory)?;
     if content.segments.is_empty() {
@@ -128,7 +122,7 @@ pub(super) fn open<E: Env>(env: &E, directory: PathBuf, lock: DirLock) -> Result
     Ok(Wal { shared: Arc::new(shared) })
 }
 
-impl<E: Env> Wal<E> {
+impl Wal {
     /// Starts the flusher. It ends, and closes the log, when `stop` is signalled.
     pub(super) fn start(&self, stop: CancellationToken) {
         let wal = self.clone();
@@ -138,7 +132,7 @@ impl<E: Env> Wal<E> {
         });
     }
 
-    fn state(&self) -> MutexGuard<'_, State<File<E>>> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.shared.state.lock()
     }
 
@@ -184,7 +178,7 @@ impl<E: Env> Wal<E> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        let locations: Vec<EntryLocation<File<E>>> = self.state().locations(start, end);
+        let locations: Vec<EntryLocation> = self.state().locations(start, end);
         locations.into_iter().map(EntryLocation::read).collect()
     }
 
@@ -310,12 +304,12 @@ impl<E: Env> Wal<E> {
 }
 
 /// An entry, or its position.
-enum EntryLocation<F> {
+enum EntryLocation {
     Cached(RaftEntry),
-    OnDisk { file: Arc<F>, position: u64, size: usize },
+    OnDisk { file: Arc<DiskFile>, position: u64, size: usize },
 }
 
-impl<F: DiskFile> EntryLocation<F> {
+impl EntryLocation {
     fn read(self) -> io::Result<RaftEntry> {
         let (file, position, size) = match self {
             EntryLocation::Cached(entry) => return Ok(entry),
@@ -333,7 +327,7 @@ impl<F: DiskFile> EntryLocation<F> {
     }
 }
 
-impl<F: DiskFile> State<F> {
+impl State {
     fn check(&self) -> io::Result<()> {
         match &self.failed {
             None => Ok(()),
@@ -370,7 +364,7 @@ impl<F: DiskFile> State<F> {
         Ok(())
     }
 
-    fn take(&mut self, frame: Frame, file: &Arc<F>, position: u64, size: usize) -> io::Result<()> {
+    fn take(&mut self, frame: Frame, file: &Arc<DiskFile>, position: u64, size: usize) -> io::Result<()> {
         let file = file.clone();
         let slot = || match &frame {
             Frame::Entry(entry) => {
@@ -424,7 +418,7 @@ impl<F: DiskFile> State<F> {
         Ok(())
     }
 
-    fn locations(&self, start: u64, end: u64) -> Vec<EntryLocation<F>> {
+    fn locations(&self, start: u64, end: u64) -> Vec<EntryLocation> {
         let first = self.content.first_index;
         let count = self.content.slots.len() as u64;
         let from = start.clamp(first, first + count) - first;
@@ -444,7 +438,7 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Starts a new segment if the current one is long enough, and removes segments without live entries.
-    fn recycle<D: Disk<File = F>>(&mut self, disk: &D, directory: &std::path::Path) -> io::Result<()> {
+    fn recycle(&mut self, disk: &Disk, directory: &std::path::Path) -> io::Result<()> {
         self.check()?;
         let Some(current) = self.content.segments.back_mut() else { return Ok(()) };
         if current.end < ROLL_SIZE_MIN {

@@ -11,7 +11,6 @@ use headwater_controller::{
     JoiningNode, Lane, MetadataImage, NewTopic, Owner, Peer, ProposeError, TopicError, Transport,
     TransportError,
 };
-use headwater_env::Env;
 use headwater_env::net::{Connection, Listener};
 use headwater_env::sim::{self, SimEnv};
 use headwater_env::sync::Mutex;
@@ -55,7 +54,7 @@ impl Transport for SimTransport {
     }
 }
 
-async fn serve(env: SimEnv, listener: Listener, controller: Controller<SimEnv>) {
+async fn serve(env: SimEnv, listener: Listener, controller: Controller) {
     while let Ok((Connection::Memory(mut connection), _)) = listener.accept().await {
         let controller = controller.clone();
         env.spawn("answers", async move {
@@ -73,7 +72,7 @@ async fn serve(env: SimEnv, listener: Listener, controller: Controller<SimEnv>) 
 struct Node {
     id: i32,
     env: SimEnv,
-    controller: Option<Controller<SimEnv>>,
+    controller: Option<Controller>,
 }
 
 impl Node {
@@ -98,7 +97,7 @@ impl Node {
         };
         let env = self.env.clone();
         let starting = self.env.spawn("starts", async move {
-            let controller = Controller::open(env.clone(), directory(), options).await.unwrap();
+            let controller = Controller::open(env.clone().into(), directory(), options).await.unwrap();
             let listener = env.listen(&format!("0.0.0.0:{PORT}")).await.unwrap();
             env.spawn("serves", serve(env.clone(), listener, controller.clone()));
             controller
@@ -127,7 +126,7 @@ impl Node {
         self.env = if with_power { self.env.kill().await } else { self.env.power_cut().await };
     }
 
-    fn controller(&self) -> &Controller<SimEnv> {
+    fn controller(&self) -> &Controller {
         self.controller.as_ref().expect("the node runs")
     }
 
@@ -137,7 +136,7 @@ impl Node {
 }
 
 /// Simulates a broker: registers, becomes active and sends heartbeats.
-async fn live(controller: Controller<SimEnv>, registration: BrokerRegistration) {
+async fn live(controller: Controller, registration: BrokerRegistration) {
     let node_id = registration.node_id;
     let epoch = loop {
         match controller.register_broker(registration.clone()).await {
@@ -425,7 +424,7 @@ struct History {
 }
 
 /// The running controllers, by machine.
-type Directory = Arc<Mutex<Vec<Option<Controller<SimEnv>>>>>;
+type Directory = Arc<Mutex<Vec<Option<Controller>>>>;
 
 async fn client(env: SimEnv, number: usize, controllers: Directory, history: Arc<Mutex<History>>) {
     for attempt in 0.. {

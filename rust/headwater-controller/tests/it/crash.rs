@@ -6,7 +6,6 @@ use headwater_controller::{
     BrokerState, ConfigChange, ConfigOperation, ConfigOperationKind, ConfigResource, ConfigResourceKind,
     Controller, ControllerOptions, TopicRef,
 };
-use headwater_env::Env;
 use headwater_env::sim::{self, SimEnv};
 
 use super::{directory, registration, topic};
@@ -24,7 +23,7 @@ struct Acknowledged {
 }
 
 impl Acknowledged {
-    fn check(&self, controller: &Controller<SimEnv>) {
+    fn check(&self, controller: &Controller) {
         let image = controller.image();
         for (name, value) in &self.topics {
             if self.unknown.contains(name) {
@@ -44,7 +43,7 @@ impl Acknowledged {
     }
 
     /// Executes one operation. Returns false if the power was cut.
-    async fn step(&mut self, env: &SimEnv, controller: &Controller<SimEnv>) -> bool {
+    async fn step(&mut self, env: &SimEnv, controller: &Controller) -> bool {
         let some = |names: &BTreeMap<String, Option<String>>| {
             let index = env.random_below(names.len().max(1) as u64) as usize;
             names.keys().nth(index).cloned()
@@ -103,7 +102,7 @@ impl Acknowledged {
     }
 
     /// Accepts the current state of topics whose state was unknown.
-    fn adopt(&mut self, controller: &Controller<SimEnv>) {
+    fn adopt(&mut self, controller: &Controller) {
         let image = controller.image();
         for name in std::mem::take(&mut self.unknown) {
             match image.topics.by_name(&name) {
@@ -129,7 +128,7 @@ fn acknowledged_changes_survive_power_cuts() {
             for life in 1..6 {
                 // The power may also be cut during the start.
                 env.disk().crash_at_op(1 + env.random_below(400));
-                let opened = Controller::open(env.clone(), directory(), options.clone()).await;
+                let opened = Controller::open(env.clone().into(), directory(), options.clone()).await;
                 let controller = match opened {
                     Ok(controller) => controller,
                     Err(error) => {

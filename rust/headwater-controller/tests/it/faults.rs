@@ -4,7 +4,6 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use headwater_controller::{Controller, ControllerOptions, OpenError, ProposeError, TopicError};
-use headwater_env::Env;
 use headwater_env::sim::{self, Operation};
 
 use super::{directory, open, register, topic};
@@ -37,7 +36,7 @@ fn a_full_disk_rejects_changes_without_stopping_the_controller() {
 fn snapshots_are_postponed_while_the_disk_is_full() {
     sim::run(1, |env| async move {
         let options = ControllerOptions { snapshot_entries: 10, ..ControllerOptions::new(1) };
-        let controller = Controller::open(env.clone(), directory(), options).await.unwrap();
+        let controller = Controller::open(env.clone().into(), directory(), options).await.unwrap();
         register(&controller, 1).await;
         controller.create_topics(vec![topic("first")], false).await.remove(0).unwrap();
         env.disk().set_capacity(0);
@@ -75,7 +74,7 @@ fn a_failed_sync_takes_the_metadata_offline_until_the_next_start() {
 fn a_failed_start_returns_an_io_error_and_can_be_retried() {
     sim::run(1, |env| async move {
         env.disk().fail_next(Operation::Sync, ErrorKind::Other);
-        let opened = Controller::open(env.clone(), directory(), ControllerOptions::new(1));
+        let opened = Controller::open(env.clone().into(), directory(), ControllerOptions::new(1));
         let error = opened.await.err().unwrap();
         assert!(matches!(error, OpenError::Io { .. }), "{error}");
         open(&env).await;

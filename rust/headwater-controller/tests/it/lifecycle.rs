@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use headwater_controller::{BrokerState, Controller, ControllerOptions, OpenError, ProposeError, TopicError};
-use headwater_env::real::RealEnv;
-use headwater_env::{Disk, Env, sim};
+use headwater_env::{Env, sim};
 use headwater_record::Uuid;
 
 use super::{directory, open, register, registration, topic};
@@ -13,7 +12,7 @@ use super::{directory, open, register, registration, topic};
 async fn a_restart_on_the_real_disk_changes_nothing() {
     let root = tempfile::tempdir().unwrap();
     let path = root.path().join("__cluster_metadata");
-    let env = RealEnv::new();
+    let env = Env::real();
     let options = ControllerOptions::new(7);
     let controller = Controller::open(env.clone(), path.clone(), options.clone()).await.unwrap();
     let mut broker = registration(1);
@@ -38,7 +37,7 @@ async fn a_restart_on_the_real_disk_changes_nothing() {
 fn two_controllers_do_not_share_a_directory() {
     sim::run(1, |env| async move {
         let first = open(&env).await;
-        let second = Controller::open(env.clone(), directory(), ControllerOptions::new(1)).await;
+        let second = Controller::open(env.clone().into(), directory(), ControllerOptions::new(1)).await;
         assert!(matches!(second, Err(OpenError::InUse { .. })));
         first.shutdown().await;
         open(&env).await;
@@ -74,11 +73,11 @@ fn a_directory_belongs_to_one_node_of_one_cluster() {
     sim::run(1, |env| async move {
         let given = Uuid::from_bytes([5; 16]);
         let options = ControllerOptions { cluster_id: Some(given), ..ControllerOptions::new(1) };
-        let controller = Controller::open(env.clone(), directory(), options.clone()).await.unwrap();
+        let controller = Controller::open(env.clone().into(), directory(), options.clone()).await.unwrap();
         assert_eq!(controller.image().cluster_id, given);
         controller.shutdown().await;
         let reopen = async |options: ControllerOptions| {
-            Controller::open(env.clone(), directory(), options).await.map(|_| ())
+            Controller::open(env.clone().into(), directory(), options).await.map(|_| ())
         };
         let another_node = ControllerOptions { node_id: 2, ..options.clone() };
         assert!(matches!(reopen(another_node).await, Err(OpenError::WrongNode { found: 1, .. })));
@@ -99,7 +98,7 @@ fn a_missing_log_is_reported_as_damage() {
                 env.disk().remove_file(&directory().join(entry.name)).unwrap();
             }
         }
-        let opened = Controller::open(env.clone(), directory(), ControllerOptions::new(1)).await;
+        let opened = Controller::open(env.clone().into(), directory(), ControllerOptions::new(1)).await;
         assert!(matches!(opened, Err(OpenError::Damaged { .. })));
     });
 }
@@ -108,7 +107,7 @@ fn a_missing_log_is_reported_as_damage() {
 fn snapshots_keep_the_log_short() {
     sim::run(1, |env| async move {
         let options = ControllerOptions { snapshot_entries: 50, ..ControllerOptions::new(1) };
-        let controller = Controller::open(env.clone(), directory(), options.clone()).await.unwrap();
+        let controller = Controller::open(env.clone().into(), directory(), options.clone()).await.unwrap();
         register(&controller, 1).await;
         for number in 0..400 {
             controller.create_topics(vec![topic(format!("t{number}"))], false).await.remove(0).unwrap();
@@ -122,7 +121,7 @@ fn snapshots_keep_the_log_short() {
         let snapshots = env.disk().read_dir(&directory()).unwrap();
         assert_eq!(snapshots.iter().filter(|entry| entry.name.ends_with(".snapshot")).count(), 1);
 
-        let controller = Controller::open(env.clone(), directory(), options).await.unwrap();
+        let controller = Controller::open(env.clone().into(), directory(), options).await.unwrap();
         let after = controller.image();
         assert_eq!(after.topics, before.topics);
         assert_eq!(after.brokers, before.brokers);

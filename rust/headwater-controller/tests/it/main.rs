@@ -19,7 +19,7 @@ fn directory() -> PathBuf {
     PathBuf::from("/data").join(headwater_controller::METADATA_DIRECTORY)
 }
 
-async fn open<E: Env>(env: &E) -> Controller<E> {
+async fn open(env: &Env) -> Controller {
     Controller::open(env.clone(), directory(), ControllerOptions::new(1)).await.unwrap()
 }
 
@@ -39,7 +39,7 @@ fn registration(incarnation: u8) -> BrokerRegistration {
 }
 
 /// Registers node 1 and activates it; returns its epoch.
-async fn register<E: Env>(controller: &Controller<E>, incarnation: u8) -> i64 {
+async fn register(controller: &Controller, incarnation: u8) -> i64 {
     let epoch = controller.register_broker(registration(incarnation)).await.unwrap();
     controller.set_broker_state(1, epoch, BrokerState::Active).await.unwrap();
     epoch

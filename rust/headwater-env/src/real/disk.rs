@@ -13,21 +13,20 @@ use std::path::Path;
 
 use super::lock;
 use crate::disk::{
-    DIRECT_BLOCK_BYTES, DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, OpenMode,
+    DIRECT_BLOCK_BYTES, DirEntry, DirLock, DiskFile, DiskSpace, FileKind, FileMap, LockError, OpenMode,
+    SyncDir,
 };
 
 /// The real file system.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct RealDisk;
+#[derive(Debug, Clone)]
+pub(crate) struct RealDisk;
 
-/// An open file. It is closed on drop and not inherited by child programs.
+/// An open file.
 #[derive(Debug)]
-pub struct RealFile(File);
+pub(crate) struct RealFile(File);
 
-impl Disk for RealDisk {
-    type File = RealFile;
-
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<RealFile> {
+impl RealDisk {
+    pub(crate) fn open(&self, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {
         let mut options = OpenOptions::new();
         options.read(true).write(mode.is_writable());
         match mode {
@@ -36,19 +35,19 @@ impl Disk for RealDisk {
             OpenMode::CreateNew => options.create_new(true),
             OpenMode::Truncate => options.create(true).truncate(true),
         };
-        options.open(path).map(RealFile)
+        options.open(path).map(|file| DiskFile(FileKind::Real(RealFile(file))))
     }
 
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         fs::create_dir_all(path)
     }
 
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+    pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
     }
 
     #[cfg(any(target_os = "linux", target_os = "macos"))]
-    fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
+    pub(crate) fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
         use rustix::fs::{CWD, RenameFlags, renameat_with};
         use rustix::io::Errno;
         renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).map_err(|error| match error {
@@ -59,19 +58,19 @@ impl Disk for RealDisk {
     }
 
     #[cfg(not(any(target_os = "linux", target_os = "macos")))]
-    fn exchange(&self, _one: &Path, _other: &Path) -> io::Result<()> {
+    pub(crate) fn exchange(&self, _one: &Path, _other: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn remove_file(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
     }
 
-    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         fs::remove_dir_all(path)
     }
 
-    fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+    pub(crate) fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
@@ -84,22 +83,22 @@ impl Disk for RealDisk {
         Ok(entries)
     }
 
-    fn exists(&self, path: &Path) -> io::Result<bool> {
+    pub(crate) fn exists(&self, path: &Path) -> io::Result<bool> {
         path.try_exists()
     }
 
-    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+    pub(crate) fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let status = rustix::fs::statvfs(path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(status.f_frsize);
         Ok(DiskSpace { total: bytes(status.f_blocks), usable: bytes(status.f_bavail) })
     }
 
-    fn open_dir(&self, path: &Path) -> io::Result<impl Fn() -> io::Result<()>> {
+    pub(crate) fn open_dir<'a>(&'a self, path: &'a Path) -> io::Result<SyncDir<'a>> {
         let directory = File::open(path)?;
-        Ok(move || directory.sync_all())
+        Ok(Box::new(move || directory.sync_all()))
     }
 
-    fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
+    pub(crate) fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
         lock::acquire(path)
     }
 }
@@ -116,14 +115,12 @@ impl RealFile {
     fn set_direct(&self, _is_direct: bool) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-}
 
-impl DiskFile for RealFile {
-    fn len(&self) -> io::Result<u64> {
+    pub(crate) fn len(&self) -> io::Result<u64> {
         self.0.metadata().map(|metadata| metadata.len())
     }
 
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    pub(crate) fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < buffer.len() {
             match self.0.read_at(&mut buffer[done..], position + done as u64) {
@@ -136,7 +133,7 @@ impl DiskFile for RealFile {
         Ok(done)
     }
 
-    fn write_all_at(&self, buffer: &[u8], position: u64) -> io::Result<()> {
+    pub(crate) fn write_all_at(&self, buffer: &[u8], position: u64) -> io::Result<()> {
         match self.0.write_all_at(buffer, position) {
             // Direct I/O rejects writes that are not aligned as the device requires.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput && self.set_direct(false).is_ok() => {
@@ -146,22 +143,22 @@ impl DiskFile for RealFile {
         }
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    pub(crate) fn set_len(&self, length: u64) -> io::Result<()> {
         self.0.set_len(length)
     }
 
     #[cfg(not(target_os = "macos"))]
-    fn sync(&self) -> io::Result<()> {
+    pub(crate) fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
     }
 
     #[cfg(target_os = "macos")]
-    fn sync(&self) -> io::Result<()> {
+    pub(crate) fn sync(&self) -> io::Result<()> {
         Ok(rustix::fs::fcntl_fullfsync(&self.0)?)
     }
 
     #[cfg(target_os = "linux")]
-    fn write_back(&self, position: u64, length: u64) -> io::Result<()> {
+    pub(crate) fn write_back(&self, position: u64, length: u64) -> io::Result<()> {
         use std::os::fd::AsRawFd;
         let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         let (position, length) = (position.cast_signed(), length.cast_signed());
@@ -178,16 +175,16 @@ impl DiskFile for RealFile {
     }
 
     #[cfg(not(target_os = "linux"))]
-    fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
+    pub(crate) fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
         Ok(())
     }
 
-    fn enable_direct_io(&self) -> usize {
+    pub(crate) fn enable_direct_io(&self) -> usize {
         self.set_direct(true).map_or(1, |()| DIRECT_BLOCK_BYTES)
     }
 
-    fn map(&self) -> io::Result<FileMap> {
-        if self.is_empty()? {
+    pub(crate) fn map(&self) -> io::Result<FileMap> {
+        if self.len()? == 0 {
             // mmap does not accept a length of zero.
             return Ok(FileMap::copied(Vec::new()));
         }
@@ -196,7 +193,7 @@ impl DiskFile for RealFile {
         unsafe { memmap2::Mmap::map(&self.0) }.map(FileMap::mapped)
     }
 
-    fn raw_fd(&self) -> Option<BorrowedFd<'_>> {
+    pub(crate) fn raw_fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.as_fd())
     }
 }

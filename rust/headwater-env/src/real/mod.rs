@@ -7,18 +7,21 @@ pub mod private;
 mod usage;
 
 use std::io;
+use std::net::SocketAddr;
 use std::panic;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use disk::{RealDisk, RealFile};
+pub(crate) use disk::{RealDisk, RealFile};
+use futures_util::future::BoxFuture;
 pub use liveness_mark::LivenessMark;
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 use tokio::runtime::Handle;
 pub use usage::ProcessUsage;
 
-use crate::env::Env;
+use crate::disk::Disk;
+use crate::env::{Outcome, Work};
 use crate::net;
 use crate::task::TaskHandle;
 
@@ -29,42 +32,32 @@ pub fn trusted_certificates() -> Vec<Vec<u8>> {
 }
 
 /// The real environment, which uses one tokio runtime.
-#[derive(Debug, Clone, Default)]
-pub struct RealEnv {
-    disk: RealDisk,
-    handle: Arc<OnceLock<Handle>>,
+#[derive(Debug)]
+pub(crate) struct RealEnv {
+    handle: OnceLock<Handle>,
+    /// A host and port, and the address to connect to instead.
+    redirect: Option<((String, u16), SocketAddr)>,
 }
 
 impl RealEnv {
-    /// Creates an environment that uses the current runtime. If there is none, it uses the runtime of the first
-    /// `spawn` or `blocking` call. The disk works without a runtime.
-    pub fn new() -> Self {
-        let env = Self::default();
-        if let Ok(handle) = Handle::try_current() {
-            env.handle.get_or_init(|| handle);
-        }
-        env
+    pub(crate) fn new(handle: Option<Handle>) -> Self {
+        Self { handle: handle.map(OnceLock::from).unwrap_or_default(), redirect: None }
     }
 
-    /// Creates an environment that uses the given runtime.
-    pub fn with_handle(handle: Handle) -> Self {
-        Self { disk: RealDisk, handle: Arc::new(OnceLock::from(handle)) }
+    pub(crate) fn with_redirect(&self, from: (String, u16), to: SocketAddr) -> Self {
+        Self { handle: self.handle.clone(), redirect: Some((from, to)) }
     }
 
     fn handle(&self) -> &Handle {
         self.handle.get_or_init(Handle::current)
     }
-}
 
-impl Env for RealEnv {
-    type Disk = RealDisk;
-
-    fn disk(&self) -> &RealDisk {
-        &self.disk
+    pub(crate) fn disk(&self) -> &Disk {
+        &Disk::REAL
     }
 
     #[expect(clippy::disallowed_methods, reason = "this provides the time")]
-    fn wall_ms(&self) -> i64 {
+    pub(crate) fn wall_ms(&self) -> i64 {
         let now = SystemTime::now();
         let milliseconds =
             |duration: std::time::Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
@@ -74,51 +67,39 @@ impl Env for RealEnv {
         }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this provides the time")]
-    fn now(&self) -> tokio::time::Instant {
-        tokio::time::Instant::now()
-    }
-
-    fn spawn<F>(&self, name: &'static str, future: F) -> TaskHandle<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        future: BoxFuture<'static, T>,
+    ) -> TaskHandle<T> {
         TaskHandle::new(name, self.handle().spawn(future))
     }
 
-    fn blocking<F, T>(&self, work: F) -> impl Future<Output = T> + Send + 'static
-    where
-        F: FnOnce() -> T + Send + 'static,
-        T: Send + 'static,
-    {
-        let running = self.handle().spawn_blocking(work);
-        async move {
-            match running.await {
-                Ok(value) => value,
-                Err(error) => match error.try_into_panic() {
-                    Ok(payload) => panic::resume_unwind(payload),
-                    // The runtime is shutting down, so there is no result, and this task is about to be dropped.
-                    Err(_) => std::future::pending().await,
-                },
-            }
-        }
+    pub(crate) fn blocking(&self, work: Work) -> TaskHandle<Outcome> {
+        let work = || panic::catch_unwind(panic::AssertUnwindSafe(work));
+        TaskHandle::new("blocking", self.handle().spawn_blocking(work))
     }
 
-    async fn listen(&self, address: &str) -> io::Result<net::Listener> {
+    pub(crate) async fn listen(&self, address: &str) -> io::Result<net::Listener> {
         net::listen(address).await.map(net::Listener::Tcp)
     }
 
-    async fn connect(&self, host: &str, port: u16) -> io::Result<net::Connection> {
-        net::connect(host, port).await.map(net::Connection::Tcp)
+    pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<net::Connection> {
+        let stream = match &self.redirect {
+            Some((from, to)) if (&*from.0, from.1) == (host, port) => {
+                net::connect(&to.ip().to_string(), to.port()).await
+            }
+            _ => net::connect(host, port).await,
+        };
+        stream.map(net::Connection::Tcp)
     }
 
-    fn boot_id(&self) -> Option<String> {
+    pub(crate) fn boot_id(&self) -> Option<String> {
         let text = liveness_mark::boot_id().ok().and_then(|bytes| String::from_utf8(bytes).ok())?;
         Some(text.trim_end().to_owned())
     }
 
-    fn fill_random(&self, buffer: &mut [u8]) {
-        OsRng.try_fill_bytes(buffer).expect("the operating system provides random bytes");
+    pub(crate) fn fill_random(&self, buffer: &mut [u8]) {
+        SysRng.try_fill_bytes(buffer).expect("the operating system provides random bytes");
     }
 }

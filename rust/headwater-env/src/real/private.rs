@@ -7,16 +7,15 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-use super::RealDisk;
 use crate::{Disk, crashsafe};
 
 /// Durably creates a directory. Its missing parents get the usual permissions. Does nothing if it exists.
 pub fn create_directory(path: &Path) -> io::Result<()> {
-    crashsafe::create_dir_all(&RealDisk, crashsafe::parent(path))?;
+    crashsafe::create_dir_all(&Disk::REAL, crashsafe::parent(path))?;
     if !path.is_dir() {
         DirBuilder::new().mode(0o700).create(path)?;
     }
-    RealDisk.sync_dir(crashsafe::parent(path))
+    Disk::REAL.sync_dir(crashsafe::parent(path))
 }
 
 /// Durably creates a file. Fails with `AlreadyExists` if the name exists, also as a link.
@@ -25,13 +24,13 @@ pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     // Best effort: the first error is the one to report.
     written.inspect_err(|_| drop(fs::remove_file(path)))?;
-    RealDisk.sync_dir(crashsafe::parent(path))
+    Disk::REAL.sync_dir(crashsafe::parent(path))
 }
 
 /// Atomically and durably creates or replaces a file.
 pub fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = crashsafe::temporary_path(path);
-    crashsafe::remove_file_durably(&RealDisk, &temporary)?;
+    crashsafe::remove_file_durably(&Disk::REAL, &temporary)?;
     create_file(&temporary, bytes)?;
-    crashsafe::rename(&RealDisk, &temporary, path)
+    crashsafe::rename(&Disk::REAL, &temporary, path)
 }

@@ -1,6 +1,7 @@
 //! [`SimDisk`]: a simulated [`Disk`], and functions to control it in tests.
 
 use std::io;
+use std::ops::Deref;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +11,10 @@ use rand::rngs::SmallRng;
 
 use super::faults::{Counters, Fault, Operation};
 use super::world::{NodeId, World, power_lost};
-use crate::disk::{DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileMap, LockError, LockHolder, OpenMode};
+use crate::disk::{
+    DirEntry, DirLock, Disk, DiskFile, DiskKind, DiskSpace, FileKind, FileMap, LockError, LockHolder,
+    OpenMode, SyncDir,
+};
 use crate::sync::{Mutex, MutexGuard};
 
 /// The process id of all processes on simulated machines.
@@ -19,17 +23,24 @@ pub(super) const SIMULATED_PID: u32 = 1;
 /// A disk in memory that may lose unsynced data in a crash. Clones refer to the same disk.
 ///
 /// Relative paths start at the root directory. After [`SimDisk::crash`] or [`SimDisk::restart`], only the returned disk
-/// works.
+/// works. It dereferences to the [`Disk`] that the code under test uses.
 #[derive(Debug, Clone)]
 pub struct SimDisk {
+    mount: Mount,
+    disk: Disk,
+}
+
+/// The access of one process to a simulated disk, which ends with the next crash or restart.
+#[derive(Debug, Clone)]
+pub(crate) struct Mount {
     world: Arc<Mutex<World>>,
     generation: u64,
 }
 
 /// An open file of a [`SimDisk`].
 #[derive(Debug)]
-pub struct SimFile {
-    disk: SimDisk,
+pub(crate) struct SimFile {
+    disk: Mount,
     node: NodeId,
     path: PathBuf,
     is_writable: bool,
@@ -38,7 +49,7 @@ pub struct SimFile {
 impl SimDisk {
     /// Creates an empty disk. `seed` determines what crashes and failed writes leave behind.
     pub fn new(seed: u64) -> Self {
-        Self { world: Arc::new(Mutex::new(World::new(SmallRng::seed_from_u64(seed)))), generation: 0 }
+        Self::mounted(Arc::new(Mutex::new(World::new(SmallRng::seed_from_u64(seed)))), 0)
     }
 
     /// Simulates a power failure and a restart. Any part of the unsynced data is lost, and locks are released. Faults
@@ -46,37 +57,37 @@ impl SimDisk {
     /// files only return errors from now on.
     #[must_use = "only the returned disk works from now on"]
     pub fn crash(&self) -> Self {
-        let mut world = self.any_world();
+        let mut world = self.mount.any_world();
         world.crash();
-        Self { world: self.world.clone(), generation: world.generation }
+        Self::mounted(self.mount.world.clone(), world.generation)
     }
 
     /// Simulates the end of the process that uses the disk. All data is kept, even if it was not synced, and locks are
     /// released. This disk and its open files only return errors from now on.
     #[must_use = "only the returned disk works from now on"]
     pub fn restart(&self) -> Self {
-        let mut world = self.any_world();
+        let mut world = self.mount.any_world();
         world.restart();
-        Self { world: self.world.clone(), generation: world.generation }
+        Self::mounted(self.mount.world.clone(), world.generation)
     }
 
     /// Turns the power off. Every call fails until [`SimDisk::crash`] restarts the machine.
     pub fn power_off(&self) {
-        let mut world = self.any_world();
-        if world.generation == self.generation {
+        let mut world = self.mount.any_world();
+        if world.generation == self.mount.generation {
             world.powered = false;
         }
     }
 
     /// Returns whether this disk belongs to a running machine.
     pub fn is_powered(&self) -> bool {
-        self.world().is_ok()
+        self.mount.world().is_ok()
     }
 
     /// Turns the power off at the `n`th call from now that changes the disk, counted from 1; 0 cancels this. That call
     /// and all later ones fail, but the call may still have had its effect.
     pub fn crash_at_op(&self, n: u64) {
-        self.any_world().crash_after = (n > 0).then_some(n);
+        self.mount.any_world().crash_after = (n > 0).then_some(n);
     }
 
     /// Fails the `n`th call of this kind from now, counted from 1.
@@ -91,39 +102,54 @@ impl SimDisk {
 
     /// Adds a fault.
     pub fn fail(&self, fault: Fault) {
-        self.any_world().faults.push(fault);
+        self.mount.any_world().faults.push(fault);
     }
 
     /// Removes all faults.
     pub fn clear_faults(&self) {
-        self.any_world().faults.clear();
+        self.mount.any_world().faults.clear();
     }
 
     /// Limits the total size of all files. Larger writes are truncated and fail with ENOSPC.
     pub fn set_capacity(&self, limit_bytes: u64) {
-        self.any_world().capacity = Some(limit_bytes);
+        self.mount.any_world().capacity = Some(limit_bytes);
     }
 
     /// Removes the limit of [`SimDisk::set_capacity`].
     pub fn remove_capacity_limit(&self) {
-        self.any_world().capacity = None;
+        self.mount.any_world().capacity = None;
     }
 
     /// Returns the number of calls and bytes so far.
     pub fn counters(&self) -> Counters {
-        self.any_world().counters.clone()
+        self.mount.any_world().counters.clone()
     }
 
     /// Returns an independent copy with its own seed, so that several crashes can be tried from the same state. Open
     /// files still belong to the original, and the copy has no locks.
     pub fn snapshot(&self, seed: u64) -> Self {
-        let mut world = self.any_world().clone();
+        let mut world = self.mount.any_world().clone();
         world.random = SmallRng::seed_from_u64(seed);
         world.locked.clear();
         let generation = world.generation;
-        Self { world: Arc::new(Mutex::new(world)), generation }
+        Self::mounted(Arc::new(Mutex::new(world)), generation)
     }
 
+    fn mounted(world: Arc<Mutex<World>>, generation: u64) -> Self {
+        let mount = Mount { world, generation };
+        Self { disk: Disk(DiskKind::Simulated(mount.clone())), mount }
+    }
+}
+
+impl Deref for SimDisk {
+    type Target = Disk;
+
+    fn deref(&self) -> &Disk {
+        &self.disk
+    }
+}
+
+impl Mount {
     /// Returns the state, even if this disk has been replaced.
     fn any_world(&self) -> MutexGuard<'_, World> {
         self.world.lock()
@@ -134,12 +160,8 @@ impl SimDisk {
         let world = self.any_world();
         if world.powered && world.generation == self.generation { Ok(world) } else { Err(power_lost()) }
     }
-}
 
-impl Disk for SimDisk {
-    type File = SimFile;
-
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<SimFile> {
+    pub(crate) fn open(&self, path: &Path, mode: OpenMode) -> io::Result<DiskFile> {
         let mut world = self.world()?;
         let node = match world.resolve(path) {
             Ok(_) if mode == OpenMode::CreateNew => {
@@ -158,36 +180,38 @@ impl Disk for SimDisk {
             },
             Err(error) => return Err(error),
         };
-        Ok(SimFile { disk: self.clone(), node, path: path.to_owned(), is_writable: mode.is_writable() })
+        let file =
+            SimFile { disk: self.clone(), node, path: path.to_owned(), is_writable: mode.is_writable() };
+        Ok(DiskFile(FileKind::Simulated(file)))
     }
 
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.world()?.create_dir_all(path)
     }
 
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+    pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.world()?.rename(from, to)
     }
 
     /// Always unsupported, so that simulations test the fallback of the callers.
-    fn exchange(&self, _one: &Path, _other: &Path) -> io::Result<()> {
+    pub(crate) fn exchange(&self, _one: &Path, _other: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    fn remove_file(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.world()?.remove_file(path)
     }
 
-    fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         self.world()?.remove_dir_all(path)
     }
 
-    fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+    pub(crate) fn read_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
         let entries = self.world()?.list(path)?;
         Ok(entries.into_iter().map(|(name, is_dir)| DirEntry { name, is_dir }).collect())
     }
 
-    fn exists(&self, path: &Path) -> io::Result<bool> {
+    pub(crate) fn exists(&self, path: &Path) -> io::Result<bool> {
         match self.world()?.resolve(path) {
             Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -195,19 +219,19 @@ impl Disk for SimDisk {
         }
     }
 
-    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+    pub(crate) fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         let world = self.world()?;
         world.resolve(path)?;
         let total = world.capacity.unwrap_or(u64::MAX);
         Ok(DiskSpace { total, usable: total.saturating_sub(world.used()) })
     }
 
-    fn open_dir(&self, path: &Path) -> io::Result<impl Fn() -> io::Result<()>> {
+    pub(crate) fn open_dir<'a>(&'a self, path: &'a Path) -> io::Result<SyncDir<'a>> {
         self.world()?.open_dir(path)?;
-        Ok(move || self.world()?.sync_dir(path))
+        Ok(Box::new(move || self.world()?.sync_dir(path)))
     }
 
-    fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
+    pub(crate) fn lock(&self, path: &Path) -> Result<DirLock, LockError> {
         let failed = |source: io::Error| LockError::Io { path: path.to_owned(), source };
         let mut world = self.world().map_err(failed)?;
         let node = match world.resolve(path) {
@@ -225,7 +249,7 @@ impl Disk for SimDisk {
 }
 
 struct SimLock {
-    disk: SimDisk,
+    disk: Mount,
     node: NodeId,
 }
 
@@ -242,47 +266,45 @@ impl SimFile {
     fn writable_world(&self) -> io::Result<MutexGuard<'_, World>> {
         if self.is_writable { self.disk.world() } else { Err(io::Error::from_raw_os_error(libc::EBADF)) }
     }
-}
 
-impl DiskFile for SimFile {
-    fn len(&self) -> io::Result<u64> {
+    pub(crate) fn len(&self) -> io::Result<u64> {
         self.disk.world()?.length(self.node)
     }
 
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+    pub(crate) fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         self.disk.world()?.read(&self.path, self.node, buffer, position)
     }
 
-    fn write_all_at(&self, buffer: &[u8], position: u64) -> io::Result<()> {
+    pub(crate) fn write_all_at(&self, buffer: &[u8], position: u64) -> io::Result<()> {
         self.writable_world()?.write(&self.path, self.node, buffer, position)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    pub(crate) fn set_len(&self, length: u64) -> io::Result<()> {
         if !self.is_writable {
             return Err(io::Error::from_raw_os_error(libc::EINVAL));
         }
         self.disk.world()?.set_length(&self.path, self.node, length)
     }
 
-    fn sync(&self) -> io::Result<()> {
+    pub(crate) fn sync(&self) -> io::Result<()> {
         self.disk.world()?.sync(&self.path, self.node)
     }
 
-    fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
+    pub(crate) fn write_back(&self, _position: u64, _length: u64) -> io::Result<()> {
         // Nothing to simulate: any part of the unsynced data may already survive a power failure.
         self.disk.world().map(drop)
     }
 
-    fn enable_direct_io(&self) -> usize {
+    pub(crate) fn enable_direct_io(&self) -> usize {
         // Small blocks, because tests use small files and disks.
         64
     }
 
-    fn map(&self) -> io::Result<FileMap> {
+    pub(crate) fn map(&self) -> io::Result<FileMap> {
         self.disk.world()?.read_whole(&self.path, self.node).map(FileMap::copied)
     }
 
-    fn raw_fd(&self) -> Option<BorrowedFd<'_>> {
+    pub(crate) fn raw_fd(&self) -> Option<BorrowedFd<'_>> {
         None
     }
 }

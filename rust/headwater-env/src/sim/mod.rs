@@ -21,28 +21,31 @@ mod world;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::panic;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use current::current_machine;
-pub use disk::{SimDisk, SimFile};
+pub use disk::SimDisk;
+pub(crate) use disk::{Mount, SimFile};
 pub use faults::{Counters, Fault, Operation};
+use futures_util::future::BoxFuture;
 pub use network::{CONNECT_TIME_MAX, SimListener, SimNetwork};
 use process::Process;
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 pub use relay::{Route, Traffic};
 use schedule::{Interleaved, Schedule, yield_times};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::env::Env;
+use crate::disk::Disk;
+use crate::env::{Env, EnvKind, Outcome, Work};
 use crate::net;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 use crate::task::TaskHandle;
 
 /// The value of [`Env::wall_ms`] at the start of a scenario: 2026-01-01T00:00:00Z.
@@ -52,13 +55,30 @@ pub const EPOCH_MS: i64 = 1_767_225_600_000;
 pub const SCENARIO_TIME_MAX: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
 /// A simulated machine: a disk, a clock, an address, and the process that runs on it. Clones refer to the same machine.
+///
+/// A test uses it to inject faults. It dereferences to the [`Env`] that the code under test uses.
 #[derive(Debug, Clone)]
 pub struct SimEnv {
     machine: Arc<Machine>,
+    env: Env,
+}
+
+impl Deref for SimEnv {
+    type Target = Env;
+
+    fn deref(&self) -> &Env {
+        &self.env
+    }
+}
+
+impl From<SimEnv> for Env {
+    fn from(machine: SimEnv) -> Self {
+        machine.env
+    }
 }
 
 #[derive(Debug)]
-struct Machine {
+pub(crate) struct Machine {
     scenario: Scenario,
     ip: IpAddr,
     boot_id: String,
@@ -147,7 +167,7 @@ impl SimEnv {
         let scenario = Scenario { handle, started: Instant::now(), schedule, network };
         let ip = scenario.network.add_machine();
         let boot_id = scenario.network.new_boot_id();
-        Self { machine: Arc::new(Machine::new(scenario, ip, boot_id, disk, random_seed)) }
+        Self::of(Arc::new(Machine::new(scenario, ip, boot_id, disk, random_seed)))
     }
 
     /// Creates another machine of the same scenario. It shares clock and network, and has its own empty disk.
@@ -155,7 +175,7 @@ impl SimEnv {
         let disk = SimDisk::new(self.random_u64());
         let network = self.network();
         let machine = self.inherit(network.add_machine(), network.new_boot_id(), disk);
-        Self { machine: Arc::new(machine) }
+        Self::of(Arc::new(machine))
     }
 
     /// Simulates a power failure. All tasks of this machine are dropped; the disk is already off, so destructors cannot
@@ -209,6 +229,11 @@ impl SimEnv {
         self.machine.process.is_paused() || *self.machine.disk_hangs.borrow() || delay_max > usual
     }
 
+    /// Returns the machine's disk.
+    pub fn disk(&self) -> &SimDisk {
+        &self.machine.disk
+    }
+
     /// Returns the machine's address, which never changes.
     pub fn ip(&self) -> IpAddr {
         self.machine.ip
@@ -221,7 +246,7 @@ impl SimEnv {
 
     /// Returns the virtual time since the start of the scenario.
     pub fn elapsed(&self) -> Duration {
-        self.now() - self.machine.scenario.started
+        self.machine.elapsed()
     }
 
     /// Sets the difference between the wall clock and virtual time, in milliseconds. Monotonic time does not change.
@@ -245,13 +270,17 @@ impl SimEnv {
     /// # Panics
     /// If `bound` is 0.
     pub fn random_below(&self, bound: u64) -> u64 {
-        self.random().random_range(0..bound)
+        self.machine.random.lock().random_range(0..bound)
+    }
+
+    fn of(machine: Arc<Machine>) -> Self {
+        Self { env: Env(EnvKind::Simulated(machine.clone())), machine }
     }
 
     /// Returns this machine with a new process.
     fn successor(&self, ip: IpAddr, boot_id: String, disk: SimDisk) -> Self {
         let disk_hangs = self.machine.disk_hangs.clone();
-        Self { machine: Arc::new(Machine { disk_hangs, ..self.inherit(ip, boot_id, disk) }) }
+        Self::of(Arc::new(Machine { disk_hangs, ..self.inherit(ip, boot_id, disk) }))
     }
 
     /// Creates a machine of the same scenario with the clock and the disk speed of this one.
@@ -268,16 +297,7 @@ impl SimEnv {
     fn outside(&self, seed: u64) -> Self {
         let (ip, boot_id) = (Ipv4Addr::UNSPECIFIED.into(), String::new());
         let scenario = self.machine.scenario.clone();
-        Self { machine: Arc::new(Machine::new(scenario, ip, boot_id, SimDisk::new(!seed), !seed)) }
-    }
-
-    /// Turns the machine on if it is off after a power failure. Returns an error if its process has ended.
-    fn check_running(&self) -> io::Result<()> {
-        if self.machine.process.has_ended() {
-            return Err(process_ended());
-        }
-        self.machine.is_on.get_or_init(|| self.network().power_on(self.machine.ip));
-        Ok(())
+        Self::of(Arc::new(Machine::new(scenario, ip, boot_id, SimDisk::new(!seed), !seed)))
     }
 
     fn process(&self) -> &Process {
@@ -286,10 +306,6 @@ impl SimEnv {
 
     fn schedule(&self) -> &Schedule {
         &self.machine.scenario.schedule
-    }
-
-    fn random(&self) -> MutexGuard<'_, SmallRng> {
-        self.machine.random.lock()
     }
 }
 
@@ -308,52 +324,49 @@ impl Machine {
             random: Mutex::new(SmallRng::seed_from_u64(random_seed)),
         }
     }
-}
 
-fn process_ended() -> io::Error {
-    io::Error::other("the process on this simulated machine has ended")
-}
-
-impl Env for SimEnv {
-    type Disk = SimDisk;
-
-    fn disk(&self) -> &SimDisk {
-        &self.machine.disk
+    /// Turns the machine on if it is off after a power failure. Returns an error if its process has ended.
+    fn check_running(&self) -> io::Result<()> {
+        if self.process.has_ended() {
+            return Err(process_ended());
+        }
+        self.is_on.get_or_init(|| self.scenario.network.power_on(self.ip));
+        Ok(())
     }
 
-    fn wall_ms(&self) -> i64 {
+    fn elapsed(&self) -> Duration {
+        self.scenario.started.elapsed()
+    }
+
+    pub(crate) fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
+    pub(crate) fn wall_ms(&self) -> i64 {
         let elapsed_ms = i64::try_from(self.elapsed().as_millis()).unwrap_or(i64::MAX);
-        (EPOCH_MS + self.machine.skew_ms.load(Ordering::Relaxed)).saturating_add(elapsed_ms)
+        (EPOCH_MS + self.skew_ms.load(Ordering::Relaxed)).saturating_add(elapsed_ms)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the paused clock of the runtime")]
-    fn now(&self) -> Instant {
-        Instant::now()
-    }
-
-    fn spawn<F>(&self, name: &'static str, future: F) -> TaskHandle<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
+    pub(crate) fn spawn<T: Send + 'static>(
+        self: &Arc<Self>,
+        name: &'static str,
+        future: BoxFuture<'static, T>,
+    ) -> TaskHandle<T> {
         // If the process has ended, the task is dropped immediately, and its handle reports this.
         self.check_running().ok();
-        let future = Interleaved::new(future, self.clone());
-        let handle = TaskHandle::new(name, self.machine.scenario.handle.spawn(future));
-        self.machine.process.add(handle.abort_handle());
+        let future = Interleaved::new(future, SimEnv::of(self.clone()));
+        let handle = TaskHandle::new(name, self.scenario.handle.spawn(future));
+        self.process.add(handle.abort_handle());
         handle
     }
 
-    fn blocking<F, T>(&self, work: F) -> impl Future<Output = T> + Send + 'static
-    where
-        F: FnOnce() -> T + Send + 'static,
-        T: Send + 'static,
-    {
-        let (before, after) = (self.schedule().delay(), self.schedule().delay());
-        let delay_ms_max = self.machine.blocking_delay_ms_max.load(Ordering::Relaxed);
-        let delay = (delay_ms_max > 0).then(|| Duration::from_millis(self.random_below(delay_ms_max)));
-        let mut disk_hangs = self.machine.disk_hangs.subscribe();
-        let running = self.spawn("blocking", async move {
+    pub(crate) fn blocking(self: &Arc<Self>, work: Work) -> TaskHandle<Outcome> {
+        let (before, after) = (self.scenario.schedule.delay(), self.scenario.schedule.delay());
+        let delay_ms_max = self.blocking_delay_ms_max.load(Ordering::Relaxed);
+        let delay = (delay_ms_max > 0)
+            .then(|| Duration::from_millis(self.random.lock().random_range(0..delay_ms_max)));
+        let mut disk_hangs = self.disk_hangs.subscribe();
+        let task = async move {
             if let Some(delay) = delay {
                 tokio::time::sleep(delay).await;
             }
@@ -366,37 +379,34 @@ impl Env for SimEnv {
             let outcome = panic::catch_unwind(panic::AssertUnwindSafe(|| current::blocking(work)));
             yield_times(after).await;
             outcome
-        });
-        async move {
-            match running.await {
-                Ok(Ok(value)) => value,
-                Ok(Err(payload)) => panic::resume_unwind(payload),
-                // The process has ended, so there is no result, and this task is about to be dropped.
-                Err(_) => std::future::pending().await,
-            }
-        }
+        };
+        self.spawn("blocking", Box::pin(task))
     }
 
-    async fn listen(&self, address: &str) -> io::Result<net::Listener> {
+    pub(crate) async fn listen(&self, address: &str) -> io::Result<net::Listener> {
         self.check_running()?;
-        self.network().listen(self.machine.ip, address).map(net::Listener::Simulated)
+        self.scenario.network.listen(self.ip, address).map(net::Listener::Simulated)
     }
 
-    async fn connect(&self, host: &str, port: u16) -> io::Result<net::Connection> {
+    pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<net::Connection> {
         self.check_running()?;
-        let connection = self.network().connect(self.machine.ip, host, port).await?;
+        let connection = self.scenario.network.connect(self.ip, host, port).await?;
         // The process may have ended meanwhile, if this was not called from one of its tasks.
         self.check_running()?;
         Ok(net::Connection::Memory(connection))
     }
 
-    fn boot_id(&self) -> Option<String> {
-        Some(self.machine.boot_id.clone())
+    pub(crate) fn boot_id(&self) -> Option<String> {
+        Some(self.boot_id.clone())
     }
 
-    fn fill_random(&self, buffer: &mut [u8]) {
-        self.random().fill_bytes(buffer);
+    pub(crate) fn fill_random(&self, buffer: &mut [u8]) {
+        self.random.lock().fill_bytes(buffer);
     }
+}
+
+fn process_ended() -> io::Error {
+    io::Error::other("the process on this simulated machine has ended")
 }
 
 /// Prints the seed when a scenario panics, so that it can be repeated.

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use headwater_env::crashsafe;
 use headwater_env::sim::{Operation, SimDisk};
-use headwater_env::{Disk, DiskFile, OpenMode};
+use headwater_env::{OpenMode, crashsafe};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

@@ -3,14 +3,13 @@
 use std::path::Path;
 
 use headwater_env::conformance::check_disk;
-use headwater_env::real::RealDisk;
 use headwater_env::sim::SimDisk;
-use headwater_env::{Disk, DiskFile, OpenMode};
+use headwater_env::{Disk, OpenMode};
 
 #[test]
 fn the_real_disk_conforms() {
     let directory = tempfile::tempdir().unwrap();
-    check_disk(&RealDisk, directory.path());
+    check_disk(&Disk::REAL, directory.path());
 }
 
 #[test]

@@ -3,9 +3,8 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use headwater_env::crashsafe;
 use headwater_env::sim::{Fault, Operation, SimDisk};
-use headwater_env::{Disk, DiskFile, OpenMode};
+use headwater_env::{OpenMode, crashsafe};
 
 #[test]
 fn the_chosen_call_fails_once() {

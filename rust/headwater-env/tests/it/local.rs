@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use headwater_env::net::{LocalStream, ReadOnlyFile, close_inherited_in_child, connect_local, listen_local};
-use headwater_env::real::{RealDisk, RealFile};
 use headwater_env::{Disk, DiskFile, OpenMode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -22,13 +21,13 @@ async fn connected(test: &str) -> (LocalStream, LocalStream) {
     (ours, listener.accept().await.unwrap())
 }
 
-fn file(directory: &tempfile::TempDir, content: &[u8]) -> RealFile {
-    let file = RealDisk.open(&directory.path().join("file"), OpenMode::Create).unwrap();
+fn file(directory: &tempfile::TempDir, content: &[u8]) -> DiskFile {
+    let file = Disk::REAL.open(&directory.path().join("file"), OpenMode::Create).unwrap();
     file.write_all_at(content, 0).unwrap();
     file
 }
 
-fn read_only(file: &RealFile) -> ReadOnlyFile {
+fn read_only(file: &DiskFile) -> ReadOnlyFile {
     ReadOnlyFile::of(file.raw_fd().unwrap()).unwrap()
 }
 

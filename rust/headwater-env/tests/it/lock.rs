@@ -4,7 +4,6 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use headwater_env::real::RealDisk;
 use headwater_env::{Disk, LockError};
 
 const PATH_VARIABLE: &str = "HEADWATER_TEST_LOCK";
@@ -13,7 +12,7 @@ const PATH_VARIABLE: &str = "HEADWATER_TEST_LOCK";
 #[test]
 fn other_process() {
     let Some(path) = std::env::var_os(PATH_VARIABLE) else { return };
-    let lock = RealDisk.lock(Path::new(&path));
+    let lock = Disk::REAL.lock(Path::new(&path));
     match &lock {
         Ok(_) => println!("\nANSWER got"),
         Err(LockError::Held { holder, .. }) => println!("\nANSWER held by {}", holder.pid),
@@ -45,14 +44,14 @@ fn end(mut child: Child) {
 fn a_lock_excludes_other_processes_and_names_its_holder() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(".lock");
-    let lock = RealDisk.lock(&path).unwrap();
+    let lock = Disk::REAL.lock(&path).unwrap();
     let held_by_us = format!("held by {}", std::process::id());
 
     let (other, answer) = start_other(&path);
     assert_eq!(answer, held_by_us);
     end(other);
     assert!(
-        matches!(RealDisk.lock(&path), Err(LockError::Held { holder, .. }) if holder.pid == std::process::id())
+        matches!(Disk::REAL.lock(&path), Err(LockError::Held { holder, .. }) if holder.pid == std::process::id())
     );
     let (other, answer) = start_other(&path);
     assert_eq!(answer, held_by_us, "the failed attempt in this process did not release the lock");
@@ -63,7 +62,7 @@ fn a_lock_excludes_other_processes_and_names_its_holder() {
     assert_eq!(std::fs::read_to_string(&path).unwrap(), format!("{}\n", std::process::id()));
     let (other, answer) = start_other(&path);
     assert_eq!(answer, "got", "a dropped lock is free");
-    let Err(LockError::Held { holder, .. }) = RealDisk.lock(&path) else {
+    let Err(LockError::Held { holder, .. }) = Disk::REAL.lock(&path) else {
         panic!("two processes have the lock")
     };
     assert_eq!(holder.pid, other.id());
@@ -71,7 +70,7 @@ fn a_lock_excludes_other_processes_and_names_its_holder() {
         assert!(holder.command.unwrap().contains("lock::other_process"));
     }
     end(other);
-    RealDisk.lock(&path).expect("the lock of a killed process is taken over");
+    Disk::REAL.lock(&path).expect("the lock of a killed process is taken over");
 }
 
 #[test]
@@ -80,8 +79,8 @@ fn a_link_does_not_hide_the_lock() {
     let data = directory.path().join("data");
     std::fs::create_dir(&data).unwrap();
     std::os::unix::fs::symlink(&data, directory.path().join("link")).unwrap();
-    let _lock = RealDisk.lock(&data.join(".lock")).unwrap();
-    assert!(matches!(RealDisk.lock(&directory.path().join("link/.lock")), Err(LockError::Held { .. })));
+    let _lock = Disk::REAL.lock(&data.join(".lock")).unwrap();
+    assert!(matches!(Disk::REAL.lock(&directory.path().join("link/.lock")), Err(LockError::Held { .. })));
 }
 
 /// A forked child that drops the lock it inherited must not take it from its parent.
@@ -89,7 +88,7 @@ fn a_link_does_not_hide_the_lock() {
 fn a_forked_child_releases_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(".lock");
-    let lock = RealDisk.lock(&path).unwrap();
+    let lock = Disk::REAL.lock(&path).unwrap();
     super::fork::in_child(|| {
         // Drops the child's copy of the value; the parent drops its own.
         // SAFETY: the child ends right after, so the value is dropped once in this process.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headwater_env::net::{FRAME_OVERHEAD_BYTES, Frame, MemoryConnection, MemoryNetwork};
-use headwater_env::{Env, sim};
+use headwater_env::sim;
 use tokio::time::timeout;
 
 fn frame(byte: u8, size: usize) -> Frame {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headwater_env::Env;
 use headwater_env::net::{Connection, Frame, Listener, MemoryConnection};
 use headwater_env::sim::{self, CONNECT_TIME_MAX, SimEnv};
 use headwater_env::sync::Mutex;

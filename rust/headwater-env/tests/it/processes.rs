@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use headwater_env::real::RealEnv;
 use headwater_env::sim::{self, SimEnv};
-use headwater_env::{Disk, DiskFile, Env, OpenMode, TaskError, ambient};
+use headwater_env::{Env, OpenMode, TaskError, ambient};
 use tokio::time::{sleep, timeout};
 
 use crate::network::{DELIVERY_TIME, accept, connect, connected, frame, large_frame, listen};
@@ -228,9 +227,9 @@ fn ambient_randomness_follows_from_the_seed() {
 
 #[tokio::test]
 async fn the_real_environment_has_a_network_a_boot_id_and_ambient_tasks() {
-    let env = RealEnv::new();
+    let env = Env::real();
     assert_eq!(ambient::spawn("ambient", async { 1 }).await, Ok(1));
-    assert_eq!(env.boot_id(), RealEnv::new().boot_id());
+    assert_eq!(env.boot_id(), Env::real().boot_id());
     #[cfg(target_os = "linux")]
     assert!(env.boot_id().is_some_and(|id| id.len() == 36), "{:?}", env.boot_id());
 

@@ -3,7 +3,6 @@
 use std::os::fd::BorrowedFd;
 
 use headwater_env::net::{SENDFILE_BYTES_MAX, SendFileError, TcpStream, connect, listen, sendfile};
-use headwater_env::real::{RealDisk, RealFile};
 use headwater_env::{Disk, DiskFile, OpenMode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -18,13 +17,13 @@ fn pattern(length: usize) -> Vec<u8> {
     (0..length).map(|index| (index * 31 + index / 255) as u8).collect()
 }
 
-fn file(directory: &tempfile::TempDir, content: &[u8]) -> RealFile {
-    let file = RealDisk.open(&directory.path().join("file"), OpenMode::Create).unwrap();
+fn file(directory: &tempfile::TempDir, content: &[u8]) -> DiskFile {
+    let file = Disk::REAL.open(&directory.path().join("file"), OpenMode::Create).unwrap();
     file.write_all_at(content, 0).unwrap();
     file
 }
 
-fn descriptor(file: &RealFile) -> BorrowedFd<'_> {
+fn descriptor(file: &DiskFile) -> BorrowedFd<'_> {
     file.raw_fd().expect("a real file has one")
 }
 

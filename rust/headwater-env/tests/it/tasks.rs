@@ -5,12 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::real::RealEnv;
 use headwater_env::sim::{self, EPOCH_MS, SimEnv};
 use headwater_env::sync::Mutex;
-use headwater_env::{Disk, DiskFile, Env, OpenMode, TaskError};
+use headwater_env::{Env, OpenMode, TaskError};
 
-async fn check_tasks(env: impl Env) {
+async fn check_tasks(env: Env) {
     assert_eq!(env.spawn("adder", async { 1 + 1 }).await, Ok(2));
     let failed = env.spawn("failing", async { panic!("on purpose {}", 1) });
     let expected = TaskError::Panicked { name: "failing", message: "on purpose 1".to_owned() };
@@ -37,26 +36,26 @@ async fn check_tasks(env: impl Env) {
 
 #[tokio::test]
 async fn real_tasks() {
-    check_tasks(RealEnv::new()).await;
+    check_tasks(Env::real()).await;
 }
 
 #[test]
 fn simulated_tasks() {
     for seed in 0..20 {
-        sim::run(seed, check_tasks);
+        sim::run(seed, |env| check_tasks(env.into()));
     }
 }
 
 #[tokio::test]
 async fn the_real_environment_spawns_from_any_thread() {
-    let env = RealEnv::new();
+    let env = Env::real();
     let task = std::thread::spawn(move || env.spawn("far", async { 5 })).join().unwrap();
     assert_eq!(task.await, Ok(5));
 }
 
 #[test]
 fn real_time_and_randomness() {
-    let env = RealEnv::new();
+    let env = Env::real();
     let system =
         || std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_millis() as i64;
     let (before, now, after) = (system(), env.wall_ms(), system());

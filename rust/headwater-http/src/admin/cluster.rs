@@ -8,7 +8,6 @@ use axum::{Extension, Json};
 use futures_util::future::join_all;
 use headwater_client::admin::ClusterHealth;
 use headwater_doctor::{Options, Report, examine};
-use headwater_env::Env;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -16,7 +16,6 @@ use headwater_arrow::{
     ValueSchema,
 };
 use headwater_client::ErrorCode;
-use headwater_env::Env;
 use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -170,7 +169,7 @@ fn begin(
     let interrupt = Arc::clone(&plan.interrupt);
     let open = || {
         let consumer =
-            ClusterSources::consumer(call.runtime.clone(), call.brokers(), consumer_config(call, isolation));
+            ClusterSources::consumer(call.env.clone(), call.brokers(), consumer_config(call, isolation));
         let consumer = consumer.map_err(|error| ScanError::Open(error.into()))?;
         let sources = ClusterSources::new(consumer, Handle::current()).of_topic(topic, &*interrupt);
         sources

@@ -14,7 +14,6 @@ use axum::http::StatusCode;
 use decoders::{Decoded, Decoders};
 use headwater_client::json::LocatedRecord;
 use headwater_client::{ConsumerConfig, FetchedPartition, IsolationLevel};
-use headwater_env::Env;
 use headwater_record::RecordView;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};

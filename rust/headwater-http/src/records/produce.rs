@@ -13,7 +13,6 @@ use headwater_client::json::JsonRecord;
 use headwater_client::{
     ClientError, ErrorCode, ProduceError, ProduceRecord, Producer, ProducerConfig, RecordHeader, TopicHandle,
 };
-use headwater_env::Env;
 use headwater_record::Uuid;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -249,7 +248,7 @@ fn new_producer(call: &Call) -> Result<Producer> {
         ..ProducerConfig::default()
     };
     config.client.request_timeout_ms = call_timeout_ms;
-    Ok(Producer::new(call.runtime.clone(), call.brokers(), config)?)
+    Ok(Producer::new(call.env.clone(), call.brokers(), config)?)
 }
 
 async fn send<'a>(

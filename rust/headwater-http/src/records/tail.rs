@@ -13,7 +13,6 @@ use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use headwater_arrow::source::ClusterSources;
 use headwater_client::{Consumer, ConsumerConfig, ErrorCode, FetchedPartition, PollLimits};
-use headwater_env::Env;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
@@ -108,7 +107,7 @@ impl Tail {
         errors.find(|error| error.is_authorization()).map_or(Ok(()), Err)?;
 
         let config = ConsumerConfig { fetch_max_wait_ms: FETCH_WAIT_MS, ..consumer_config(&call, isolation) };
-        let consumer = ClusterSources::consumer(call.runtime.clone(), call.brokers(), config)?;
+        let consumer = ClusterSources::consumer(call.env.clone(), call.brokers(), config)?;
         let (now, starts) = (call.app.env.now(), selection.starts());
         let mut tail = Self {
             positions: selection.unread(&start, &Place::Earliest)?,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use headwater_env::Env;
 use headwater_record::{BatchView, DecompressBuffer, batches};
 
 use super::generate::Random;
@@ -14,7 +13,7 @@ use crate::producer_state::Producers;
 use crate::types::{Isolation, ProducerView, Slice};
 
 /// Runs all checks.
-pub(super) fn everything<E: Env>(log: &Log<E>, model: &Model, random: &mut Random) {
+pub(super) fn everything(log: &Log, model: &Model, random: &mut Random) {
     offsets(log, model);
     bytes(log, model, random);
     producers(log, model);
@@ -23,7 +22,7 @@ pub(super) fn everything<E: Env>(log: &Log<E>, model: &Model, random: &mut Rando
     aborted(log, model, random);
 }
 
-fn offsets<E: Env>(log: &Log<E>, model: &Model) {
+fn offsets(log: &Log, model: &Model) {
     let progress = log.progress();
     assert_eq!((progress.log_start, progress.log_end), (model.start, model.end));
     assert!(progress.log_start <= progress.last_stable, "{progress:?}");
@@ -32,7 +31,7 @@ fn offsets<E: Env>(log: &Log<E>, model: &Model) {
     assert!(progress.flushed <= progress.log_end, "{progress:?}");
 }
 
-fn bytes<E: Env>(log: &Log<E>, model: &Model, random: &mut Random) {
+fn bytes(log: &Log, model: &Model, random: &mut Random) {
     let expected: Vec<u8> = model.visible().flat_map(|batch| batch.bytes.iter().copied()).collect();
     let mut limit = || 1 + random.below(4096);
     let found = read(model.start, model.end, |offset| log.read(offset, limit(), true, Isolation::LogEnd));
@@ -45,17 +44,17 @@ fn bytes<E: Env>(log: &Log<E>, model: &Model, random: &mut Random) {
 }
 
 /// Reads the whole log.
-pub(super) fn read_all<E: Env>(log: &Log<E>) -> Vec<u8> {
+pub(super) fn read_all(log: &Log) -> Vec<u8> {
     read(log.log_start(), log.log_end(), |offset| log.read(offset, 1 << 20, true, Isolation::LogEnd))
 }
 
 /// Reads a whole read-only log.
-pub(super) fn read_all_read_only<E: Env>(log: &ReadOnlyLog<E>) -> Vec<u8> {
+pub(super) fn read_all_read_only(log: &ReadOnlyLog) -> Vec<u8> {
     let progress = log.progress();
     read(progress.log_start, progress.log_end, |offset| log.read(offset, 1 << 20, true, Isolation::LogEnd))
 }
 
-fn read<E: Env>(from: i64, to: i64, mut read: impl FnMut(i64) -> Result<Slice<E>, ReadError>) -> Vec<u8> {
+fn read(from: i64, to: i64, mut read: impl FnMut(i64) -> Result<Slice, ReadError>) -> Vec<u8> {
     let (mut offset, mut all, mut buffer) = (from, Vec::new(), Vec::new());
     while offset < to {
         let slice = read(offset).unwrap_or_else(|error| panic!("cannot read at {offset}: {error}"));
@@ -75,7 +74,7 @@ fn read<E: Env>(from: i64, to: i64, mut read: impl FnMut(i64) -> Result<Slice<E>
     all
 }
 
-fn producers<E: Env>(log: &Log<E>, model: &Model) {
+fn producers(log: &Log, model: &Model) {
     let mut rebuilt = Producers::default();
     for batch in &model.batches {
         let view = BatchView::new(&batch.bytes).expect("a batch of the model");
@@ -99,7 +98,7 @@ fn producers<E: Env>(log: &Log<E>, model: &Model) {
     );
 }
 
-fn epochs<E: Env>(log: &Log<E>, model: &Model) {
+fn epochs(log: &Log, model: &Model) {
     let epochs = log.leader_epochs();
     for batch in model.visible() {
         let offset = batch.header.base_offset.max(model.start);
@@ -111,7 +110,7 @@ fn epochs<E: Env>(log: &Log<E>, model: &Model) {
     }
 }
 
-fn times<E: Env>(log: &Log<E>, model: &Model, random: &mut Random) {
+fn times(log: &Log, model: &Model, random: &mut Random) {
     let mut buffer = DecompressBuffer::new();
     let mut records = Vec::new();
     for batch in model.visible() {
@@ -135,7 +134,7 @@ fn times<E: Env>(log: &Log<E>, model: &Model, random: &mut Random) {
     }
 }
 
-fn aborted<E: Env>(log: &Log<E>, model: &Model, random: &mut Random) {
+fn aborted(log: &Log, model: &Model, random: &mut Random) {
     let mut open: BTreeMap<i64, i64> = BTreeMap::new();
     let mut aborted = Vec::new();
     // Compaction may also have removed batches below the log start, which the model still has.

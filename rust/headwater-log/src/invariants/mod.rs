@@ -23,7 +23,6 @@ mod world;
 use std::path::Path;
 
 use generate::{Generator, Random};
-use headwater_env::Env;
 use headwater_record::{TopicPartition, Uuid};
 use model::Model;
 pub use world::{RealWorld, SimWorld, World};
@@ -99,7 +98,7 @@ fn random_config(random: &mut Random) -> LogConfig {
 }
 
 /// The directory and its only log.
-type Opened<E> = (LogDir<E>, Log<E>);
+type Opened = (LogDir, Log);
 
 struct Run<'a, W: World> {
     world: W,
@@ -107,7 +106,7 @@ struct Run<'a, W: World> {
     random: Random,
     config: LogConfig,
     journal_file_bytes: u64,
-    opened: Option<Opened<W::Env>>,
+    opened: Option<Opened>,
     model: Model,
     generator: Generator,
     report: InvariantsReport,
@@ -134,13 +133,13 @@ impl<'a, W: World> Run<'a, W> {
         run
     }
 
-    async fn open_directory(&self) -> LogDir<W::Env> {
+    async fn open_directory(&self) -> LogDir {
         let (directory, loaded) = self.try_open_directory().await.expect("the directory opens");
         assert!(loaded.failed.is_empty(), "the log does not open: {:?}", loaded.failed);
         directory
     }
 
-    async fn try_open_directory(&self) -> Result<(LogDir<W::Env>, LoadedLogs<W::Env>), OpenDirError> {
+    async fn try_open_directory(&self) -> Result<(LogDir, LoadedLogs), OpenDirError> {
         let options = LogDirOptions { journal_file_bytes: self.journal_file_bytes, ..LogDirOptions::new(1) };
         let directory = LogDir::open(self.world.env(), self.directory, options)?;
         let config = self.config.clone();
@@ -148,7 +147,7 @@ impl<'a, W: World> Run<'a, W> {
         Ok((directory, loaded))
     }
 
-    fn log(&self) -> &Log<W::Env> {
+    fn log(&self) -> &Log {
         &self.opened.as_ref().expect("open between the steps").1
     }
 
@@ -365,7 +364,7 @@ impl<'a, W: World> Run<'a, W> {
     fn restart_by(
         &mut self,
         target: i64,
-        restart: impl Fn(&Log<W::Env>) -> Result<(), StorageError>,
+        restart: impl Fn(&Log) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         self.model.may_restart_at(target);
         restart(self.log())?;

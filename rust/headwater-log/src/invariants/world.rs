@@ -3,16 +3,12 @@
 //! failure can still lose it.
 
 use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use headwater_env::sim::SimEnv;
 
 /// A machine that can crash.
 pub trait World {
-    /// Its environment.
-    type Env: Env;
-
     /// Returns the environment, which changes with each crash.
-    fn env(&self) -> Self::Env;
+    fn env(&self) -> Env;
 
     /// Schedules a power failure at the `changes`th change to the disk from now on; 0 cancels it. May do nothing.
     fn crash_after(&self, changes: u64);
@@ -25,12 +21,12 @@ pub trait World {
 }
 
 /// The real machine. Written data survives its crashes, synced or not.
-pub struct RealWorld(RealEnv);
+pub struct RealWorld(Env);
 
 impl RealWorld {
     /// Creates the real machine.
     pub fn new() -> RealWorld {
-        RealWorld(RealEnv::new())
+        RealWorld(Env::real())
     }
 }
 
@@ -41,9 +37,7 @@ impl Default for RealWorld {
 }
 
 impl World for RealWorld {
-    type Env = RealEnv;
-
-    fn env(&self) -> RealEnv {
+    fn env(&self) -> Env {
         self.0.clone()
     }
 
@@ -70,10 +64,8 @@ impl SimWorld {
 }
 
 impl World for SimWorld {
-    type Env = SimEnv;
-
-    fn env(&self) -> SimEnv {
-        self.0.clone()
+    fn env(&self) -> Env {
+        self.0.clone().into()
     }
 
     fn crash_after(&self, changes: u64) {

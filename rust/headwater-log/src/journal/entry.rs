@@ -168,8 +168,7 @@ fn decode(file: &[u8], start: usize, number: u64) -> Option<(Entry<'_>, usize)> 
 
 #[cfg(test)]
 mod tests {
-    use headwater_env::crashsafe;
-    use headwater_env::real::RealDisk;
+    use headwater_env::{Disk, crashsafe};
 
     use super::*;
     use crate::journal::{Restore, file_path};
@@ -215,8 +214,8 @@ mod tests {
         let start = begin(&mut file, 7, 99, "", 0, 0);
         finish(&mut file, start);
         let folder = tempfile::tempdir().unwrap();
-        crashsafe::write_file(&RealDisk, &file_path(folder.path(), 7), &file).unwrap();
-        let error = Restore::read(&RealDisk, folder.path()).err().unwrap();
+        crashsafe::write_file(&Disk::REAL, &file_path(folder.path(), 7), &file).unwrap();
+        let error = Restore::read(&Disk::REAL, folder.path()).err().unwrap();
         assert!(error.to_string().contains("unknown kind 99"), "{error}");
     }
 

@@ -26,14 +26,13 @@ use std::sync::{Arc, Weak};
 
 pub(crate) use buffer::AlignedBuffer;
 use headwater_env::sync::{Mutex, MutexGuard};
-use headwater_env::{Disk, DiskFile, Env, OpenMode, is_full};
+use headwater_env::{Disk, DiskFile, OpenMode, is_full};
 use headwater_record::TopicPartition;
 pub(crate) use restore::{Restore, SegmentPatch, restore_for_reading};
 
 use crate::context::{Context, Counters};
 use crate::error::StorageError;
 use crate::log::{Inner, Log, Tail};
-use crate::types::DiskFileOf;
 
 /// Maximum number of journal files. While the segments of the older ones are not synced, flushes bypass the journal.
 const FILES_MAX: usize = 3;
@@ -44,24 +43,24 @@ const PREFIX: &str = "headwater-";
 const SUFFIX: &str = ".journal";
 
 /// The journal of one data directory.
-pub(crate) struct Journal<E: Env> {
-    context: Context<E>,
+pub(crate) struct Journal {
+    context: Context,
     directory: PathBuf,
     /// Size at which the next file begins, in bytes.
     file_bytes: u64,
-    files: Mutex<Files<E>>,
+    files: Mutex<Files>,
 }
 
-struct Files<E: Env> {
+struct Files {
     /// Oldest first. Entries are added to the last one.
-    files: VecDeque<JournalFile<E>>,
+    files: VecDeque<JournalFile>,
     next_number: u64,
     buffer: AlignedBuffer,
 }
 
-struct JournalFile<E: Env> {
+struct JournalFile {
     number: u64,
-    file: DiskFileOf<E>,
+    file: DiskFile,
     /// Each write is padded to a multiple of this.
     block_bytes: usize,
     /// Bytes of entries.
@@ -72,26 +71,26 @@ struct JournalFile<E: Env> {
     is_named: bool,
     /// Whether a write has failed, so that an incomplete entry may follow.
     is_torn: bool,
-    logs: BTreeMap<TopicPartition, JournaledLog<E>>,
+    logs: BTreeMap<TopicPartition, JournaledLog>,
 }
 
 /// The entries of one log in a journal file.
-struct JournaledLog<E: Env> {
-    log: Weak<Inner<E>>,
+struct JournaledLog {
+    log: Weak<Inner>,
     /// Offset after the last record.
     end: i64,
     /// Base offset of the oldest segment.
     oldest_base: i64,
 }
 
-impl<E: Env> JournaledLog<E> {
+impl JournaledLog {
     /// Returns the log if its files are not synced up to the last entry. A log that no longer exists needs no entries.
-    fn unsynced(&self) -> Option<Log<E>> {
+    fn unsynced(&self) -> Option<Log> {
         self.log.upgrade().map(Log).filter(|log| log.recovery_point() < self.end)
     }
 }
 
-impl<E: Env> JournalFile<E> {
+impl JournalFile {
     /// Returns whether no entry is needed, so that the file can be reused.
     fn is_free(&self) -> bool {
         self.logs.values().all(|covered| covered.unsynced().is_none())
@@ -117,15 +116,15 @@ impl<E: Env> JournalFile<E> {
 }
 
 /// The result of [`Journal::write`].
-pub(crate) enum JournalWrite<E: Env> {
+pub(crate) enum JournalWrite {
     /// The bytes are durable. If a journal file became full, `to_sync` lists the logs to sync before it can be reused.
-    Durable { to_sync: Vec<Log<E>> },
+    Durable { to_sync: Vec<Log> },
     /// Nothing was written, because no file can be reused yet. Sync the files of the logs instead.
     Busy,
 }
 
-impl<E: Env> Journal<E> {
-    pub(crate) fn new(context: Context<E>, directory: &Path, file_bytes: u64) -> Journal<E> {
+impl Journal {
+    pub(crate) fn new(context: Context, directory: &Path, file_bytes: u64) -> Journal {
         // After a power failure, a new file can contain stale disk blocks. File numbers start at the current time, so
         // that stale entries do not match.
         let next_number = context.env.wall_ms().unsigned_abs();
@@ -133,7 +132,7 @@ impl<E: Env> Journal<E> {
         Journal { context, directory: directory.to_owned(), file_bytes, files: Mutex::new(files) }
     }
 
-    fn files(&self) -> MutexGuard<'_, Files<E>> {
+    fn files(&self) -> MutexGuard<'_, Files> {
         self.files.lock()
     }
 
@@ -141,7 +140,7 @@ impl<E: Env> Journal<E> {
     ///
     /// # Errors
     /// [`StorageError`]. The caller can sync the files of the logs instead, unless the directory is offline.
-    pub(crate) fn write(&self, tails: &[Tail<E>]) -> Result<JournalWrite<E>, StorageError> {
+    pub(crate) fn write(&self, tails: &[Tail]) -> Result<JournalWrite, StorageError> {
         let mut guard = self.files();
         let Files { files, next_number, buffer } = &mut *guard;
         let size: u64 = tails.iter().map(|tail| tail.range.end - tail.range.start).sum();
@@ -177,9 +176,8 @@ impl<E: Env> Journal<E> {
     pub(crate) fn discard(&self, partition: &TopicPartition, below: i64) -> Result<(), StorageError> {
         let mut guard = self.files();
         let Files { files, buffer, .. } = &mut *guard;
-        let has_some = |file: &JournalFile<E>| {
-            file.logs.get(partition).is_some_and(|covered| covered.oldest_base < below)
-        };
+        let has_some =
+            |file: &JournalFile| file.logs.get(partition).is_some_and(|covered| covered.oldest_base < below);
         if !files.iter().any(has_some) {
             return Ok(());
         }
@@ -201,7 +199,7 @@ impl<E: Env> Journal<E> {
     /// faster.
     fn begin_file(
         &self,
-        files: &mut VecDeque<JournalFile<E>>,
+        files: &mut VecDeque<JournalFile>,
         next_number: &mut u64,
     ) -> Result<(), StorageError> {
         let disk = self.context.env.disk();
@@ -235,7 +233,7 @@ impl<E: Env> Journal<E> {
         Ok(())
     }
 
-    fn append(&self, current: &mut JournalFile<E>, bytes: &mut AlignedBuffer) -> Result<(), StorageError> {
+    fn append(&self, current: &mut JournalFile, bytes: &mut AlignedBuffer) -> Result<(), StorageError> {
         entry::pad(bytes, current.number, current.block_bytes);
         let number = current.number;
         let path = || file_path(&self.directory, number);
@@ -275,7 +273,7 @@ impl<E: Env> Journal<E> {
     }
 }
 
-fn unsynced_logs<E: Env>(files: &VecDeque<JournalFile<E>>) -> Vec<Log<E>> {
+fn unsynced_logs(files: &VecDeque<JournalFile>) -> Vec<Log> {
     let mut unsynced = BTreeMap::new();
     for (partition, covered) in files.iter().flat_map(|file| &file.logs) {
         if let Some(log) = covered.unsynced() {
@@ -290,7 +288,7 @@ fn file_path(directory: &Path, number: u64) -> PathBuf {
 }
 
 /// Returns the numbers of the journal files in a directory, oldest first.
-fn numbers<D: Disk>(disk: &D, directory: &Path) -> io::Result<Vec<u64>> {
+fn numbers(disk: &Disk, directory: &Path) -> io::Result<Vec<u64>> {
     let number = |name: &str| name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.parse().ok();
     let entries = disk.read_dir(directory)?;
     let mut numbers: Vec<u64> = entries.iter().filter_map(|entry| number(&entry.name)).collect();

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
 use headwater_record::TopicPartition;
 
 use super::entry::{self, Entry, entries};
@@ -59,7 +59,7 @@ pub(crate) struct Restore {
 
 impl Restore {
     /// Reads the journal of a directory.
-    pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> io::Result<Restore> {
+    pub(crate) fn read(disk: &Disk, directory: &Path) -> io::Result<Restore> {
         let partition_of = |name: &str| TopicPartition::from_folder_name(name.strip_suffix(UNRESTORED.0)?);
         let unrestored: Vec<_> =
             disk.read_dir(directory)?.iter().filter_map(|entry| partition_of(&entry.name)).collect();
@@ -107,7 +107,7 @@ impl Restore {
     }
 }
 
-impl<E: Env> Journal<E> {
+impl Journal {
     /// Removes the journal after its patches were applied, and keeps the entries of those that have `failed`. Returns
     /// the logs that must stay closed.
     pub(crate) fn finish_restore(
@@ -159,7 +159,7 @@ fn unrestored_path(directory: &Path, partition: &TopicPartition) -> PathBuf {
 
 impl SegmentPatch {
     /// Appends the bytes to `buffer` as entries.
-    fn encode<D: Disk>(&self, disk: &D, buffer: &mut AlignedBuffer) -> io::Result<()> {
+    fn encode(&self, disk: &Disk, buffer: &mut AlignedBuffer) -> io::Result<()> {
         let folder = self.partition.to_string();
         self.for_each_chunk(disk, |bytes, position| {
             let start = entry::begin_write(buffer, UNRESTORED.1, &folder, self.base_offset, position);
@@ -173,14 +173,14 @@ impl SegmentPatch {
     ///
     /// Also writes bytes that the segment seems to have: after a failed write to the disk, they may only be in the page
     /// cache, where a later fsync ignores them.
-    pub(crate) fn apply<D: Disk>(&self, disk: &D) -> io::Result<()> {
+    pub(crate) fn apply(&self, disk: &Disk) -> io::Result<()> {
         let Some(file) = self.open(disk, OpenMode::ReadWrite)? else { return Ok(()) };
         self.for_each_chunk(disk, |bytes, position| file.write_all_at(bytes, position))?;
         file.sync()
     }
 
     /// Writes the bytes that a reader would miss. Needs no write permission if the segment is complete.
-    fn apply_missing<D: Disk>(&self, disk: &D) -> io::Result<()> {
+    fn apply_missing(&self, disk: &Disk) -> io::Result<()> {
         let Some(file) = self.open(disk, OpenMode::Read)? else { return Ok(()) };
         let mut present = Vec::new();
         self.for_each_chunk(disk, |bytes, position| {
@@ -192,7 +192,7 @@ impl SegmentPatch {
         })
     }
 
-    fn open<D: Disk>(&self, disk: &D, mode: OpenMode) -> io::Result<Option<D::File>> {
+    fn open(&self, disk: &Disk, mode: OpenMode) -> io::Result<Option<DiskFile>> {
         match disk.open(&self.path, mode) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             file => file.map(Some),
@@ -200,9 +200,9 @@ impl SegmentPatch {
     }
 
     /// Calls `visit` with the bytes from the journal and their positions in the segment.
-    fn for_each_chunk<D: Disk>(
+    fn for_each_chunk(
         &self,
-        disk: &D,
+        disk: &Disk,
         mut visit: impl FnMut(&[u8], u64) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut bytes = Vec::new();
@@ -220,7 +220,7 @@ impl SegmentPatch {
 
 /// Restores the segments of a directory for a reader, which does not need them to be durable. The journal remains.
 /// Returns its first damaged entry.
-pub(crate) fn restore_for_reading<D: Disk>(disk: &D, directory: &Path) -> io::Result<Option<Damage>> {
+pub(crate) fn restore_for_reading(disk: &Disk, directory: &Path) -> io::Result<Option<Damage>> {
     let restore = Restore::read(disk, directory)?;
     restore.patches.iter().try_for_each(|patch| patch.apply_missing(disk))?;
     Ok(restore.damage)

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use headwater_env::{DiskFile, Env};
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{
     BatchError, BatchHeader, BatchView, DecompressBuffer, NO_TIMESTAMP, TimestampType, batches, patch,
@@ -32,7 +31,7 @@ struct Summary {
     batch_count: u64,
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Appends a producer's or a coordinator's batches, which the caller has validated.
     ///
     /// Writes the base offset and the leader epoch into `batches`, and the timestamp if the topic uses LogAppendTime. A
@@ -215,7 +214,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Appends bytes to the file of the active segment, or leaves it unchanged.
-    fn write(&self, state: &mut State<E>, bytes: &[u8]) -> Result<(), StorageError> {
+    fn write(&self, state: &mut State, bytes: &[u8]) -> Result<(), StorageError> {
         let position = state.active.size();
         self.preallocate(state, position..position + bytes.len() as u64)?;
         let (context, active) = (&self.0.context, &state.active);
@@ -229,7 +228,7 @@ impl<E: Env> Log<E> {
         }
     }
 
-    fn index(&self, active: &Segment<E>, bytes: &[u8], config: &LogConfig) {
+    fn index(&self, active: &Segment, bytes: &[u8], config: &LogConfig) {
         let mut indexes = active.indexes_mut();
         let mut position = active.size();
         for view in batches(bytes).flatten() {
@@ -238,7 +237,7 @@ impl<E: Env> Log<E> {
         }
     }
 
-    fn publish_append(&self, state: &State<E>, size: u64, log_end: i64) {
+    fn publish_append(&self, state: &State, size: u64, log_end: i64) {
         let active_size = state.active.size() + size;
         state.active.set_size(active_size);
         let mut published = self.0.published_mut();
@@ -255,7 +254,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Seals the active segment and creates a new one at `base_offset`.
-    pub(super) fn roll(&self, state: &mut State<E>, base_offset: i64) -> Result<(), StorageError> {
+    pub(super) fn roll(&self, state: &mut State, base_offset: i64) -> Result<(), StorageError> {
         let context = &self.0.context;
         // The directory entry of an earlier segment must be durable first. Otherwise a crash could lose a segment in
         // the middle.
@@ -341,8 +340,8 @@ fn prepare(
 }
 
 /// Checks every batch against its producer's state. One duplicate makes the whole append a duplicate.
-fn check_producers<E: Env>(
-    state: &mut State<E>,
+fn check_producers(
+    state: &mut State,
     bytes: &[u8],
     first_offset: i64,
     origin: Origin,

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use headwater_env::{Disk, Env, OpenMode, is_full};
+use headwater_env::{Disk, OpenMode, is_full};
 
 use super::repair::remove_if_there;
 use super::{Inner, Log, parse_name};
@@ -16,7 +16,7 @@ use crate::segment_range::SegmentRange;
 pub(crate) const INCOMPLETE_FILE: &str = "headwater-incomplete";
 
 /// Durably marks a log as incomplete. Call this before the evidence is removed.
-pub(crate) fn mark_incomplete<D: Disk>(disk: &D, folder: &Path) -> std::io::Result<()> {
+pub(crate) fn mark_incomplete(disk: &Disk, folder: &Path) -> std::io::Result<()> {
     disk.open(&folder.join(INCOMPLETE_FILE), OpenMode::Create)?;
     disk.sync_dir(folder)
 }
@@ -26,7 +26,7 @@ pub(crate) fn base_of(file: &Path) -> Option<i64> {
     parse_name(file.file_name()?.to_str()?).map(|(base, _)| base)
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Returns the damage that was found since the log was opened, one entry per file. Deleted segments do not count.
     pub fn damage(&self) -> Vec<Damage> {
         let mut damage = self.0.damage.lock();
@@ -62,7 +62,7 @@ impl<E: Env> Log<E> {
     }
 }
 
-impl<E: Env> Inner<E> {
+impl Inner {
     /// Records an error of a read that began in `generation`, if it shows damage. A concurrent truncation or deletion
     /// causes the same errors, and does not count.
     pub(super) fn note_damage(&self, error: &StorageError, generation: u64) {
@@ -81,7 +81,7 @@ impl<E: Env> Inner<E> {
         }
     }
 
-    fn segment_of(&self, file: &Path) -> Option<Arc<Segment<E>>> {
+    fn segment_of(&self, file: &Path) -> Option<Arc<Segment>> {
         let (base, segments) = (base_of(file)?, self.segments.load());
         Inner::floor(&segments, base)
             .map(|index| Arc::clone(&segments[index]))

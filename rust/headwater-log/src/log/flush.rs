@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headwater_env::sync::MutexGuard;
-use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_env::{OpenMode, crashsafe};
 
 use super::{Log, Moved};
 use crate::config::LogConfig;
@@ -36,26 +36,26 @@ const JOURNALED_BYTES_MAX: u64 = 256 << 10;
 const REWRITTEN_BYTES: usize = 1 << 20;
 
 /// How to make the new records of a log durable.
-pub(crate) enum FlushPlan<E: Env> {
+pub(crate) enum FlushPlan {
     /// There are no new records.
     Nothing,
     /// Only the end of its active segment is not durable: write it to the journal.
-    Tail(Tail<E>),
+    Tail(Tail),
     /// Other files have changed, or the journal would not help: sync the files.
     Files,
 }
 
 /// The end of the active segment that is not durable yet.
-pub(crate) struct Tail<E: Env> {
-    pub(crate) log: Log<E>,
-    pub(crate) segment: Arc<Segment<E>>,
+pub(crate) struct Tail {
+    pub(crate) log: Log,
+    pub(crate) segment: Arc<Segment>,
     /// Positions in the file.
     pub(crate) range: Range<u64>,
     /// Offset after the last record.
     pub(crate) end: i64,
 }
 
-impl<E: Env> Tail<E> {
+impl Tail {
     /// Notes that the journal has these bytes. The caller holds the flush lock, and notifies the waiters after it has
     /// released it.
     pub(crate) fn finish(&self) {
@@ -68,19 +68,19 @@ impl<E: Env> Tail<E> {
 }
 
 /// The work of one flush, collected under the lock.
-struct Work<E: Env> {
+struct Work {
     target: i64,
     active_base: i64,
     /// The active segment and its size.
-    active: Option<(Arc<Segment<E>>, u64)>,
-    sealed: Vec<Arc<Segment<E>>>,
+    active: Option<(Arc<Segment>, u64)>,
+    sealed: Vec<Arc<Segment>>,
     snapshots: Vec<(i64, Arc<[u8]>)>,
     epochs: Option<String>,
     dir_changes: u64,
     dir_needs_sync: bool,
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Flushes everything appended so far to stable storage and returns the flushed offset. Blocking.
     ///
     /// # Errors
@@ -122,7 +122,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Returns how to flush the log. The caller holds the flush lock.
-    pub(crate) fn flush_plan(&self) -> Result<FlushPlan<E>, StorageError> {
+    pub(crate) fn flush_plan(&self) -> Result<FlushPlan, StorageError> {
         self.0.check_open()?;
         let state = self.0.state();
         let segment = Arc::clone(&state.active);
@@ -242,7 +242,7 @@ impl<E: Env> Log<E> {
         Ok(self.finish_work(&work))
     }
 
-    fn take_work(&self, include_active: bool) -> Work<E> {
+    fn take_work(&self, include_active: bool) -> Work {
         let state = self.0.state();
         let published = self.0.published();
         let target = if include_active { published.log_end } else { published.active_base };
@@ -270,7 +270,7 @@ impl<E: Env> Log<E> {
         Counters::add(&self.0.context.counters.batches, batches);
     }
 
-    fn finish_work(&self, work: &Work<E>) -> i64 {
+    fn finish_work(&self, work: &Work) -> i64 {
         let mut state = self.0.state();
         state.dir_changes_synced = state.dir_changes_synced.max(work.dir_changes);
         if work.epochs.as_ref().is_some_and(|written| *written == state.epochs.encode()) {
@@ -278,7 +278,7 @@ impl<E: Env> Log<E> {
         }
         let written = |offset| work.snapshots.iter().any(|(other, _)| *other == offset);
         state.unsynced_snapshots.retain(|(offset, _)| !written(*offset));
-        let synced = |segment: &Arc<Segment<E>>| work.sealed.iter().any(|other| Arc::ptr_eq(other, segment));
+        let synced = |segment: &Arc<Segment>| work.sealed.iter().any(|other| Arc::ptr_eq(other, segment));
         state.unsynced.retain(|segment| !synced(segment));
         if let Some((active, size)) = &work.active {
             active.set_durable(*size);
@@ -342,7 +342,7 @@ impl<E: Env> Log<E> {
         self.snapshot_locked()
     }
 
-    fn sync_active_index(&self, active: &Segment<E>) -> Result<(), StorageError> {
+    fn sync_active_index(&self, active: &Segment) -> Result<(), StorageError> {
         if active.indexes().has_pending() {
             active.write_indexes(&self.0.context, false)?;
             active.sync_indexes(&self.0.context)?;

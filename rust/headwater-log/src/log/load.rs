@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use headwater_env::{Disk, Env};
 use headwater_record::BatchView;
 
 use super::append::marker_of;
@@ -45,10 +44,10 @@ const RECALL_STEPS_MAX: usize = 16;
 const RECALL_BATCHES_MAX: usize = 256;
 
 /// The state of a log as found on disk.
-pub(crate) struct LoadedLog<E: Env> {
+pub(crate) struct LoadedLog {
     pub(crate) folder: Arc<Path>,
-    pub(crate) segments: Vec<Arc<Segment<E>>>,
-    pub(crate) active: Arc<Segment<E>>,
+    pub(crate) segments: Vec<Arc<Segment>>,
+    pub(crate) active: Arc<Segment>,
     pub(crate) log_start: i64,
     pub(crate) log_end: i64,
     /// Everything below is on stable storage.
@@ -59,18 +58,18 @@ pub(crate) struct LoadedLog<E: Env> {
     pub(crate) snapshot_offset: i64,
     pub(crate) range: Option<SegmentRange>,
     pub(crate) report: RecoveryReport,
-    pub(crate) repairs: Repairs<E>,
-    pub(crate) unflushed: Unflushed<E>,
+    pub(crate) repairs: Repairs,
+    pub(crate) unflushed: Unflushed,
 }
 
 /// The changes to make on disk before anything can be appended.
-pub(crate) struct Repairs<E: Env> {
+pub(crate) struct Repairs {
     /// Segments to remove, oldest first.
     pub(crate) drop_segments: Vec<i64>,
     /// The segment whose incomplete tail must be removed.
-    pub(crate) torn: Option<Arc<Segment<E>>>,
+    pub(crate) torn: Option<Arc<Segment>>,
     /// Sealed segments whose indexes must be written.
-    pub(crate) reindexed: Vec<Arc<Segment<E>>>,
+    pub(crate) reindexed: Vec<Arc<Segment>>,
     /// Left-over files of deletions and crashes.
     pub(crate) leftovers: Vec<PathBuf>,
     /// Whether the files of the first segment must be created.
@@ -80,9 +79,9 @@ pub(crate) struct Repairs<E: Env> {
 }
 
 /// The work that is left to the next flush.
-pub(crate) struct Unflushed<E: Env> {
+pub(crate) struct Unflushed {
     /// Segments that may only be in the page cache, oldest first.
-    pub(crate) segments: Vec<Arc<Segment<E>>>,
+    pub(crate) segments: Vec<Arc<Segment>>,
     /// Snapshots to write: offset and content.
     pub(crate) snapshots: Vec<(i64, Arc<[u8]>)>,
     /// Whether `leader-epoch-checkpoint` must be written.
@@ -110,7 +109,7 @@ pub(crate) fn parse_name(name: &str) -> Option<(i64, &str)> {
     if plain { Some((number.parse().ok()?, suffix)) } else { None }
 }
 
-fn list<E: Env>(context: &Context<E>, folder: &Path) -> Result<Listing, OpenError> {
+fn list(context: &Context, folder: &Path) -> Result<Listing, OpenError> {
     let entries = context.env.disk().read_dir(folder).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => OpenError::Missing { folder: folder.to_owned() },
         _ => read_failed(folder, error).into(),
@@ -140,12 +139,12 @@ fn list<E: Env>(context: &Context<E>, folder: &Path) -> Result<Listing, OpenErro
 }
 
 /// Reads the partition's folder.
-pub(crate) fn load<E: Env>(
-    context: &Context<E>,
+pub(crate) fn load(
+    context: &Context,
     folder: &Path,
     config: &LogConfig,
     hints: OpenHints,
-) -> Result<LoadedLog<E>, OpenError> {
+) -> Result<LoadedLog, OpenError> {
     let folder: Arc<Path> = Arc::from(folder);
     let listing = list(context, &folder)?;
     let mut bases: Vec<i64> = listing.logs.iter().copied().collect();
@@ -224,8 +223,8 @@ pub(crate) fn load<E: Env>(
 }
 
 /// Returns the offset below which index entries are known to be on stable storage.
-fn indexed_to<E: Env>(
-    context: &Context<E>,
+fn indexed_to(
+    context: &Context,
     folder: &Path,
     listing: &Listing,
     hints: OpenHints,
@@ -241,13 +240,13 @@ fn indexed_to<E: Env>(
     Ok(0)
 }
 
-fn open_segments<E: Env>(
-    recovery: &Recovery<'_, E>,
+fn open_segments(
+    recovery: &Recovery<'_>,
     bases: &[i64],
-    repairs: &mut Repairs<E>,
+    repairs: &mut Repairs,
     report: &mut RecoveryReport,
-) -> Result<Vec<OpenedSegment<E>>, StorageError> {
-    let mut opened: Vec<OpenedSegment<E>> = Vec::with_capacity(bases.len());
+) -> Result<Vec<OpenedSegment>, StorageError> {
+    let mut opened: Vec<OpenedSegment> = Vec::with_capacity(bases.len());
     let mut last_epoch = -1;
     for (index, base) in bases.iter().enumerate() {
         let next_base = bases.get(index + 1).copied();
@@ -285,8 +284,8 @@ fn open_segments<E: Env>(
 }
 
 /// Drops segments that an interrupted retention pass left behind: those before a gap below the log start.
-fn drop_remnants<E: Env>(opened: &mut Vec<OpenedSegment<E>>, log_start: i64, repairs: &mut Repairs<E>) {
-    let is_hole = |pair: &[OpenedSegment<E>]| {
+fn drop_remnants(opened: &mut Vec<OpenedSegment>, log_start: i64, repairs: &mut Repairs) {
+    let is_hole = |pair: &[OpenedSegment]| {
         let next_base = pair[1].segment.base_offset();
         pair[0].end_offset != next_base && next_base <= log_start
     };
@@ -298,11 +297,11 @@ fn drop_remnants<E: Env>(opened: &mut Vec<OpenedSegment<E>>, log_start: i64, rep
     }
 }
 
-fn check_no_segment_missing<E: Env>(
+fn check_no_segment_missing(
     folder: &Path,
     range: Option<SegmentRange>,
     bases: &[i64],
-    opened: &[OpenedSegment<E>],
+    opened: &[OpenedSegment],
     log_start: i64,
 ) -> Result<(), StorageError> {
     let Some(range) = range else { return Ok(()) };
@@ -323,8 +322,8 @@ fn check_nothing_lost(folder: &Path, hints: OpenHints) -> Result<(), StorageErro
     Ok(())
 }
 
-fn check_reaches_recovery_point<E: Env>(
-    opened: &[OpenedSegment<E>],
+fn check_reaches_recovery_point(
+    opened: &[OpenedSegment],
     log_end: i64,
     hints: OpenHints,
 ) -> Result<(), StorageError> {
@@ -342,13 +341,13 @@ fn check_reaches_recovery_point<E: Env>(
 }
 
 /// Loads leader epochs and producer state: from the newest valid snapshot and all batches after it.
-fn load_state<E: Env>(
-    context: &Context<E>,
+fn load_state(
+    context: &Context,
     config: &LogConfig,
     hints: OpenHints,
     listing: &Listing,
     rebuild_from: Option<i64>,
-    loaded: &mut LoadedLog<E>,
+    loaded: &mut LoadedLog,
 ) -> Result<(), OpenError> {
     let path = loaded.folder.join(epoch_cache::FILE_NAME);
     let text = read_text(context.env.disk(), &path).map_err(|error| read_failed(&path, error))?;
@@ -402,11 +401,7 @@ fn load_state<E: Env>(
 
 /// Replays every batch from `from` on, and rebuilds the snapshots at segment boundaries that could not be trusted. They
 /// are needed later: truncation starts from one of them, and retention keeps only that of the first segment.
-fn replay_tail<E: Env>(
-    context: &Context<E>,
-    loaded: &mut LoadedLog<E>,
-    from: i64,
-) -> Result<(), StorageError> {
+fn replay_tail(context: &Context, loaded: &mut LoadedLog, from: i64) -> Result<(), StorageError> {
     let snapshot_offset = loaded.snapshot_offset;
     let first = super::Inner::floor(&loaded.segments, from).unwrap_or(0);
     for segment in loaded.segments.iter().skip(first) {
@@ -433,8 +428,8 @@ fn replay_tail<E: Env>(
 
 /// Reads the producer snapshot at `offset`. Returns `None` if it is damaged or too large, so that more of the log is
 /// replayed.
-pub(super) fn read_snapshot<E: Env>(
-    context: &Context<E>,
+pub(super) fn read_snapshot(
+    context: &Context,
     folder: &Path,
     offset: i64,
 ) -> Result<Option<Producers>, StorageError> {
@@ -451,12 +446,12 @@ pub(super) fn read_snapshot<E: Env>(
 }
 
 /// Calls `visit` for every batch in `from..to`. Control batches are passed with their content.
-pub(super) fn replay<E: Env>(
-    context: &Context<E>,
-    segments: &[Arc<Segment<E>>],
+pub(super) fn replay(
+    context: &Context,
+    segments: &[Arc<Segment>],
     from: i64,
     to: i64,
-    mut visit: impl FnMut(&Segment<E>, &headwater_record::BatchHeader, Option<BatchView<'_>>),
+    mut visit: impl FnMut(&Segment, &headwater_record::BatchHeader, Option<BatchView<'_>>),
 ) -> Result<(), StorageError> {
     let first = super::Inner::floor(segments, from).unwrap_or(0);
     let mut buffer = Vec::new();
@@ -486,9 +481,9 @@ pub(super) fn replay<E: Env>(
 
 /// Restores the older batches of each producer from the log. A snapshot has only the last one, but a producer with
 /// several requests in flight may also repeat earlier ones. Call this before newer batches are replayed.
-pub(super) fn restore_recent_batches<E: Env>(
-    context: &Context<E>,
-    segments: &[Arc<Segment<E>>],
+pub(super) fn restore_recent_batches(
+    context: &Context,
+    segments: &[Arc<Segment>],
     snapshot_offset: i64,
     producers: &mut Producers,
 ) -> Result<(), StorageError> {
@@ -506,9 +501,9 @@ pub(super) fn restore_recent_batches<E: Env>(
 }
 
 /// Returns the headers of the last batches below `offset`: those in about [`RECALL_BYTES`] of one segment.
-fn headers_before<E: Env>(
-    context: &Context<E>,
-    segments: &[Arc<Segment<E>>],
+fn headers_before(
+    context: &Context,
+    segments: &[Arc<Segment>],
     offset: i64,
 ) -> Result<Vec<headwater_record::BatchHeader>, StorageError> {
     let Some(index) = super::Inner::floor(segments, offset - 1) else { return Ok(Vec::new()) };
@@ -530,7 +525,7 @@ fn headers_before<E: Env>(
 }
 
 /// Collects files to delete: indexes without a log, outdated snapshots, and temporary files.
-fn collect_leftovers<E: Env>(listing: &Listing, loaded: &mut LoadedLog<E>) {
+fn collect_leftovers(listing: &Listing, loaded: &mut LoadedLog) {
     let folder = &loaded.folder;
     let leftovers = &mut loaded.repairs.leftovers;
     leftovers.extend(listing.leftovers.iter().map(|name| folder.join(name)));

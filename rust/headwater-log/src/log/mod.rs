@@ -57,23 +57,18 @@ use crate::segment_range::SegmentRange;
 use crate::types::{Confirmation, EpochEnd, EpochStart, LogListener, ProducerView, Progress, RecoveryReport};
 
 /// The log of one partition. Clones refer to the same log.
-pub struct Log<E: Env>(pub(crate) Arc<Inner<E>>);
+#[derive(Clone)]
+pub struct Log(pub(crate) Arc<Inner>);
 
-impl<E: Env> Clone for Log<E> {
-    fn clone(&self) -> Self {
-        Log(Arc::clone(&self.0))
-    }
-}
-
-pub(crate) struct Inner<E: Env> {
-    pub(crate) context: Context<E>,
+pub(crate) struct Inner {
+    pub(crate) context: Context,
     pub(crate) identity: LogIdentity,
     instance: u64,
     /// The folder when the log was opened. Deleting the log renames it.
     pub(crate) folder: Arc<Path>,
     config: ArcSwap<LogConfig>,
-    state: Mutex<State<E>>,
-    segments: ArcSwap<Vec<Arc<Segment<E>>>>,
+    state: Mutex<State>,
+    segments: ArcSwap<Vec<Arc<Segment>>>,
     published: Mutex<Published>,
     /// Allows one flush, truncation, checkpoint or close at a time.
     flushing: Mutex<()>,
@@ -109,8 +104,8 @@ pub(crate) struct Inner<E: Env> {
 }
 
 /// The state that appends change, under the log's lock.
-struct State<E: Env> {
-    active: Arc<Segment<E>>,
+struct State {
+    active: Arc<Segment>,
     preallocation: Preallocation,
     producers: Producers,
     draft: Draft,
@@ -118,9 +113,9 @@ struct State<E: Env> {
     /// Whether `leader-epoch-checkpoint` is out of date.
     epochs_dirty: bool,
     /// Sealed segments that are not on stable storage yet, oldest first.
-    unsynced: Vec<Arc<Segment<E>>>,
+    unsynced: Vec<Arc<Segment>>,
     /// Segments that retention has removed from the log, but possibly not from the disk yet.
-    pending_deletion: Vec<Arc<Segment<E>>>,
+    pending_deletion: Vec<Arc<Segment>>,
     /// Producer snapshots to write for the boundaries of unsynced segments: offset and content.
     unsynced_snapshots: Vec<(i64, Arc<[u8]>)>,
     /// Number of files created or removed; `dir_changes_synced` is its value at the last sync of the folder.
@@ -170,7 +165,7 @@ pub(crate) enum Moved {
     Flushed,
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Opens the log in `folder`, or creates one there, outside any [`LogDir`](crate::LogDir).
     ///
     /// Such a log has no flusher and no checkpoints. Call [`Log::flush`] to make appends durable, also those that were
@@ -180,23 +175,23 @@ impl<E: Env> Log<E> {
     /// # Errors
     /// [`OpenError`], for example if there is damage below the recovery point.
     pub fn open(
-        env: E,
+        env: Env,
         folder: &Path,
         identity: LogIdentity,
         config: LogConfig,
         hints: OpenHints,
-    ) -> Result<(Log<E>, RecoveryReport), OpenError> {
+    ) -> Result<(Log, RecoveryReport), OpenError> {
         let directory = headwater_env::crashsafe::parent(folder).to_owned();
         Log::open_in(Context::standalone(env, &directory, false), folder, identity, config, hints)
     }
 
     pub(crate) fn open_in(
-        context: Context<E>,
+        context: Context,
         folder: &Path,
         identity: LogIdentity,
         config: LogConfig,
         hints: OpenHints,
-    ) -> Result<(Log<E>, RecoveryReport), OpenError> {
+    ) -> Result<(Log, RecoveryReport), OpenError> {
         repair::prepare_folder(&context, folder, &identity)?;
         let mut loaded = load(&context, folder, &config, hints)?;
         repair::apply(&context, &mut loaded)?;
@@ -210,12 +205,12 @@ impl<E: Env> Log<E> {
 
     /// Creates the log from its loaded parts. There must be at least one segment.
     pub(crate) fn from_loaded(
-        context: Context<E>,
+        context: Context,
         identity: LogIdentity,
         config: LogConfig,
         hints: OpenHints,
-        mut loaded: LoadedLog<E>,
-    ) -> Log<E> {
+        mut loaded: LoadedLog,
+    ) -> Log {
         let high_watermark =
             hints.high_watermark.clamp(loaded.log_start, loaded.log_end.max(loaded.log_start));
         loaded.producers.on_high_watermark(high_watermark);
@@ -481,8 +476,8 @@ impl<E: Env> Log<E> {
     }
 }
 
-impl<E: Env> Inner<E> {
-    fn state(&self) -> MutexGuard<'_, State<E>> {
+impl Inner {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }
 
@@ -534,14 +529,14 @@ impl<E: Env> Inner<E> {
     }
 
     /// Queues the log in the directory's flusher. Does nothing for a standalone log.
-    fn wake_flusher(&self, log: &Log<E>) {
+    fn wake_flusher(&self, log: &Log) {
         if let Some(directory) = self.context.directory.upgrade() {
             directory.flusher.mark(log);
         }
     }
 
     /// Returns the index of the segment that contains `offset`: the last one whose base offset is not above it.
-    fn floor(segments: &[Arc<Segment<E>>], offset: i64) -> Option<usize> {
+    fn floor(segments: &[Arc<Segment>], offset: i64) -> Option<usize> {
         segments.partition_point(|segment| segment.base_offset() <= offset).checked_sub(1)
     }
 }

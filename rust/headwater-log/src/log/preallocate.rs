@@ -9,7 +9,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use headwater_env::{DiskFile, Env};
 use tokio::time::Instant;
 
 use super::{Log, State};
@@ -34,7 +33,7 @@ pub(super) struct Preallocation {
     end: u64,
 }
 
-impl<E: Env> State<E> {
+impl State {
     fn is_busy(&self, now: Instant) -> bool {
         self.preallocation.entered_at.is_some_and(|at| now < at + FILL_TIME_MAX)
     }
@@ -44,9 +43,9 @@ impl<E: Env> State<E> {
     }
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Writes a block of zeros if the log is busy and a small append is about to start that block.
-    pub(super) fn preallocate(&self, state: &mut State<E>, append: Range<u64>) -> Result<(), StorageError> {
+    pub(super) fn preallocate(&self, state: &mut State, append: Range<u64>) -> Result<(), StorageError> {
         let (context, config) = (&self.0.context, self.0.config.load());
         let segment_bytes = u64::from(config.segment_bytes);
         let block_bytes = (segment_bytes / BLOCKS_MIN).clamp(1, ZEROS.len() as u64);
@@ -76,7 +75,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Removes the zeros after the last batch. This is durable after the next sync of the segment.
-    pub(super) fn trim(&self, state: &mut State<E>) -> Result<(), StorageError> {
+    pub(super) fn trim(&self, state: &mut State) -> Result<(), StorageError> {
         if state.has_zeros() {
             let (context, active) = (&self.0.context, &state.active);
             let trimmed = active.writable_file(context)?.set_len(active.size());
@@ -88,8 +87,8 @@ impl<E: Env> Log<E> {
 
     /// Removes the zeros unless the log is busy. Returns whether zeros remain. Blocking.
     pub(crate) fn trim_if_idle(&self) -> bool {
-        let has_zeros = |state: &State<E>| state.has_zeros() && self.0.check_open().is_ok();
-        let is_due = |state: &State<E>| has_zeros(state) && !state.is_busy(self.0.context.env.now());
+        let has_zeros = |state: &State| state.has_zeros() && self.0.check_open().is_ok();
+        let is_due = |state: &State| has_zeros(state) && !state.is_busy(self.0.context.env.now());
         let was_due = is_due(&self.0.state());
         // Write most dirty pages before taking the lock, so that a new append does not wait for them.
         let is_written = was_due && self.write_back().is_ok();

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use headwater_env::real::RealEnv;
+use headwater_env::Env;
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{BatchBuilder, Compression, Uuid};
 
@@ -14,13 +14,13 @@ use crate::types::{Isolation, Origin};
 
 const PRODUCER: i64 = 7;
 
-fn opened(folder: &Path) -> Log<RealEnv> {
+fn opened(folder: &Path) -> Log {
     let config = LogConfig { segment_bytes: 4096, retention_ms: 1000, ..LogConfig::default() };
     let identity = LogIdentity::new("flights", Uuid::ZERO, 0);
-    Log::open(RealEnv::new(), folder, identity, config, OpenHints::default()).expect("the log opens").0
+    Log::open(Env::real(), folder, identity, config, OpenHints::default()).expect("the log opens").0
 }
 
-fn append(log: &Log<RealEnv>, batch: &[u8], origin: Origin) {
+fn append(log: &Log, batch: &[u8], origin: Origin) {
     log.append_as_leader(batch.to_vec(), 0, origin, 0).expect("appended");
     log.set_high_watermark(log.log_end());
 }

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_env::Env;
+use headwater_env::DiskFile;
 use headwater_record::AbortedTransaction;
 
 use super::{Inner, Log, Published};
@@ -15,7 +15,7 @@ use crate::descriptors::FileKind;
 use crate::error::{ReadError, StorageError};
 use crate::scan::{Found, Walk, check_batch};
 use crate::segment::Segment;
-use crate::types::{DiskFileOf, Isolation, Slice};
+use crate::types::{Isolation, Slice};
 
 /// Maximum number of aborted transactions that one read returns (16 MiB).
 ///
@@ -31,7 +31,7 @@ pub(super) struct BoundPosition {
     position: u64,
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Returns up to `max_bytes` of batches, starting with the one that contains `offset` and ending at the bound of
     /// `isolation`. The slice is empty if there is nothing to read yet.
     ///
@@ -48,7 +48,7 @@ impl<E: Env> Log<E> {
         max_bytes: u64,
         at_least_one: bool,
         isolation: Isolation,
-    ) -> Result<Slice<E>, ReadError> {
+    ) -> Result<Slice, ReadError> {
         self.0.check_open()?;
         let generation = self.0.generation();
         self.0.read(offset, max_bytes, at_least_one, isolation).inspect_err(|error| {
@@ -59,14 +59,14 @@ impl<E: Env> Log<E> {
     }
 }
 
-impl<E: Env> Inner<E> {
+impl Inner {
     fn read(
         &self,
         offset: i64,
         max_bytes: u64,
         at_least_one: bool,
         isolation: Isolation,
-    ) -> Result<Slice<E>, ReadError> {
+    ) -> Result<Slice, ReadError> {
         // Load the list before the offsets, so that the offsets are never older than the list.
         let segments = self.segments.load();
         let published = self.published();
@@ -119,12 +119,12 @@ impl<E: Env> Inner<E> {
 
     fn slice(
         &self,
-        segment: &Arc<Segment<E>>,
+        segment: &Arc<Segment>,
         position: u64,
         length: u64,
         bound: i64,
         published: &Published,
-    ) -> Result<Slice<E>, StorageError> {
+    ) -> Result<Slice, StorageError> {
         let file = (length > 0).then(|| segment.log_file(&self.context)).transpose()?;
         Ok(Slice {
             file,
@@ -145,8 +145,8 @@ impl<E: Env> Inner<E> {
     /// Damage in the first batch, since nothing can be served then.
     fn verify(
         &self,
-        segment: &Segment<E>,
-        file: &Arc<DiskFileOf<E>>,
+        segment: &Segment,
+        file: &Arc<DiskFile>,
         bytes: Range<u64>,
         end_offset: i64,
     ) -> Result<u64, StorageError> {
@@ -187,7 +187,7 @@ impl<E: Env> Inner<E> {
     /// Returns how many bytes of the segment are visible.
     fn limit_of(
         &self,
-        segment: &Segment<E>,
+        segment: &Segment,
         next_base: i64,
         bound: i64,
         published: &Published,
@@ -214,10 +214,10 @@ impl<E: Env> Inner<E> {
     /// Returns the aborted transactions that overlap the slice; see [`crate::transaction_index`].
     pub(super) fn aborted(
         &self,
-        segments: &[Arc<Segment<E>>],
+        segments: &[Arc<Segment>],
         from: usize,
         offset: i64,
-        slice: &Slice<E>,
+        slice: &Slice,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
         // `segments` may be older than the last stable offset. Later markers are in segments that are not in this list.
         let latest = self.segments.load();

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_env::{DiskFile, OpenMode, crashsafe};
 
 use crate::config::{LogConfig, OpenHints};
 use crate::context::{Context, read_failed};
@@ -20,15 +20,15 @@ use crate::segment::{Indexes, Segment, file_path};
 use crate::sparse_index::{IndexEntry, SparseIndex, read_entries};
 use crate::time_index::TimeEntry;
 use crate::transaction_index::{AbortedEntry, checksums};
-use crate::types::{Cut, DiskFileOf, RecoveryReport};
+use crate::types::{Cut, RecoveryReport};
 
 /// If more bytes than this follow the last index entry, the index is considered incomplete, unless the interval is
 /// larger.
 const UNINDEXED_BYTES_MAX: u64 = 1 << 20;
 
 /// The input for opening the segments of a log.
-pub(super) struct Recovery<'a, E: Env> {
-    pub(super) context: &'a Context<E>,
+pub(super) struct Recovery<'a> {
+    pub(super) context: &'a Context,
     pub(super) folder: &'a Arc<Path>,
     pub(super) config: &'a LogConfig,
     pub(super) hints: OpenHints,
@@ -40,8 +40,8 @@ pub(super) struct Recovery<'a, E: Env> {
 }
 
 /// An opened segment and its condition.
-pub(super) struct OpenedSegment<E: Env> {
-    pub(super) segment: Arc<Segment<E>>,
+pub(super) struct OpenedSegment {
+    pub(super) segment: Arc<Segment>,
     /// Offset after its last record.
     pub(super) end_offset: i64,
     /// Whether its files may not be on stable storage.
@@ -63,13 +63,13 @@ struct Scan {
     bad: Option<(u64, String)>,
 }
 
-impl<E: Env> Recovery<'_, E> {
+impl Recovery<'_> {
     /// Returns the offset below which nothing is scanned.
     pub(super) fn recovery_point(&self) -> i64 {
         if self.hints.clean_shutdown { i64::MAX } else { self.hints.recovery_point }
     }
 
-    fn open_log(&self, base: i64) -> Result<(DiskFileOf<E>, u64), StorageError> {
+    fn open_log(&self, base: i64) -> Result<(DiskFile, u64), StorageError> {
         let path = file_path(self.folder, base, FileKind::Log);
         let file = self.context.descriptors.open(&self.context.env, &path, OpenMode::Read);
         let opened = file.and_then(|file| file.len().map(|length| (file, length)));
@@ -95,7 +95,7 @@ impl<E: Env> Recovery<'_, E> {
         base: i64,
         next_base: Option<i64>,
         report: &mut RecoveryReport,
-    ) -> Result<OpenedSegment<E>, StorageError> {
+    ) -> Result<OpenedSegment, StorageError> {
         let (log, length) = self.open_log(base)?;
         let outline = self.outline(base, &log, length)?;
         let (mut indexes, end_offset, is_lost) = match outline {
@@ -139,7 +139,7 @@ impl<E: Env> Recovery<'_, E> {
     fn outline(
         &self,
         base: i64,
-        log: &DiskFileOf<E>,
+        log: &DiskFile,
         length: u64,
     ) -> Result<Option<(Indexes, i64)>, StorageError> {
         let Some((offset_count, last_offset)) =
@@ -212,7 +212,7 @@ impl<E: Env> Recovery<'_, E> {
         &self,
         base: i64,
         indexes: &mut Indexes,
-        mut walk: Walk<'_, DiskFileOf<E>>,
+        mut walk: Walk<'_, DiskFile>,
     ) -> Result<i64, StorageError> {
         let mut end_offset = base;
         while let Some(found) = walk.next().map_err(|error| self.damage(base, error))? {
@@ -229,7 +229,7 @@ impl<E: Env> Recovery<'_, E> {
         base: i64,
         last_epoch: &mut i32,
         report: &mut RecoveryReport,
-    ) -> Result<OpenedSegment<E>, StorageError> {
+    ) -> Result<OpenedSegment, StorageError> {
         let (log, length) = self.open_log(base)?;
         let (mut indexes, position) = self.trusted_entries(base, &log, length, report)?;
         let walk = Walk::new(&log, position, length);
@@ -267,8 +267,8 @@ impl<E: Env> Recovery<'_, E> {
     fn scan(
         &self,
         base: i64,
-        log: &DiskFileOf<E>,
-        mut walk: Walk<'_, DiskFileOf<E>>,
+        log: &DiskFile,
+        mut walk: Walk<'_, DiskFile>,
         indexes: &mut Indexes,
         last_epoch: &mut i32,
     ) -> Result<Scan, StorageError> {
@@ -330,7 +330,7 @@ impl<E: Env> Recovery<'_, E> {
     fn trusted_entries(
         &self,
         base: i64,
-        log: &DiskFileOf<E>,
+        log: &DiskFile,
         length: u64,
         report: &mut RecoveryReport,
     ) -> Result<(Indexes, u64), StorageError> {
@@ -407,7 +407,7 @@ impl<E: Env> Recovery<'_, E> {
     /// Describes the truncation of a segment's tail together with all later segments.
     pub(super) fn cut_with_later(
         &self,
-        opened: &OpenedSegment<E>,
+        opened: &OpenedSegment,
         cut: Option<(Damage, u64)>,
         dropped: &[i64],
     ) -> Cut {
@@ -425,7 +425,7 @@ impl<E: Env> Recovery<'_, E> {
 }
 
 /// Returns whether the entry points to a batch with its offset. `true` if there is no entry.
-fn entry_fits<F: DiskFile>(log: &F, base: i64, length: u64, entry: Option<OffsetEntry>) -> bool {
+fn entry_fits(log: &DiskFile, base: i64, length: u64, entry: Option<OffsetEntry>) -> bool {
     let Some(entry) = entry else { return true };
     let expected = base + i64::from(entry.relative_offset);
     matches!(
@@ -435,13 +435,7 @@ fn entry_fits<F: DiskFile>(log: &F, base: i64, length: u64, entry: Option<Offset
 }
 
 /// Returns whether the entry points to a batch with its timestamp.
-fn time_fits<F: DiskFile>(
-    log: &F,
-    base: i64,
-    length: u64,
-    offsets: &[OffsetEntry],
-    entry: TimeEntry,
-) -> bool {
+fn time_fits(log: &DiskFile, base: i64, length: u64, offsets: &[OffsetEntry], entry: TimeEntry) -> bool {
     let above = offsets.partition_point(|offset| offset.relative_offset <= entry.relative_offset);
     let position = above.checked_sub(1).map_or(0, |index| u64::from(offsets[index].position));
     let expected = base + i64::from(entry.relative_offset);

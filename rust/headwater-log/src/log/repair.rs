@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_env::{Disk, OpenMode, crashsafe};
 use headwater_record::Uuid;
 
 use super::load::LoadedLog;
@@ -28,7 +28,7 @@ pub(crate) fn parse_topic_id(text: &str) -> Option<Uuid> {
 }
 
 /// Reads the topic id from a folder's `partition.metadata`; `None` if the file is missing or damaged.
-pub(crate) fn read_topic_id<D: Disk>(disk: &D, folder: &Path) -> Result<Option<Uuid>, StorageError> {
+pub(crate) fn read_topic_id(disk: &Disk, folder: &Path) -> Result<Option<Uuid>, StorageError> {
     let path = folder.join(METADATA_FILE);
     let Some(text) = read_text(disk, &path).map_err(|error| read_failed(&path, error))? else {
         return Ok(None);
@@ -41,8 +41,8 @@ pub(crate) fn read_topic_id<D: Disk>(disk: &D, folder: &Path) -> Result<Option<U
 }
 
 /// Creates the folder if it is missing, and compares or writes the topic id.
-pub(super) fn prepare_folder<E: Env>(
-    context: &Context<E>,
+pub(super) fn prepare_folder(
+    context: &Context,
     folder: &Path,
     identity: &LogIdentity,
 ) -> Result<(), OpenError> {
@@ -66,7 +66,7 @@ pub(super) fn prepare_folder<E: Env>(
 }
 
 /// Writes the repairs to disk.
-pub(super) fn apply<E: Env>(context: &Context<E>, loaded: &mut LoadedLog<E>) -> Result<(), StorageError> {
+pub(super) fn apply(context: &Context, loaded: &mut LoadedLog) -> Result<(), StorageError> {
     if has_cut_damage(context, loaded) {
         loaded.report.is_incomplete = true;
         if let Err(error) = mark_incomplete(context.env.disk(), &loaded.folder) {
@@ -125,7 +125,7 @@ pub(super) fn apply<E: Env>(context: &Context<E>, loaded: &mut LoadedLog<E>) -> 
 
 /// Returns whether the invalid tail may contain records that were flushed. Unless the machine has restarted, a crash
 /// rarely leaves anything but preallocated zeros.
-fn has_cut_damage<E: Env>(context: &Context<E>, loaded: &LoadedLog<E>) -> bool {
+fn has_cut_damage(context: &Context, loaded: &LoadedLog) -> bool {
     const ZEROS_MAX: u64 = 1 << 20;
     let Some(cut) = &loaded.report.cut else { return false };
     let is_zeros = || {
@@ -140,11 +140,7 @@ fn has_cut_damage<E: Env>(context: &Context<E>, loaded: &LoadedLog<E>) -> bool {
 
 /// Removes the indexes and the log of a segment. The log is removed last, because index files without a log are
 /// recognized as left-overs. The snapshot is kept for now, since a crash may undo the removal of the log.
-pub(super) fn remove_segment_files<E: Env>(
-    context: &Context<E>,
-    folder: &Path,
-    base: i64,
-) -> Result<(), StorageError> {
+pub(super) fn remove_segment_files(context: &Context, folder: &Path, base: i64) -> Result<(), StorageError> {
     use FileKind::{Log, OffsetIndex, TimeIndex, TransactionChecksums, TransactionIndex};
     for kind in [OffsetIndex, TimeIndex, TransactionIndex, TransactionChecksums, Log] {
         remove_if_there(context, &file_path(folder, base, kind))?;
@@ -152,7 +148,7 @@ pub(super) fn remove_segment_files<E: Env>(
     Ok(())
 }
 
-pub(super) fn remove_if_there<E: Env>(context: &Context<E>, path: &Path) -> Result<(), StorageError> {
+pub(super) fn remove_if_there(context: &Context, path: &Path) -> Result<(), StorageError> {
     match context.env.disk().remove_file(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(context.write_failed(path, "remove", error))

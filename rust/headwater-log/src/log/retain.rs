@@ -6,8 +6,6 @@
 
 use std::sync::Arc;
 
-use headwater_env::Env;
-
 use super::repair::{remove_if_there, remove_segment_files};
 use super::{Inner, Log};
 use crate::descriptors::FileKind;
@@ -23,7 +21,7 @@ pub(super) struct ExpiredSegments {
     pub(super) log_end: Option<i64>,
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Durably moves the log start to `offset` (-1: the high watermark) and returns it. The next
     /// [`Log::apply_retention`] deletes the segments below. An offset below the log start changes nothing. Blocking.
     ///
@@ -43,7 +41,7 @@ impl<E: Env> Log<E> {
     ///
     /// # Errors
     /// The first error of any log. The others are still changed.
-    pub fn delete_records_of_all(offsets: &[(Log<E>, i64)]) -> Result<(), DeleteRecordsError> {
+    pub fn delete_records_of_all(offsets: &[(Log, i64)]) -> Result<(), DeleteRecordsError> {
         let (mut moved, mut outcome) = (Vec::new(), Ok(()));
         for (log, offset) in offsets {
             match log.hide_records_before(*offset) {
@@ -124,7 +122,7 @@ impl<E: Env> Log<E> {
     pub(super) fn move_log_start(
         &self,
         ExpiredSegments { count, log_end }: ExpiredSegments,
-    ) -> Result<Vec<Arc<Segment<E>>>, StorageError> {
+    ) -> Result<Vec<Arc<Segment>>, StorageError> {
         let (going, log_start) = {
             let mut guard = self.0.state();
             let state = &mut *guard;
@@ -151,7 +149,7 @@ impl<E: Env> Log<E> {
 
     /// Returns the oldest segment if it can be deleted although the new log start is not durable. This requires that
     /// the next segment's snapshot, which has its producer state, is already written, and that there is a range.
-    fn removable_unrecorded(&self) -> Option<Arc<Segment<E>>> {
+    fn removable_unrecorded(&self) -> Option<Arc<Segment>> {
         let segments = self.0.segments.load_full();
         let [oldest, next, ..] = &segments[..] else { return None };
         (*self.0.range.lock())?;
@@ -162,10 +160,10 @@ impl<E: Env> Log<E> {
     }
 
     /// Removes segments from the log and from the disk.
-    fn remove_segments(&self, going: &[Arc<Segment<E>>]) -> Result<(), StorageError> {
+    fn remove_segments(&self, going: &[Arc<Segment>]) -> Result<(), StorageError> {
         {
             let mut state = self.0.state();
-            let stays = |segment: &Arc<Segment<E>>| !going.iter().any(|one| Arc::ptr_eq(one, segment));
+            let stays = |segment: &Arc<Segment>| !going.iter().any(|one| Arc::ptr_eq(one, segment));
             state.unsynced.retain(stays);
             state.pending_deletion.extend_from_slice(going);
             let mut kept = Vec::clone(&self.0.segments.load());
@@ -239,7 +237,7 @@ impl<E: Env> Log<E> {
     }
 }
 
-impl<E: Env> Inner<E> {
+impl Inner {
     /// Removes old leader epochs. Call this only after the log start is durable, because a crash may otherwise undo
     /// its move.
     fn forget_epochs_below(&self, log_start: i64) {

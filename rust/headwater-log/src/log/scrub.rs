@@ -3,8 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use headwater_env::{Disk, Env};
-
 use super::load::read_snapshot;
 use super::{Inner, Log};
 use crate::config::OpenHints;
@@ -13,26 +11,25 @@ use crate::descriptors::FileKind;
 use crate::error::{Damage, StorageError};
 use crate::segment::{Segment, snapshot_path};
 use crate::segment_range::{FOLLOWER_SPAN_MAX, missing_segment};
-use crate::types::DiskFileOf;
 use crate::verify::{Expectations, SegmentCheck, VerifyReport};
 
 /// A check of one segment that is in progress. Damage is recorded in the log.
-pub(crate) struct Scrub<E: Env> {
-    log: Log<E>,
-    segment: Arc<Segment<E>>,
+pub(crate) struct Scrub {
+    log: Log,
+    segment: Arc<Segment>,
     generation: u64,
     /// The offset after the last record of the segment.
     end_offset: i64,
     is_active: bool,
     /// The bytes to check if the indexes are only complete in memory; `None` to check all files.
     size: Option<u64>,
-    check: Option<(SegmentCheck<DiskFileOf<E>>, Expectations)>,
+    check: Option<(SegmentCheck, Expectations)>,
     report: VerifyReport,
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Begins to check the first segment with records at or above `offset`. Returns `None` if there is none.
-    pub(crate) fn scrub(&self, offset: i64) -> Option<Scrub<E>> {
+    pub(crate) fn scrub(&self, offset: i64) -> Option<Scrub> {
         let state = self.0.state();
         let (segments, published) = (self.0.segments.load(), self.0.published());
         let offset = offset.max(published.log_start);
@@ -54,7 +51,7 @@ impl<E: Env> Log<E> {
     }
 }
 
-impl<E: Env> Scrub<E> {
+impl Scrub {
     /// Returns the offset at which the check of the next segment begins.
     pub(crate) fn next_offset(&self) -> i64 {
         // Otherwise the pass over a log that keeps growing would never end.

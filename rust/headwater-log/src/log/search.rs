@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use headwater_env::Env;
 use headwater_record::{BatchView, DecompressBuffer, TimestampType};
 
 use super::{Inner, Log};
@@ -18,7 +17,7 @@ use crate::types::TimestampOffset;
 /// Largest decompressed size of a batch. Batches within `max.message.bytes` stay far below this.
 const BATCH_SIZE_MAX: usize = 1 << 30;
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Returns the first record at or above the log start whose timestamp is `timestamp` (ms) or later. Blocking,
     /// because it may decompress a batch.
     ///
@@ -60,8 +59,8 @@ impl<E: Env> Log<E> {
     }
 }
 
-impl<E: Env> Inner<E> {
-    fn readable(&self, segment: &Segment<E>) -> u64 {
+impl Inner {
+    fn readable(&self, segment: &Segment) -> u64 {
         let published = self.published();
         if segment.base_offset() == published.active_base { published.active_size } else { segment.size() }
     }
@@ -82,7 +81,7 @@ impl<E: Env> Inner<E> {
 
     fn search_segment(
         &self,
-        segment: &Arc<Segment<E>>,
+        segment: &Arc<Segment>,
         timestamp: i64,
         log_start: i64,
     ) -> Result<Option<TimestampOffset>, StorageError> {
@@ -106,9 +105,9 @@ impl<E: Env> Inner<E> {
 }
 
 /// Returns the first record of a batch that reaches both `timestamp` and `offset`.
-fn first_record<E: Env>(
-    log: &Inner<E>,
-    segment: &Segment<E>,
+fn first_record(
+    log: &Inner,
+    segment: &Segment,
     found: &Found,
     timestamp: i64,
     offset: i64,

@@ -13,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_env::{OpenMode, crashsafe};
 
 use super::append::marker_of;
 use super::load::{read_snapshot, replay, restore_recent_batches};
@@ -39,7 +39,7 @@ struct Restored {
     snapshot_offset: i64,
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Durably removes every record at or above `offset`. Returns the new log end, which is below `offset` if that lies
     /// inside a batch. If `offset` is at or above the log end, only leader epochs change. Blocking.
     ///
@@ -185,7 +185,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Returns the offset after the last batch before `position`, which the next open would find as the log end.
-    fn end_before(&self, active: &Segment<E>, offset: i64, position: u64) -> Result<i64, StorageError> {
+    fn end_before(&self, active: &Segment, offset: i64, position: u64) -> Result<i64, StorageError> {
         let from = active.position_below(&self.0.context, offset)?;
         let file = active.log_file(&self.0.context)?;
         let mut end = active.base_offset();
@@ -197,7 +197,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Restores the producer state at `end` from the newest snapshot below and the batches after it.
-    fn producers_at(&self, segments: &[Arc<Segment<E>>], end: i64) -> Result<Restored, StorageError> {
+    fn producers_at(&self, segments: &[Arc<Segment>], end: i64) -> Result<Restored, StorageError> {
         let context = &self.0.context;
         let mut restored = Restored { producers: Producers::default(), snapshot_offset: -1 };
         for offset in self.snapshots()?.into_iter().rev().filter(|offset| *offset <= end) {
@@ -233,7 +233,7 @@ impl<E: Env> Log<E> {
 
     /// Durably lowers the recovery point and removes the leader epochs above `end`. After an error, nothing has
     /// changed.
-    fn record_truncation(&self, state: &mut State<E>, end: i64) -> Result<(), StorageError> {
+    fn record_truncation(&self, state: &mut State, end: i64) -> Result<(), StorageError> {
         let mut epochs = state.epochs.clone();
         let is_outdated = epochs.truncate_from_end(end) || state.epochs_dirty;
         self.lower_recovery_point(end, || if is_outdated { self.write_epochs(&epochs) } else { Ok(()) })?;
@@ -281,7 +281,7 @@ impl<E: Env> Log<E> {
         published.first_unstable = None;
     }
 
-    fn publish_truncation(&self, active: &Segment<E>, position: u64, end: i64) {
+    fn publish_truncation(&self, active: &Segment, position: u64, end: i64) {
         self.0.reloaded_to.store(end, Ordering::Relaxed);
         active.set_size(position);
         active.set_durable(active.durable().min(position));
@@ -297,7 +297,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Resets producers and pending work to the new log end.
-    fn reset_state(&self, state: &mut State<E>, active: &Arc<Segment<E>>, restored: Restored, end: i64) {
+    fn reset_state(&self, state: &mut State, active: &Arc<Segment>, restored: Restored, end: i64) {
         state.unsynced.retain(|segment| segment.base_offset() < active.base_offset());
         state.unsynced_snapshots.retain(|(offset, _)| *offset <= end);
         (state.snapshot_offset, state.snapshot_position) = (restored.snapshot_offset, 0);
@@ -320,8 +320,8 @@ impl<E: Env> Log<E> {
     /// follow when they are written next.
     fn cut_files(
         &self,
-        active: &Segment<E>,
-        removed: &[Arc<Segment<E>>],
+        active: &Segment,
+        removed: &[Arc<Segment>],
         position: u64,
         end: i64,
     ) -> Result<(), StorageError> {
@@ -348,7 +348,7 @@ impl<E: Env> Log<E> {
     /// Replaces all files with those of `new`. `ordered` removes the segments durably one by one.
     fn replace_files(
         &self,
-        new: &Segment<E>,
+        new: &Segment,
         snapshots: &[i64],
         ordered: bool,
         sync_folder: impl Fn() -> Result<(), StorageError>,
@@ -370,7 +370,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Loads the indexes of a sealed segment into memory.
-    pub(super) fn load_indexes(&self, segment: &Segment<E>) -> Result<(), StorageError> {
+    pub(super) fn load_indexes(&self, segment: &Segment) -> Result<(), StorageError> {
         let aborted = segment.aborted_blocks(&self.0.context).collect::<Result<Vec<_>, _>>()?;
         let mut indexes = segment.indexes_mut();
         if indexes.offsets.in_memory().is_none() {
@@ -387,11 +387,7 @@ impl<E: Env> Log<E> {
         Ok(())
     }
 
-    fn read_index<T: IndexEntry>(
-        &self,
-        segment: &Segment<E>,
-        kind: FileKind,
-    ) -> Result<Vec<T>, StorageError> {
+    fn read_index<T: IndexEntry>(&self, segment: &Segment, kind: FileKind) -> Result<Vec<T>, StorageError> {
         let path = segment.path(kind);
         let file = self.0.context.env.disk().open(&path, OpenMode::Read);
         file.and_then(|file| read_entries(&file))
@@ -400,7 +396,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Recomputes what the index files do not contain: the largest timestamp and the bytes since the last entry.
-    fn measure(&self, active: &Segment<E>, position: u64) -> Result<(), StorageError> {
+    fn measure(&self, active: &Segment, position: u64) -> Result<(), StorageError> {
         let file = active.pin(&self.0.context)?;
         let mut indexes = active.indexes_mut();
         let base = active.base_offset();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
+use headwater_env::OpenMode;
 
 use super::Log;
 use crate::context::Counters;
@@ -12,7 +12,7 @@ use crate::error::StorageError;
 /// Bytes per write-back call. Journal writes queue behind each piece on the disk, so larger pieces delay producers.
 const PIECE_BYTES: u64 = 512 << 10;
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Syncs all files, so that the journal is no longer needed. Blocking.
     pub(crate) fn sync_files(&self) -> Result<(), StorageError> {
         self.0.check_open()?;

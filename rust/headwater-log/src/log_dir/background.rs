@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use headwater_env::{Disk, Env};
+use headwater_env::Env;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, sleep_until};
 
@@ -17,7 +17,7 @@ use crate::error::StorageError;
 use crate::log::TRIM_DELAY;
 
 /// Starts the tasks.
-pub(super) fn start<E: Env>(shared: &Arc<Shared<E>>) {
+pub(super) fn start(shared: &Arc<Shared>) {
     let flusher = Arc::clone(&shared.flusher);
     let flushing = shared.env.spawn("log-flusher", flusher.run(shared.env.clone()));
     let housekeeping = shared.env.spawn("log-housekeeping", housekeeping(Housekeeping::of(shared)));
@@ -50,17 +50,17 @@ enum WakeReason {
 }
 
 /// The state of the housekeeping task. It does not keep the directory alive.
-struct Housekeeping<E: Env> {
-    shared: Weak<Shared<E>>,
-    env: E,
+struct Housekeeping {
+    shared: Weak<Shared>,
+    env: Env,
     closing: watch::Receiver<bool>,
     failed: watch::Receiver<bool>,
     checkpoint_interval: Duration,
     retention_interval: Duration,
 }
 
-impl<E: Env> Housekeeping<E> {
-    fn of(shared: &Arc<Shared<E>>) -> Housekeeping<E> {
+impl Housekeeping {
+    fn of(shared: &Arc<Shared>) -> Housekeeping {
         Housekeeping {
             shared: Arc::downgrade(shared),
             env: shared.env.clone(),
@@ -72,7 +72,7 @@ impl<E: Env> Housekeeping<E> {
     }
 }
 
-async fn housekeeping<E: Env>(mut task: Housekeeping<E>) {
+async fn housekeeping(mut task: Housekeeping) {
     let env = task.env;
     let mut failure_reported = false;
     let (mut checkpoint_at, mut retention_at) =
@@ -111,9 +111,9 @@ async fn housekeeping<E: Env>(mut task: Housekeeping<E>) {
 }
 
 /// Compacts logs periodically. This is a separate task, because a pass over large logs takes long.
-async fn compaction<E: Env>(
-    shared: Weak<Shared<E>>,
-    env: E,
+async fn compaction(
+    shared: Weak<Shared>,
+    env: Env,
     mut closing: watch::Receiver<bool>,
     mut interval: watch::Receiver<Duration>,
 ) {
@@ -134,11 +134,7 @@ async fn compaction<E: Env>(
 }
 
 /// Removes the preallocated zeros of logs that are no longer busy. Sleeps while no log has any.
-async fn trimming<E: Env>(
-    shared: Weak<Shared<E>>,
-    mut closing: watch::Receiver<bool>,
-    preallocated: Arc<Notify>,
-) {
+async fn trimming(shared: Weak<Shared>, mut closing: watch::Receiver<bool>, preallocated: Arc<Notify>) {
     loop {
         let due = async {
             preallocated.notified().await;
@@ -159,7 +155,7 @@ async fn trimming<E: Env>(
 }
 
 /// Deletes a folder that was already renamed. If a crash interrupts this, the next start continues.
-pub(super) fn remove_folder<E: Env>(shared: &Arc<Shared<E>>, folder: PathBuf) {
+pub(super) fn remove_folder(shared: &Arc<Shared>, folder: PathBuf) {
     let env = shared.env.clone();
     let removal = shared.env.blocking(move || {
         if let Err(error) = env.disk().remove_dir_all(&folder) {
@@ -170,7 +166,7 @@ pub(super) fn remove_folder<E: Env>(shared: &Arc<Shared<E>>, folder: PathBuf) {
     shared.env.spawn("log-delete", removal);
 }
 
-impl<E: Env> Shared<E> {
+impl Shared {
     pub(super) fn checkpoint_logs(&self) {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         for log in logs {
@@ -191,7 +187,7 @@ impl<E: Env> Shared<E> {
     }
 }
 
-impl<E: Env> Shared<E> {
+impl Shared {
     pub(super) fn compact(&self, now_ms: i64) {
         let logs: Vec<_> = self.logs().values().cloned().collect();
         for log in logs {

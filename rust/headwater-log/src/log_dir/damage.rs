@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
 
@@ -26,7 +25,7 @@ pub(super) struct Rechecks {
     pub(super) bytes: u64,
 }
 
-impl<E: Env> Shared<E> {
+impl Shared {
     /// Returns whether a read of `bytes` should check them again.
     pub(crate) fn may_recheck(&self, bytes: u64) -> bool {
         let (now, mut rechecks) = (self.env.now(), self.rechecks.lock());
@@ -49,7 +48,7 @@ impl<E: Env> Shared<E> {
     }
 }
 
-impl<E: Env> LogDir<E> {
+impl LogDir {
     /// Declares, before [`LogDir::load`], that the machine has not restarted since the last process ended. An invalid
     /// tail is then probably damage, and makes a log [incomplete](RecoveryReport::is_incomplete).
     pub fn assume_page_cache_survived(&self) {
@@ -89,7 +88,7 @@ impl<E: Env> LogDir<E> {
     ///
     /// # Errors
     /// [`StorageError::Closed`] if there is no such log.
-    pub fn files(&self, partition: &TopicPartition) -> Result<LogFiles<E>, StorageError> {
+    pub fn files(&self, partition: &TopicPartition) -> Result<LogFiles, StorageError> {
         if let Some(log) = self.log(partition) {
             return Ok(LogFiles::of_open(&log));
         }
@@ -105,7 +104,7 @@ impl<E: Env> LogDir<E> {
     ///
     /// # Errors
     /// [`StorageError`].
-    pub fn inspect(&self, partition: &TopicPartition) -> Result<Vec<SegmentRebuild<E>>, StorageError> {
+    pub fn inspect(&self, partition: &TopicPartition) -> Result<Vec<SegmentRebuild>, StorageError> {
         let damage = self.damage(partition);
         self.log(partition).iter().try_for_each(Log::seal_damaged)?;
         self.files(partition)?.inspect(&damage)
@@ -119,8 +118,8 @@ impl<E: Env> LogDir<E> {
         &self,
         identity: LogIdentity,
         config: LogConfig,
-        mut rebuilt: Vec<SegmentRebuild<E>>,
-    ) -> Result<(Log<E>, RecoveryReport), OpenError> {
+        mut rebuilt: Vec<SegmentRebuild>,
+    ) -> Result<(Log, RecoveryReport), OpenError> {
         let (shared, partition) = (&self.0, identity.topic_partition());
         if let Some(log) = self.log(&partition) {
             // A truncation since the inspection makes the new files useless.

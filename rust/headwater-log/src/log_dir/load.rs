@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use headwater_env::Env;
 use headwater_env::sync::Mutex;
-use headwater_env::{Disk, Env};
 use headwater_record::{TopicPartition, Uuid};
 
 use super::offsets::{self, Offsets};
@@ -52,9 +52,9 @@ pub struct LoadFailure {
 }
 
 /// The result of loading a directory.
-pub struct LoadedLogs<E: Env> {
+pub struct LoadedLogs {
     /// The opened logs, with their recovery reports.
-    pub logs: Vec<(Log<E>, RecoveryReport)>,
+    pub logs: Vec<(Log, RecoveryReport)>,
     /// The logs that could not be opened.
     pub failed: Vec<LoadFailure>,
     /// The new names of folders that were set aside.
@@ -65,8 +65,8 @@ pub struct LoadedLogs<E: Env> {
 const OTHER_SUFFIXES: [&str; 3] = ["-delete", "-stray", "-future"];
 
 /// Returns the partitions' folders in a directory, and the folders that are waiting for deletion.
-pub(super) fn find<E: Env>(
-    context: &Context<E>,
+pub(super) fn find(
+    context: &Context,
     directory: &Path,
 ) -> Result<(Vec<FoundLog>, Vec<PathBuf>), OpenDirError> {
     let entries = context.env.disk().read_dir(directory).map_err(|error| match error.kind() {
@@ -89,7 +89,7 @@ pub(super) fn find<E: Env>(
     Ok((found, deleted))
 }
 
-impl<E: Env> LogDir<E> {
+impl LogDir {
     /// Opens the logs that `place` selects, several in parallel, and starts the directory's tasks. Recovered records
     /// are flushed, unless the disk is full. Call this only once.
     ///
@@ -98,7 +98,7 @@ impl<E: Env> LogDir<E> {
     pub async fn load(
         &self,
         place: impl Fn(&FoundLog) -> Placement + Send + 'static,
-    ) -> Result<LoadedLogs<E>, OpenDirError> {
+    ) -> Result<LoadedLogs, OpenDirError> {
         let shared = &self.0;
         let (mut unrestored, is_journal_damaged) = self.restore_journal().await?;
         let this = self.clone();
@@ -214,12 +214,12 @@ impl<E: Env> LogDir<E> {
     }
 }
 
-fn open_one<E: Env>(
-    context: &Context<E>,
+fn open_one(
+    context: &Context,
     hints: &Offsets,
     (found, identity, config): (FoundLog, LogIdentity, LogConfig),
     has_failed_fsync: bool,
-) -> Result<(Log<E>, RecoveryReport), LoadFailure> {
+) -> Result<(Log, RecoveryReport), LoadFailure> {
     let hints = hints.get(&found.topic_partition).copied().unwrap_or_default();
     let mut opened = Log::open_in(context.clone(), &found.folder, identity, config, hints);
     if has_failed_fsync
@@ -250,8 +250,8 @@ fn open_one<E: Env>(
 
 /// Runs `work` on every item on the blocking pool, at most `parallel_max` at once. Results are in the order of the
 /// items.
-pub(super) async fn in_parallel<E: Env, T: Send + 'static, R: Send + 'static>(
-    env: &E,
+pub(super) async fn in_parallel<T: Send + 'static, R: Send + 'static>(
+    env: &Env,
     parallel_max: usize,
     items: Vec<T>,
     work: impl Fn(T) -> R + Send + Sync + 'static,

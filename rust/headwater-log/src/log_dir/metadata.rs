@@ -59,7 +59,7 @@ impl Metadata {
     }
 
     /// Reads the file; `None` if there is none.
-    pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> Result<Option<Metadata>, OpenDirError> {
+    pub(crate) fn read(disk: &Disk, directory: &Path) -> Result<Option<Metadata>, OpenDirError> {
         let path = directory.join(FILE_NAME);
         let text = read_text(disk, &path).map_err(|error| read_failed(&path, error))?;
         text.as_deref()
@@ -69,8 +69,8 @@ impl Metadata {
     }
 
     /// Reads the file and checks it against the expected ids, or creates it.
-    pub(crate) fn open<E: Env>(
-        context: &Context<E>,
+    pub(crate) fn open(
+        context: &Context,
         directory: &Path,
         node_id: i32,
         cluster_id: Option<Uuid>,
@@ -102,7 +102,7 @@ impl Metadata {
 }
 
 /// Returns a random id that Kafka accepts.
-pub(crate) fn random_uuid<E: Env>(env: &E) -> Uuid {
+pub(crate) fn random_uuid(env: &Env) -> Uuid {
     Uuid::random(|bytes| env.fill_random(bytes))
 }
 

@@ -146,17 +146,12 @@ pub struct FlushCounters {
 
 /// A data directory. Clones refer to the same one. Dropping the last clone without [`LogDir::close`] is an unclean
 /// shutdown.
-pub struct LogDir<E: Env>(Arc<Shared<E>>);
-
-impl<E: Env> Clone for LogDir<E> {
-    fn clone(&self) -> Self {
-        LogDir(Arc::clone(&self.0))
-    }
-}
+#[derive(Clone)]
+pub struct LogDir(Arc<Shared>);
 
 /// The shared state of a directory, which its logs access through their context.
-pub(crate) struct Shared<E: Env> {
-    env: E,
+pub(crate) struct Shared {
+    env: Env,
     directory: PathBuf,
     options: LogDirOptions,
     metadata: Metadata,
@@ -164,7 +159,7 @@ pub(crate) struct Shared<E: Env> {
     was_closed: bool,
     is_loaded: AtomicBool,
     health: Arc<Health>,
-    descriptors: Arc<DescriptorCache<E>>,
+    descriptors: Arc<DescriptorCache>,
     counters: Arc<Counters>,
     /// Notified when a log has preallocated zeros, which must be trimmed later.
     pub(crate) preallocated: Arc<Notify>,
@@ -172,9 +167,9 @@ pub(crate) struct Shared<E: Env> {
     pub(crate) damage_found: Notify,
     rechecks: Mutex<damage::Rechecks>,
     pub(crate) page_cache_survived: AtomicBool,
-    pub(crate) flusher: Arc<Flusher<E>>,
-    pub(crate) journal: Arc<Journal<E>>,
-    logs: Mutex<BTreeMap<TopicPartition, Log<E>>>,
+    pub(crate) flusher: Arc<Flusher>,
+    pub(crate) journal: Arc<Journal>,
+    logs: Mutex<BTreeMap<TopicPartition, Log>>,
     checkpoints: Mutex<Checkpoints>,
     lock: Mutex<Option<DirLock>>,
     tasks: Mutex<Vec<TaskHandle<()>>>,
@@ -196,12 +191,12 @@ struct Checkpoints {
     last_write_failed: bool,
 }
 
-impl<E: Env> LogDir<E> {
+impl LogDir {
     /// Locks the directory, creates or checks `meta.properties`, and reads the checkpoints. Blocking.
     ///
     /// # Errors
     /// [`OpenDirError`]; [`OpenDirError::Lock`] names the process that holds the lock.
-    pub fn open(env: E, directory: &Path, options: LogDirOptions) -> Result<LogDir<E>, OpenDirError> {
+    pub fn open(env: Env, directory: &Path, options: LogDirOptions) -> Result<LogDir, OpenDirError> {
         let health = Arc::new(Health::new(directory));
         let counters = Arc::new(Counters::default());
         let descriptors = Arc::new(DescriptorCache::new(options.open_files_max));
@@ -254,7 +249,7 @@ impl<E: Env> LogDir<E> {
     ///
     /// # Errors
     /// [`OpenDirError::Malformed`], or a storage error.
-    pub fn node_id_of(disk: &E::Disk, directory: &Path) -> Result<Option<i32>, OpenDirError> {
+    pub fn node_id_of(disk: &Disk, directory: &Path) -> Result<Option<i32>, OpenDirError> {
         Ok(Metadata::read(disk, directory)?.map(|metadata| metadata.node_id))
     }
 
@@ -315,12 +310,12 @@ impl<E: Env> LogDir<E> {
     }
 
     /// Returns the open log of a partition.
-    pub fn log(&self, partition: &TopicPartition) -> Option<Log<E>> {
+    pub fn log(&self, partition: &TopicPartition) -> Option<Log> {
         self.0.logs().get(partition).cloned()
     }
 
     /// Returns all open logs, sorted by partition.
-    pub fn logs(&self) -> Vec<Log<E>> {
+    pub fn logs(&self) -> Vec<Log> {
         self.0.logs().values().cloned().collect()
     }
 
@@ -328,7 +323,7 @@ impl<E: Env> LogDir<E> {
     ///
     /// # Errors
     /// [`OpenError::Exists`] if the folder already exists, whether its log is open or not.
-    pub fn create_log(&self, identity: LogIdentity, config: LogConfig) -> Result<Log<E>, OpenError> {
+    pub fn create_log(&self, identity: LogIdentity, config: LogConfig) -> Result<Log, OpenError> {
         let shared = &self.0;
         shared.health.check()?;
         let partition = identity.topic_partition();
@@ -433,8 +428,8 @@ impl<E: Env> LogDir<E> {
     }
 }
 
-impl<E: Env> Shared<E> {
-    fn logs(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Log<E>>> {
+impl Shared {
+    fn logs(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Log>> {
         self.logs.lock()
     }
 
@@ -447,7 +442,7 @@ impl<E: Env> Shared<E> {
         self.checkpoints.lock()
     }
 
-    fn context(self: &Arc<Self>) -> Context<E> {
+    fn context(self: &Arc<Self>) -> Context {
         Context {
             env: self.env.clone(),
             health: Arc::clone(&self.health),
@@ -459,7 +454,7 @@ impl<E: Env> Shared<E> {
     }
 
     /// Like [`Shared::context`], but without a reference to the directory. For work on the directory's own files.
-    fn own_context(&self) -> Context<E> {
+    fn own_context(&self) -> Context {
         Context {
             env: self.env.clone(),
             health: Arc::clone(&self.health),
@@ -490,7 +485,7 @@ impl<E: Env> Shared<E> {
     }
 
     /// Adds a log that was opened. Its offsets are checkpointed from now on.
-    fn add_opened(&self, log: &Log<E>) {
+    fn add_opened(&self, log: &Log) {
         let (partition, mut checkpoints) = (log.identity().topic_partition(), self.checkpoints());
         checkpoints.carried.remove(&partition);
         checkpoints.unopened.remove(&partition);
@@ -558,7 +553,7 @@ impl<E: Env> Shared<E> {
     }
 }
 
-impl<E: Env> Drop for Shared<E> {
+impl Drop for Shared {
     fn drop(&mut self) {
         // After `close` there are no tasks left. Without it, they must be stopped here.
         self.flusher.stop();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use headwater_env::{Disk, Env, crashsafe};
+use headwater_env::{Disk, crashsafe};
 use headwater_record::TopicPartition;
 
 use crate::checkpoint::{
@@ -49,7 +49,7 @@ pub(crate) struct StoredOffsets {
 }
 
 impl StoredOffsets {
-    pub(crate) fn read<D: Disk>(disk: &D, directory: &Path) -> Result<StoredOffsets, StorageError> {
+    pub(crate) fn read(disk: &Disk, directory: &Path) -> Result<StoredOffsets, StorageError> {
         let marker = directory.join(CLEAN_MARKER);
         let clean_shutdown = disk.exists(&marker).map_err(|error| read_failed(&marker, error))?;
         let (mut offsets, mut damaged, mut intact) = (Offsets::new(), Vec::new(), Vec::new());
@@ -81,7 +81,7 @@ impl StoredOffsets {
     }
 
     /// Like [`StoredOffsets::read`], and logs a warning for each damaged file.
-    pub(crate) fn read_and_warn<D: Disk>(disk: &D, directory: &Path) -> Result<StoredOffsets, StorageError> {
+    pub(crate) fn read_and_warn(disk: &Disk, directory: &Path) -> Result<StoredOffsets, StorageError> {
         let stored = StoredOffsets::read(disk, directory)?;
         for (path, reason) in &stored.damaged {
             tracing::warn!(path = %path.display(), reason, "ignoring a damaged checkpoint");
@@ -98,9 +98,9 @@ pub(crate) struct CheckpointFiles {
 
 impl CheckpointFiles {
     /// Writes the files that changed. High watermarks change constantly and are only written by the periodic pass.
-    pub(crate) fn update<E: Env>(
+    pub(crate) fn update(
         &mut self,
-        context: &Context<E>,
+        context: &Context,
         directory: &Path,
         offsets: &Offsets,
         with_high_watermarks: bool,
@@ -120,9 +120,9 @@ impl CheckpointFiles {
         Ok(())
     }
 
-    fn write<E: Env>(
+    fn write(
         &mut self,
-        context: &Context<E>,
+        context: &Context,
         directory: &Path,
         name: &'static str,
         text: String,
@@ -141,14 +141,14 @@ impl CheckpointFiles {
 }
 
 /// Writes the marker. Everything else must be durable before.
-pub(crate) fn mark_clean<E: Env>(context: &Context<E>, directory: &Path) -> Result<(), StorageError> {
+pub(crate) fn mark_clean(context: &Context, directory: &Path) -> Result<(), StorageError> {
     let path = directory.join(CLEAN_MARKER);
     crashsafe::write_file(context.env.disk(), &path, CLEAN_MARKER_TEXT.as_bytes())
         .map_err(|error| context.write_failed(&path, "write", error))
 }
 
 /// Removes the marker. Must be called before anything is appended.
-pub(crate) fn unmark_clean<E: Env>(context: &Context<E>, directory: &Path) -> Result<(), StorageError> {
+pub(crate) fn unmark_clean(context: &Context, directory: &Path) -> Result<(), StorageError> {
     let path = directory.join(CLEAN_MARKER);
     let removed: io::Result<()> = crashsafe::remove_file_durably(context.env.disk(), &path);
     removed.map_err(|error| context.write_failed(&path, "remove", error))

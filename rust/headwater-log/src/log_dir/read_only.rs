@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use headwater_env::{DirLock, Disk, Env};
+use headwater_env::{DirLock, Env};
 use headwater_record::{TopicPartition, Uuid};
 
 use super::load::{FoundLog, find};
@@ -24,8 +24,8 @@ use crate::rebuild::{LogFiles, SegmentRebuild};
 use crate::types::{Isolation, Progress, RecoveryReport, Slice, TimestampOffset};
 
 /// The data directory of a stopped broker.
-pub struct ReadOnlyDir<E: Env> {
-    context: Context<E>,
+pub struct ReadOnlyDir {
+    context: Context,
     directory: PathBuf,
     metadata: Option<Metadata>,
     offsets: Offsets,
@@ -33,12 +33,12 @@ pub struct ReadOnlyDir<E: Env> {
     _lock: DirLock,
 }
 
-impl<E: Env> ReadOnlyDir<E> {
+impl ReadOnlyDir {
     /// Locks the directory and reads the checkpoints. Blocking.
     ///
     /// # Errors
     /// [`OpenDirError::Lock`] while a broker is running, and [`OpenDirError::Missing`].
-    pub fn open(env: E, directory: &Path) -> Result<ReadOnlyDir<E>, OpenDirError> {
+    pub fn open(env: Env, directory: &Path) -> Result<ReadOnlyDir, OpenDirError> {
         if !env.disk().exists(directory).map_err(|error| read_failed(directory, error))? {
             return Err(OpenDirError::Missing { directory: directory.to_owned() });
         }
@@ -84,7 +84,7 @@ impl<E: Env> ReadOnlyDir<E> {
     ///
     /// # Errors
     /// [`OpenError::Missing`], or damage below the recovery point.
-    pub fn open_log(&self, partition: &TopicPartition) -> Result<ReadOnlyLog<E>, OpenError> {
+    pub fn open_log(&self, partition: &TopicPartition) -> Result<ReadOnlyLog, OpenError> {
         let folder = self.directory.join(partition.to_string());
         let identity = LogIdentity::new(partition.topic.as_ref(), Uuid::ZERO, partition.partition);
         ReadOnlyLog::open_in(self.context.clone(), &folder, identity, self.hints(partition))
@@ -94,7 +94,7 @@ impl<E: Env> ReadOnlyDir<E> {
     ///
     /// # Errors
     /// [`StorageError::Read`].
-    pub fn inspect(&self, partition: &TopicPartition) -> Result<Vec<SegmentRebuild<E>>, StorageError> {
+    pub fn inspect(&self, partition: &TopicPartition) -> Result<Vec<SegmentRebuild>, StorageError> {
         let folder = self.directory.join(partition.to_string());
         LogFiles::of_closed(self.context.clone(), &folder, self.hints(partition))?.inspect_all()
     }
@@ -104,7 +104,7 @@ impl<E: Env> ReadOnlyDir<E> {
     ///
     /// # Errors
     /// [`StorageError`]. Each segment is either unchanged or repaired.
-    pub fn skip_damage(self, segments: Vec<SegmentRebuild<E>>) -> Result<(), StorageError> {
+    pub fn skip_damage(self, segments: Vec<SegmentRebuild>) -> Result<(), StorageError> {
         if !self.clean_shutdown {
             // The entries of the journal refer to positions in the old files.
             let disk = self.context.env.disk();
@@ -132,32 +132,32 @@ impl<E: Env> ReadOnlyDir<E> {
 }
 
 /// The log of one partition of a stopped broker. Everything up to its valid end counts as committed.
-pub struct ReadOnlyLog<E: Env> {
-    log: Log<E>,
+pub struct ReadOnlyLog {
+    log: Log,
     report: RecoveryReport,
 }
 
-impl<E: Env> ReadOnlyLog<E> {
+impl ReadOnlyLog {
     /// Opens a partition's folder directly, without a lock. Blocking.
     ///
     /// # Errors
     /// [`OpenError`].
     pub fn open(
-        env: E,
+        env: Env,
         folder: &Path,
         identity: LogIdentity,
         hints: OpenHints,
-    ) -> Result<ReadOnlyLog<E>, OpenError> {
+    ) -> Result<ReadOnlyLog, OpenError> {
         let directory = headwater_env::crashsafe::parent(folder).to_owned();
         ReadOnlyLog::open_in(Context::standalone(env, &directory, true), folder, identity, hints)
     }
 
     fn open_in(
-        context: Context<E>,
+        context: Context,
         folder: &Path,
         identity: LogIdentity,
         hints: OpenHints,
-    ) -> Result<ReadOnlyLog<E>, OpenError> {
+    ) -> Result<ReadOnlyLog, OpenError> {
         let config = LogConfig::default();
         let mut loaded = load(&context, folder, &config, hints)?;
         let report = std::mem::take(&mut loaded.report);
@@ -196,7 +196,7 @@ impl<E: Env> ReadOnlyLog<E> {
         max_bytes: u64,
         at_least_one: bool,
         isolation: Isolation,
-    ) -> Result<Slice<E>, ReadError> {
+    ) -> Result<Slice, ReadError> {
         self.log.read(offset, max_bytes, at_least_one, isolation)
     }
 

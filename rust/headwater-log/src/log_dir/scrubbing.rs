@@ -25,9 +25,9 @@ const REST_FACTOR: u32 = 4;
 const SEGMENT_COST_BYTES: u64 = 256 << 10;
 
 /// Checks the logs until the directory closes.
-pub(super) async fn run<E: Env>(
-    shared: Weak<Shared<E>>,
-    env: E,
+pub(super) async fn run(
+    shared: Weak<Shared>,
+    env: Env,
     mut closing: watch::Receiver<bool>,
     bytes_per_second: u64,
 ) {
@@ -49,18 +49,18 @@ pub(super) async fn run<E: Env>(
     }
 }
 
-struct Scrubber<E: Env> {
+struct Scrubber {
     bytes_per_second: u64,
     /// Each log by the time of its next turn, with the offset at which it continues.
     turns: BTreeMap<(Instant, TopicPartition), i64>,
     /// When new logs were last added.
     listed_at: Option<Instant>,
-    running: Option<(TopicPartition, Scrub<E>)>,
+    running: Option<(TopicPartition, Scrub)>,
 }
 
-impl<E: Env> Scrubber<E> {
+impl Scrubber {
     /// Does the work of one interval, and returns the pause before the next step.
-    fn step(&mut self, shared: &Shared<E>) -> Duration {
+    fn step(&mut self, shared: &Shared) -> Duration {
         let now = shared.env.now();
         self.add_new_logs(shared, now);
         let budget = ((self.bytes_per_second as f64 * STEP_INTERVAL.as_secs_f64()) as u64).max(1);
@@ -83,7 +83,7 @@ impl<E: Env> Scrubber<E> {
         self.time_to_read(used)
     }
 
-    fn add_new_logs(&mut self, shared: &Shared<E>, now: Instant) {
+    fn add_new_logs(&mut self, shared: &Shared, now: Instant) {
         if self.listed_at.is_some_and(|at| now < at + REST_MIN) {
             return;
         }
@@ -97,7 +97,7 @@ impl<E: Env> Scrubber<E> {
     }
 
     /// Begins the next segment of the log that has waited longest. Returns `None` if all logs rest.
-    fn next_segment(&mut self, shared: &Shared<E>, now: Instant) -> Option<(TopicPartition, Scrub<E>)> {
+    fn next_segment(&mut self, shared: &Shared, now: Instant) -> Option<(TopicPartition, Scrub)> {
         loop {
             let ((_, partition), offset) =
                 self.turns.first_entry().filter(|turn| turn.key().0 <= now)?.remove_entry();

@@ -18,7 +18,7 @@ pub const LIVENESS_MARK: &str = ".temporary";
 ///
 /// # Errors
 /// [`LockError::Held`] names the process that holds the lock.
-pub fn lock_to_keep(disk: &impl Disk, directory: &Path) -> Result<DirLock, LockError> {
+pub fn lock_to_keep(disk: &Disk, directory: &Path) -> Result<DirLock, LockError> {
     let lock = disk.lock(&directory.join(LOCK_FILE))?;
     let path = directory.join(LIVENESS_MARK);
     match disk.remove_file(&path) {

@@ -19,7 +19,6 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use headwater_env::{Disk, Env};
 pub use scanner::Hole;
 use scanner::{Piece, Scanner};
 pub use segment::SegmentRebuild;
@@ -38,8 +37,8 @@ use crate::segment_range::SegmentRange;
 const COPIED_BYTES_MAX: usize = 4 << 20;
 
 /// The files of a log, and the offsets that they must contain.
-pub struct LogFiles<E: Env> {
-    context: Context<E>,
+pub struct LogFiles {
+    context: Context,
     folder: Arc<Path>,
     /// The base offsets of the segments that should exist.
     bases: BTreeSet<i64>,
@@ -62,8 +61,8 @@ pub struct CopiedBatches {
     pub cursor: u64,
 }
 
-impl<E: Env> LogFiles<E> {
-    pub(crate) fn of_open(log: &Log<E>) -> LogFiles<E> {
+impl LogFiles {
+    pub(crate) fn of_open(log: &Log) -> LogFiles {
         let generation = Some(log.0.generation());
         // In this order, so that the segments and the epochs cover all offsets.
         let end = log.log_end();
@@ -80,11 +79,7 @@ impl<E: Env> LogFiles<E> {
         }
     }
 
-    pub(crate) fn of_closed(
-        context: Context<E>,
-        folder: &Path,
-        hints: OpenHints,
-    ) -> Result<Self, StorageError> {
+    pub(crate) fn of_closed(context: Context, folder: &Path, hints: OpenHints) -> Result<Self, StorageError> {
         let disk = context.env.disk();
         let entries = disk.read_dir(folder).map_err(|error| read_failed(folder, error))?;
         let names = || entries.iter().map(|entry| entry.name.as_str());
@@ -116,7 +111,7 @@ impl<E: Env> LogFiles<E> {
     }
 
     /// Reads the segments with this `damage` and finds their holes. Blocking.
-    pub(crate) fn inspect(mut self, damage: &[Damage]) -> Result<Vec<SegmentRebuild<E>>, StorageError> {
+    pub(crate) fn inspect(mut self, damage: &[Damage]) -> Result<Vec<SegmentRebuild>, StorageError> {
         let suspects: BTreeSet<i64> = damage.iter().filter_map(|damage| base_of(&damage.file)).collect();
         if suspects.is_empty() {
             return self.inspect_all();
@@ -130,7 +125,7 @@ impl<E: Env> LogFiles<E> {
     }
 
     /// Reads all segments, and returns those with holes. Blocking.
-    pub(crate) fn inspect_all(&self) -> Result<Vec<SegmentRebuild<E>>, StorageError> {
+    pub(crate) fn inspect_all(&self) -> Result<Vec<SegmentRebuild>, StorageError> {
         let all = self.bases.iter().map(|base| SegmentRebuild::inspect(self, *base, false));
         all.filter(|rebuild| !rebuild.as_ref().is_ok_and(|rebuild| rebuild.holes().is_empty())).collect()
     }

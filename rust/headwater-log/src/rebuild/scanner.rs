@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use headwater_env::Env;
 use headwater_record::{BATCH_OVERHEAD, BatchHeader};
 
 use super::LogFiles;
@@ -16,7 +15,6 @@ use crate::error::{Damage, is_damage};
 use crate::scan::{Found, Walk, WalkError, check_batch, verify_crc};
 use crate::segment::file_path;
 use crate::segment_range::FOLLOWER_SPAN_MAX;
-use crate::types::DiskFileOf;
 
 /// Bytes that are searched at once for the next intact batch.
 const SEARCH_BYTES: usize = 64 << 10;
@@ -37,10 +35,10 @@ pub(super) enum Piece {
     Hole(Hole),
 }
 
-pub(super) struct Scanner<E: Env> {
+pub(super) struct Scanner {
     pub(super) path: PathBuf,
     /// `None` if the file is missing.
-    file: Option<Buffered<DiskFileOf<E>>>,
+    file: Option<Buffered>,
     pub(super) length: u64,
     pub(super) position: u64,
     /// The offset after the last piece.
@@ -52,8 +50,8 @@ pub(super) struct Scanner<E: Env> {
     buffer: Vec<u8>,
 }
 
-impl<E: Env> Scanner<E> {
-    pub(super) fn open(files: &LogFiles<E>, base: i64) -> io::Result<Scanner<E>> {
+impl Scanner {
+    pub(super) fn open(files: &LogFiles, base: i64) -> io::Result<Scanner> {
         let path = file_path(&files.folder, base, FileKind::Log);
         let (file, length) = match Buffered::open(files.context.env.disk(), &path) {
             Ok((file, length)) => (Some(file), length),

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
 use headwater_record::{
     BATCH_OVERHEAD, BatchHeader, BatchView, CURRENT_MAGIC, LOG_OVERHEAD, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
     NO_SEQUENCE, NO_TIMESTAMP, batches, without_records,
@@ -19,7 +19,6 @@ use crate::epoch_cache::EpochCache;
 use crate::error::StorageError;
 use crate::log::mark_incomplete;
 use crate::segment::file_path;
-use crate::types::DiskFileOf;
 
 /// Bytes that are copied from the old file at once.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -29,14 +28,14 @@ const RESTORED_BYTES_MAX: u64 = 64 << 20;
 const CORRECTED_BYTES_MAX: usize = 96;
 
 /// The repair of one segment. Its holes are filled in order; without holes, only the indexes are rebuilt.
-pub struct SegmentRebuild<E: Env> {
-    disk: E::Disk,
+pub struct SegmentRebuild {
+    disk: Disk,
     folder: Arc<Path>,
     base: i64,
     log_start: i64,
     epochs: Arc<EpochCache>,
     pub(crate) generation: Option<u64>,
-    old: Scanner<E>,
+    old: Scanner,
     holes: Vec<Hole>,
     may_lose_tail: bool,
     rebuilds_aborted: bool,
@@ -45,13 +44,13 @@ pub struct SegmentRebuild<E: Env> {
     filled_to: i64,
     /// How far the old file was copied.
     copied: u64,
-    new: Option<DiskFileOf<E>>,
+    new: Option<DiskFile>,
     size: u64,
 }
 
-impl<E: Env> SegmentRebuild<E> {
+impl SegmentRebuild {
     pub(super) fn inspect(
-        files: &LogFiles<E>,
+        files: &LogFiles,
         base: i64,
         is_aborted_damaged: bool,
     ) -> Result<Self, StorageError> {
@@ -299,7 +298,7 @@ impl<E: Env> SegmentRebuild<E> {
     }
 }
 
-impl<E: Env> Drop for SegmentRebuild<E> {
+impl Drop for SegmentRebuild {
     fn drop(&mut self) {
         if self.new.is_some() {
             self.disk.remove_file(&self.new_path()).ok();

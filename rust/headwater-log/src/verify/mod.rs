@@ -103,7 +103,7 @@ impl VerifyReport {
 ///
 /// # Errors
 /// If an existing file or folder cannot be read.
-pub fn verify_directory<D: Disk>(disk: &D, directory: &Path) -> io::Result<VerifyReport> {
+pub fn verify_directory(disk: &Disk, directory: &Path) -> io::Result<VerifyReport> {
     let mut report = VerifyReport::default();
     match Metadata::read(disk, directory) {
         Ok(Some(_)) => {}
@@ -130,7 +130,7 @@ pub fn verify_directory<D: Disk>(disk: &D, directory: &Path) -> io::Result<Verif
 ///
 /// # Errors
 /// If an existing file or folder cannot be read.
-pub fn verify_partition<D: Disk>(disk: &D, folder: &Path, hints: OpenHints) -> io::Result<VerifyReport> {
+pub fn verify_partition(disk: &Disk, folder: &Path, hints: OpenHints) -> io::Result<VerifyReport> {
     let mut report = VerifyReport::default();
     partition::verify(disk, folder, hints, &mut report)?;
     Ok(report)

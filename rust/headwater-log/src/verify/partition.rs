@@ -17,8 +17,8 @@ use crate::producer_state::Producers;
 use crate::segment::{file_path, snapshot_path};
 use crate::segment_range::{SegmentRange, missing_segment};
 
-pub(super) fn verify<D: Disk>(
-    disk: &D,
+pub(super) fn verify(
+    disk: &Disk,
     folder: &Path,
     hints: OpenHints,
     report: &mut VerifyReport,
@@ -130,7 +130,7 @@ fn ends(folder: &Path, log_end: i64, hints: OpenHints, report: &mut VerifyReport
     }
 }
 
-fn metadata<D: Disk>(disk: &D, folder: &Path, report: &mut VerifyReport) -> io::Result<()> {
+fn metadata(disk: &Disk, folder: &Path, report: &mut VerifyReport) -> io::Result<()> {
     let path = folder.join(METADATA_FILE);
     match read_text(disk, &path)? {
         Some(text) if parse_topic_id(&text).is_none() => {
@@ -142,7 +142,7 @@ fn metadata<D: Disk>(disk: &D, folder: &Path, report: &mut VerifyReport) -> io::
     Ok(())
 }
 
-fn epochs<D: Disk>(disk: &D, folder: &Path, report: &mut VerifyReport) -> io::Result<Option<EpochCache>> {
+fn epochs(disk: &Disk, folder: &Path, report: &mut VerifyReport) -> io::Result<Option<EpochCache>> {
     let path = folder.join(epoch_cache::FILE_NAME);
     match read_text(disk, &path)?.as_deref().map(EpochCache::decode) {
         Some(Ok(epochs)) => return Ok(Some(epochs)),
@@ -152,8 +152,8 @@ fn epochs<D: Disk>(disk: &D, folder: &Path, report: &mut VerifyReport) -> io::Re
     Ok(None)
 }
 
-fn snapshot<D: Disk>(
-    disk: &D,
+fn snapshot(
+    disk: &Disk,
     folder: &Path,
     offset: i64,
     report: &mut VerifyReport,

@@ -31,9 +31,9 @@ const BATCHES_AT_ONCE: usize = 1024;
 ///
 /// # Errors
 /// If an existing file or folder cannot be read.
-pub fn compare_replicas<D: Disk>(disk: &D, directories: &[PathBuf]) -> io::Result<VerifyReport> {
+pub fn compare_replicas(disk: &Disk, directories: &[PathBuf]) -> io::Result<VerifyReport> {
     // The id distinguishes a topic from an earlier one with the same name.
-    let mut found: BTreeMap<(TopicPartition, Option<Uuid>), Vec<Replica<'_, D>>> = BTreeMap::new();
+    let mut found: BTreeMap<(TopicPartition, Option<Uuid>), Vec<Replica<'_>>> = BTreeMap::new();
     for directory in directories {
         // An unreadable checkpoint is a finding of `verify_directory`.
         let offsets = StoredOffsets::read(disk, directory).unwrap_or_default().offsets;
@@ -56,16 +56,16 @@ pub fn compare_replicas<D: Disk>(disk: &D, directories: &[PathBuf]) -> io::Resul
 }
 
 /// Reads all replicas side by side. Stops reading a replica when it ends or differs from the first one.
-fn compare<D: Disk>(
+fn compare(
     partition: &TopicPartition,
-    mut replicas: Vec<Replica<'_, D>>,
+    mut replicas: Vec<Replica<'_>>,
     report: &mut VerifyReport,
 ) -> io::Result<()> {
     let start = replicas.iter().map(Replica::comparable_from).max().unwrap_or(0);
     replicas.iter_mut().for_each(|replica| replica.end = start);
     let mut ended: Vec<(PathBuf, i64)> = Vec::new();
     while !replicas.is_empty() {
-        let mut heads: Vec<(Replica<'_, D>, Batch)> = Vec::with_capacity(replicas.len());
+        let mut heads: Vec<(Replica<'_>, Batch)> = Vec::with_capacity(replicas.len());
         for mut replica in std::mem::take(&mut replicas) {
             match replica.next_from(start)? {
                 None => ended.push((replica.folder, replica.end)),
@@ -92,10 +92,10 @@ fn compare<D: Disk>(
 /// Returns the severity and description of a difference. Two different batches at the same offset are an error if they
 /// have the same leader epoch (an epoch has only one leader), or are below the high watermarks of both replicas. Any
 /// other difference is an unreplicated log tail.
-fn difference<D: Disk>(
+fn difference(
     partition: &TopicPartition,
-    (replica, batch): (&Replica<'_, D>, &Batch),
-    (other_replica, other): (&Replica<'_, D>, &Batch),
+    (replica, batch): (&Replica<'_>, &Batch),
+    (other_replica, other): (&Replica<'_>, &Batch),
 ) -> (Severity, String) {
     let (header, other_header) = (&batch.found.header, &other.found.header);
     let offset = header.base_offset.min(other_header.base_offset);
@@ -140,21 +140,21 @@ impl Batch {
 }
 
 /// One node's copy of a partition, read from its start to its end.
-struct Replica<'d, D: Disk> {
-    disk: &'d D,
+struct Replica<'d> {
+    disk: &'d Disk,
     folder: PathBuf,
     hints: OpenHints,
     /// Base offsets of the segments that are not read yet, in order.
     segments: VecDeque<i64>,
     /// The segment that is being read, and the position of the next batch in it.
-    open: Option<(PathBuf, D::File, u64)>,
+    open: Option<(PathBuf, DiskFile, u64)>,
     ready: VecDeque<Found>,
     /// The offset after the last batch that was read.
     end: i64,
 }
 
-impl<'d, D: Disk> Replica<'d, D> {
-    fn new(disk: &'d D, folder: PathBuf, hints: OpenHints) -> io::Result<Replica<'d, D>> {
+impl<'d> Replica<'d> {
+    fn new(disk: &'d Disk, folder: PathBuf, hints: OpenHints) -> io::Result<Replica<'d>> {
         let names = disk.read_dir(&folder)?.into_iter().filter(|entry| !entry.is_dir);
         let mut segments: Vec<i64> = names
             .filter_map(|entry| match parse_name(&entry.name) {

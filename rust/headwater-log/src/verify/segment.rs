@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use headwater_env::{Disk, DiskFile, OpenMode};
+use headwater_env::{Disk, OpenMode};
 use headwater_record::BatchView;
 
 use super::VerifyReport;
@@ -46,10 +46,10 @@ struct Indexes {
 }
 
 /// The check of one segment, which can proceed in steps.
-pub(crate) struct SegmentCheck<F> {
+pub(crate) struct SegmentCheck {
     folder: PathBuf,
     base: i64,
-    log: Buffered<F>,
+    log: Buffered,
     length: u64,
     position: u64,
     end_offset: i64,
@@ -58,15 +58,15 @@ pub(crate) struct SegmentCheck<F> {
     aborted: Aborted,
 }
 
-impl<F: DiskFile> SegmentCheck<F> {
+impl SegmentCheck {
     /// Opens the files of a segment. With `size`, only that many bytes of batches are checked, and no indexes.
-    pub(crate) fn open<D: Disk<File = F>>(
-        disk: &D,
+    pub(crate) fn open(
+        disk: &Disk,
         folder: &Path,
         base: i64,
         size: Option<u64>,
         report: &mut VerifyReport,
-    ) -> io::Result<SegmentCheck<F>> {
+    ) -> io::Result<SegmentCheck> {
         let (log, length) = Buffered::open(disk, &file_path(folder, base, FileKind::Log))?;
         let mut indexes = Indexes { max_timestamp: -1, ..Indexes::default() };
         if size.is_none() {
@@ -154,9 +154,9 @@ impl<F: DiskFile> SegmentCheck<F> {
     }
 
     /// Checks what remains of the indexes after the last batch.
-    pub(crate) fn finish<D: Disk>(
+    pub(crate) fn finish(
         &self,
-        disk: &D,
+        disk: &Disk,
         expectations: &Expectations,
         report: &mut VerifyReport,
     ) -> io::Result<()> {
@@ -169,8 +169,8 @@ impl<F: DiskFile> SegmentCheck<F> {
 }
 
 /// Reads an index; a missing one is a finding if it is `expected`.
-fn index<D: Disk, T: IndexEntry>(
-    disk: &D,
+fn index<T: IndexEntry>(
+    disk: &Disk,
     path: &Path,
     expected: bool,
     report: &mut VerifyReport,
@@ -184,7 +184,7 @@ fn index<D: Disk, T: IndexEntry>(
         }
         other => other?,
     };
-    let (entries, whole) = read_entries::<T, _>(&file)?;
+    let (entries, whole) = read_entries::<T>(&file)?;
     if !whole {
         let position = (entries.len() * T::SIZE) as u64;
         report.error(path, Some(position), "invalid index entry");
@@ -346,8 +346,8 @@ struct AbortMarker {
     offset: i64,
 }
 
-fn compare_aborted<D: Disk>(
-    disk: &D,
+fn compare_aborted(
+    disk: &Disk,
     folder: &Path,
     base: i64,
     expected: &Aborted,
@@ -355,7 +355,7 @@ fn compare_aborted<D: Disk>(
     report: &mut VerifyReport,
 ) -> io::Result<()> {
     let path = file_path(folder, base, FileKind::TransactionIndex);
-    let found = index::<D, AbortedEntry>(disk, &path, false, report)?;
+    let found = index::<AbortedEntry>(disk, &path, false, report)?;
     let hints = expectations.hints;
     let is_synced = |entry: &AbortedEntry| hints.clean_shutdown || entry.last_offset < hints.recovery_point;
     for (number, entry) in found.iter().enumerate() {

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use headwater_env::real::RealEnv;
-use headwater_env::{Env, sim};
+use headwater_env::sim;
 use headwater_log::{CleanupPolicy, Compacted, Isolation, Log, LogConfig, OpenHints, Origin, StorageError};
 use headwater_record::{BatchBuilder, Compression, DecompressBuffer, batches};
 
@@ -23,7 +22,7 @@ fn config() -> LogConfig {
     }
 }
 
-fn opened(path: &Path) -> Log<RealEnv> {
+fn opened(path: &Path) -> Log {
     open(path, config(), OpenHints::default())
 }
 
@@ -40,12 +39,12 @@ fn keyed(codec: Compression, producer: Option<(i64, i32)>, records: &[(&str, Opt
     builder.finish().expect("a batch").to_vec()
 }
 
-fn append<E: Env>(log: &Log<E>, batch: Vec<u8>) -> i64 {
+fn append(log: &Log, batch: Vec<u8>) -> i64 {
     log.append_as_leader(batch, 0, Origin::Client, 0).expect("appended").first_offset
 }
 
 /// Seals, flushes and commits everything so far, which compaction requires.
-fn seal_and_commit<E: Env>(log: &Log<E>) {
+fn seal_and_commit(log: &Log) {
     let filler = "x".repeat(3_000);
     for _ in 0..2 {
         append(log, keyed(Compression::None, None, &[("filler", Some(&filler))]));
@@ -55,7 +54,7 @@ fn seal_and_commit<E: Env>(log: &Log<E>) {
 }
 
 /// Returns offset, key and value of every record except the fillers.
-fn records<E: Env>(log: &Log<E>) -> Vec<(i64, String, Option<String>)> {
+fn records(log: &Log) -> Vec<(i64, String, Option<String>)> {
     let (bytes, mut buffer) = (read_all(log, log.log_start()), DecompressBuffer::new());
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut found = Vec::new();

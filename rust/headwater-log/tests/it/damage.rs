@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
-use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_env::{OpenMode, crashsafe};
 use headwater_log::verify::verify_directory;
 use headwater_log::{
     EpochStart, Isolation, LoadedLogs, Log, LogDir, LogDirOptions, LogIdentity, Origin, Placement, ReadError,
@@ -19,8 +19,8 @@ use crate::support::{TOPIC_ID, batch_of, identity, marker, read_all, small};
 
 const FIRST_SEGMENT: &str = "/data/flights-0/00000000000000000000.log";
 
-pub(crate) async fn start(env: &SimEnv, path: &str) -> (LogDir<SimEnv>, LoadedLogs<SimEnv>) {
-    let directory = LogDir::open(env.clone(), Path::new(path), LogDirOptions::new(1)).unwrap();
+pub(crate) async fn start(env: &SimEnv, path: &str) -> (LogDir, LoadedLogs) {
+    let directory = LogDir::open(env.clone().into(), Path::new(path), LogDirOptions::new(1)).unwrap();
     let place = |found: &headwater_log::FoundLog| {
         Placement::Open(LogIdentity::new("flights", TOPIC_ID, found.topic_partition.partition), small())
     };
@@ -49,7 +49,7 @@ async fn filled(env: &SimEnv, path: &str) -> Vec<u8> {
 }
 
 /// Returns the batches that a reader gets before the first error.
-fn readable(log: &Log<SimEnv>) -> Vec<u8> {
+fn readable(log: &Log) -> Vec<u8> {
     let (mut offset, mut all, mut bytes) = (0, Vec::new(), Vec::new());
     while let Ok(slice) = log.read(offset, 1 << 20, true, Isolation::LogEnd)
         && !slice.is_empty()
@@ -99,7 +99,7 @@ fn batches_of_another_leader_epoch_do_not_fill_a_hole() {
     sim::run(1, |env| async move {
         let bytes = filled(&env, "/data").await;
         flip(&env, Path::new(FIRST_SEGMENT), 100, 0);
-        let directory = ReadOnlyDir::open(env.clone(), Path::new("/data")).unwrap();
+        let directory = ReadOnlyDir::open(env.clone().into(), Path::new("/data")).unwrap();
         let mut segment = directory.inspect(&partition()).unwrap().remove(0);
         let mut diverged = bytes[..bytes.len() / 12].to_vec();
         headwater_record::patch::set_leader_epoch(&mut diverged, 77);
@@ -146,7 +146,7 @@ fn files(env: &SimEnv, suffix: &str) -> Vec<PathBuf> {
 }
 
 /// Returns the first offsets of the aborted transactions that a `read_committed` consumer learns about.
-fn aborted(log: &Log<SimEnv>) -> Result<Vec<i64>, ReadError> {
+fn aborted(log: &Log) -> Result<Vec<i64>, ReadError> {
     log.set_high_watermark(log.log_end());
     let mut all = Vec::new();
     for offset in 0..log.log_end() {
@@ -355,7 +355,7 @@ fn skipping_damage_after_a_power_failure_keeps_the_journaled_records() {
         )
         .unwrap();
         flip(&env, Path::new(FIRST_SEGMENT), 100, 0);
-        let directory = ReadOnlyDir::open(env.clone(), Path::new("/data")).unwrap();
+        let directory = ReadOnlyDir::open(env.clone().into(), Path::new("/data")).unwrap();
         let segments = directory.inspect(&partition()).unwrap();
         directory.skip_damage(segments).unwrap();
         let (_directory, loaded) = start(&env.power_cut().await, "/data").await;

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use headwater_env::LockError;
-use headwater_env::real::RealEnv;
 use headwater_log::verify::verify_directory;
 use headwater_log::{
     FoundLog, LoadedLogs, Log, LogConfig, LogDir, LogDirOptions, LogIdentity, LogListener, OpenDirError,
@@ -30,13 +29,13 @@ fn place(found: &FoundLog) -> Placement {
     }
 }
 
-async fn start(path: &Path) -> (LogDir<RealEnv>, LoadedLogs<RealEnv>) {
+async fn start(path: &Path) -> (LogDir, LoadedLogs) {
     let directory = LogDir::open(env(), path, LogDirOptions::new(1)).unwrap();
     let loaded = directory.load(place).await.unwrap();
     (directory, loaded)
 }
 
-fn append(log: &Log<RealEnv>) -> i64 {
+fn append(log: &Log) -> i64 {
     log.append_as_leader(batch(1000, 10), 0, Origin::Client, 0).unwrap().last_offset + 1
 }
 
@@ -75,7 +74,7 @@ async fn a_directory_has_the_same_state_after_a_restart() {
         Err(OpenDirError::Lock(LockError::Held { .. }))
     ));
     directory.close().await.unwrap();
-    let report = verify_directory(&headwater_env::real::RealDisk, folder.path()).unwrap();
+    let report = verify_directory(&headwater_env::Disk::REAL, folder.path()).unwrap();
     assert_eq!((report.findings, report.partitions, report.records), (vec![], 5, 1000));
 
     let (directory, loaded) = start(folder.path()).await;

@@ -5,8 +5,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use headwater_env::Disk;
-use headwater_env::Env;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
 use headwater_log::{
     AppendError, CleanupPolicy, Isolation, LoadedLogs, Log, LogConfig, LogDir, LogDirOptions, LogIdentity,
@@ -16,11 +14,13 @@ use headwater_record::TopicPartition;
 
 use crate::support::{TOPIC_ID, batch, batch_of, identity, read_all, small};
 
-fn open(env: &SimEnv, config: LogConfig) -> Log<SimEnv> {
-    Log::open(env.clone(), Path::new("/data/flights-0"), identity(), config, OpenHints::default()).unwrap().0
+fn open(env: &SimEnv, config: LogConfig) -> Log {
+    Log::open(env.clone().into(), Path::new("/data/flights-0"), identity(), config, OpenHints::default())
+        .unwrap()
+        .0
 }
 
-pub(crate) fn append(log: &Log<SimEnv>) -> Result<i64, AppendError> {
+pub(crate) fn append(log: &Log) -> Result<i64, AppendError> {
     log.append_as_leader(batch(1000, 10), 0, Origin::Client, 0).map(|appended| appended.last_offset)
 }
 
@@ -54,7 +54,7 @@ fn a_full_disk_rejects_appends_and_recovers() {
         log.close().unwrap();
         let hints = OpenHints { recovery_point: 10, ..OpenHints::default() };
         let (log, report) =
-            Log::open(env.clone(), Path::new("/data/flights-0"), identity(), small(), hints).unwrap();
+            Log::open(env.clone().into(), Path::new("/data/flights-0"), identity(), small(), hints).unwrap();
         assert_eq!(report.cut, None);
         assert_eq!(read_all(&log, 0), all);
     });
@@ -62,7 +62,7 @@ fn a_full_disk_rejects_appends_and_recovers() {
 
 /// Returns the size of all files of the partition in bytes.
 fn used(env: &SimEnv) -> u64 {
-    use headwater_env::{Disk, DiskFile, OpenMode};
+    use headwater_env::OpenMode;
     let folder = Path::new("/data/flights-0");
     let entries = env.disk().read_dir(folder).unwrap();
     entries
@@ -207,7 +207,7 @@ async fn without_descriptors(env: SimEnv, change: Change, operation: Operation, 
     outcome.is_ok()
 }
 
-type Change = fn(&Log<SimEnv>) -> Result<(), StorageError>;
+type Change = fn(&Log) -> Result<(), StorageError>;
 
 #[test]
 fn a_lack_of_descriptors_never_takes_the_directory_offline() {
@@ -227,8 +227,8 @@ fn a_lack_of_descriptors_never_takes_the_directory_offline() {
 }
 
 /// Opens the directory and loads its logs.
-pub(crate) async fn start(env: &SimEnv) -> (LogDir<SimEnv>, LoadedLogs<SimEnv>) {
-    let directory = LogDir::open(env.clone(), Path::new("/data"), LogDirOptions::new(1)).unwrap();
+pub(crate) async fn start(env: &SimEnv) -> (LogDir, LoadedLogs) {
+    let directory = LogDir::open(env.clone().into(), Path::new("/data"), LogDirOptions::new(1)).unwrap();
     let loaded = directory.load(|found| {
         let partition = found.topic_partition.partition;
         Placement::Open(LogIdentity::new("flights", TOPIC_ID, partition), small())

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use headwater_env::sim::{self, SimEnv};
-use headwater_env::{Disk, DiskFile, Env, OpenMode, crashsafe};
+use headwater_env::{OpenMode, crashsafe};
 use headwater_log::verify::verify_directory;
 use headwater_log::{
     AbortedTransaction, EpochStart, Isolation, LogConfig, LogDir, LogDirOptions, LogIdentity, Origin,
@@ -37,7 +37,7 @@ fn options() -> LogDirOptions {
 /// Creates the files in reproducible steps: several segments, two producers, a committed and an aborted transaction,
 /// two leader epochs, and a moved log start.
 async fn make(env: &SimEnv) {
-    let directory = LogDir::open(env.clone(), Path::new("/data"), options()).unwrap();
+    let directory = LogDir::open(env.clone().into(), Path::new("/data"), options()).unwrap();
     directory.load(|_| Placement::Ignore).await.unwrap();
     let log = directory.create_log(identity(), config()).unwrap();
     let leader = |bytes: Vec<u8>, epoch, origin| log.append_as_leader(bytes, epoch, origin, 0).unwrap();
@@ -141,7 +141,7 @@ fn old_files_are_readable() {
         }
         let report = verify_directory(env.disk(), Path::new("/data")).unwrap();
         assert_eq!(report.findings, []);
-        let directory = LogDir::open(env.clone(), Path::new("/data"), options()).unwrap();
+        let directory = LogDir::open(env.clone().into(), Path::new("/data"), options()).unwrap();
         let loaded = directory.load(|_| Placement::Open(identity(), config())).await.unwrap();
         assert_eq!(loaded.logs[0].1, Default::default(), "nothing had to be repaired");
         let log = directory.log(&TopicPartition::new("golden", 0)).unwrap();

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use headwater_env::OpenMode;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
 use headwater_log::{
     Log, LogConfig, LogDir, LogDirOptions, LogIdentity, OpenDirError, Origin, Placement, StorageError,
 };
@@ -18,12 +18,12 @@ async fn wait_for_flusher() {
     tokio::time::sleep(Duration::from_millis(50)).await;
 }
 
-fn create(directory: &LogDir<SimEnv>, partition: i32) -> Log<SimEnv> {
+fn create(directory: &LogDir, partition: i32) -> Log {
     directory.create_log(LogIdentity::new("flights", TOPIC_ID, partition), small()).unwrap()
 }
 
 /// Creates partition 0 with three batches, which were flushed one by one: the last two are only in the journal.
-async fn create_journaled(directory: &LogDir<SimEnv>) -> Log<SimEnv> {
+async fn create_journaled(directory: &LogDir) -> Log {
     let log = create(directory, 0);
     for _ in 0..3 {
         append(&log).unwrap();
@@ -133,7 +133,8 @@ fn without_space_to_restore_records_the_journal_is_kept() {
             drop((log, directory));
             let env = env.power_cut().await;
             env.disk().fail(Fault::new(Operation::Write, ErrorKind::StorageFull).on(".log"));
-            let directory = LogDir::open(env.clone(), "/data".as_ref(), LogDirOptions::new(1)).unwrap();
+            let directory =
+                LogDir::open(env.clone().into(), "/data".as_ref(), LogDirOptions::new(1)).unwrap();
             match directory.load(|_| Placement::Ignore).await {
                 Ok(_) => {} // The segment had survived completely.
                 Err(OpenDirError::Storage(StorageError::StorageFull { .. })) => {}
@@ -163,9 +164,9 @@ fn a_log_without_new_records_does_not_keep_waiting_for_space() {
 }
 
 /// Appends until the first file of the journal is full, which starts a background sync of about 1 MiB.
-async fn fill_journal(env: &SimEnv, fault: Option<Fault>) -> (LogDir<SimEnv>, Log<SimEnv>) {
+async fn fill_journal(env: &SimEnv, fault: Option<Fault>) -> (LogDir, Log) {
     let options = LogDirOptions { journal_file_bytes: 1 << 20, ..LogDirOptions::new(1) };
-    let directory = LogDir::open(env.clone(), "/data".as_ref(), options).unwrap();
+    let directory = LogDir::open(env.clone().into(), "/data".as_ref(), options).unwrap();
     directory.load(|_| Placement::Ignore).await.unwrap();
     let config = LogConfig { segment_bytes: 1 << 30, ..small() };
     let log = directory.create_log(LogIdentity::new("flights", TOPIC_ID, 0), config).unwrap();

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use headwater_env::OpenMode;
 use headwater_env::sim::{self, Fault, Operation, SimEnv};
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
 use headwater_log::{Log, LogConfig, LogDir, Origin};
 
 use crate::faults::{append, start};
@@ -17,13 +17,13 @@ async fn pause(milliseconds: u64) {
 }
 
 /// Returns by how many bytes the segment files are longer than their batches.
-fn zeros(env: &SimEnv, log: &Log<SimEnv>) -> u64 {
+fn zeros(env: &SimEnv, log: &Log) -> u64 {
     let length = |name| env.disk().open(&log.folder().join(name), OpenMode::Read).unwrap().len().unwrap();
     let names = env.disk().read_dir(log.folder()).unwrap().into_iter().map(|entry| entry.name);
     names.filter(|name| name.ends_with(".log")).map(length).sum::<u64>() - log.size()
 }
 
-async fn empty_log(env: &SimEnv) -> (LogDir<SimEnv>, Log<SimEnv>) {
+async fn empty_log(env: &SimEnv) -> (LogDir, Log) {
     let (directory, _) = start(env).await;
     let config = LogConfig { segment_bytes: 8 * BLOCK_BYTES as u32, ..small() };
     let log = directory.create_log(identity(), config).unwrap();
@@ -31,7 +31,7 @@ async fn empty_log(env: &SimEnv) -> (LogDir<SimEnv>, Log<SimEnv>) {
 }
 
 /// Returns a log whose batches, zeros and recovery point are durable.
-async fn busy_log(env: &SimEnv) -> (LogDir<SimEnv>, Log<SimEnv>) {
+async fn busy_log(env: &SimEnv) -> (LogDir, Log) {
     let (directory, log) = empty_log(env).await;
     while log.size() <= BLOCK_BYTES {
         append(&log).unwrap();
@@ -43,7 +43,7 @@ async fn busy_log(env: &SimEnv) -> (LogDir<SimEnv>, Log<SimEnv>) {
 }
 
 /// Appends a batch that does not fit into the segment of [`busy_log`].
-fn roll(log: &Log<SimEnv>) {
+fn roll(log: &Log) {
     log.append_as_leader(batch(1000, 10).repeat(80), 0, Origin::Client, 0).unwrap();
 }
 

@@ -4,7 +4,7 @@ use headwater_log::{AbortedTransaction, Isolation, LogConfig, OpenHints, Origin,
 
 use crate::support::{batch, batch_of, marker, open, outline, small};
 
-fn bytes_of<E: headwater_env::Env>(slice: &headwater_log::Slice<E>) -> Vec<u8> {
+fn bytes_of(slice: &headwater_log::Slice) -> Vec<u8> {
     let mut bytes = Vec::new();
     slice.read_into(&mut bytes).unwrap();
     bytes

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use headwater_env::real::RealEnv;
 use headwater_log::verify::verify_partition;
 use headwater_log::{
     Isolation, Log, LogConfig, OpenError, OpenHints, Origin, ReadError, ReadOnlyLog, StorageError,
@@ -39,7 +38,7 @@ fn files(folder: &Path, suffix: &str) -> Vec<std::path::PathBuf> {
     files
 }
 
-fn damage(result: Result<Log<RealEnv>, OpenError>) -> headwater_log::Damage {
+fn damage(result: Result<Log, OpenError>) -> headwater_log::Damage {
     match result {
         Err(OpenError::Storage(StorageError::Damaged(damage))) => damage,
         Err(error) => panic!("another error: {error}"),
@@ -47,7 +46,7 @@ fn damage(result: Result<Log<RealEnv>, OpenError>) -> headwater_log::Damage {
     }
 }
 
-fn try_open(folder: &Path, hints: OpenHints) -> Result<Log<RealEnv>, OpenError> {
+fn try_open(folder: &Path, hints: OpenHints) -> Result<Log, OpenError> {
     Log::open(env(), folder, identity(), small(), hints).map(|(log, _)| log)
 }
 
@@ -119,7 +118,7 @@ fn a_truncated_sealed_segment_is_damage() {
     let whole = fs::read(&first).unwrap();
     fs::write(&first, &whole[..whole.len() - 10]).unwrap();
     assert_eq!(damage(try_open(folder.path(), unclean(300))).file, first);
-    let report = verify_partition(&headwater_env::real::RealDisk, folder.path(), unclean(300)).unwrap();
+    let report = verify_partition(&headwater_env::Disk::REAL, folder.path(), unclean(300)).unwrap();
     assert!(!report.has_no_errors());
 }
 
@@ -254,7 +253,7 @@ fn the_last_five_batches_of_a_producer_are_duplicates_after_a_restart() {
     for (segment_bytes, count) in [(4096, 30), (1 << 30, 20_000)] {
         let folder = tempfile::tempdir().unwrap();
         let config = LogConfig { segment_bytes, ..small() };
-        let append = |log: &Log<RealEnv>, number: i32| {
+        let append = |log: &Log, number: i32| {
             let batch = batch_of(1000, count.into(), Some((7, 0, number * count, false)));
             log.append_as_leader(batch, 0, Origin::Client, 0).unwrap()
         };

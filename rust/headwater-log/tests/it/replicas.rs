@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use headwater_env::real::{RealDisk, RealEnv};
+use headwater_env::{Disk, Env};
 use headwater_log::verify::{Severity, VerifyReport, compare_replicas};
 use headwater_log::{Log, LogDir, LogDirOptions, Origin};
 use tempfile::TempDir;
@@ -17,12 +17,12 @@ struct Nodes {
 
 impl Nodes {
     /// Creates a directory for each node, and calls `write` with the node's number and its log.
-    async fn write(count: i32, write: impl Fn(i32, &Log<RealEnv>)) -> Nodes {
+    async fn write(count: i32, write: impl Fn(i32, &Log)) -> Nodes {
         let root = tempfile::tempdir().unwrap();
         let mut directories = Vec::new();
         for node in 0..count {
             let path = root.path().join(format!("node-{node}"));
-            let directory = LogDir::open(RealEnv::new(), &path, LogDirOptions::new(node)).unwrap();
+            let directory = LogDir::open(Env::real(), &path, LogDirOptions::new(node)).unwrap();
             let log = directory.create_log(identity(), small()).unwrap();
             write(node, &log);
             log.flush().unwrap();
@@ -34,7 +34,7 @@ impl Nodes {
     }
 
     fn compare(&self) -> VerifyReport {
-        compare_replicas(&RealDisk, &self.directories).unwrap()
+        compare_replicas(&Disk::REAL, &self.directories).unwrap()
     }
 
     fn folder(&self, node: usize) -> PathBuf {
@@ -42,7 +42,7 @@ impl Nodes {
     }
 }
 
-fn append(log: &Log<RealEnv>, timestamps: std::ops::Range<i64>, epoch: i32) {
+fn append(log: &Log, timestamps: std::ops::Range<i64>, epoch: i32) {
     for timestamp in timestamps {
         log.append_as_leader(batch(timestamp, 10), epoch, Origin::Client, 0).unwrap();
     }

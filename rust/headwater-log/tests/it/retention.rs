@@ -4,7 +4,7 @@ use headwater_log::{CleanupPolicy, DeleteRecordsError, EpochStart, Isolation, Lo
 
 use crate::support::{batch, batch_of, open, outline, read_all, small};
 
-fn filled(folder: &std::path::Path, config: LogConfig) -> headwater_log::Log<headwater_env::real::RealEnv> {
+fn filled(folder: &std::path::Path, config: LogConfig) -> headwater_log::Log {
     let log = open(folder, config, OpenHints::default());
     for index in 0..40 {
         log.append_as_leader(batch(1_000_000 + 1000 * index, 10), 0, Origin::Client, 0).unwrap();

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use headwater_log::{Isolation, Log, LogConfig, LogIdentity, OpenHints};
 use headwater_record::control::EndTransactionMarker;
 use headwater_record::{BatchBuilder, Compression, RecordHeader, Uuid, batches};
@@ -19,11 +18,11 @@ pub(crate) fn small() -> LogConfig {
     LogConfig { segment_bytes: 4096, index_interval_bytes: 256, retention_ms: -1, ..LogConfig::default() }
 }
 
-pub(crate) fn env() -> RealEnv {
-    RealEnv::new()
+pub(crate) fn env() -> Env {
+    Env::real()
 }
 
-pub(crate) fn open(folder: &Path, config: LogConfig, hints: OpenHints) -> Log<RealEnv> {
+pub(crate) fn open(folder: &Path, config: LogConfig, hints: OpenHints) -> Log {
     Log::open(env(), folder, identity(), config, hints).expect("the log opens").0
 }
 
@@ -53,7 +52,7 @@ pub(crate) fn marker(commit: bool, timestamp: i64, producer_id: i64, epoch: i16)
 }
 
 /// Returns all bytes from offset `from` to the log end.
-pub(crate) fn read_all<E: Env>(log: &Log<E>, from: i64) -> Vec<u8> {
+pub(crate) fn read_all(log: &Log, from: i64) -> Vec<u8> {
     let (mut offset, mut all, mut bytes) = (from, Vec::new(), Vec::new());
     while offset < log.log_end() {
         let slice = log.read(offset, 1 << 20, true, Isolation::LogEnd).expect("readable");

@@ -7,9 +7,10 @@ mod pkcs12;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use headwater_env::Env;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
-use crate::host::Shared;
+use crate::files;
 use crate::settings::{Given, SettingsError};
 
 /// The content of a key store, a trust store or a PEM text.
@@ -58,11 +59,7 @@ pub(crate) struct Passwords<'a> {
 
 impl Store {
     /// Reads the file that a setting names, or the PEM certificates in that directory.
-    pub(crate) fn of_file(
-        host: &Shared,
-        path: &Given,
-        passwords: Passwords<'_>,
-    ) -> Result<Self, SettingsError> {
+    pub(crate) fn of_file(env: &Env, path: &Given, passwords: Passwords<'_>) -> Result<Self, SettingsError> {
         // The error below would show the key.
         if path.value.contains("-----BEGIN") {
             return Err(SettingsError(format!(
@@ -71,11 +68,11 @@ impl Store {
             )));
         }
         let failed = |why| SettingsError(format!("cannot use `{}` ({}): {why}", path.value, path.name));
-        match host.read(Path::new(&path.value)) {
+        match files::read(env, Path::new(&path.value)) {
             Ok(bytes) => Self::decode(&bytes, passwords).map_err(failed),
             Err(error) if error.kind() == ErrorKind::IsADirectory => {
-                let files =
-                    host.read_all(Path::new(&path.value)).map_err(|error| failed(error.to_string()))?;
+                let files = files::read_all(env, Path::new(&path.value))
+                    .map_err(|error| failed(error.to_string()))?;
                 let stores = files.iter().filter_map(|file| pem::decode(file, None).ok());
                 Ok(Self {
                     certificates: stores.flat_map(|store| store.certificates).collect(),

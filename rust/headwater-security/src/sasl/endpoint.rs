@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use headwater_env::Env;
 use serde_json::Value;
 
 use super::{LoginError, Token};
-use crate::host::Shared;
 use crate::http::{Origin, Response, Url, percent_encoded};
 use crate::settings::{Given, SettingsError, Unread};
 use crate::tls::Tls;
@@ -27,11 +27,7 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(super) fn for_tokens(
-        host: &Shared,
-        url: &Given,
-        settings: &mut Unread,
-    ) -> Result<Self, SettingsError> {
+    pub(super) fn for_tokens(env: &Env, url: &Given, settings: &mut Unread) -> Result<Self, SettingsError> {
         let is_encoded = settings.flag("sasl.oauthbearer.header.urlencode")?.unwrap_or(false);
         let mut credential = |key: &str, option| match settings.take_either(key, option)? {
             Some(given) => Ok(if is_encoded { percent_encoded(&given.value) } else { given.value }),
@@ -48,20 +44,16 @@ impl Endpoint {
             BASE64_STANDARD.encode(format!("{id}:{secret}")),
             body.len(),
         );
-        Self::new(host, ("POST", url, &rest), settings)
+        Self::new(env, ("POST", url, &rest), settings)
     }
 
-    pub(crate) fn for_document(
-        host: &Shared,
-        url: &Given,
-        settings: &mut Unread,
-    ) -> Result<Self, SettingsError> {
-        Self::new(host, ("GET", url, "\r\n"), settings)
+    pub(crate) fn for_document(env: &Env, url: &Given, settings: &mut Unread) -> Result<Self, SettingsError> {
+        Self::new(env, ("GET", url, "\r\n"), settings)
     }
 
     /// `rest` is the end of the request, after the usual headers.
     fn new(
-        host: &Shared,
+        env: &Env,
         (method, url, rest): (&str, &Given, &str),
         settings: &mut Unread,
     ) -> Result<Self, SettingsError> {
@@ -74,13 +66,13 @@ impl Endpoint {
              Connection: close\r\n{rest}",
             parts.path, parts.authority,
         );
-        let tls = parts.is_https.then(|| Tls::for_token_endpoint(host, settings)).transpose()?;
+        let tls = parts.is_https.then(|| Tls::for_token_endpoint(env, settings)).transpose()?;
         Ok(Self { origin: Origin::new(&parts, tls, RESPONSE_BYTES_MAX), request })
     }
 
     /// Returns the body of the response, or why there is none.
-    pub(crate) async fn document(&self, host: &Shared) -> Result<Vec<u8>, String> {
-        match tokio::time::timeout(TIMEOUT, self.origin.exchange(host, &self.request))
+    pub(crate) async fn document(&self, env: &Env) -> Result<Vec<u8>, String> {
+        match tokio::time::timeout(TIMEOUT, self.origin.exchange(env, &self.request))
             .await
             .unwrap_or_else(|elapsed| Err(elapsed.into()))
         {
@@ -90,12 +82,12 @@ impl Endpoint {
         }
     }
 
-    pub(super) async fn request(&self, host: &Shared) -> Result<Token, LoginError> {
+    pub(super) async fn request(&self, env: &Env) -> Result<Token, LoginError> {
         let about = |why| {
             format!("no token from the OAuth endpoint {}:{}: {why}", self.origin.host, self.origin.port)
         };
-        let asked_at_ms = host.wall_ms();
-        let outcome = tokio::time::timeout(TIMEOUT, self.origin.exchange(host, &self.request)).await;
+        let asked_at_ms = env.wall_ms();
+        let outcome = tokio::time::timeout(TIMEOUT, self.origin.exchange(env, &self.request)).await;
         match outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(response) if response.status == 429 || response.status >= 500 => {
                 Err(LoginError::Unavailable(about(format!("HTTP status {}", response.status))))

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use headwater_env::Env;
 use oauth::Tokens;
 pub use oauth::{Token, TokenCallback};
 
-use crate::host::{self, Shared};
 use crate::settings::{SettingsError, Unread};
 
 pub(crate) const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
@@ -31,7 +31,7 @@ pub enum LoginError {
 /// A mechanism with its credentials. Cheap to clone; clones share their OAuth token.
 #[derive(Clone)]
 pub struct Sasl {
-    host: Shared,
+    env: Env,
     mechanism: &'static str,
     credentials: Arc<Credentials>,
 }
@@ -42,18 +42,18 @@ enum Credentials {
 }
 
 impl Sasl {
-    pub(crate) fn read(host: &Shared, settings: &mut Unread) -> Result<Self, SettingsError> {
+    pub(crate) fn read(env: &Env, settings: &mut Unread) -> Result<Self, SettingsError> {
         let mechanism = settings.one_of("sasl.mechanism", &MECHANISMS)?.ok_or_else(|| {
             SettingsError(format!("SASL needs `sasl.mechanism`; set it to one of {}", MECHANISMS.join(", ")))
         })?;
         read_jaas(settings, mechanism)?;
         let credentials = match mechanism {
-            "OAUTHBEARER" => Credentials::Tokens(Box::new(Tokens::read(host, settings)?)),
+            "OAUTHBEARER" => Credentials::Tokens(Box::new(Tokens::read(env, settings)?)),
             "SCRAM-SHA-256" => read_password(settings, Some(scram::ScramMechanism::Sha256))?,
             "SCRAM-SHA-512" => read_password(settings, Some(scram::ScramMechanism::Sha512))?,
             _ => read_password(settings, None)?,
         };
-        Ok(Self { host: Arc::clone(host), mechanism, credentials: Arc::new(credentials) })
+        Ok(Self { env: env.clone(), mechanism, credentials: Arc::new(credentials) })
     }
 
     /// Returns the name of the mechanism, such as `SCRAM-SHA-512`.
@@ -80,14 +80,14 @@ impl Sasl {
             }
             Credentials::Password { username, password, scram: Some(hash) } => {
                 let mut nonce = [0; 24];
-                self.host.fill_random(&mut nonce);
+                self.env.fill_random(&mut nonce);
                 let (started, message) =
                     scram::Started::new(*hash, username, password, &BASE64_STANDARD.encode(nonce));
                 (State::ScramStarted(started), message)
             }
-            Credentials::Tokens(tokens) => (State::TokenSent, tokens.first_message(&self.host).await?),
+            Credentials::Tokens(tokens) => (State::TokenSent, tokens.first_message(&self.env).await?),
         };
-        Ok((Conversation { host: Arc::clone(&self.host), state }, message))
+        Ok((Conversation { env: self.env.clone(), state }, message))
     }
 }
 
@@ -133,7 +133,7 @@ fn read_password(
 
 /// One login in progress.
 pub struct Conversation {
-    host: Shared,
+    env: Env,
     state: State,
 }
 
@@ -155,7 +155,7 @@ impl Conversation {
             State::Plain => return Ok(None),
             State::ScramStarted(started) => {
                 let challenge = answer.to_vec();
-                let proving = host::blocking(&self.host, move || started.prove(&challenge));
+                let proving = self.env.blocking(move || started.prove(&challenge));
                 let (proved, message) = proving.await.map_err(LoginError::Failed)?;
                 (State::ScramProved(Box::new(proved)), message)
             }
@@ -169,6 +169,6 @@ impl Conversation {
                 return Err(LoginError::Failed(format!("it rejected the token: {why}")));
             }
         };
-        Ok(Some((Self { host: self.host, state }, message)))
+        Ok(Some((Self { env: self.env, state }, message)))
     }
 }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use headwater_env::Env;
 use tokio::sync::Mutex;
 
 use super::LoginError;
 use super::endpoint::Endpoint;
-use crate::host::{self, Shared};
+use crate::files;
 use crate::settings::{SettingsError, Unread};
 
 /// A token is replaced after this part of its lifetime: Kafka's `sasl.login.refresh.window.factor`.
@@ -91,7 +92,7 @@ impl Cache {
 }
 
 impl Tokens {
-    pub(super) fn read(host: &Shared, settings: &mut Unread) -> Result<Self, SettingsError> {
+    pub(super) fn read(env: &Env, settings: &mut Unread) -> Result<Self, SettingsError> {
         settings.one_of("sasl.oauthbearer.method", &["default", "oidc"])?;
         let source = match (settings.take_callback(), settings.take("sasl.oauthbearer.token.endpoint.url")) {
             (Some(callback), Some(url)) => {
@@ -105,10 +106,10 @@ impl Tokens {
                 check_handler(settings)?;
                 match url {
                     Some(url) if let Some(path) = path_of(&url.value) => {
-                        Source::Callback(from_file(host, path))
+                        Source::Callback(from_file(env, path))
                     }
-                    Some(url) => Source::Endpoint(Box::new(Endpoint::for_tokens(host, &url, settings)?)),
-                    None => Source::Callback(unsecured(host, settings)?),
+                    Some(url) => Source::Endpoint(Box::new(Endpoint::for_tokens(env, &url, settings)?)),
+                    None => Source::Callback(unsecured(env, settings)?),
                 }
             }
         };
@@ -125,8 +126,8 @@ impl Tokens {
         Ok(Self { source, extensions, cache: Arc::default() })
     }
 
-    pub(super) async fn first_message(&self, host: &Shared) -> Result<Vec<u8>, LoginError> {
-        let token = self.current(host).await?;
+    pub(super) async fn first_message(&self, env: &Env) -> Result<Vec<u8>, LoginError> {
+        let token = self.current(env).await?;
         if token.value.is_empty() || !token.value.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(LoginError::Failed(
                 "the OAuth token is empty, or has spaces or special characters".into(),
@@ -139,23 +140,22 @@ impl Tokens {
         Ok(format!("n,,\x01auth=Bearer {}\x01{extensions}\x01", token.value).into_bytes())
     }
 
-    async fn current(&self, host: &Shared) -> Result<Token, LoginError> {
+    async fn current(&self, env: &Env) -> Result<Token, LoginError> {
         let mut cache = Arc::clone(&self.cache).lock_owned().await;
         if let Some((token, refresh_at_ms)) = &cache.0
             && token.expires_at_ms.is_some()
-            && host.wall_ms() < *refresh_at_ms
+            && env.wall_ms() < *refresh_at_ms
         {
             return Ok(token.clone());
         }
         match &self.source {
-            Source::Endpoint(endpoint) => cache.update(endpoint.request(host).await, host.wall_ms()),
+            Source::Endpoint(endpoint) => cache.update(endpoint.request(env).await, env.wall_ms()),
             Source::Callback(callback) => {
                 // The thread keeps the lock if the login times out, so a callback that hangs occupies only one thread.
-                let (callback, clock) = (callback.clone(), Arc::clone(host));
+                let (callback, clock) = (callback.clone(), env.clone());
                 let failed =
                     move |why| LoginError::Failed(format!("no token from `{}`: {why}", callback.name));
-                host::blocking(host, move || cache.update((callback.call)().map_err(failed), clock.wall_ms()))
-                    .await
+                env.blocking(move || cache.update((callback.call)().map_err(failed), clock.wall_ms())).await
             }
         }
     }
@@ -193,16 +193,17 @@ pub(crate) fn path_of(url: &str) -> Option<PathBuf> {
 }
 
 /// Reads the token from a file at each login, so that another program can replace it.
-fn from_file(host: &Shared, path: PathBuf) -> TokenCallback {
-    let host = Arc::clone(host);
+fn from_file(env: &Env, path: PathBuf) -> TokenCallback {
+    let env = env.clone();
     TokenCallback::new("sasl.oauthbearer.token.endpoint.url", move || {
-        let bytes = host.read(&path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;
+        let bytes =
+            files::read(&env, &path).map_err(|error| format!("cannot read `{}`: {error}", path.display()))?;
         Ok(Token { value: String::from_utf8_lossy(&bytes).trim().to_owned(), ..Token::default() })
     })
 }
 
 /// Creates the unsigned tokens that Kafka uses for development if nothing else is configured.
-fn unsecured(host: &Shared, settings: &mut Unread) -> Result<TokenCallback, SettingsError> {
+fn unsecured(env: &Env, settings: &mut Unread) -> Result<TokenCallback, SettingsError> {
     let claims = settings.take_all("jaas.unsecuredLoginStringClaim_");
     if claims.is_empty() {
         return Err(SettingsError(
@@ -214,9 +215,9 @@ fn unsecured(host: &Shared, settings: &mut Unread) -> Result<TokenCallback, Sett
         Some(given) => given.value.parse::<u32>().map_err(|_| given.expects("a number of seconds"))?.into(),
         None => UNSECURED_LIFETIME_SECONDS,
     };
-    let host = Arc::clone(host);
+    let env = env.clone();
     Ok(TokenCallback::new("sasl.jaas.config", move || {
-        let now = host.wall_ms() / 1000;
+        let now = env.wall_ms() / 1000;
         let mut claims = serde_json::Value::from_iter(claims.iter().cloned());
         (claims["iat"], claims["exp"]) = (now.into(), (now + lifetime_seconds).into());
         let [header, claims] =
@@ -230,7 +231,7 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Duration;
 
-    use headwater_env::{Env, sim};
+    use headwater_env::sim;
 
     use super::*;
     use crate::SecuritySettings;
@@ -238,12 +239,12 @@ mod tests {
     #[test]
     fn a_token_is_replaced_before_it_expires_and_outlasts_a_failure() {
         sim::run(1, |env| async move {
-            let (host, calls) = (host::of(&env), AtomicU32::new(0));
+            let (clock, calls) = (env.clone(), AtomicU32::new(0));
             let callback =
                 TokenCallback::new("callback", move || match calls.fetch_add(1, Ordering::Relaxed) {
                     call @ 0..2 => Ok(Token {
                         value: format!("t{call}"),
-                        expires_at_ms: Some(env.wall_ms() + 100_000),
+                        expires_at_ms: Some(clock.wall_ms() + 100_000),
                         extensions: [("b".into(), "2".into())].into(),
                     }),
                     _ => Err("down".into()),
@@ -251,12 +252,12 @@ mod tests {
             let mut settings = SecuritySettings::default();
             settings.set("sasl.oauthbearer.extensions", "a=1");
             settings.token_callback = Some(callback);
-            let tokens = Tokens::read(&host, &mut Unread::new(&settings)).unwrap();
+            let tokens = Tokens::read(&env, &mut Unread::new(&settings)).unwrap();
             for (pause, expected) in [(0, Some(0)), (79, Some(0)), (2, Some(1)), (90, Some(1)), (11, None)] {
                 tokio::time::sleep(Duration::from_secs(pause)).await;
                 let expected =
                     expected.map(|call| format!("n,,\x01auth=Bearer t{call}\x01a=1\x01b=2\x01\x01"));
-                assert_eq!(tokens.first_message(&host).await.ok(), expected.map(String::into_bytes));
+                assert_eq!(tokens.first_message(&env).await.ok(), expected.map(String::into_bytes));
             }
         });
     }

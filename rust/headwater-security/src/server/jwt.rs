@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use headwater_env::Env;
 use headwater_env::sync::Mutex;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::ListenerSettings;
-use crate::host::{self, Shared};
+use crate::files;
 use crate::sasl::endpoint::Endpoint;
 use crate::sasl::oauth::path_of;
 use crate::settings::{SettingsError, Unread};
@@ -59,7 +60,7 @@ pub(crate) struct Expected {
 }
 
 impl Validator {
-    pub(super) fn read(host: &Shared, listener: &ListenerSettings) -> Result<Self, SettingsError> {
+    pub(super) fn read(env: &Env, listener: &ListenerSettings) -> Result<Self, SettingsError> {
         let get = |key: &str| listener.get_for("oauthbearer", &format!("sasl.oauthbearer.{key}"));
         let text = |key| get(key).map(|given| given.value);
         let number = |key| text(key).and_then(|value| value.parse::<i64>().ok()).unwrap_or_default();
@@ -70,8 +71,9 @@ impl Validator {
         })?;
         let source = match path_of(&url.value) {
             Some(path) => {
-                let keys =
-                    host.read(&path).map_err(|error| error.to_string()).and_then(|bytes| parse_keys(&bytes));
+                let keys = files::read(env, &path)
+                    .map_err(|error| error.to_string())
+                    .and_then(|bytes| parse_keys(&bytes));
                 keys.map_err(|why| {
                     SettingsError(format!("cannot use `{}` ({}): {why}", url.value, url.name))
                 })?;
@@ -85,7 +87,7 @@ impl Validator {
                     .into_iter()
                     .for_each(|given| settings.put("sasl.jaas.config", given));
                 crate::sasl::read_jaas(&mut settings, "OAUTHBEARER")?;
-                Source::Endpoint(Box::new(Endpoint::for_document(host, &url, &mut settings)?))
+                Source::Endpoint(Box::new(Endpoint::for_document(env, &url, &mut settings)?))
             }
         };
         let expected = Expected {
@@ -113,46 +115,46 @@ impl Validator {
     /// keys cannot be read.
     pub(super) async fn validate(
         &self,
-        host: &Shared,
+        env: &Env,
         token: &str,
     ) -> Result<Result<(String, i64), String>, String> {
         let Some(token) = Jwt::parse(token) else { return Ok(Err("the token is not a JWT".into())) };
         let (keys, read_at_ms) = self.keys.lock().clone();
-        let is_old = host.wall_ms().saturating_sub(read_at_ms) >= self.refresh_ms;
+        let is_old = env.wall_ms().saturating_sub(read_at_ms) >= self.refresh_ms;
         if !keys.iter().any(|key| token.names(key)) {
             // The key may be new, so only a request that starts from now on can show that there is none.
             let earlier = self.requests.load(Ordering::Relaxed);
             let mut last = self.last_request.lock().await;
             if self.requests.load(Ordering::Relaxed) == earlier {
-                tokio::time::sleep(last.pause(host)).await;
-                self.refresh(host, &mut last).await;
+                tokio::time::sleep(last.pause(env)).await;
+                self.refresh(env, &mut last).await;
             }
             last.error.clone().map_or(Ok(()), Err)?;
         } else if is_old
             && let Ok(mut last) = self.last_request.try_lock()
-            && last.pause(host).is_zero()
+            && last.pause(env).is_zero()
         {
             // If the issuer is down, the known keys stay valid.
-            self.refresh(host, &mut last).await;
+            self.refresh(env, &mut last).await;
         }
         let keys = Arc::clone(&self.keys.lock().0);
-        Ok(token.check(&keys, &self.expected, host.wall_ms()))
+        Ok(token.check(&keys, &self.expected, env.wall_ms()))
     }
 
     /// Reads the keys, and records the outcome in `last`.
-    async fn refresh(&self, host: &Shared, last: &mut Request) {
+    async fn refresh(&self, env: &Env, last: &mut Request) {
         self.requests.fetch_add(1, Ordering::Relaxed);
-        *last = Request { ended_at_ms: host.wall_ms(), error: Some("the request was cancelled".into()) };
+        *last = Request { ended_at_ms: env.wall_ms(), error: Some("the request was cancelled".into()) };
         let document = match &self.source {
-            Source::Endpoint(endpoint) => endpoint.document(host).await,
+            Source::Endpoint(endpoint) => endpoint.document(env).await,
             Source::File(path) => {
-                let (disk, path) = (Arc::clone(host), path.clone());
-                host::blocking(host, move || disk.read(&path).map_err(|error| error.to_string())).await
+                let (disk, path) = (env.clone(), path.clone());
+                env.blocking(move || files::read(&disk, &path).map_err(|error| error.to_string())).await
             }
         };
         let error = match document.and_then(|bytes| parse_keys(&bytes)) {
             Ok(keys) => {
-                *self.keys.lock() = (keys, host.wall_ms());
+                *self.keys.lock() = (keys, env.wall_ms());
                 None
             }
             Err(why) => {
@@ -161,14 +163,14 @@ impl Validator {
                 Some(error)
             }
         };
-        *last = Request { ended_at_ms: host.wall_ms(), error };
+        *last = Request { ended_at_ms: env.wall_ms(), error };
     }
 }
 
 impl Request {
     /// Returns how long the next request must wait.
-    fn pause(&self, host: &Shared) -> Duration {
-        let age_ms = host.wall_ms().abs_diff(self.ended_at_ms);
+    fn pause(&self, env: &Env) -> Duration {
+        let age_ms = env.wall_ms().abs_diff(self.ended_at_ms);
         REQUEST_INTERVAL.saturating_sub(Duration::from_millis(age_ms))
     }
 }
@@ -295,7 +297,7 @@ impl<'a> Jwt<'a> {
 mod tests {
     use std::path::Path;
 
-    use headwater_env::{Env, crashsafe, sim};
+    use headwater_env::{crashsafe, sim};
     use ring::signature::{Ed25519KeyPair, KeyPair};
     use serde_json::json;
 
@@ -361,9 +363,8 @@ mod tests {
             write(&[key(1)]);
             let values = [("jwks.endpoint.url", "file:///keys"), ("jwks.endpoint.refresh.ms", "60000")];
             let values = values.map(|(key, value)| (format!("sasl.oauthbearer.{key}"), value.to_owned()));
-            let (host, settings) =
-                (host::of(&env), ListenerSettings::new("a", SecurityProtocol::SaslSsl, values.into()));
-            let validator = Validator::read(&host, &settings).unwrap();
+            let settings = ListenerSettings::new("a", SecurityProtocol::SaslSsl, values.into());
+            let validator = Validator::read(&env, &settings).unwrap();
             let claims = json!({"sub": "alice", "exp": env.wall_ms() / 1000 + 1000});
             for (keys, pause, id, expected) in [
                 (vec![1], 0, 1, true),
@@ -375,15 +376,15 @@ mod tests {
                 tokio::time::sleep(Duration::from_secs(pause)).await;
                 let token = token(id, &json!({"alg": "EdDSA", "kid": id.to_string()}), &claims);
                 assert_eq!(
-                    validator.validate(&host, &token).await.unwrap().is_ok(),
+                    validator.validate(&env, &token).await.unwrap().is_ok(),
                     expected,
                     "after {pause} s"
                 );
             }
             crashsafe::remove_file_durably(env.disk(), Path::new("/keys")).unwrap();
             let signed_with = |id: u8| token(id, &json!({"alg": "EdDSA", "kid": id.to_string()}), &claims);
-            assert!(validator.validate(&host, &signed_with(3)).await.is_err(), "the client should retry");
-            assert!(validator.validate(&host, &signed_with(2)).await.unwrap().is_ok());
+            assert!(validator.validate(&env, &signed_with(3)).await.is_err(), "the client should retry");
+            assert!(validator.validate(&env, &signed_with(2)).await.unwrap().is_ok());
         });
     }
 }

@@ -12,8 +12,9 @@ use std::path::Path;
 use headwater_env::Env;
 use ring::digest::{Context, SHA256};
 
+use crate::files;
 use crate::settings::{Given, SettingsError, Unread};
-use crate::{ClientSecurity, SecuritySettings, ServerSasl, ServerTls, host};
+use crate::{ClientSecurity, SecuritySettings, ServerSasl, ServerTls};
 
 /// The settings that both ends of a connection between nodes use.
 const SHARED_TLS_KEYS: [&str; 14] = [
@@ -93,8 +94,8 @@ impl ListenerSettings {
     ///
     /// # Errors
     /// If a setting is missing or invalid, a file is unusable, or the certificate has expired.
-    pub fn load_tls<E: Env>(&self, env: &E) -> Result<Option<ServerTls>, SettingsError> {
-        self.protocol.has_tls().then(|| ServerTls::read(&host::of(env), self)).transpose()
+    pub fn load_tls(&self, env: &Env) -> Result<Option<ServerTls>, SettingsError> {
+        self.protocol.has_tls().then(|| ServerTls::read(env, self)).transpose()
     }
 
     /// Reads the mechanisms of the listener; `None` if it has no SASL. Blocks for some milliseconds.
@@ -103,19 +104,15 @@ impl ListenerSettings {
     ///
     /// # Errors
     /// If a setting is missing or invalid.
-    pub fn load_sasl<E: Env>(
-        &self,
-        env: &E,
-        is_between_nodes: bool,
-    ) -> Result<Option<ServerSasl>, SettingsError> {
-        self.protocol.has_sasl().then(|| ServerSasl::read(&host::of(env), self, is_between_nodes)).transpose()
+    pub fn load_sasl(&self, env: &Env, is_between_nodes: bool) -> Result<Option<ServerSasl>, SettingsError> {
+        self.protocol.has_sasl().then(|| ServerSasl::read(env, self, is_between_nodes)).transpose()
     }
 
     /// Reads how this node connects to the same listener of other nodes. Blocks for some milliseconds.
     ///
     /// # Errors
     /// If the node has no credentials for that.
-    pub fn load_client<E: Env>(&self, env: &E) -> Result<ClientSecurity, SettingsError> {
+    pub fn load_client(&self, env: &Env) -> Result<ClientSecurity, SettingsError> {
         let mut settings = self.tls_settings();
         let named = |name: &str, value: &str| Given { name: name.to_owned(), value: value.to_owned() };
         settings.put("security.protocol", named("security.inter.broker.protocol", self.protocol.name()));
@@ -141,7 +138,7 @@ impl ListenerSettings {
                 self.get_for(&mechanism, key).into_iter().for_each(|given| settings.put(key, given));
             }
         }
-        ClientSecurity::read(&host::of(env), settings)
+        ClientSecurity::read(env, settings)
     }
 
     /// Returns what the listener requires of its connections.
@@ -177,13 +174,14 @@ impl ListenerSettings {
     }
 
     /// Returns a value that changes whenever the key store or the trust store does. Reads them.
-    pub fn fingerprint<E: Env>(&self, env: &E) -> Vec<u8> {
-        let (host, mut hash) = (host::of(env), Context::new(&SHA256));
+    pub fn fingerprint(&self, env: &Env) -> Vec<u8> {
+        let mut hash = Context::new(&SHA256);
         for file in
             ["ssl.keystore.location", "ssl.truststore.location"].iter().filter_map(|key| self.get(key))
         {
             let path = Path::new(&file.value);
-            let content = host.read(path).or_else(|_| host.read_all(path).map(|files| files.concat()));
+            let content =
+                files::read(env, path).or_else(|_| files::read_all(env, path).map(|files| files.concat()));
             hash.update(&content.unwrap_or_default());
         }
         hash.finish().as_ref().to_vec()

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::Env;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
@@ -17,7 +18,6 @@ use tokio::sync::Semaphore;
 use super::ListenerSettings;
 use super::jwt::Validator;
 use super::scram::{self, Challenged, First, SALT_BYTES};
-use crate::host::{self, Shared};
 use crate::sasl::{MECHANISMS, jaas};
 use crate::settings::SettingsError;
 use crate::{ScramCredential, ScramMechanism};
@@ -36,7 +36,7 @@ const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 pub struct ServerSasl(Arc<Mechanisms>);
 
 struct Mechanisms {
-    host: Shared,
+    env: Env,
     names: Vec<&'static str>,
     session_max: BTreeMap<&'static str, Duration>,
     /// The passwords for PLAIN in the settings, by user.
@@ -129,18 +129,18 @@ fn jaas_options(
 
 impl ServerSasl {
     pub(super) fn read(
-        host: &Shared,
+        env: &Env,
         listener: &ListenerSettings,
         is_between_nodes: bool,
     ) -> Result<Self, SettingsError> {
         let mut read = Mechanisms {
-            host: Arc::clone(host),
+            env: env.clone(),
             names: mechanisms(listener)?,
             session_max: BTreeMap::new(),
             passwords: BTreeMap::new(),
             node_users: Vec::new(),
             tokens: None,
-            decoy_secret: random(host),
+            decoy_secret: random(env),
             derivations: Arc::new(Semaphore::new(DERIVATIONS_MAX)),
         };
         for name in read.names.clone() {
@@ -157,10 +157,7 @@ impl ServerSasl {
                         .zip(options.remove("password"))
                         .filter(|_| is_between_nodes);
                     read.node_users.extend(login.map(|(user, password)| {
-                        (
-                            user,
-                            ScramCredential::of_password(mechanism, &password, &random::<SALT_BYTES>(host)),
-                        )
+                        (user, ScramCredential::of_password(mechanism, &password, &random::<SALT_BYTES>(env)))
                     }));
                 }
                 None if name == "PLAIN" => {
@@ -169,7 +166,7 @@ impl ServerSasl {
                     };
                     read.passwords = options.into_iter().filter_map(user).collect();
                 }
-                None => read.tokens = Some(Validator::read(host, listener)?),
+                None => read.tokens = Some(Validator::read(env, listener)?),
             }
         }
         Ok(Self(Arc::new(read)))
@@ -231,7 +228,7 @@ impl Exchange {
                     };
                 let decoy = ScramCredential::decoy(mechanism, &sasl.decoy_secret, &first.user);
                 let (challenged, challenge) =
-                    first.challenge(credential.unwrap_or(decoy), &random::<24>(&sasl.host));
+                    first.challenge(credential.unwrap_or(decoy), &random::<24>(&sasl.env));
                 (State::ScramChallenged(Box::new(challenged)), challenge)
             }
             State::ScramChallenged(challenged) => {
@@ -241,7 +238,7 @@ impl Exchange {
                 let (Some((acts_as, token)), Some(tokens)) = (parse_bearer(message), &sasl.tokens) else {
                     return rejected("", "malformed OAUTHBEARER message");
                 };
-                match tokens.validate(&sasl.host, token).await {
+                match tokens.validate(&sasl.env, token).await {
                     Ok(Ok((user, expires_at_ms))) => {
                         let accepted = || Step::Accepted {
                             user: user.clone(),
@@ -275,7 +272,7 @@ impl Mechanisms {
             let decoy = ScramCredential::decoy(ScramMechanism::Sha256, &self.decoy_secret, user);
             let credential = users(user.to_owned()).await.into_iter().next().unwrap_or(decoy);
             let (turn, password) = (Arc::clone(&self.derivations).acquire_owned().await, password.to_owned());
-            host::blocking(&self.host, move || turn.is_ok() && credential.accepts(password.as_bytes())).await
+            self.env.blocking(move || turn.is_ok() && credential.accepts(password.as_bytes())).await
         } else {
             // Hashed, so that the comparison does not depend on the lengths. No password is empty.
             let expected = self.passwords.get(user).map_or("", String::as_str);
@@ -323,8 +320,8 @@ fn rejected(user: &str, reason: &str) -> Step {
     Step::Rejected { user: user.to_owned(), reason: reason.to_owned() }
 }
 
-fn random<const LENGTH: usize>(host: &Shared) -> [u8; LENGTH] {
+fn random<const LENGTH: usize>(env: &Env) -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
-    host.fill_random(&mut bytes);
+    env.fill_random(&mut bytes);
     bytes
 }

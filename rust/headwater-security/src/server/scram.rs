@@ -60,7 +60,7 @@ impl ScramCredential {
     }
 
     /// Creates one credential for each mechanism, with random salts. Blocks for some milliseconds.
-    pub fn for_all_mechanisms(env: &impl Env, password: &str) -> Vec<Self> {
+    pub fn for_all_mechanisms(env: &Env, password: &str) -> Vec<Self> {
         let create = |mechanism| {
             let mut salt = [0; SALT_BYTES];
             env.fill_random(&mut salt);

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headwater_env::Env;
 use headwater_env::net::TcpStream;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -20,7 +21,6 @@ use x509_parser::x509::X509Version;
 
 use super::ListenerSettings;
 use super::principal::{MappingRules, distinguished_name};
-use crate::host::Shared;
 use crate::settings::SettingsError;
 use crate::tls::identity::Identities;
 use crate::tls::{self, Clock, trust};
@@ -56,11 +56,11 @@ pub struct Expiry {
 }
 
 impl ServerTls {
-    pub(super) fn read(host: &Shared, listener: &ListenerSettings) -> Result<Self, SettingsError> {
+    pub(super) fn read(env: &Env, listener: &ListenerSettings) -> Result<Self, SettingsError> {
         let (mut settings, mut provider) = (listener.tls_settings(), tls::provider());
         tls::select_cipher_suites(&mut provider.cipher_suites, &mut settings)?;
         let (versions, provider) = (tls::versions(&mut settings)?, Arc::new(provider));
-        let identities = Identities::read(host, &mut settings, &provider)?;
+        let identities = Identities::read(env, &mut settings, &provider)?;
         let expiry = first_expiry(identities.certificates()).ok_or_else(|| {
             SettingsError(
                 "TLS needs a certificate; set `ssl.keystore.location`, or run `headwater secure init`".into(),
@@ -71,7 +71,7 @@ impl ServerTls {
             None => WebPkiClientVerifier::no_client_auth(),
             Some(given) => {
                 // Java would use the system's CAs, and accept the certificate of any website.
-                let (store, _) = trust::read_store(host, &mut settings)?.ok_or_else(|| {
+                let (store, _) = trust::read_store(env, &mut settings)?.ok_or_else(|| {
                     SettingsError(format!(
                         "`{}` needs the CA of the clients; set `ssl.truststore.location`",
                         given.name
@@ -87,7 +87,7 @@ impl ServerTls {
                 Arc::new(Clients { chains, certificates: store.certificates, requires_certificate })
             }
         };
-        let mut config = ServerConfig::builder_with_details(provider, Arc::new(Clock(Arc::clone(host))))
+        let mut config = ServerConfig::builder_with_details(provider, Arc::new(Clock(env.clone())))
             .with_protocol_versions(&versions)
             .map_err(|_| tls::no_cipher_suite())?
             .with_client_cert_verifier(verifier)

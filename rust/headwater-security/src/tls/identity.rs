@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use headwater_env::Env;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
@@ -11,7 +12,6 @@ use rustls::sign::CertifiedKey;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 
-use crate::host::Shared;
 use crate::keys::{Password, Passwords, Store};
 use crate::settings::{SettingsError, Unread, at_most_one};
 
@@ -28,7 +28,7 @@ struct Identity {
 
 impl Identities {
     pub(crate) fn read(
-        host: &Shared,
+        env: &Env,
         settings: &mut Unread,
         provider: &CryptoProvider,
     ) -> Result<Self, SettingsError> {
@@ -51,14 +51,14 @@ impl Identities {
         for source in sources.iter().flatten() {
             let is_file = source.name.ends_with("location") || source.name.ends_with("file");
             let store = if is_file {
-                Store::of_file(host, source, passwords)
+                Store::of_file(env, source, passwords)
             } else {
                 Store::of_text(source, passwords)
             }?;
             all.keys.extend(store.keys);
             all.certificates.extend(store.certificates);
         }
-        Self::of(all, provider, host.wall_ms() / 1000)
+        Self::of(all, provider, env.wall_ms() / 1000)
             .map_err(|why| SettingsError(format!("no usable certificate in {}: {why}", names.join(" and "))))
     }
 

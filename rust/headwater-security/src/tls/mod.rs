@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use headwater_env::Env;
 use headwater_env::net::TcpStream;
 use identity::Identities;
 use rustls::client::Resumption;
@@ -18,7 +19,6 @@ use rustls::{AlertDescription, ClientConfig, Error, SupportedCipherSuite, Suppor
 use tokio_rustls::TlsConnector;
 use trust::Trust;
 
-use crate::host::Shared;
 use crate::settings::{SettingsError, Unread};
 
 /// An encrypted connection. Flush it after writing.
@@ -33,32 +33,32 @@ pub struct Tls {
 }
 
 impl Tls {
-    pub(crate) fn for_brokers(host: &Shared, settings: &mut Unread) -> Result<Self, SettingsError> {
+    pub(crate) fn for_brokers(env: &Env, settings: &mut Unread) -> Result<Self, SettingsError> {
         let mut provider = provider();
         select_cipher_suites(&mut provider.cipher_suites, settings)?;
         let versions = versions(settings)?;
         let provider = Arc::new(provider);
-        let identities = Identities::read(host, settings, &provider)?;
-        let trust = Trust::in_brokers(host, settings, &provider)?;
-        Self::new(host, provider, &versions, trust, identities)
+        let identities = Identities::read(env, settings, &provider)?;
+        let trust = Trust::in_brokers(env, settings, &provider)?;
+        Self::new(env, provider, &versions, trust, identities)
     }
 
     /// The settings for brokers do not apply here, as in Kafka's clients.
-    pub(crate) fn for_token_endpoint(host: &Shared, settings: &mut Unread) -> Result<Self, SettingsError> {
+    pub(crate) fn for_token_endpoint(env: &Env, settings: &mut Unread) -> Result<Self, SettingsError> {
         let provider = Arc::new(provider());
-        let trust = Trust::in_token_endpoint(host, settings, &provider)?;
-        Self::new(host, provider, rustls::ALL_VERSIONS, trust, Identities::default())
+        let trust = Trust::in_token_endpoint(env, settings, &provider)?;
+        Self::new(env, provider, rustls::ALL_VERSIONS, trust, Identities::default())
     }
 
     fn new(
-        host: &Shared,
+        env: &Env,
         provider: Arc<CryptoProvider>,
         versions: &[&'static SupportedProtocolVersion],
         trust: Trust,
         identities: Identities,
     ) -> Result<Self, SettingsError> {
         let (trust, has_identity) = (Arc::new(trust), !identities.is_empty());
-        let mut config = ClientConfig::builder_with_details(provider, Arc::new(Clock(Arc::clone(host))))
+        let mut config = ClientConfig::builder_with_details(provider, Arc::new(Clock(env.clone())))
             .with_protocol_versions(versions)
             .map_err(|_| no_cipher_suite())?
             .dangerous()
@@ -165,7 +165,7 @@ fn is_listed(list: &str, name: &str) -> bool {
     list.split(',').any(|item| item.trim().eq_ignore_ascii_case(name))
 }
 
-pub(crate) struct Clock(pub(crate) Shared);
+pub(crate) struct Clock(pub(crate) Env);
 
 impl TimeProvider for Clock {
     fn current_time(&self) -> Option<UnixTime> {

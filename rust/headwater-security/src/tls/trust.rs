@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use headwater_env::Env;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -12,7 +13,6 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::X509Version;
 
-use crate::host::Shared;
 use crate::keys::{Password, Passwords, Store};
 use crate::settings::{Given, SettingsError, Unread, at_most_one};
 
@@ -34,7 +34,7 @@ struct Unsuitable(String);
 
 impl Trust {
     pub(super) fn in_brokers(
-        host: &Shared,
+        env: &Env,
         settings: &mut Unread,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, SettingsError> {
@@ -58,11 +58,11 @@ impl Trust {
                 unknown_issuer,
             });
         }
-        let (store, source) = read_store(host, settings)?.unzip();
+        let (store, source) = read_store(env, settings)?.unzip();
         let mut store = store.unwrap_or_else(system_store);
         if let Some(path) = settings.take("ssl.crl.location") {
             let passwords = Passwords { store: Password::new("ssl.truststore.password", None), key: None };
-            store.revocations = Store::of_file(host, &path, passwords)?.revocations;
+            store.revocations = Store::of_file(env, &path, passwords)?.revocations;
             if store.revocations.is_empty() {
                 return Err(path.expects("a PEM file with a certificate revocation list"));
             }
@@ -71,7 +71,7 @@ impl Trust {
     }
 
     pub(super) fn in_token_endpoint(
-        host: &Shared,
+        env: &Env,
         settings: &mut Unread,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, SettingsError> {
@@ -80,7 +80,7 @@ impl Trust {
         let password = settings.take("jaas.ssl.truststore.password");
         let password = Password::new("sasl.jaas.config: ssl.truststore.password", password.as_ref());
         let store = match &file {
-            Some(path) => Store::of_file(host, path, Passwords { store: password, key: None })?,
+            Some(path) => Store::of_file(env, path, Passwords { store: password, key: None })?,
             None => system_store(),
         };
         Self::new(store, file.as_ref(), "https.ca.location", provider)
@@ -154,10 +154,7 @@ impl Trust {
 }
 
 /// Reads the trust store, and returns it with its setting; `None` if none is set.
-pub(crate) fn read_store(
-    host: &Shared,
-    settings: &mut Unread,
-) -> Result<Option<(Store, Given)>, SettingsError> {
+pub(crate) fn read_store(env: &Env, settings: &mut Unread) -> Result<Option<(Store, Given)>, SettingsError> {
     settings.one_of("ssl.truststore.type", &["JKS", "PKCS12", "PEM"])?;
     // `probe` is librdkafka's name for the system's certificates.
     let file = settings.take("ssl.truststore.location").filter(|path| path.value != "probe");
@@ -169,7 +166,7 @@ pub(crate) fn read_store(
         return Ok(None);
     };
     let store =
-        if is_file { Store::of_file(host, &source, passwords) } else { Store::of_text(&source, passwords) }?;
+        if is_file { Store::of_file(env, &source, passwords) } else { Store::of_text(&source, passwords) }?;
     Ok(Some((store, source)))
 }
 

@@ -156,7 +156,7 @@ impl Definition {
     ///
     /// # Errors
     /// The message for the user.
-    pub fn read(disk: &impl Disk, format: Format, given: &str) -> Result<Option<Definition>, String> {
+    pub fn read(disk: &Disk, format: Format, given: &str) -> Result<Option<Definition>, String> {
         let is_name = |name: &str| name.chars().all(|char| char.is_alphanumeric() || "._".contains(char));
         let named = given.rsplit_once('#').filter(|(_, name)| is_name(name));
         let source = named.map_or(given, |(source, _)| source).trim();
@@ -194,19 +194,13 @@ fn message(schema: &Schema, name: &str) -> Option<MessageDescriptor> {
     pool.get_message_by_name(name).or_else(|| pool.get_message_by_name(&format!("{package}.{name}")))
 }
 
-fn read_text(disk: &impl Disk, path: &Path) -> std::io::Result<String> {
+fn read_text(disk: &Disk, path: &Path) -> std::io::Result<String> {
     let bytes = crashsafe::read_file(disk, path, FILE_BYTES_MAX)?;
     String::from_utf8(bytes).map_err(std::io::Error::other)
 }
 
 /// Adds the files that `text` imports from the directory of `root` or one above it. The parser reports missing ones.
-fn add_imports(
-    disk: &impl Disk,
-    root: &Path,
-    text: &str,
-    seen: &mut HashSet<String>,
-    imports: &mut Vec<Import>,
-) {
+fn add_imports(disk: &Disk, root: &Path, text: &str, seen: &mut HashSet<String>, imports: &mut Vec<Import>) {
     let statements = text.split([';', '\n']).filter(|statement| statement.trim_start().starts_with("import"));
     for name in statements.filter_map(|statement| statement.split(['"', '\'']).nth(1)) {
         if seen.insert(name.to_owned())

@@ -27,7 +27,7 @@ use headwater_protocol::messages::produce::{
 use headwater_protocol::{ErrorCode, frame};
 use headwater_record::{BatchBuilder, Compression};
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 

@@ -25,8 +25,9 @@ fn identity() -> LogIdentity {
 }
 
 /// Opens the partition on this machine's disk; creates it if it does not exist.
-async fn partition(env: &SimEnv) -> (LogDir<SimEnv>, LedLog<SimEnv>) {
-    let log_dir = LogDir::open(env.clone(), Path::new("/data"), LogDirOptions::new(1)).expect("a directory");
+async fn partition(env: &SimEnv) -> (LogDir, LedLog) {
+    let log_dir =
+        LogDir::open(env.clone().into(), Path::new("/data"), LogDirOptions::new(1)).expect("a directory");
     let settings = settings();
     let config = settings.log.clone();
     let found =
@@ -36,8 +37,15 @@ async fn partition(env: &SimEnv) -> (LogDir<SimEnv>, LedLog<SimEnv>) {
         None => log_dir.create_log(identity(), settings.log.clone()).expect("a log"),
     };
     let (topic_id, lag_max) = (Uuid::from_bytes([3; 16]), Duration::from_secs(30));
-    let partition =
-        Partition::new(env.clone(), 1, (topic_id, Arc::default()), log, settings, Arc::default(), lag_max);
+    let partition = Partition::new(
+        env.clone().into(),
+        1,
+        (topic_id, Arc::default()),
+        log,
+        settings,
+        Arc::default(),
+        lag_max,
+    );
     let (replicas, isr, active) = (vec![1], vec![1], vec![1]);
     let members = Members { replicas, isr, active, needed: 1, partition_epoch: 0, image_index: 0 };
     partition.take_role(&Assignment { leader: 1, leader_epoch: 0, members }, |_| Arc::default());
@@ -52,7 +60,7 @@ fn acknowledged_commits_survive_power_failures() {
             let mut tried = [-1i64; 8];
             for round in 0..4 {
                 let (log_dir, partition) = partition(&env).await;
-                let runtime = loaded(env.clone(), partition).await;
+                let runtime = loaded(env.clone().into(), partition).await;
                 for key in 0..8 {
                     let found = committed(&runtime, "g", key).await.expect("loaded");
                     let (least, most) = (answered[key as usize], tried[key as usize]);

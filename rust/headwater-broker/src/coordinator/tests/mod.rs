@@ -23,11 +23,11 @@ use crate::metrics::CoordinatorMetrics;
 use crate::request::context::Order;
 use crate::tasks::Tasks;
 
-type Runtime<E> = CoordinatorRuntime<E, GroupShard>;
+type Runtime = CoordinatorRuntime<GroupShard>;
 
 const TERM: Term = Term { topic_id: Uuid::ZERO, leader_epoch: 0, log_instance: 0 };
 
-fn runtime<E: Env, S: Shard>(env: E) -> CoordinatorRuntime<E, S> {
+fn runtime<S: Shard>(env: Env) -> CoordinatorRuntime<S> {
     let settings = RuntimeSettings {
         commit_timeout: Duration::from_secs(5),
         load_buffer_bytes: 64 << 10,
@@ -42,7 +42,7 @@ fn shard() -> GroupShard {
 }
 
 /// Creates a runtime and loads partition 0 from `log`.
-async fn loaded<E: Env>(env: E, log: impl CoordinatorLog) -> Runtime<E> {
+async fn loaded(env: Env, log: impl CoordinatorLog) -> Runtime {
     let runtime = runtime(env);
     runtime.load(0, TERM, log, shard, |nothing, _| match nothing {});
     runtime.wait_until_loaded(0).await;
@@ -69,12 +69,7 @@ fn commit(group: &str, partitions: impl IntoIterator<Item = i32>, offset: i64) -
     })
 }
 
-async fn try_commit<E: Env>(
-    runtime: &Runtime<E>,
-    group: &str,
-    partition: i32,
-    offset: i64,
-) -> Result<(), Rejection> {
+async fn try_commit(runtime: &Runtime, group: &str, partition: i32, offset: i64) -> Result<(), Rejection> {
     match runtime.request(0, commit(group, [partition], offset), &Order::default()).await? {
         GroupReply::CommitOffsets(Ok(results)) if results[0].partitions == [(partition, None)] => Ok(()),
         other => panic!("{other:?}"),
@@ -82,7 +77,7 @@ async fn try_commit<E: Env>(
 }
 
 /// Returns the committed offset of a partition of topic `t`; -1 if there is none.
-async fn committed<E: Env>(runtime: &Runtime<E>, group: &str, partition: i32) -> Result<i64, Rejection> {
+async fn committed(runtime: &Runtime, group: &str, partition: i32) -> Result<i64, Rejection> {
     let request = FetchRequest {
         group_id: group.into(),
         topics: Some(vec![("t".into(), vec![partition])]),

@@ -9,7 +9,7 @@ use super::*;
 use crate::coordinator::log::CoordinatorLog;
 
 /// Commits `rounds` times for each of `keys` partitions.
-async fn commit_all(runtime: &Runtime<sim::SimEnv>, keys: i32, rounds: i64) {
+async fn commit_all(runtime: &Runtime, keys: i32, rounds: i64) {
     const PARTITIONS_PER_REQUEST: i32 = 500;
     for offset in 0..rounds {
         for first in (0..keys).step_by(PARTITIONS_PER_REQUEST as usize) {
@@ -24,14 +24,14 @@ async fn commit_all(runtime: &Runtime<sim::SimEnv>, keys: i32, rounds: i64) {
 fn a_million_commits_leave_a_short_log_that_loads_quickly() {
     sim::run(21, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env.clone(), log.clone()).await;
+        let runtime = loaded(env.clone().into(), log.clone()).await;
         commit_all(&runtime, 2_000, 500).await;
         run_ready_tasks().await;
         let records = log.end() - log.start();
         assert!(log.end() >= 1_000_000 && records < 110_000, "{records} records of {}", log.end());
 
         let before = Instant::now();
-        let next = loaded(env, log.survivor()).await;
+        let next = loaded(env.into(), log.survivor()).await;
         let took = before.elapsed();
         for partition in [0, 1_234, 1_999] {
             assert_eq!(committed(&next, "g", partition).await, Ok(499));
@@ -44,7 +44,7 @@ fn a_million_commits_leave_a_short_log_that_loads_quickly() {
 fn a_new_leader_finds_all_offsets_during_a_rewrite() {
     sim::run(22, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env.clone(), log.clone()).await;
+        let runtime = loaded(env.clone().into(), log.clone()).await;
         let (mut rewrites, mut start, mut checked) = (0, 0, 0);
         // A rewrite of 12,000 keys has several pieces, with other commits in between.
         for offset in 0..9 {
@@ -52,7 +52,7 @@ fn a_new_leader_finds_all_offsets_during_a_rewrite() {
                 let request = commit("g", first..first + 1_000, offset);
                 runtime.request(0, request, &Order::default()).await.expect("committed");
                 if log.end() > 95_000 {
-                    let next = loaded(env.clone(), log.survivor()).await;
+                    let next = loaded(env.clone().into(), log.survivor()).await;
                     let expected = |partition| if partition < first + 1_000 { offset } else { offset - 1 };
                     for partition in [0, 4_000, 8_000, 11_999] {
                         assert_eq!(committed(&next, "g", partition).await, Ok(expected(partition)));
@@ -72,7 +72,7 @@ fn a_new_leader_finds_all_offsets_during_a_rewrite() {
 fn a_failed_rewrite_is_retried_later() {
     sim::run(23, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         // One more request makes the log long enough for a rewrite; 10,000 keys take several pieces.
         commit_all(&runtime, 10_000, 9).await;
         log.hold(true);

@@ -16,7 +16,7 @@ use crate::request::context::Order;
 fn concurrent_commits_share_an_append() {
     sim::run(1, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         let commits = (0..200).map(|partition| try_commit(&runtime, "g", partition, 7));
         assert!(join_all(commits).await.into_iter().all(|outcome| outcome == Ok(())));
         assert!(log.appends() < 20, "{} appends", log.appends());
@@ -27,7 +27,7 @@ fn concurrent_commits_share_an_append() {
 #[test]
 fn every_request_of_a_burst_is_answered() {
     sim::run(16, |env| async move {
-        let runtime = loaded(env, MemoryLog::default()).await;
+        let runtime = loaded(env.into(), MemoryLog::default()).await;
         // More than one turn handles, and more than the queue holds.
         let commits = (0..3_000).map(|partition| try_commit(&runtime, "g", partition, 7));
         let failed = join_all(commits).await.into_iter().filter(Result::is_err).count();
@@ -39,7 +39,7 @@ fn every_request_of_a_burst_is_answered() {
 fn a_coordinator_that_no_longer_matches_its_log_is_loaded_again() {
     sim::run(17, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         log.misreport_next_append();
         assert_eq!(try_commit(&runtime, "g", 0, 1).await, Err(Rejection::NotCoordinator));
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -51,7 +51,7 @@ fn a_coordinator_that_no_longer_matches_its_log_is_loaded_again() {
 #[test]
 fn a_timer_that_is_always_due_does_not_stop_requests() {
     sim::run(18, |env| async move {
-        let runtime = runtime(env);
+        let runtime = runtime(env.into());
         let config = || GroupConfig { offsets_retention_check_interval_ms: 0, ..GroupConfig::default() };
         runtime.load(
             0,
@@ -70,7 +70,7 @@ fn a_timer_that_is_always_due_does_not_stop_requests() {
 fn replies_wait_for_the_high_watermark() {
     sim::run(2, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         try_commit(&runtime, "g", 0, 1).await.expect("committed");
         log.hold(true);
         let mut second = std::pin::pin!(try_commit(&runtime, "g", 0, 2));
@@ -89,12 +89,12 @@ fn replies_wait_for_the_high_watermark() {
 fn a_new_coordinator_shows_the_offsets_of_its_predecessor_once_they_are_committed() {
     sim::run(15, |env| async move {
         let log = MemoryLog::default();
-        let first = loaded(env.clone(), log.clone()).await;
+        let first = loaded(env.clone().into(), log.clone()).await;
         try_commit(&first, "g", 0, 1).await.expect("committed");
         log.hold(true);
         assert_eq!(try_commit(&first, "g", 0, 2).await, Err(Rejection::TimedOut));
         first.unload(0);
-        let second = loaded(env, log.clone()).await;
+        let second = loaded(env.into(), log.clone()).await;
         // The first coordinator may have acknowledged the newer offset.
         assert_eq!(committed(&second, "g", 0).await, Err(Rejection::TimedOut));
         log.hold(false);
@@ -107,7 +107,7 @@ fn a_new_coordinator_shows_the_offsets_of_its_predecessor_once_they_are_committe
 fn commits_time_out_but_may_still_take_effect() {
     sim::run(3, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env.clone(), log.clone()).await;
+        let runtime = loaded(env.clone().into(), log.clone()).await;
         log.hold(true);
         let before = env.now();
         assert_eq!(try_commit(&runtime, "g", 0, 1).await, Err(Rejection::TimedOut));
@@ -122,7 +122,7 @@ fn commits_time_out_but_may_still_take_effect() {
 fn a_failed_append_is_reverted() {
     sim::run(4, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         try_commit(&runtime, "g", 0, 1).await.expect("committed");
         log.fail_appends(Some(Rejection::NotEnoughReplicas));
         assert_eq!(try_commit(&runtime, "g", 0, 2).await, Err(Rejection::NotEnoughReplicas));
@@ -134,8 +134,8 @@ fn a_failed_append_is_reverted() {
     });
 }
 
-async fn loaded_from(log: &MemoryLog) -> Runtime<sim::SimEnv> {
-    loaded(sim::SimEnv::new(9), log.survivor()).await
+async fn loaded_from(log: &MemoryLog) -> Runtime {
+    loaded(sim::SimEnv::new(9).into(), log.survivor()).await
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn large_commits_are_split_and_oversized_records_are_rejected() {
     sim::run(5, |env| async move {
         let log = MemoryLog::default();
         log.limit_batches(2_000);
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         let request = commit("g", 0..1_000, 5);
         let reply = runtime.request(0, request, &Order::default()).await.expect("committed");
         assert!(
@@ -163,7 +163,7 @@ fn large_commits_are_split_and_oversized_records_are_rejected() {
 fn a_failed_large_commit_is_reverted() {
     sim::run(6, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         try_commit(&runtime, "g", 0, 1).await.expect("committed");
         log.limit_batches(2_000);
         log.fail_appends(Some(Rejection::Storage));
@@ -182,7 +182,7 @@ fn a_failed_large_commit_is_reverted() {
 fn requests_fail_before_loading_and_after_unloading() {
     sim::run(7, |env| async move {
         let log = MemoryLog::default();
-        let runtime = runtime(env.clone());
+        let runtime = runtime(env.clone().into());
         assert_eq!(committed(&runtime, "g", 0).await, Err(Rejection::NotCoordinator));
         runtime.load(0, TERM, log.clone(), shard, |nothing, _| match nothing {});
         assert!(runtime.is_loading());
@@ -206,7 +206,7 @@ fn requests_fail_before_loading_and_after_unloading() {
 fn losing_the_log_fails_pending_requests() {
     sim::run(8, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         log.hold(true);
         let lose = async {
             run_ready_tasks().await;
@@ -222,13 +222,13 @@ fn losing_the_log_fails_pending_requests() {
 fn a_damaged_log_is_not_served() {
     sim::run(9, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env.clone(), log.clone()).await;
+        let runtime = loaded(env.clone().into(), log.clone()).await;
         try_commit(&runtime, "g", 0, 1).await.expect("committed");
         let mut builder = headwater_record::BatchBuilder::new(headwater_record::Compression::None);
         builder.append(0, Some(b"\0\x01\0\x09g"), Some(b"x"), &[]).expect("it fits");
         let batch = builder.finish().expect("a batch").into();
         log.append(batch, Origin::Coordinator, 0).expect("appended");
-        let runtime = loaded(env, log.survivor()).await;
+        let runtime = loaded(env.into(), log.survivor()).await;
         assert_eq!(committed(&runtime, "g", 0).await, Err(Rejection::NotAvailable));
         assert_eq!(runtime.active(), Vec::<i32>::new());
     });
@@ -238,11 +238,11 @@ fn a_damaged_log_is_not_served() {
 fn loading_is_retried_until_the_log_can_be_read() {
     sim::run(12, |env| async move {
         let log = MemoryLog::default();
-        let first = loaded(env.clone(), log.clone()).await;
+        let first = loaded(env.clone().into(), log.clone()).await;
         try_commit(&first, "g", 0, 7).await.expect("committed");
         let log = log.survivor();
         log.fail_reads(true);
-        let runtime = loaded(env.clone(), log.clone()).await;
+        let runtime = loaded(env.clone().into(), log.clone()).await;
         tokio::time::sleep(Duration::from_secs(600)).await;
         assert_eq!(
             committed(&runtime, "g", 0).await,
@@ -264,11 +264,11 @@ fn loading_is_retried_until_the_log_can_be_read() {
 fn a_coordinator_that_cannot_load_blocks_no_notifications_and_can_be_unloaded() {
     sim::run(13, |env| async move {
         let log = MemoryLog::default();
-        let first = loaded(env.clone(), log.clone()).await;
+        let first = loaded(env.clone().into(), log.clone()).await;
         try_commit(&first, "g", 0, 7).await.expect("committed");
         let log = log.survivor();
         log.fail_reads(true);
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         // More requests than the queue can hold.
         for _ in 0..2_000 {
             runtime.notify_all(|| GroupRequest::TopicsDeleted(vec![("other".into(), Uuid::ZERO)])).await;
@@ -286,7 +286,7 @@ fn a_coordinator_that_cannot_load_blocks_no_notifications_and_can_be_unloaded() 
 fn metrics_count_groups_and_pending_appends() {
     sim::run(14, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env, log.clone()).await;
+        let runtime = loaded(env.into(), log.clone()).await;
         for group in ["a", "b", "c"] {
             try_commit(&runtime, group, 0, 1).await.expect("committed");
         }
@@ -316,7 +316,7 @@ fn metrics_count_groups_and_pending_appends() {
 fn sessions_expire_by_timer_but_not_by_a_clock_jump() {
     sim::run(10, |env| async move {
         let log = MemoryLog::default();
-        let runtime = loaded(env.clone(), log.clone()).await;
+        let runtime = loaded(env.clone().into(), log.clone()).await;
         let reply = runtime.request(0, GroupRequest::Join(join_request()), &Order::default()).await;
         assert!(
             matches!(reply, Ok(GroupReply::Join(reply)) if reply.error.is_none()),
@@ -330,7 +330,7 @@ fn sessions_expire_by_timer_but_not_by_a_clock_jump() {
     });
 }
 
-async fn state(runtime: &Runtime<sim::SimEnv>) -> &'static str {
+async fn state(runtime: &Runtime) -> &'static str {
     let request = GroupRequest::List(ListRequest::default().into());
     match runtime.request(0, request, &Order::default()).await {
         Ok(GroupReply::List(groups)) => groups[0].state.name(),
@@ -342,9 +342,9 @@ async fn state(runtime: &Runtime<sim::SimEnv>) -> &'static str {
 fn deleted_topics_reach_a_coordinator_that_is_still_loading() {
     sim::run(11, |env| async move {
         let log = MemoryLog::default();
-        let first = loaded(env.clone(), log.clone()).await;
+        let first = loaded(env.clone().into(), log.clone()).await;
         try_commit(&first, "g", 0, 1).await.expect("committed");
-        let runtime = runtime(env);
+        let runtime = runtime(env.into());
         runtime.load(0, TERM, log.survivor(), shard, |nothing, _| match nothing {});
         runtime.notify_all(|| GroupRequest::TopicsDeleted(vec![("t".into(), Uuid::ZERO)])).await;
         runtime.wait_until_loaded(0).await;

@@ -16,13 +16,13 @@ const VERSION: TransactionVersion = TransactionVersion::V1;
 
 /// A transaction coordinator whose markers are never written.
 struct Fixture {
-    runtime: CoordinatorRuntime<SimEnv, TransactionShard>,
+    runtime: CoordinatorRuntime<TransactionShard>,
     effects: mpsc::UnboundedReceiver<EndingTransaction>,
 }
 
 impl Fixture {
     async fn load(env: &SimEnv, log: &MemoryLog) -> Fixture {
-        let (runtime, (sender, effects)) = (runtime(env.clone()), mpsc::unbounded_channel());
+        let (runtime, (sender, effects)) = (runtime(env.clone().into()), mpsc::unbounded_channel());
         let empty = || TransactionShard::new(TransactionConfig::default());
         runtime.load(0, TERM, log.clone(), empty, move |ending, _| drop(sender.send(ending)));
         runtime.wait_until_loaded(0).await;

@@ -2,7 +2,6 @@
 
 use headwater_access::{AccessRequest, Entity, EntityKind, Operation, QuotaKind, Rate, Rejection};
 use headwater_controller::Controller;
-use headwater_env::Env;
 use headwater_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, OpData, RequestEntryData,
     ResponseEntryData,
@@ -14,11 +13,11 @@ use crate::handlers::duplicates::{Occurrence, Occurrences};
 use crate::request::call::Call;
 
 /// Handles an AlterClientQuotas request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: AlterClientQuotasRequest,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let allowed = check_cluster(&call, Operation::AlterConfigs);
     let entities: Vec<Result<Entity, Failure>> =
         request.entries.iter().map(|entry| allowed.clone().and_then(|()| Ok(entity(entry)?))).collect();

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use headwater_access::{AccessRequest, Operation, Verifier};
 use headwater_controller::Controller;
-use headwater_env::Env;
 use headwater_protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
     ScramCredentialUpsertion,
@@ -17,11 +16,11 @@ use crate::handlers::HandlerResult;
 use crate::request::call::Call;
 
 /// Handles an AlterUserScramCredentials request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: AlterUserScramCredentialsRequest,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let allowed = check_cluster(&call, Operation::Alter);
     let deletions = request.deletions.iter().map(|deletion| (&deletion.name, deletion.mechanism, None));
     let upsertions =

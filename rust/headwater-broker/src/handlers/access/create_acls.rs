@@ -2,7 +2,6 @@
 
 use headwater_access::{AccessRequest, Acl, Operation, PatternKind, Permission, ResourceKind};
 use headwater_controller::Controller;
-use headwater_env::Env;
 use headwater_protocol::messages::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
@@ -14,12 +13,12 @@ use crate::handlers::HandlerResult;
 use crate::request::call::Call;
 
 /// Handles a CreateAcls request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: CreateAclsRequest,
     config: &BrokerConfig,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let allowed = check(&call, config, Operation::Alter, NO_AUTHORIZER);
     let requests = request.creations.iter().map(|creation| allowed.clone().and_then(|()| convert(creation)));
     let outcomes = submit(&call, controller, requests.collect(), false).await;

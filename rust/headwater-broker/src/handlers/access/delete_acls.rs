@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use headwater_access::{AccessRequest, Acl, Operation};
 use headwater_controller::Controller;
-use headwater_env::Env;
 use headwater_protocol::messages::delete_acls::{
     DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest, DeleteAclsResponse,
 };
@@ -16,12 +15,12 @@ use crate::handlers::HandlerResult;
 use crate::request::call::Call;
 
 /// Handles a DeleteAcls request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DeleteAclsRequest,
     config: &BrokerConfig,
-    controller: &Controller<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+) -> HandlerResult {
     let allowed = check(&call, config, Operation::Alter, NO_AUTHORIZER);
     let filters: Vec<_> =
         request.filters.iter().map(|one| allowed.clone().and_then(|()| filter(one))).collect();

@@ -1,7 +1,6 @@
 //! DescribeAcls: the ACLs that match a filter, grouped by pattern.
 
 use headwater_access::{Acl, Operation};
-use headwater_env::Env;
 use headwater_protocol::messages::delete_acls::DeleteAclsFilter;
 use headwater_protocol::messages::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
@@ -14,11 +13,7 @@ use crate::handlers::HandlerResult;
 use crate::request::call::Call;
 
 /// Handles a DescribeAcls request.
-pub(crate) async fn handle<E: Env>(
-    call: Call,
-    request: DescribeAclsRequest,
-    config: &BrokerConfig,
-) -> HandlerResult<E> {
+pub(crate) async fn handle(call: Call, request: DescribeAclsRequest, config: &BrokerConfig) -> HandlerResult {
     let requested = DeleteAclsFilter {
         resource_type_filter: request.resource_type_filter,
         resource_name_filter: request.resource_name_filter,

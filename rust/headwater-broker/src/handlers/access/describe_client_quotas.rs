@@ -1,7 +1,6 @@
 //! DescribeClientQuotas (KIP-546): the quotas of the entities that match a filter.
 
 use headwater_access::{EntityFilter, EntityKind, Name, Operation};
-use headwater_env::Env;
 use headwater_protocol::messages::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData, EntryData,
     ValueData,
@@ -17,7 +16,7 @@ const MATCHES_DEFAULT: i8 = 1;
 const MATCHES_ANY: i8 = 2;
 
 /// Handles a DescribeClientQuotas request.
-pub(crate) async fn handle<E: Env>(call: Call, request: DescribeClientQuotasRequest) -> HandlerResult<E> {
+pub(crate) async fn handle(call: Call, request: DescribeClientQuotasRequest) -> HandlerResult {
     let filter = check_cluster(&call, Operation::DescribeConfigs).and_then(|()| {
         let parts = request.components.iter().map(part).collect::<Result<_, _>>()?;
         Ok(EntityFilter::new(parts, request.strict)?)

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use headwater_access::Operation;
-use headwater_env::Env;
 use headwater_protocol::messages::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
@@ -16,10 +15,7 @@ use crate::request::call::Call;
 use crate::security::users::credentials;
 
 /// Handles a DescribeUserScramCredentials request.
-pub(crate) async fn handle<E: Env>(
-    call: Call,
-    request: DescribeUserScramCredentialsRequest,
-) -> HandlerResult<E> {
+pub(crate) async fn handle(call: Call, request: DescribeUserScramCredentialsRequest) -> HandlerResult {
     let (access, allowed) = (&call.context.access, check_cluster(&call, Operation::Describe));
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     request.users.iter().flatten().for_each(|user| *counts.entry(&user.name).or_default() += 1);

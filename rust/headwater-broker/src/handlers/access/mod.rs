@@ -11,7 +11,6 @@ pub(super) mod describe_user_scram_credentials;
 
 use headwater_access::{AccessRequest, Acl, Rejection};
 use headwater_controller::{AccessError, Controller};
-use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 
 use crate::request::authorize::{Operation, Resource, authorize};
@@ -57,9 +56,9 @@ fn check_cluster(call: &Call, operation: Operation) -> Result<(), Failure> {
 }
 
 /// Carries out the valid requests. Returns one outcome for each, with the ACLs that it has removed.
-async fn submit<E: Env>(
+async fn submit(
     call: &Call,
-    controller: &Controller<E>,
+    controller: &Controller,
     requests: Vec<Result<AccessRequest, Failure>>,
     validate_only: bool,
 ) -> Vec<Result<Vec<Acl>, Failure>> {

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_log::Progress;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::fetch::{
@@ -67,13 +66,13 @@ pub(super) fn is_complete(requested: &PartitionFetch, progress: &Progress) -> bo
 
 /// Reads the partitions of a request that may have changed. If that finds too little data, waits for more until `wait`
 /// has elapsed.
-pub(super) async fn read_or_wait<E: Env>(
+pub(super) async fn read_or_wait(
     call: &Call,
-    parts: &Parts<'_, E>,
+    parts: &Parts<'_>,
     (kind, mut requested): (&Kind, Vec<PartitionFetch>),
     (follower, params): (&Follower, &FetchParams),
     wait: Duration,
-) -> Vec<PartitionRead<E>> {
+) -> Vec<PartitionRead> {
     let deadline = parts.env.now() + wait;
     requested.extend(confirm_others(parts.partitions, kind, follower.report));
     let mut has_changed = false;
@@ -96,22 +95,18 @@ pub(super) async fn read_or_wait<E: Env>(
 }
 
 /// Returns whether the follower has consumers that can read more once it learns the high watermark (KIP-1166).
-fn has_new_high_watermark<E: Env>(found: &PartitionRead<E>) -> bool {
+fn has_new_high_watermark(found: &PartitionRead) -> bool {
     let (Ok(slice), Some(known)) = (&found.outcome, found.requested.high_watermark) else { return false };
     slice.progress.high_watermark.min(found.requested.offset) > known
 }
 
-fn has_new_start<E: Env>(found: &PartitionRead<E>) -> bool {
+fn has_new_start(found: &PartitionRead) -> bool {
     found.outcome.as_ref().is_ok_and(|slice| slice.progress.log_start > found.requested.log_start)
 }
 
 /// Records that the follower still has the partitions of its session that the request does not read. Returns those with
 /// a new log start offset, which the follower has to apply.
-fn confirm_others<E: Env>(
-    partitions: &LocalPartitions<E>,
-    kind: &Kind,
-    report: FollowerReport,
-) -> Vec<PartitionFetch> {
+fn confirm_others(partitions: &LocalPartitions, kind: &Kind, report: FollowerReport) -> Vec<PartitionFetch> {
     let table = partitions.table();
     kind.check_unchanged(report.at, |requested, log_start| {
         let TopicKey::Id(topic_id) = requested.topic else { return true };

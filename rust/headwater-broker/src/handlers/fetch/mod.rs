@@ -62,10 +62,10 @@ const COPIED_BYTES_MAX: u64 = 64 << 10;
 const SCARCE_FILES_MAX: usize = 32;
 
 /// The outcome of reading one partition.
-struct PartitionRead<E: Env> {
+struct PartitionRead {
     requested: PartitionFetch,
-    partition: Option<Arc<Partition<E>>>,
-    outcome: Result<Slice<E>, Rejection>,
+    partition: Option<Arc<Partition>>,
+    outcome: Result<Slice, Rejection>,
     /// The bytes of the slice, if it no longer has its file.
     copied: Option<Bytes>,
     /// Whether the slice counts against the replication throttle.
@@ -113,25 +113,21 @@ struct FetchParams {
 }
 
 /// The parts of the broker that Fetch uses.
-pub(crate) struct Parts<'a, E: Env> {
-    pub(super) env: &'a E,
+pub(crate) struct Parts<'a> {
+    pub(super) env: &'a Env,
     pub(super) config: &'a BrokerConfig,
-    pub(super) cluster: &'a Cluster<E>,
-    pub(super) partitions: &'a LocalPartitions<E>,
-    pub(super) session_expiry: &'a SessionExpiry<E>,
+    pub(super) cluster: &'a Cluster,
+    pub(super) partitions: &'a LocalPartitions,
+    pub(super) session_expiry: &'a SessionExpiry,
     pub(super) fetch_sessions: &'a FetchSessions,
-    pub(super) throttle: &'a Throttle<E>,
-    pub(super) quotas: &'a QuotaUsage<E>,
+    pub(super) throttle: &'a Throttle,
+    pub(super) quotas: &'a QuotaUsage,
     pub(super) metrics: &'a Metrics,
     pub(super) stop: &'a CancellationToken,
 }
 
 /// Handles a Fetch request.
-pub(crate) async fn handle<E: Env>(
-    mut call: Call,
-    request: FetchRequest,
-    parts: &Parts<'_, E>,
-) -> HandlerResult<E> {
+pub(crate) async fn handle(mut call: Call, request: FetchRequest, parts: &Parts<'_>) -> HandlerResult {
     let uses_ids = call.version() >= TOPIC_IDS_SINCE;
     let report = follower::follower_report(&request, parts.env.now());
     let follower_id = report.map(|report| report.node_id);
@@ -204,7 +200,7 @@ pub(crate) async fn handle<E: Env>(
     respond(&call, parts, session_id, found, &params)
 }
 
-fn count_for_consumer<E: Env>(metrics: &Metrics, found: &PartitionRead<E>) {
+fn count_for_consumer(metrics: &Metrics, found: &PartitionRead) {
     let Some(topic) = found.partition.as_deref().map(Partition::topic_metrics) else { return };
     topic.fetches.inc();
     match &found.outcome {
@@ -219,13 +215,13 @@ fn count_for_consumer<E: Env>(metrics: &Metrics, found: &PartitionRead<E>) {
 
 /// Reads the partitions of a consumer's request. If that finds too little data, waits for more until `wait` has
 /// elapsed.
-async fn read_or_wait<E: Env>(
+async fn read_or_wait(
     call: &Call,
-    parts: &Parts<'_, E>,
+    parts: &Parts<'_>,
     requested: Vec<PartitionFetch>,
     params: &FetchParams,
     wait: Duration,
-) -> Vec<PartitionRead<E>> {
+) -> Vec<PartitionRead> {
     let mut found = read_all(&call.context, parts, requested, params);
     if wait.is_zero() || found.is_empty() || is_enough(&found, params) {
         return found;
@@ -251,12 +247,12 @@ async fn read_or_wait<E: Env>(
 }
 
 /// Returns whether the answer resets a consumer, which would be wrong if another replica had become the leader.
-fn needs_confirmation<E: Env>(parts: &Parts<'_, E>, found: &PartitionRead<E>) -> bool {
+fn needs_confirmation(parts: &Parts<'_>, found: &PartitionRead) -> bool {
     let is_beyond_end = match &found.outcome {
         Err(Rejection::OutOfRange { log_start, .. }) => found.requested.offset >= *log_start,
         outcome => matches!(outcome, Err(Rejection::Diverging { .. })),
     };
-    let is_replicated = |partition: &Arc<Partition<E>>| {
+    let is_replicated = |partition: &Arc<Partition>| {
         let (image, id) = (parts.cluster.controller.image(), partition.id());
         let known = image.topics.partition(&id.topic, id.partition);
         known.is_some_and(|known| known.leader == parts.cluster.node_id && known.replicas.len() > 1)
@@ -266,11 +262,7 @@ fn needs_confirmation<E: Env>(parts: &Parts<'_, E>, found: &PartitionRead<E>) ->
 
 /// Replaces an answer that moves a consumer, or that tells it that it has read everything, with a retriable error if
 /// this broker may not have all committed records. Records are returned in any case, because they are committed.
-fn withhold_if_outdated<E: Env>(
-    parts: &Parts<'_, E>,
-    found: PartitionRead<E>,
-    is_confirmed: bool,
-) -> PartitionRead<E> {
+fn withhold_if_outdated(parts: &Parts<'_>, found: PartitionRead, is_confirmed: bool) -> PartitionRead {
     let Some(partition) = &found.partition else { return found };
     let still_leads = || parts.session_expiry.still_leads(&partition.id().topic, partition.id().partition);
     let code = match &found.outcome {
@@ -291,14 +283,14 @@ fn withhold_if_outdated<E: Env>(
 }
 
 /// Registers `notify` to be woken when more records of the partition become visible to consumers.
-fn register_waiter<E: Env>(found: &PartitionRead<E>, notify: &Arc<Notify>) -> Option<Waiting> {
+fn register_waiter(found: &PartitionRead, notify: &Arc<Notify>) -> Option<Waiting> {
     let (Some(partition), Ok(slice)) = (&found.partition, &found.outcome) else { return None };
     Some(partition.wait_for(slice.progress.high_watermark + 1, notify))
 }
 
 /// Whether to respond now: there is enough data, or an error, or records at the end of a closed segment. A read never
 /// continues into the next segment, so waiting would not add any.
-fn is_enough<E: Env>(found: &[PartitionRead<E>], params: &FetchParams) -> bool {
+fn is_enough(found: &[PartitionRead], params: &FetchParams) -> bool {
     let mut bytes = 0;
     for found in found {
         match &found.outcome {
@@ -310,12 +302,12 @@ fn is_enough<E: Env>(found: &[PartitionRead<E>], params: &FetchParams) -> bool {
     bytes >= params.bytes_min
 }
 
-fn read_all<E: Env>(
+fn read_all(
     context: &RequestContext,
-    parts: &Parts<'_, E>,
+    parts: &Parts<'_>,
     requested: Vec<PartitionFetch>,
     params: &FetchParams,
-) -> Vec<PartitionRead<E>> {
+) -> Vec<PartitionRead> {
     let table = parts.partitions.table();
     let mut left = params.bytes_max;
     let mut left_if_throttled = None;
@@ -372,9 +364,9 @@ fn read_all<E: Env>(
 
 /// Returns whether a consumer may read a topic. An unknown id is reported as such. `last` holds the previous decision,
 /// because the partitions of a topic usually follow each other.
-fn may_read<E: Env>(
+fn may_read(
     context: &RequestContext,
-    table: &PartitionTable<E>,
+    table: &PartitionTable,
     topic: &TopicKey,
     last: &mut Option<(TopicKey, bool)>,
 ) -> bool {
@@ -390,12 +382,12 @@ fn may_read<E: Env>(
 }
 
 /// Returns the replica to read, if this broker leads the partition or may serve the consumer as a follower.
-fn find<E: Env>(
-    parts: &Parts<'_, E>,
-    table: &PartitionTable<E>,
+fn find(
+    parts: &Parts<'_>,
+    table: &PartitionTable,
     requested: &PartitionFetch,
     location: &Location,
-) -> Result<Arc<Partition<E>>, Unavailable> {
+) -> Result<Arc<Partition>, Unavailable> {
     let led = match &requested.topic {
         TopicKey::Name(name) => parts.partitions.led_in(table, name, requested.partition),
         TopicKey::Id(id) => {
@@ -409,7 +401,7 @@ fn find<E: Env>(
 }
 
 /// Reads a small slice into memory and closes its file, if descriptors are scarce.
-fn copy_if_scarce<E: Env>(slice: &mut Slice<E>) -> Option<Bytes> {
+fn copy_if_scarce(slice: &mut Slice) -> Option<Bytes> {
     if slice.length > COPIED_BYTES_MAX || !slice.file.as_ref()?.is_scarce() {
         return None;
     }
@@ -420,13 +412,13 @@ fn copy_if_scarce<E: Env>(slice: &mut Slice<E>) -> Option<Bytes> {
     Some(bytes.into())
 }
 
-fn read<E: Env>(
-    parts: &Parts<'_, E>,
-    partition: &Partition<E>,
+fn read(
+    parts: &Parts<'_>,
+    partition: &Partition,
     requested: &PartitionFetch,
     params: &FetchParams,
     (left, is_first): (u64, bool),
-) -> Result<Slice<E>, Rejection> {
+) -> Result<Slice, Rejection> {
     let epoch = partition.leader_epoch();
     check_leader_epoch(requested.leader_epoch, epoch)?;
     if let Some(follower) = &params.follower {
@@ -480,7 +472,7 @@ fn read<E: Env>(
     Ok(slice)
 }
 
-fn answer<E: Env>(found: &PartitionRead<E>, params: &FetchParams) -> Answer {
+fn answer(found: &PartitionRead, params: &FetchParams) -> Answer {
     match &found.outcome {
         Ok(slice) => Answer {
             high_watermark: slice.progress.high_watermark,
@@ -501,13 +493,13 @@ fn answer<E: Env>(found: &PartitionRead<E>, params: &FetchParams) -> Answer {
 }
 
 /// Encodes the response without its records, and inserts the file ranges in their place.
-fn respond<E: Env>(
+fn respond(
     call: &Call,
-    parts: &Parts<'_, E>,
+    parts: &Parts<'_>,
     session_id: i32,
-    found: Vec<PartitionRead<E>>,
+    found: Vec<PartitionRead>,
     params: &FetchParams,
-) -> HandlerResult<E> {
+) -> HandlerResult {
     let mut response =
         FetchResponse { throttle_time_ms: call.throttle_ms(), session_id, ..FetchResponse::default() };
     let mut lengths = Vec::with_capacity(found.len());
@@ -545,7 +537,7 @@ fn respond<E: Env>(
     }
     let endpoint = |LeaderEndpoint { node_id, host, port, rack }| NodeEndpoint { node_id, host, port, rack };
     response.node_endpoints = hints.endpoints().map(endpoint).collect();
-    let mut writer = Reply::<E>::begin(&call.context)?;
+    let mut writer = Reply::begin(&call.context)?;
     writer.detach_records(lengths);
     response.encode(&mut writer, call.version())?;
     let mut ranges = ranges.into_iter();
@@ -568,9 +560,9 @@ fn push(topics: &mut Vec<FetchableTopicResponse>, key: TopicKey, data: Partition
     }
 }
 
-fn partition_data<E: Env>(
+fn partition_data(
     partition_index: i32,
-    outcome: &Result<Slice<E>, Rejection>,
+    outcome: &Result<Slice, Rejection>,
     isolation: Isolation,
 ) -> PartitionData {
     let nothing = PartitionData { partition_index, high_watermark: -1, ..PartitionData::default() };

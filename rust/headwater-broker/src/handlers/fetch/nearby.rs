@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use headwater_env::Env;
 use headwater_protocol::Str;
 use headwater_protocol::messages::fetch::FetchRequest;
 
@@ -38,11 +37,11 @@ impl Location {
 }
 
 /// Returns this broker's replica of a partition, if it is a follower in the ISR.
-pub(super) fn in_sync_follower<E: Env>(
-    parts: &Parts<'_, E>,
-    table: &PartitionTable<E>,
+pub(super) fn in_sync_follower(
+    parts: &Parts<'_>,
+    table: &PartitionTable,
     requested: &PartitionFetch,
-) -> Option<Arc<Partition<E>>> {
+) -> Option<Arc<Partition>> {
     let topic = match &requested.topic {
         TopicKey::Name(name) => table.topic(name),
         TopicKey::Id(id) => table.topic_by_id(*id),
@@ -58,9 +57,9 @@ pub(super) fn in_sync_follower<E: Env>(
 }
 
 /// Returns a follower in `rack` that can serve `offset`, if this broker leads the partition.
-pub(super) fn preferred_replica<E: Env>(
-    parts: &Parts<'_, E>,
-    partition: &Partition<E>,
+pub(super) fn preferred_replica(
+    parts: &Parts<'_>,
+    partition: &Partition,
     offset: i64,
     rack: &str,
 ) -> Option<i32> {

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use headwater_access::QuotaKind;
-use headwater_env::Env;
 
 use crate::request::call::Call;
 use crate::server::quotas::QuotaUsage;
@@ -12,7 +11,7 @@ use crate::server::quotas::QuotaUsage;
 ///
 /// If the quota is exceeded, it is 0, and so a new connection does not escape the throttle time. A connection that has
 /// waited for its throttle time gets its turn anyway, or others with the same quota could always be faster.
-pub(super) fn allowance<E: Env>(call: &Call, usage: &QuotaUsage<E>) -> u64 {
+pub(super) fn allowance(call: &Call, usage: &QuotaUsage) -> u64 {
     let Some(quota) = call.context.quota(QuotaKind::Fetch) else { return u64::MAX };
     let has_waited = call.context.connection.was_fetch_throttled.load(Ordering::Relaxed);
     match has_waited || usage.charge(Some(quota), 0.0).is_zero() {
@@ -22,7 +21,7 @@ pub(super) fn allowance<E: Env>(call: &Call, usage: &QuotaUsage<E>) -> u64 {
 }
 
 /// Counts the bytes of a response, and sets its throttle time.
-pub(super) fn charge<E: Env>(call: &mut Call, usage: &QuotaUsage<E>, bytes: u64) {
+pub(super) fn charge(call: &mut Call, usage: &QuotaUsage, bytes: u64) {
     let time = usage.charge(call.context.quota(QuotaKind::Fetch), bytes as f64);
     call.throttle(time);
     call.context.connection.was_fetch_throttled.store(!time.is_zero(), Ordering::Relaxed);

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 
 use headwater_controller::Controller;
 use headwater_coordinator::groups::{GroupReply, GroupRequest, Name};
-use headwater_env::Env;
 use headwater_protocol::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
@@ -17,12 +16,12 @@ use crate::request::authorize::Operation;
 use crate::request::call::Call;
 
 /// Handles a DeleteGroups request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DeleteGroupsRequest,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     let mut requested: Vec<&Str> = request.groups_names.iter().collect();
     // A duplicate group is deleted and reported once, as in Kafka.
     requested.sort();

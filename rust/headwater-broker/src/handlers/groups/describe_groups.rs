@@ -6,7 +6,6 @@ use headwater_controller::Controller;
 use headwater_coordinator::groups::{
     DescribedGroup as Described, DescribedMember, GroupError, GroupReply, GroupRequest, GroupState, Name,
 };
-use headwater_env::Env;
 use headwater_protocol::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
@@ -24,12 +23,12 @@ use crate::request::context::RequestContext;
 const GROUP_ID_NOT_FOUND_FROM: i16 = 6;
 
 /// Handles a DescribeGroups request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DescribeGroupsRequest,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     let mut occurrences = Occurrences::of(&request.groups);
     let requested: Vec<&Str> =
         request.groups.iter().filter(|group_id| occurrences.next(group_id) != Occurrence::Repeated).collect();

@@ -2,7 +2,6 @@
 
 use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{GroupReply, GroupRequest, HeartbeatRequest as CoordinatorHeartbeat};
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
@@ -13,11 +12,11 @@ use crate::request::authorize::Operation;
 use crate::request::call::Call;
 
 /// Handles a Heartbeat request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: HeartbeatRequest,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     let code = if is_authorized(&call.context, Operation::Read, &request.group_id) {
         let heartbeat = CoordinatorHeartbeat {
             group_id: name(&request.group_id),

@@ -24,12 +24,12 @@ const NULL_PROTOCOL_FROM: i16 = 7;
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
 /// Handles a JoinGroup request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     mut call: Call,
     request: JoinGroupRequest,
-    env: &E,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    env: &Env,
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     if !is_authorized(&call.context, Operation::Read, &request.group_id) {
         let response = JoinGroupResponse {
             error_code: ErrorCode::GroupAuthorizationFailed.code(),
@@ -67,7 +67,7 @@ pub(crate) async fn handle<E: Env>(
     })
 }
 
-fn to_join_request<E: Env>(call: &Call, env: &E, request: &JoinGroupRequest) -> JoinRequest {
+fn to_join_request(call: &Call, env: &Env, request: &JoinGroupRequest) -> JoinRequest {
     let mut fresh_id = [0; 16];
     env.fill_random(&mut fresh_id);
     let version = call.version();

@@ -1,7 +1,6 @@
 //! LeaveGroup: one member up to version 2, several from version 3 on.
 
 use headwater_coordinator::groups::{GroupReply, GroupRequest, LeaveRequest, LeavingMember, LeftMember};
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
 
@@ -15,11 +14,11 @@ use crate::request::call::Call;
 const BATCHED_FROM: i16 = 3;
 
 /// Handles a LeaveGroup request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: LeaveGroupRequest,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     let mut response =
         LeaveGroupResponse { throttle_time_ms: call.throttle_ms(), ..LeaveGroupResponse::default() };
     if !is_authorized(&call.context, Operation::Read, &request.group_id) {

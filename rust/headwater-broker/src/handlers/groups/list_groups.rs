@@ -6,7 +6,6 @@ use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{
     CLASSIC_GROUP_TYPE, GroupReply, GroupRequest, ListRequest, ListedGroup as Listed,
 };
-use headwater_env::Env;
 use headwater_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use headwater_protocol::{ErrorCode, Str};
 
@@ -17,11 +16,11 @@ use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
 
 /// Handles a ListGroups request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: ListGroupsRequest,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     let mut response =
         ListGroupsResponse { throttle_time_ms: call.throttle_ms(), ..ListGroupsResponse::default() };
     if groups.is_loading() {

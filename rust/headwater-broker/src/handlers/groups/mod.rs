@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use headwater_controller::Controller;
 use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{GroupError, GroupReply, GroupRequest, Name};
-use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 
 use crate::coordinator::GroupCoordinator;
@@ -29,10 +28,10 @@ use crate::request::context::RequestContext;
 
 /// Sends one request to each coordinator of the groups, with the groups that it coordinates. Returns each reply
 /// together with these groups.
-async fn request_by_partition<E: Env>(
+async fn request_by_partition(
     call: &Call,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
+    controller: &Controller,
+    groups: &GroupCoordinator,
     group_ids: impl Iterator<Item = Name>,
     request: impl Fn(Vec<Name>) -> GroupRequest,
 ) -> Vec<(Vec<Name>, Result<GroupReply, Rejection>)> {

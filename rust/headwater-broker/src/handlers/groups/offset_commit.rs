@@ -7,7 +7,6 @@ use headwater_coordinator::OpenTransaction;
 use headwater_coordinator::groups::{
     CommitPartition, CommitRequest, CommitTopic, GroupReply, GroupRequest, Name, TopicResults,
 };
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
@@ -27,21 +26,21 @@ const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 const TOPIC_IDS_FROM: i16 = 10;
 
 /// Handles an OffsetCommit request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: OffsetCommitRequest,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     let response = commit_in(&call, controller, groups, &request, None).await;
     call.reply(&response)
 }
 
 /// Commits offsets, within a transaction if one is given.
-pub(in crate::handlers) async fn commit_in<E: Env>(
+pub(in crate::handlers) async fn commit_in(
     call: &Call,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
+    controller: &Controller,
+    groups: &GroupCoordinator,
     request: &OffsetCommitRequest,
     transaction: Option<OpenTransaction>,
 ) -> OffsetCommitResponse {
@@ -101,9 +100,9 @@ fn accept(
     Ok(CommitTopic { topic: known.name.clone(), topic_id: known.id, partitions })
 }
 
-async fn commit<E: Env>(
+async fn commit(
     call: &Call,
-    groups: &GroupCoordinator<E>,
+    groups: &GroupCoordinator,
     request: &OffsetCommitRequest,
     transaction: Option<OpenTransaction>,
     topics: Vec<CommitTopic>,

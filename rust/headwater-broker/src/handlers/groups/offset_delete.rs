@@ -2,7 +2,6 @@
 
 use headwater_controller::Controller;
 use headwater_coordinator::groups::{DeleteOffsetsRequest, GroupReply, GroupRequest, TopicResults};
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestTopic, OffsetDeleteResponse, OffsetDeleteResponsePartition,
@@ -17,12 +16,12 @@ use crate::request::authorize::{Operation, Resource, authorize};
 use crate::request::call::Call;
 
 /// Handles an OffsetDelete request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: OffsetDeleteRequest,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     let mut response =
         OffsetDeleteResponse { throttle_time_ms: call.throttle_ms(), ..OffsetDeleteResponse::default() };
     if !is_authorized(&call.context, Operation::Delete, &request.group_id) {

@@ -8,7 +8,6 @@ use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{
     FetchRequest, FetchedOffset, FetchedTopic, GroupReply, GroupRequest, Name, topic_ids_match,
 };
-use headwater_env::Env;
 use headwater_protocol::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -32,12 +31,12 @@ const BATCHED_FROM: i16 = 8;
 const TOPIC_IDS_FROM: i16 = 10;
 
 /// Handles an OffsetFetch request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: OffsetFetchRequest,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     let require_stable = request.require_stable;
     let throttle_time_ms = call.throttle_ms();
     if call.version() >= BATCHED_FROM {
@@ -123,10 +122,10 @@ fn single_partition(partition: OffsetFetchResponsePartitions) -> OffsetFetchResp
     }
 }
 
-async fn fetch_group<E: Env>(
+async fn fetch_group(
     call: &Call,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
+    controller: &Controller,
+    groups: &GroupCoordinator,
     group: &OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use headwater_coordinator::Rejection;
 use headwater_coordinator::groups::{GroupError, GroupReply, GroupRequest, SyncReply, SyncRequest};
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
@@ -17,11 +16,11 @@ use crate::request::call::Call;
 const PROTOCOL_FROM: i16 = 5;
 
 /// Handles a SyncGroup request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     mut call: Call,
     request: SyncGroupRequest,
-    groups: &GroupCoordinator<E>,
-) -> HandlerResult<E> {
+    groups: &GroupCoordinator,
+) -> HandlerResult {
     if !is_authorized(&call.context, Operation::Read, &request.group_id) {
         let error_code = ErrorCode::GroupAuthorizationFailed.code();
         return call.reply(&SyncGroupResponse { error_code, ..SyncGroupResponse::default() });

@@ -30,17 +30,17 @@ use crate::Broker;
 use crate::BrokerConfig;
 use crate::BrokerHandle;
 
-async fn start(env: &SimEnv) -> BrokerHandle<SimEnv> {
+async fn start(env: &SimEnv) -> BrokerHandle {
     let mut config = BrokerConfig::new("/data");
     config.listen(Vec::new());
     config.set("offsets.topic.num.partitions", "5").expect("a known key");
-    Broker::start(env.clone(), config, Some(MemoryNetwork::new())).await.expect("a broker")
+    Broker::start(env.clone().into(), config, Some(MemoryNetwork::new())).await.expect("a broker")
 }
 
 struct Client(MemoryConnection);
 
 impl Client {
-    async fn connect(broker: &BrokerHandle<SimEnv>) -> Client {
+    async fn connect(broker: &BrokerHandle) -> Client {
         let network = broker.memory_network().expect("a network");
         Client(network.connect(broker.node_id()).await.expect("a connection"))
     }
@@ -97,8 +97,7 @@ impl Client {
 }
 
 fn near<R: Request>(version: i16) -> i16 {
-    let (_, versions) =
-        crate::handlers::advertised::<SimEnv>().find(|(key, _)| *key == R::API_KEY).expect("served");
+    let (_, versions) = crate::handlers::advertised().find(|(key, _)| *key == R::API_KEY).expect("served");
     let (min, max) = versions.into_inner();
     assert_eq!(
         (min, max),

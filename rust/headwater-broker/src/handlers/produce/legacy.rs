@@ -9,7 +9,6 @@
 //! response  [ topic string | [ partition i32 | error i16 | offset i64 | v2: append time i64 ] ] | v1: throttle i32
 //! ```
 
-use headwater_env::Env;
 use headwater_protocol::{DecodeError, ErrorCode, Reader, Str};
 
 use super::super::HandlerResult;
@@ -20,13 +19,13 @@ use crate::request::reply::{HandlerError, Reply};
 const ELEMENT_BYTES_MIN: usize = 6;
 
 /// Rejects all partitions of the request.
-pub(crate) fn reject<E: Env>(call: &Call, mut reader: Reader) -> HandlerResult<E> {
+pub(crate) fn reject(call: &Call, mut reader: Reader) -> HandlerResult {
     let acks = reader.int16()?;
     let topics = partitions(&mut reader)?;
     if acks == 0 {
         return Err(HandlerError::Disconnect("the produce request has an unsupported version"));
     }
-    let mut writer = Reply::<E>::begin(&call.context)?;
+    let mut writer = Reply::begin(&call.context)?;
     writer.put_int32(i32::try_from(topics.len()).unwrap_or(i32::MAX));
     for (name, indexes) in topics {
         writer.put_string(false, &name)?;

@@ -66,38 +66,34 @@ struct ProduceParams {
 }
 
 /// A batch and the partition that it is sent to.
-struct Write<E: Env> {
-    partition: Arc<Partition<E>>,
+struct Write {
+    partition: Arc<Partition>,
     records: Bytes,
     /// The answer of the transaction coordinator, if it was already asked.
     confirmed: Option<Result<Confirmation, Rejection>>,
 }
 
 /// A batch in the leader's log.
-struct AppendedBatch<E: Env> {
-    partition: Arc<Partition<E>>,
+struct AppendedBatch {
+    partition: Arc<Partition>,
     /// The leader epoch of the append. If it is older than the actual one, the producer has to retry.
     epoch: i32,
     appended: Appended,
 }
 
 /// The parts of the broker that Produce uses.
-pub(crate) struct Parts<'a, E: Env> {
-    pub(super) env: &'a E,
-    pub(super) cluster: &'a Cluster<E>,
-    pub(super) partitions: &'a LocalPartitions<E>,
-    pub(super) transactions: &'a TransactionCoordinator<E>,
-    pub(super) compute_pool: &'a ComputePool<E>,
-    pub(super) quotas: &'a QuotaUsage<E>,
+pub(crate) struct Parts<'a> {
+    pub(super) env: &'a Env,
+    pub(super) cluster: &'a Cluster,
+    pub(super) partitions: &'a LocalPartitions,
+    pub(super) transactions: &'a TransactionCoordinator,
+    pub(super) compute_pool: &'a ComputePool,
+    pub(super) quotas: &'a QuotaUsage,
     pub(super) metrics: &'a Metrics,
 }
 
 /// Handles a Produce request.
-pub(crate) async fn handle<E: Env>(
-    mut call: Call,
-    request: ProduceRequest,
-    parts: &Parts<'_, E>,
-) -> HandlerResult<E> {
+pub(crate) async fn handle(mut call: Call, request: ProduceRequest, parts: &Parts<'_>) -> HandlerResult {
     let has_response = request.acks != ACKS_NONE;
     let (acks, timeout) = match request.acks {
         ACKS_ALL => (Acks::All, Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0))),
@@ -175,12 +171,12 @@ fn batches(request: &ProduceRequest) -> impl Iterator<Item = &Bytes> {
 }
 
 /// Finds the partition of each batch, if the request is `valid`.
-fn find_partitions<E: Env>(
+fn find_partitions(
     context: &RequestContext,
-    partitions: &LocalPartitions<E>,
+    partitions: &LocalPartitions,
     topics: Vec<TopicProduceData>,
     valid: &Result<(), Rejection>,
-) -> Vec<(Target, Result<Write<E>, Rejection>)> {
+) -> Vec<(Target, Result<Write, Rejection>)> {
     let table = partitions.table();
     let mut writes = Vec::new();
     for topic in topics {
@@ -198,9 +194,9 @@ fn find_partitions<E: Env>(
 }
 
 /// Returns the name of a topic, if the client may write to it.
-fn allowed_topic<'a, E: Env>(
+fn allowed_topic<'a>(
     context: &RequestContext,
-    table: &'a PartitionTable<E>,
+    table: &'a PartitionTable,
     name: &'a str,
     id: Uuid,
 ) -> Result<&'a str, Rejection> {
@@ -222,15 +218,14 @@ fn allowed_topic<'a, E: Env>(
 
 /// Adds the partitions of a request to its transaction in one call, because each call costs a record in the
 /// coordinator's log. A single partition joins when its batch is appended.
-async fn join_transaction<E: Env>(
+async fn join_transaction(
     call: &Call,
-    transactions: &TransactionCoordinator<E>,
+    transactions: &TransactionCoordinator,
     params: &ProduceParams,
-    writes: &mut [(Target, Result<Write<E>, Rejection>)],
+    writes: &mut [(Target, Result<Write, Rejection>)],
 ) {
     let Some(id) = params.transactional_id.as_deref().filter(|_| writes.len() > 1) else { return };
-    let mut found: Vec<&mut Write<E>> =
-        writes.iter_mut().filter_map(|(_, write)| write.as_mut().ok()).collect();
+    let mut found: Vec<&mut Write> = writes.iter_mut().filter_map(|(_, write)| write.as_mut().ok()).collect();
     let batches = found.iter().map(|write| (&*write.partition, &write.records[..])).collect();
     for (index, confirmed) in transaction::join(call, transactions, id, batches).await {
         found[index].confirmed = Some(confirmed);
@@ -238,12 +233,12 @@ async fn join_transaction<E: Env>(
 }
 
 /// Checks a batch and appends it to the leader's log.
-async fn append<E: Env>(
+async fn append(
     call: &Call,
-    parts: &Parts<'_, E>,
+    parts: &Parts<'_>,
     params: &ProduceParams,
-    write: Write<E>,
-) -> Result<AppendedBatch<E>, Rejection> {
+    write: Write,
+) -> Result<AppendedBatch, Rejection> {
     let Write { partition, records, confirmed } = write;
     let (settings, version, now_ms) = (partition.settings(), call.version(), params.now_ms);
     let mut batch = match batch::validate_quickly(&records, &settings, now_ms) {
@@ -284,9 +279,9 @@ async fn append<E: Env>(
 }
 
 /// Waits until enough replicas have the batch, the partition is gone, or the deadline has passed.
-async fn acknowledged<E: Env>(
-    partitions: &LocalPartitions<E>,
-    written: AppendedBatch<E>,
+async fn acknowledged(
+    partitions: &LocalPartitions,
+    written: AppendedBatch,
     acks: Acks,
     deadline: Instant,
 ) -> Result<Appended, Rejection> {

@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 
-use headwater_env::Env;
 use headwater_log::{AppendError, Appended, StorageError};
 use headwater_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
@@ -76,9 +75,9 @@ impl From<ProduceError> for Rejection {
 }
 
 /// Creates the response from the outcome of each partition.
-pub(super) fn response<E: Env>(
+pub(super) fn response(
     call: &Call,
-    cluster: &Cluster<E>,
+    cluster: &Cluster,
     outcomes: Vec<(Target, Result<Appended, Rejection>)>,
 ) -> ProduceResponse {
     let mut responses: Vec<TopicProduceResponse> = Vec::new();

@@ -1,7 +1,6 @@
 //! Asks the transaction coordinator to confirm that partitions are part of a transaction.
 
 use headwater_coordinator::Producer;
-use headwater_env::Env;
 use headwater_log::Confirmation;
 use headwater_protocol::ErrorCode;
 use headwater_record::{BatchHeader, TopicPartition};
@@ -26,11 +25,11 @@ pub(super) fn producer_of(batch: &[u8]) -> Option<Producer> {
 
 /// Adds the partitions of `batches` to a transaction. Returns the answers with the indexes of their batches. The other
 /// batches are already part of the transaction, or are confirmed one by one.
-pub(super) async fn join<E: Env>(
+pub(super) async fn join(
     call: &Call,
-    transactions: &TransactionCoordinator<E>,
+    transactions: &TransactionCoordinator,
     transactional_id: &str,
-    batches: Vec<(&Partition<E>, &[u8])>,
+    batches: Vec<(&Partition, &[u8])>,
 ) -> Vec<(usize, Result<Confirmation, Rejection>)> {
     if call.version() < JOINS_FROM {
         return Vec::new();
@@ -54,9 +53,9 @@ pub(super) async fn join<E: Env>(
 }
 
 /// Confirms that one partition is part of the transaction.
-pub(super) async fn confirm<E: Env>(
+pub(super) async fn confirm(
     call: &Call,
-    parts: &Parts<'_, E>,
+    parts: &Parts<'_>,
     transactional_id: &str,
     producer: Producer,
     partition: &TopicPartition,

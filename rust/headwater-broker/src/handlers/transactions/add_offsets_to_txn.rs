@@ -3,7 +3,6 @@
 use headwater_controller::Controller;
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::{Change, TransactionVersion};
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
@@ -18,14 +17,14 @@ use crate::request::call::Call;
 const FENCED_FROM: i16 = 2;
 
 /// Adds the partition that stores the group's offsets to the transaction.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: AddOffsetsToTxnRequest,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
-    transactions: &TransactionCoordinator<E>,
-    departures: &Departures<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    groups: &GroupCoordinator,
+    transactions: &TransactionCoordinator,
+    departures: &Departures,
+) -> HandlerResult {
     let outcome = add(&call, controller, groups, transactions, &request).await;
     if call.context.connection.is_from_librdkafka() {
         // Until EndTxn, not only until the next request: a producer that hangs still adds partitions.
@@ -34,11 +33,11 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&AddOffsetsToTxnResponse { throttle_time_ms: call.throttle_ms(), error_code: code(&outcome) })
 }
 
-async fn add<E: Env>(
+async fn add(
     call: &Call,
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
-    transactions: &TransactionCoordinator<E>,
+    controller: &Controller,
+    groups: &GroupCoordinator,
+    transactions: &TransactionCoordinator,
     request: &AddOffsetsToTxnRequest,
 ) -> Result<Producer, ErrorCode> {
     if !may_write(&call.context, &request.transactional_id) {

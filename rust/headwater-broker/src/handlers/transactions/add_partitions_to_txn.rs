@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use headwater_controller::Controller;
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::{Change, TransactionVersion};
-use headwater_env::Env;
 use headwater_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnTopicResult,
@@ -26,12 +25,12 @@ use crate::request::context::RequestContext;
 const FENCED_FROM: i16 = 2;
 
 /// Adds all partitions to the transaction, or none.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: AddPartitionsToTxnRequest,
-    controller: &Controller<E>,
-    transactions: &TransactionCoordinator<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    transactions: &TransactionCoordinator,
+) -> HandlerResult {
     let topics = request.v3_and_below_topics;
     let has_id = may_write(&call.context, &request.v3_and_below_transactional_id);
     let rejected = |topic: &str, index: i32| match has_id {
@@ -72,9 +71,9 @@ pub(crate) async fn handle<E: Env>(
 }
 
 /// Returns the error if the client cannot write to the partition.
-fn rejection<E: Env>(
+fn rejection(
     context: &RequestContext,
-    controller: &Controller<E>,
+    controller: &Controller,
     topic: &str,
     index: i32,
 ) -> Option<ErrorCode> {

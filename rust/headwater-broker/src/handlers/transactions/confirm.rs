@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use headwater_controller::Controller;
 use headwater_coordinator::{Name, OpenTransaction, Producer};
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_record::TopicPartition;
 
@@ -31,9 +30,9 @@ pub(in crate::handlers) struct ConfirmRequest<'a> {
 
 /// Asks the coordinator to confirm the transaction. The returned value must be passed to the append; the log rejects
 /// it if the transaction has ended in the meantime.
-pub(in crate::handlers) async fn confirm<E: Env>(
-    coordinator: &TransactionCoordinator<E>,
-    partitions: &LocalPartitions<E>,
+pub(in crate::handlers) async fn confirm(
+    coordinator: &TransactionCoordinator,
+    partitions: &LocalPartitions,
     to_confirm: &ConfirmRequest<'_>,
     partition: &TopicPartition,
 ) -> Result<OpenTransaction, ErrorCode> {
@@ -59,8 +58,8 @@ pub(in crate::handlers) async fn confirm<E: Env>(
 }
 
 /// Adds partitions to a transaction.
-pub(in crate::handlers) async fn join<E: Env>(
-    coordinator: &TransactionCoordinator<E>,
+pub(in crate::handlers) async fn join(
+    coordinator: &TransactionCoordinator,
     id: Name,
     producer: Producer,
     partitions: BTreeSet<TopicPartition>,
@@ -82,9 +81,9 @@ fn as_write_error(code: ErrorCode) -> ErrorCode {
 }
 
 /// Returns the partition that stores the offsets of a group.
-pub(super) async fn offsets_partition<E: Env>(
-    controller: &Controller<E>,
-    groups: &GroupCoordinator<E>,
+pub(super) async fn offsets_partition(
+    controller: &Controller,
+    groups: &GroupCoordinator,
     group_id: &str,
 ) -> Result<TopicPartition, ErrorCode> {
     groups.ensure_topic().await.map_err(|error| ErrorCode::from_wire(error.kafka_code()))?;

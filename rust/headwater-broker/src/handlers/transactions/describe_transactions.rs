@@ -1,7 +1,6 @@
 //! DescribeTransactions: the state of transactional ids.
 
 use headwater_coordinator::transactions::{DescribedTransaction, TransactionReply, TransactionRequest};
-use headwater_env::Env;
 use headwater_protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
@@ -15,11 +14,11 @@ use crate::request::authorize::{Operation, Resource, authorize, is_allowed};
 use crate::request::call::Call;
 
 /// Handles a DescribeTransactions request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: DescribeTransactionsRequest,
-    transactions: &TransactionCoordinator<E>,
-) -> HandlerResult<E> {
+    transactions: &TransactionCoordinator,
+) -> HandlerResult {
     let mut occurrences = Occurrences::of(&request.transactional_ids);
     let mut transaction_states = Vec::new();
     for transactional_id in &request.transactional_ids {
@@ -38,9 +37,9 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&DescribeTransactionsResponse { throttle_time_ms: call.throttle_ms(), transaction_states })
 }
 
-async fn describe<E: Env>(
+async fn describe(
     call: &Call,
-    transactions: &TransactionCoordinator<E>,
+    transactions: &TransactionCoordinator,
     transactional_id: &Str,
 ) -> Result<DescribedTransaction, ErrorCode> {
     if !authorize(&call.context, Operation::Describe, Resource::TransactionalId(transactional_id)) {

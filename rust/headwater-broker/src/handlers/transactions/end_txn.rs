@@ -3,7 +3,6 @@
 
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::{Change, TransactionVersion};
-use headwater_env::Env;
 use headwater_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 
 use super::{change, code};
@@ -16,11 +15,11 @@ const FENCED_FROM: i16 = 2;
 const NEW_EPOCH_FROM: i16 = 5;
 
 /// Handles an EndTxn request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: EndTxnRequest,
-    transactions: &TransactionCoordinator<E>,
-) -> HandlerResult<E> {
+    transactions: &TransactionCoordinator,
+) -> HandlerResult {
     // AddOffsetsToTxn may have set it.
     *call.context.connection.idle_max.lock() = None;
     let end = Change::End {

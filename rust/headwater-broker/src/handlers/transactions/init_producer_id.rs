@@ -5,7 +5,6 @@
 
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::Change;
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 
@@ -19,12 +18,12 @@ use crate::request::call::Call;
 const FENCED_FROM: i16 = 4;
 
 /// Handles an InitProducerId request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: InitProducerIdRequest,
-    producer_ids: &ProducerIds<E>,
-    transactions: &TransactionCoordinator<E>,
-) -> HandlerResult<E> {
+    producer_ids: &ProducerIds,
+    transactions: &TransactionCoordinator,
+) -> HandlerResult {
     let outcome = match &request.transactional_id {
         None if !may_write_idempotently(&call) => Err(ErrorCode::ClusterAuthorizationFailed),
         // Idempotent producers always get a new id, even if the request contains one.

@@ -7,7 +7,6 @@ use headwater_coordinator::Rejection;
 use headwater_coordinator::transactions::{
     ListRequest, ListedTransaction, TransactionReply, TransactionRequest, TransactionState as State,
 };
-use headwater_env::Env;
 use headwater_protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
@@ -21,11 +20,11 @@ use crate::request::authorize::{Operation, Resource, is_allowed};
 use crate::request::call::Call;
 
 /// Handles a ListTransactions request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: ListTransactionsRequest,
-    transactions: &TransactionCoordinator<E>,
-) -> HandlerResult<E> {
+    transactions: &TransactionCoordinator,
+) -> HandlerResult {
     let is_filtered = !request.state_filters.is_empty();
     let mut states = HashSet::new();
     let mut nothing = ListTransactionsResponse {
@@ -53,9 +52,9 @@ pub(crate) async fn handle<E: Env>(
     })
 }
 
-async fn list<E: Env>(
+async fn list(
     call: &Call,
-    transactions: &TransactionCoordinator<E>,
+    transactions: &TransactionCoordinator,
     to_coordinator: ListRequest,
     pattern: Option<&str>,
 ) -> Result<Vec<TransactionState>, ErrorCode> {

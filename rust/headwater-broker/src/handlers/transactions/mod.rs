@@ -14,7 +14,6 @@ pub(super) mod write_txn_markers;
 pub(super) use confirm::{ConfirmRequest, confirm, join};
 use headwater_coordinator::Producer;
 use headwater_coordinator::transactions::Change;
-use headwater_env::Env;
 use headwater_protocol::{ErrorCode, Str};
 
 use super::groups::{name, text};
@@ -25,9 +24,9 @@ use crate::request::context::RequestContext;
 
 /// Changes the state of a transactional id at its coordinator. Clients understand PRODUCER_FENCED from version
 /// `fenced_from` on.
-async fn change<E: Env>(
+async fn change(
     call: &Call,
-    transactions: &TransactionCoordinator<E>,
+    transactions: &TransactionCoordinator,
     transactional_id: &Str,
     change: Change,
     fenced_from: i16,

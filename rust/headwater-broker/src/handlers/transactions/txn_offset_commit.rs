@@ -2,7 +2,6 @@
 
 use headwater_controller::Controller;
 use headwater_coordinator::Producer;
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -26,14 +25,14 @@ use crate::request::call::Call;
 const JOINS_FROM: i16 = 5;
 
 /// Handles a TxnOffsetCommit request.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: TxnOffsetCommitRequest,
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
-    groups: &GroupCoordinator<E>,
-    transactions: &TransactionCoordinator<E>,
-) -> HandlerResult<E> {
+    controller: &Controller,
+    partitions: &LocalPartitions,
+    groups: &GroupCoordinator,
+    transactions: &TransactionCoordinator,
+) -> HandlerResult {
     let topics = match commit(&call, controller, partitions, groups, transactions, &request).await {
         Ok(topics) => topics.into_iter().map(to_transactional).collect(),
         Err(code) => request.topics.iter().map(|topic| rejected(topic, code)).collect(),
@@ -41,12 +40,12 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&TxnOffsetCommitResponse { throttle_time_ms: call.throttle_ms(), topics })
 }
 
-async fn commit<E: Env>(
+async fn commit(
     call: &Call,
-    controller: &Controller<E>,
-    partitions: &LocalPartitions<E>,
-    groups: &GroupCoordinator<E>,
-    transactions: &TransactionCoordinator<E>,
+    controller: &Controller,
+    partitions: &LocalPartitions,
+    groups: &GroupCoordinator,
+    transactions: &TransactionCoordinator,
     request: &TxnOffsetCommitRequest,
 ) -> Result<Vec<OffsetCommitResponseTopic>, ErrorCode> {
     if !may_write(&call.context, &request.transactional_id) {

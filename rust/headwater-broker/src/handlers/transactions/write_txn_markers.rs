@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::stream::{self, StreamExt};
 use headwater_coordinator::transactions::TransactionVersion;
 use headwater_coordinator::{EndTransaction, Producer};
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopic,
@@ -26,12 +25,12 @@ use crate::request::context::RequestContext;
 const AT_ONCE: usize = 128;
 
 /// Writes all markers and responds when they are committed.
-pub(crate) async fn handle<E: Env>(
+pub(crate) async fn handle(
     call: Call,
     request: WriteTxnMarkersRequest,
-    groups: &Arc<GroupCoordinator<E>>,
-    pending_markers: &PendingMarkers<E>,
-) -> HandlerResult<E> {
+    groups: &Arc<GroupCoordinator>,
+    pending_markers: &PendingMarkers,
+) -> HandlerResult {
     // Only the coordinators of other brokers repeat a request after a timeout.
     let pending = call.context.connection.is_from_node().then_some(pending_markers);
     let RequestContext { connection, access, .. } = &call.context;
@@ -45,9 +44,9 @@ pub(crate) async fn handle<E: Env>(
     call.reply(&WriteTxnMarkersResponse { markers })
 }
 
-async fn write<E: Env>(
-    groups: &Arc<GroupCoordinator<E>>,
-    pending: Option<&PendingMarkers<E>>,
+async fn write(
+    groups: &Arc<GroupCoordinator>,
+    pending: Option<&PendingMarkers>,
     marker: &WritableTxnMarker,
     is_allowed: bool,
 ) -> WritableTxnMarkerResult {

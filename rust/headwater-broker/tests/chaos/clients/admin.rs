@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use headwater_client::admin::{ConfigChange, ConfigResource};
 use headwater_client::{Admin, ClientError, Destination};
-use headwater_env::Env;
 use headwater_protocol::Str;
 use headwater_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,

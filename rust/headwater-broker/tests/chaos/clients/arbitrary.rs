@@ -11,7 +11,7 @@ mod topics;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use headwater_env::{Env, TaskHandle};
+use headwater_env::TaskHandle;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::{Request, Str, Uuid};
 use headwater_record::TopicPartition;

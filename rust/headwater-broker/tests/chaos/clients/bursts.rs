@@ -2,7 +2,6 @@
 //! and the compute pool.
 
 use futures_util::future::join_all;
-use headwater_env::Env;
 use headwater_protocol::ErrorCode;
 use headwater_protocol::messages::fetch::FetchRequest;
 use headwater_protocol::messages::init_producer_id::InitProducerIdRequest;

@@ -4,7 +4,6 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use headwater_env::Env;
 use headwater_env::net::{self, MemoryConnection};
 use headwater_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use headwater_protocol::messages::find_coordinator::FindCoordinatorRequest;

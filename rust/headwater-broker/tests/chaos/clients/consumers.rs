@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use headwater_client::{ClientError, Consumer, ErrorCode, PollLimits, Polled};
-use headwater_env::Env;
 use headwater_protocol::messages::api_versions::ApiVersionsRequest;
 use headwater_protocol::messages::fetch::FetchRequest;
 use headwater_protocol::messages::list_offsets::ListOffsetsRequest;

@@ -1,7 +1,6 @@
 //! Producers without transactions.
 
 use headwater_client::{ClientError, DeliveryHandle, ProduceRecord, Producer, RecordHeader};
-use headwater_env::Env;
 use headwater_record::TopicPartition;
 
 use super::{BULK, CHANGING, Client, EXPIRING, Event, Record};

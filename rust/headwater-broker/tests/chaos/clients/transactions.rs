@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use headwater_client::{ClientError, Consumer, ErrorCode, Producer};
-use headwater_env::Env;
 use headwater_record::TopicPartition;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

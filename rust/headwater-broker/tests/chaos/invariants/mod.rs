@@ -74,17 +74,17 @@ pub(super) fn all(env: &SimEnv, plan: Plan) -> Vec<Box<dyn Invariant>> {
 /// Topic id and partition index. Unlike the name, the id changes when a topic is created again.
 type PartitionId = (Uuid, i32);
 
-fn id_of(log: &Log<SimEnv>) -> PartitionId {
+fn id_of(log: &Log) -> PartitionId {
     (log.identity().topic_id, log.identity().partition)
 }
 
 /// Names a replica in messages.
-fn name_of(node: &NodeState, log: &Log<SimEnv>) -> String {
+fn name_of(node: &NodeState, log: &Log) -> String {
     format!("{} on node {}", log.identity().topic_partition(), node.id)
 }
 
 /// Visits the committed batches from `offset` on, as far as they can be read. Returns the offset after them.
-fn read_batches(log: &Log<SimEnv>, offset: i64, mut visit: impl FnMut(&BatchView<'_>)) -> i64 {
+fn read_batches(log: &Log, offset: i64, mut visit: impl FnMut(&BatchView<'_>)) -> i64 {
     let (mut next, mut bytes) = (offset.max(log.log_start()), Vec::new());
     while next < log.high_watermark()
         && let Ok(slice) = log.read(next, 1 << 24, true, Isolation::HighWatermark)
@@ -101,7 +101,7 @@ fn read_batches(log: &Log<SimEnv>, offset: i64, mut visit: impl FnMut(&BatchView
 
 /// Like [`read_batches`], for the offset and the value of each record. For a transaction marker it passes the key
 /// instead, which says whether the transaction was committed.
-fn read_records(log: &Log<SimEnv>, offset: i64, mut visit: impl FnMut(i64, &[u8])) -> i64 {
+fn read_records(log: &Log, offset: i64, mut visit: impl FnMut(i64, &[u8])) -> i64 {
     read_batches(log, offset, |batch| {
         for record in batch.records(&mut DecompressBuffer::new(), 1 << 24).unwrap().map(Result::unwrap) {
             let value = if batch.header().is_control() { record.key } else { record.value };

@@ -2,8 +2,6 @@
 //! cannot show: disk calls take no simulated time there. Directories are exempt, because a log that rolls twice between
 //! two flushes syncs its folder during the append.
 
-use headwater_env::Env;
-
 use super::{Invariant, Nodes};
 
 pub(super) struct NoTaskSyncs;

@@ -1,7 +1,6 @@
 //! Requests of admin tools to a cluster: elections, reassignments in progress, and the state of the metadata quorum.
 
 use headwater_client::{Consumer, ConsumerConfig};
-use headwater_env::Disk;
 use headwater_protocol::messages::create_topics::CreatableReplicaAssignment;
 use headwater_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use headwater_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
@@ -30,7 +29,7 @@ async fn create_topic_on(cluster: &Cluster, indexes: &[usize]) {
 }
 
 /// Requests elections of partition 0 until the result is no longer `current`, and returns the new result.
-async fn elect_until_not(broker: &BrokerHandle<SimEnv>, election_type: i8, current: ErrorCode) -> ErrorCode {
+async fn elect_until_not(broker: &BrokerHandle, election_type: i8, current: ErrorCode) -> ErrorCode {
     let partitions = TopicPartitions { topic: Str::from_static(TOPIC), partitions: vec![0] };
     let topic_partitions = Some(vec![partitions]);
     let request = ElectLeadersRequest { election_type, topic_partitions, ..Default::default() };
@@ -126,7 +125,7 @@ fn a_consumer_continues_where_an_unclean_election_has_truncated_the_log() {
         let producer = cluster.producer(&client);
         assert_eq!(send(&producer, "kept").await, 0);
         let bootstrap = Bootstrap::parse(&cluster.addresses).unwrap();
-        let consumer = Consumer::new(Runtime::new(client.clone()), bootstrap, ConsumerConfig::default());
+        let consumer = Consumer::new(client.clone().into(), bootstrap, ConsumerConfig::default());
         let consumer = consumer.unwrap();
         consumer.assign_topics(&[TOPIC]).unwrap();
         let meanwhile = async || {
@@ -253,7 +252,7 @@ fn every_broker_describes_the_metadata_quorum() {
 }
 
 /// Removes a broker from the cluster.
-async fn unregister(receiver: &BrokerHandle<SimEnv>, broker_id: i32) {
+async fn unregister(receiver: &BrokerHandle, broker_id: i32) {
     let response = Client::memory(receiver).await.call(&UnregisterBrokerRequest { broker_id }, 0).await;
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
 }
@@ -272,7 +271,7 @@ fn a_removed_broker_stops_and_cannot_return() {
             cluster.kill(index).await;
             let config = cluster.config(index);
             let machine = cluster.machines[index].env.clone();
-            let start = Broker::start(machine.clone(), config, Some(MemoryNetwork::new()));
+            let start = Broker::start(machine.clone().into(), config, Some(MemoryNetwork::new()));
             let starting = machine.spawn("starts a removed broker", start);
             let outcome = timeout(CHANGE_MAX, starting).await.expect("it does not hang").unwrap();
             assert!(outcome.err().unwrap().to_string().contains("was removed from the cluster"));
@@ -285,7 +284,7 @@ fn a_removed_broker_stops_and_cannot_return() {
 }
 
 /// Waits until this many brokers are active.
-async fn wait_for_brokers(broker: &BrokerHandle<SimEnv>, count: usize) {
+async fn wait_for_brokers(broker: &BrokerHandle, count: usize) {
     while Client::memory(broker).await.call(&all_topics(), 12).await.brokers.len() < count {
         sleep(Duration::from_millis(100)).await;
     }

@@ -22,7 +22,8 @@ async fn expect_rejection(
     let before = cluster.broker(original).metadata();
     let copy = add_copy(env, &mut cluster, backup);
     let machine = cluster.machines[copy].env.clone();
-    let starting = machine.spawn("starts a copy", Broker::start(machine.clone(), cluster.config(copy), None));
+    let starting =
+        machine.spawn("starts a copy", Broker::start(machine.clone().into(), cluster.config(copy), None));
     cluster.machines[original].env.pause();
     sleep(pause).await;
     cluster.machines[original].env.resume();

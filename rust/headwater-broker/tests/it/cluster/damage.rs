@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use headwater_client::{ClientError, Consumer, ConsumerConfig, PollLimits};
-use headwater_env::{Disk, DiskFile, OpenMode, crashsafe};
+use headwater_env::{OpenMode, crashsafe};
 use headwater_log::verify::verify_directory;
 
 use super::*;
@@ -135,7 +135,7 @@ impl Cluster {
         let mut config = ConsumerConfig::default();
         config.set("auto.offset.reset", "earliest").unwrap();
         let bootstrap = Bootstrap::parse(&self.addresses).unwrap();
-        let consumer = Consumer::new(Runtime::new(env.new_machine()), bootstrap, config).unwrap();
+        let consumer = Consumer::new(env.new_machine().into(), bootstrap, config).unwrap();
         consumer.assign(&[TopicPartition::new(TOPIC, 0)]).unwrap();
         let mut offsets = Vec::new();
         for _ in 0..100 {
@@ -354,7 +354,8 @@ fn without_another_copy_consumers_get_an_error_until_the_damage_is_skipped() {
             assert_eq!(health.leaderless.is_empty(), matches!(harm, Flip(..)), "{harm:?}: {health:#?}");
 
             cluster.stop(0).await;
-            let directory = ReadOnlyDir::open(cluster.machines[0].env.clone(), Path::new("/data")).unwrap();
+            let directory =
+                ReadOnlyDir::open(cluster.machines[0].env.clone().into(), Path::new("/data")).unwrap();
             let segments = directory.inspect(&TopicPartition::new(TOPIC, 0)).unwrap();
             directory.skip_damage(segments).unwrap();
             cluster.start(&[0]).await;
@@ -392,8 +393,7 @@ fn a_coordinator_with_a_damaged_log_keeps_the_offsets_of_its_groups() {
         let consumer = || {
             let mut config = ConsumerConfig::default();
             config.set("group.id", "readers").unwrap();
-            Consumer::new(Runtime::new(env.new_machine()), Bootstrap::parse(&addresses).unwrap(), config)
-                .unwrap()
+            Consumer::new(env.new_machine().into(), Bootstrap::parse(&addresses).unwrap(), config).unwrap()
         };
         for offset in 1..=3 {
             consumer().commit_offsets(&BTreeMap::from([(partition.clone(), offset.into())])).await.unwrap();

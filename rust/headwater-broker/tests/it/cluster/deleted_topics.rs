@@ -1,6 +1,5 @@
 //! The folders of topics that were deleted while a node was down.
 
-use headwater_env::Disk;
 use headwater_protocol::messages::delete_topics::DeleteTopicsRequest;
 
 use super::*;

@@ -12,7 +12,7 @@ fn address(cluster: &Cluster, index: usize) -> String {
 
 fn admin(env: &SimEnv, bootstrap: &str) -> Admin {
     let bootstrap = Bootstrap::parse(bootstrap).unwrap();
-    Admin::new(Runtime::new(env.new_machine()), bootstrap, AdminConfig::default()).unwrap()
+    Admin::new(env.new_machine().into(), bootstrap, AdminConfig::default()).unwrap()
 }
 
 /// Checks the health with a new client, within 5 seconds of simulated time.

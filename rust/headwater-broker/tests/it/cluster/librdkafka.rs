@@ -11,7 +11,7 @@ use super::*;
 const LIBRDKAFKA: &str = "confluent-kafka-python";
 const JAVA: &str = "apache-kafka-java";
 
-async fn connect(broker: &BrokerHandle<SimEnv>, software: &str) -> Client {
+async fn connect(broker: &BrokerHandle, software: &str) -> Client {
     let mut client = Client::memory(broker).await;
     let request = ApiVersionsRequest {
         client_software_name: Str::from(software),

@@ -14,7 +14,7 @@ async fn cluster_in_racks(env: &SimEnv, settings: &[(&str, &str)]) -> (Cluster, 
         let (machine, mut config) = (cluster.machines[index].env.clone(), cluster.config(index));
         config.set("broker.rack", &index.to_string()).unwrap();
         settings.iter().for_each(|(name, value)| config.set(name, value).map(drop).unwrap());
-        let start = Broker::start(machine.clone(), config, Some(MemoryNetwork::new()));
+        let start = Broker::start(machine.clone().into(), config, Some(MemoryNetwork::new()));
         cluster.machines[index].broker =
             Some(machine.spawn("starts a broker", start).await.unwrap().unwrap());
     }
@@ -36,7 +36,7 @@ fn consumer_in(env: &SimEnv, cluster: &Cluster, rack: usize) -> Consumer {
     let config =
         ConsumerConfig::from_pairs([("client.rack", &*rack.to_string()), ("auto.offset.reset", "earliest")]);
     let bootstrap = Bootstrap::parse(&cluster.addresses).unwrap();
-    let consumer = Consumer::new(Runtime::new(env.new_machine()), bootstrap, config.unwrap()).unwrap();
+    let consumer = Consumer::new(env.new_machine().into(), bootstrap, config.unwrap()).unwrap();
     consumer.assign(&[TopicPartition::new(TOPIC, 0)]).unwrap();
     consumer
 }

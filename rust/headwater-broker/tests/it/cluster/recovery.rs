@@ -3,7 +3,6 @@
 use headwater_broker::{Recovery, RecoveryError};
 use headwater_client::Admin;
 use headwater_controller::MetadataImage;
-use headwater_env::Disk;
 
 use super::voters::{admin, create, grow, wait_for_voters};
 use super::*;
@@ -30,7 +29,7 @@ async fn cut_power_of(cluster: &mut Cluster, indexes: &[usize]) {
 
 async fn recover(cluster: &Cluster, index: usize) -> Result<(), RecoveryError> {
     let env = cluster.machines[index].env.clone();
-    let recovery = async move { Recovery::open(env, &BrokerConfig::new("/data")).await?.run().await };
+    let recovery = async move { Recovery::open(env.into(), &BrokerConfig::new("/data")).await?.run().await };
     cluster.machines[index].env.spawn("recovers", recovery).await.unwrap()
 }
 
@@ -78,7 +77,7 @@ fn other_survivors_join_whether_they_run_start_or_are_stopped() {
         // Node 6 keeps running, node 5 is started too early, and node 4 later.
         cut_power_of(&mut cluster, &[0, 1, 2, 3, 4]).await;
         let machine = cluster.machines[4].env.clone();
-        let early = machine.spawn("starts", Broker::start(machine.clone(), cluster.config(4), None));
+        let early = machine.spawn("starts", Broker::start(machine.clone().into(), cluster.config(4), None));
         sleep(Duration::from_secs(20)).await;
         recover(&cluster, 2).await.unwrap();
         cluster.start(&[2]).await;
@@ -203,7 +202,7 @@ fn a_node_that_was_removed_after_the_recovery_cannot_return() {
         cluster.start(&[2]).await;
         admin(&env, &cluster).unregister_broker(1).await.unwrap();
         let machine = cluster.machines[0].env.clone();
-        let start = machine.spawn("starts", Broker::start(machine.clone(), cluster.config(0), None));
+        let start = machine.spawn("starts", Broker::start(machine.clone().into(), cluster.config(0), None));
         let error = timeout(CHANGE_MAX, start).await.expect("it does not hang").unwrap().err().unwrap();
         assert!(error.to_string().contains("was removed from the cluster"), "{error}");
     });
@@ -220,7 +219,7 @@ fn the_power_can_fail_at_any_step_of_a_recovery_and_of_joining_it() {
             machine.disk().crash_at_op(operation);
             let owned = machine.clone();
             let recovery =
-                async move { Recovery::open(owned, &BrokerConfig::new("/data")).await?.run().await };
+                async move { Recovery::open(owned.into(), &BrokerConfig::new("/data")).await?.run().await };
             drop(timeout(CHANGE_MAX, machine.spawn("recovers", recovery)).await);
             cluster.cut_power(2).await;
             cluster.machines[2].env.disk().crash_at_op(0);
@@ -230,7 +229,8 @@ fn the_power_can_fail_at_any_step_of_a_recovery_and_of_joining_it() {
 
             let machine = cluster.machines[1].env.clone();
             machine.disk().crash_at_op(operation);
-            let start = machine.spawn("starts", Broker::start(machine.clone(), cluster.config(1), None));
+            let start =
+                machine.spawn("starts", Broker::start(machine.clone().into(), cluster.config(1), None));
             drop(timeout(Duration::from_secs(10), start).await);
             cluster.cut_power(1).await;
             cluster.machines[1].env.disk().crash_at_op(0);

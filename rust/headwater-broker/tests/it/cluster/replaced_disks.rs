@@ -1,7 +1,7 @@
 //! A machine that is started with its usual command, but has lost its data.
 
 use headwater_broker::StartError;
-use headwater_env::{Disk, TaskHandle};
+use headwater_env::TaskHandle;
 
 use super::*;
 
@@ -9,11 +9,11 @@ use super::*;
 async fn start_without_data(
     cluster: &mut Cluster,
     index: usize,
-) -> TaskHandle<Result<BrokerHandle<SimEnv>, StartError>> {
+) -> TaskHandle<Result<BrokerHandle, StartError>> {
     cluster.cut_power(index).await;
     let env = &cluster.machines[index].env;
     env.disk().rename(Path::new("/data"), Path::new("/old")).unwrap();
-    env.spawn("starts a broker", Broker::start(env.clone(), cluster.config(index), None))
+    env.spawn("starts a broker", Broker::start(env.clone().into(), cluster.config(index), None))
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn partitions_without_metadata_neither_create_nor_join_a_cluster() {
         let machine = &cluster.machines[0].env;
         machine.disk().remove_dir_all(Path::new("/data/__cluster_metadata")).unwrap();
         for config in [joining, cluster.config(0)] {
-            let started = Broker::start(machine.clone(), config, None).await;
+            let started = Broker::start(machine.clone().into(), config, None).await;
             assert!(matches!(started, Err(StartError::NoMetadata { .. })), "{:?}", started.err());
         }
         assert!(machine.disk().exists(Path::new("/data/t-0")).unwrap());

@@ -14,7 +14,7 @@ const ACCEPT_LOSS: &[(&str, &str)] = &[("headwater.accept.data.loss", "true")];
 /// Longer than the interval at which high watermarks are saved.
 const SAVED: Duration = Duration::from_secs(6);
 
-type Starting = TaskHandle<Result<BrokerHandle<SimEnv>, StartError>>;
+type Starting = TaskHandle<Result<BrokerHandle, StartError>>;
 
 /// The state of a node while its backup is taken.
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +36,7 @@ impl Cluster {
         let env = &self.machines[index].env;
         env.spawn(
             "starts a broker",
-            Broker::start(env.clone(), self.config(index), Some(MemoryNetwork::new())),
+            Broker::start(env.clone().into(), self.config(index), Some(MemoryNetwork::new())),
         )
     }
 
@@ -71,7 +71,7 @@ impl Cluster {
         }
     }
 
-    fn running(&self) -> impl Iterator<Item = &BrokerHandle<SimEnv>> {
+    fn running(&self) -> impl Iterator<Item = &BrokerHandle> {
         self.machines.iter().filter_map(|machine| machine.broker.as_ref())
     }
 
@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     async fn wait_until_in_sync(&self) {
-        let is_in_sync = |broker: &BrokerHandle<SimEnv>| {
+        let is_in_sync = |broker: &BrokerHandle| {
             let image = broker.metadata();
             let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
             partitions.all(|partition| partition.isr.len() == partition.replicas.len())

@@ -151,7 +151,7 @@ fn a_deleted_user_gains_nothing_at_a_node_that_has_missed_the_deletion() {
         cluster.isolate(&env, 2);
         let machine = cluster.machines[2].env.clone();
         let starting =
-            machine.spawn("starts a broker", Broker::start(machine.clone(), cluster.config(2), None));
+            machine.spawn("starts a broker", Broker::start(machine.clone().into(), cluster.config(2), None));
         sleep(Duration::from_secs(3)).await;
         assert_eq!(
             try_login(&mut connect(&outside, &cluster.machines[2]).await, "alice").await,

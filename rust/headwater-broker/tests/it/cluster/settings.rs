@@ -6,7 +6,7 @@ use super::*;
 use crate::configs::{BROKER, SET, alter};
 
 /// Opens up to `count` connections from a machine, and returns those on which the broker responds.
-async fn connect(from: &SimEnv, broker: &BrokerHandle<SimEnv>, count: usize) -> Vec<Client> {
+async fn connect(from: &SimEnv, broker: &BrokerHandle, count: usize) -> Vec<Client> {
     let mut served = Vec::new();
     for _ in 0..count {
         let mut client = Client::simulated(from, broker.local_address().unwrap()).await;

@@ -16,7 +16,7 @@ pub(super) fn new_consumer(addresses: &str, env: &SimEnv) -> Consumer {
     let settings = [("group.id", GROUP), ("auto.offset.reset", "earliest")];
     let config = ConsumerConfig::from_pairs(settings).unwrap();
     let bootstrap = Bootstrap::parse(addresses).unwrap();
-    Consumer::new(Runtime::new(env.clone()), bootstrap, config).unwrap()
+    Consumer::new(env.clone().into(), bootstrap, config).unwrap()
 }
 
 fn consumer(cluster: &Cluster, env: &SimEnv) -> Consumer {

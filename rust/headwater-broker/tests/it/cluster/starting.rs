@@ -11,13 +11,13 @@ use headwater_protocol::messages::metadata::MetadataRequest;
 
 use super::*;
 
-type Starting = TaskHandle<Result<BrokerHandle<SimEnv>, StartError>>;
+type Starting = TaskHandle<Result<BrokerHandle, StartError>>;
 
 pub(super) fn begin_start(cluster: &Cluster, index: usize) -> Starting {
     let env = cluster.machines[index].env.clone();
     env.spawn(
         "starts a broker",
-        Broker::start(env.clone(), cluster.config(index), Some(MemoryNetwork::new())),
+        Broker::start(env.clone().into(), cluster.config(index), Some(MemoryNetwork::new())),
     )
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use headwater_client::admin::{ConfigChange, ConfigResource, NewTopic};
 use headwater_client::{Admin, AdminConfig, ClientError};
-use headwater_env::Disk;
 
 use super::*;
 
@@ -31,7 +30,7 @@ pub(super) async fn grow(
 
 pub(super) fn admin(env: &SimEnv, cluster: &Cluster) -> Admin {
     let bootstrap = Bootstrap::parse(&cluster.addresses).unwrap();
-    Admin::new(Runtime::new(env.new_machine()), bootstrap, AdminConfig::default()).unwrap()
+    Admin::new(env.new_machine().into(), bootstrap, AdminConfig::default()).unwrap()
 }
 
 async fn voters(admin: &Admin) -> BTreeSet<i32> {

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use headwater_broker::{BrokerConfig, Recovery, RecoveryError};
-use headwater_env::real::RealEnv;
-use headwater_env::{Env, LockError};
+use headwater_env::LockError;
 
 use crate::arguments::examples;
 use crate::commands::start::read_properties;
@@ -90,7 +89,7 @@ impl Recover {
 }
 
 /// Prints which partitions this node cannot lead.
-fn print_incomplete(recovery: &Recovery<RealEnv>) {
+fn print_incomplete(recovery: &Recovery) {
     let node_id = recovery.standing().node_id;
     let mut incomplete = recovery.metadata().topics.iter().flat_map(|topic| {
         topic.partitions.iter().enumerate().filter_map(move |(index, partition)| {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use clap::Args;
 use headwater_client::Admin;
 use headwater_client::admin::{ClusterHealth, NodeHealth, TopicHealth, Verdict};
-use headwater_env::Env;
 
 use crate::arguments::examples;
 use crate::connect::Connect;

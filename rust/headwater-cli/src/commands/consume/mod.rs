@@ -95,7 +95,7 @@ pub(crate) struct Consume {
 
 impl Consume {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let consumer = Consumer::new(session.runtime(), self.connect.servers()?, self.config()?)?;
+        let consumer = Consumer::new(session.env.clone(), self.connect.servers()?, self.config()?)?;
         session.unless_interrupted(self.connect.check_reachable(session, consumer.client())).await?;
         // The reader of stdout may have stopped reading, which would block the shutdown forever.
         let overdue = async {

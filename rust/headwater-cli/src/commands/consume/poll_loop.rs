@@ -7,7 +7,6 @@ use std::time::Duration;
 use headwater_client::{
     Consumer, FetchedPartition, OffsetAndMetadata, PollLimits, Polled, RebalanceEvent, RebalanceKind,
 };
-use headwater_env::Env;
 use headwater_record::TopicPartition;
 use tokio::time::Instant;
 

@@ -3,7 +3,6 @@
 use clap::Args;
 use headwater_arrow::{CancelFlag, OffsetBound};
 use headwater_env::Disk;
-use headwater_env::real::RealDisk;
 use serde_json::json;
 
 use super::{DataLossMode, Export};
@@ -44,13 +43,13 @@ impl Export {
     pub(crate) fn is_to_table(&self) -> bool {
         self.lake != LakeFlags::default()
             || self.target.to_string_lossy().starts_with("s3://")
-            || RealDisk.exists(&self.target.join(TABLE_MARKER)).unwrap_or(false)
+            || Disk::REAL.exists(&self.target.join(TABLE_MARKER)).unwrap_or(false)
             || self.continues_single_export()
     }
 
     fn continues_single_export(&self) -> bool {
         let is_plain = !self.overwrite && !self.widen_earlier && self.start.is_empty() && self.end.is_empty();
-        let entries = RealDisk.read_dir(&self.target).unwrap_or_default();
+        let entries = Disk::REAL.read_dir(&self.target).unwrap_or_default();
         is_plain && entries.iter().any(|entry| entry.name.starts_with("partition="))
     }
 

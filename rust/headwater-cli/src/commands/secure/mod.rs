@@ -6,8 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use headwater_env::Disk;
-use headwater_env::real::{RealDisk, RealEnv};
+use headwater_env::{Disk, Env};
 use headwater_security::ScramCredential;
 use node::Node;
 use serde_json::json;
@@ -96,8 +95,8 @@ impl Secure {
         session.print(if self.json { self.to_json(&changed) } else { self.instructions(&changed) }).await
     }
 
-    fn init(&self, env: &RealEnv, nodes: Vec<Node>) -> Result<Vec<Node>, Failure> {
-        if RealDisk.read_dir(&self.dir).is_ok_and(|entries| !entries.is_empty()) {
+    fn init(&self, env: &Env, nodes: Vec<Node>) -> Result<Vec<Node>, Failure> {
+        if Disk::REAL.read_dir(&self.dir).is_ok_and(|entries| !entries.is_empty()) {
             return Err(Failure::new(format!(
                 "`{}` is not empty, and nothing in it was changed",
                 self.dir.display()
@@ -119,7 +118,7 @@ impl Secure {
         Ok(nodes)
     }
 
-    fn open(&self, env: &RealEnv) -> Result<(Secrets, Vec<Node>), Failure> {
+    fn open(&self, env: &Env) -> Result<(Secrets, Vec<Node>), Failure> {
         let failed = |error| {
             Failure::new(format!("cannot read {error}"))
                 .hint("`--dir` must be the directory that `headwater secure init` has created")

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use headwater_client::admin::ScramMechanism;
 use headwater_env::Disk;
-use headwater_env::real::{RealDisk, private};
+use headwater_env::real::private;
 
 use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
@@ -63,7 +63,7 @@ impl<'a> ClientFile<'a> {
 impl Drop for ClientFile<'_> {
     fn drop(&mut self) {
         if !self.is_kept {
-            drop(RealDisk.remove_file(self.path));
+            drop(Disk::REAL.remove_file(self.path));
         }
     }
 }

@@ -4,8 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
 use clap::Args;
-use headwater_env::crashsafe;
-use headwater_env::real::{RealDisk, RealEnv};
+use headwater_env::{Disk, Env, crashsafe};
 use rustix::termios::{self, LocalModes, OptionalActions, Termios};
 
 use crate::failure::{Failure, print_to_stderr};
@@ -25,9 +24,9 @@ pub(super) struct PasswordSource {
 
 impl PasswordSource {
     /// Returns the password that the user provides, if any.
-    pub(super) async fn read(&self, env: &RealEnv) -> Result<Option<String>, Failure> {
+    pub(super) async fn read(&self, env: &Env) -> Result<Option<String>, Failure> {
         let bytes = match &self.password_file {
-            Some(path) => crashsafe::read_file(&RealDisk, path, PASSWORD_BYTES_MAX)
+            Some(path) => crashsafe::read_file(&Disk::REAL, path, PASSWORD_BYTES_MAX)
                 .map_err(|error| Failure::io(format!("cannot read `{}`", path.display()), &error))?,
             None if !self.password_stdin => return Ok(None),
             None if io::stdin().is_terminal() => prompt(env).await?,
@@ -60,7 +59,7 @@ async fn read_stdin(input: &mut Input, is_complete: fn(&[u8]) -> bool) -> Result
     Ok(bytes)
 }
 
-async fn prompt(env: &RealEnv) -> Result<Vec<u8>, Failure> {
+async fn prompt(env: &Env) -> Result<Vec<u8>, Failure> {
     let _hidden = HiddenInput::start().map_err(|error| Failure::io("cannot hide the input", &error))?;
     let mut input = Input::stdin(env);
     let mut ask = async |question: &str| {

@@ -184,7 +184,7 @@ impl Admin {
     /// Asks the metadata quorum and every node, and judges the cluster. Returns within 4 seconds, whichever nodes are
     /// down. If no node answers, the cluster is [`Verdict::Unavailable`].
     pub async fn cluster_health(&self) -> ClusterHealth {
-        let deadline = self.client.runtime().now() + CHECK_TIMEOUT;
+        let deadline = self.client.env().now() + CHECK_TIMEOUT;
         let survey = Survey::take(&self.client, self.monitored_addresses(), |_| false).await;
         // The next check still finds the cluster if the bootstrap servers have failed.
         let cluster = survey.source().and_then(|source| source.cluster.as_ref());

@@ -38,7 +38,7 @@ impl Answer {
         let (connection, status) = client.connect_as_monitor(address).await?;
         let mut answer = Answer { connection, status, cluster: None, response_micros: None };
         if answer.status.as_ref().is_none_or(|status| status.node_id >= 0) {
-            let started = client.runtime().now();
+            let started = client.env().now();
             answer.cluster =
                 Some(match answer.call(client, deadline, |version| describe_request(true, version)).await {
                     Err(ClientError::Unsupported { .. }) => {
@@ -47,7 +47,7 @@ impl Answer {
                     }
                     described => description_of_cluster(&described?)?,
                 });
-            answer.response_micros = u64::try_from((client.runtime().now() - started).as_micros()).ok();
+            answer.response_micros = u64::try_from((client.env().now() - started).as_micros()).ok();
         }
         Ok(answer)
     }
@@ -60,7 +60,7 @@ impl Answer {
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
         let version = self.connection.version_of::<R>(i16::MAX)?;
-        let timeout = deadline.saturating_duration_since(client.runtime().now());
+        let timeout = deadline.saturating_duration_since(client.env().now());
         let response = self.connection.submit(&build(version), version, timeout)?;
         response.await
     }
@@ -101,7 +101,7 @@ impl<'a> Survey<'a> {
         addresses: BTreeSet<Address>,
         is_done: impl Fn(&Survey) -> bool,
     ) -> Survey<'a> {
-        let patient_until = client.runtime().now() + PATIENCE;
+        let patient_until = client.env().now() + PATIENCE;
         let mut survey = Survey { client, outcomes: BTreeMap::new() };
         survey.ask(addresses, patient_until, &is_done).await;
         // At least once, because the first answers may be old by the time that the last one is given up.
@@ -112,7 +112,7 @@ impl<'a> Survey<'a> {
             }
             tokio::time::sleep(PAUSE).await;
             survey.ask(in_doubt, patient_until, &is_done).await;
-            if client.runtime().now() >= patient_until {
+            if client.env().now() >= patient_until {
                 return survey;
             }
         }
@@ -126,8 +126,7 @@ impl<'a> Survey<'a> {
     ) {
         let client = self.client;
         let ask_one = |address: Address| async move {
-            let deadline =
-                (client.runtime().now() + EXTENSION).clamp(patient_until, patient_until + EXTENSION);
+            let deadline = (client.env().now() + EXTENSION).clamp(patient_until, patient_until + EXTENSION);
             let outcome =
                 match tokio::time::timeout_at(deadline, Answer::of(client, &address, deadline)).await {
                     Ok(Ok(answer)) => Ok(answer),

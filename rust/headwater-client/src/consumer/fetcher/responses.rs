@@ -32,7 +32,7 @@ impl Fetcher {
     }
 
     fn pause(&self) -> Instant {
-        self.now() + self.shared.client.backoff().next(self.shared.client.runtime())
+        self.now() + self.shared.client.backoff().next(self.shared.client.env())
     }
 
     fn committed(
@@ -41,7 +41,7 @@ impl Fetcher {
         outcome: Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError>,
     ) {
         let pause = self.pause();
-        let now_ms = self.shared.client.runtime().wall_ms();
+        let now_ms = self.shared.client.env().wall_ms();
         let mut state = self.shared.state();
         if let Err(error) = &outcome {
             if !error.retriable() {
@@ -263,7 +263,7 @@ impl Fetcher {
             ErrorCode::OffsetOutOfRange if at_replica => false,
             ErrorCode::OffsetOutOfRange if partition.answers.is_empty() => {
                 let policy = self.shared.config.offset_reset();
-                match State::reset_position(policy, self.shared.client.runtime().wall_ms()) {
+                match State::reset_position(policy, self.shared.client.env().wall_ms()) {
                     Some(position) => partition.go_to(position),
                     None => {
                         partition.not_before = Some(pause);

@@ -56,7 +56,7 @@ pub(in crate::consumer) struct Member {
 
 impl Member {
     pub(in crate::consumer) fn new(shared: Arc<Shared>, group: String) -> Self {
-        let now = shared.client.runtime().now();
+        let now = shared.client.env().now();
         let strategies = &shared.config.partition_assignment_strategy;
         // As in Kafka: cooperative only if every strategy of the list is.
         let cooperative =
@@ -135,7 +135,7 @@ impl Member {
                 }
                 Err(error) => {
                     tracing::debug!(group = self.group, %error, "joining the group failed");
-                    let pause = backoff.next(self.shared.client.runtime());
+                    let pause = backoff.next(self.shared.client.env());
                     self.join_failed(error, pause).await
                 }
             };
@@ -262,7 +262,7 @@ impl Member {
         self.next_commit = now + self.shared.auto_commit_interval();
         let shared = Arc::clone(&self.shared);
         let group = self.group.clone();
-        self.shared.client.runtime().spawn("client-auto-commit", async move {
+        self.shared.client.env().spawn("client-auto-commit", async move {
             let closing = shared.closing.clone();
             tokio::select! {
                 biased;
@@ -275,7 +275,7 @@ impl Member {
     }
 
     fn now(&self) -> Instant {
-        self.shared.client.runtime().now()
+        self.shared.client.env().now()
     }
 
     fn heartbeat_interval(&self) -> Duration {

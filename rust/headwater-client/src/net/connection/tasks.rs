@@ -37,7 +37,7 @@ impl Route<'_> {
     }
 
     pub(in crate::net) fn now(&self) -> Instant {
-        self.shared.runtime.now()
+        self.shared.env.now()
     }
 
     pub(in crate::net) async fn call<R: Request>(

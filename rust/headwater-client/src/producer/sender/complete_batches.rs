@@ -112,7 +112,7 @@ impl Sender {
     }
 
     pub(super) fn retry(&mut self, index: usize, mut batch: Sealed, error: &ClientError) {
-        let now = self.client.runtime().now();
+        let now = self.client.env().now();
         batch.attempts += 1;
         if batch.attempts > self.accumulator.config.retries {
             return self.fail_with_possible_gap(index, batch, error.clone());
@@ -122,8 +122,8 @@ impl Sender {
             return self.fail_with_possible_gap(index, batch, error);
         }
         let mut backoff = self.client.backoff();
-        let pauses = (1..batch.attempts.min(16)).map(|_| backoff.next(self.client.runtime())).last();
-        let pause = pauses.unwrap_or_else(|| backoff.next(self.client.runtime()));
+        let pauses = (1..batch.attempts.min(16)).map(|_| backoff.next(self.client.env())).last();
+        let pause = pauses.unwrap_or_else(|| backoff.next(self.client.env()));
         let partition = &mut self.partitions[index];
         partition.not_before = Some(now + pause);
         partition.put_back(batch);

@@ -52,8 +52,8 @@ impl Sender {
             }
             Err(error) if error.retriable() => {
                 tracing::debug!(%error, "producer id request failed");
-                let pause = self.client.backoff().next(self.client.runtime());
-                self.init_producer_id_not_before = Some(self.client.runtime().now() + pause);
+                let pause = self.client.backoff().next(self.client.env());
+                self.init_producer_id_not_before = Some(self.client.env().now() + pause);
             }
             Err(error) => {
                 for index in self.active.clone() {
@@ -62,7 +62,7 @@ impl Sender {
                     }
                 }
                 let pause = Duration::from_millis(self.client.config().retry_backoff_max_ms);
-                self.init_producer_id_not_before = Some(self.client.runtime().now() + pause);
+                self.init_producer_id_not_before = Some(self.client.env().now() + pause);
             }
         }
     }

@@ -12,13 +12,13 @@ use tokio::time::Instant;
 use super::coordinator::{Coordinators, Turn};
 use super::errors::{self, Operation};
 use super::state::{Phase, SenderMode, State, Step};
+use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::coordinators::Kind;
 use crate::error::ClientError;
 use crate::offsets::{GroupMetadata, OffsetAndMetadata};
 use crate::producer::accumulator::Accumulator;
 use crate::producer::sealed_batches::Identity;
-use crate::runtime::Backoff;
 
 /// The first pause before a retry. Usually the coordinator is still writing the markers of the last transaction.
 const RETRY_BACKOFF_MS: u64 = 5;
@@ -126,7 +126,7 @@ impl Transactions {
 
     pub(super) fn limit(&self, operation: &'static str, after: Duration) -> Limit {
         let after = after.min(LONGEST);
-        Limit { operation, after, deadline: self.coordinators.client.runtime().now() + after }
+        Limit { operation, after, deadline: self.coordinators.client.env().now() + after }
     }
 
     /// Sends a request until it succeeds, fails with an error that is not retriable, or the limit has passed.
@@ -141,7 +141,7 @@ impl Transactions {
     {
         let client = &self.coordinators.client;
         let backoff = Backoff::new(RETRY_BACKOFF_MS, client.config().retry_backoff_max_ms);
-        let left = limit.deadline.saturating_duration_since(client.runtime().now());
+        let left = limit.deadline.saturating_duration_since(client.env().now());
         let attempt = || async {
             let sent = send(self.coordinators.turn().await).await;
             sent.inspect_err(|error| client.coordinator_failed(kind, key, error))

@@ -81,7 +81,7 @@ impl Coordinators {
     {
         let (answer, answered) = oneshot::channel();
         let client = self.client.clone();
-        self.client.runtime().spawn("client-transaction", async move {
+        self.client.env().spawn("client-transaction", async move {
             let timeout = client.config().request_timeout();
             let outcome = client.call(&to, Lane::General, newest, timeout, |_| request).await;
             drop(turn);

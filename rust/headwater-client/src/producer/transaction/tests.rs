@@ -14,7 +14,6 @@ use crate::fake::{FakeBroker, Fault, Script};
 use crate::net::Bootstrap;
 use crate::producer::sealed_batches::Identity;
 use crate::producer::{ProduceRecord, Producer};
-use crate::runtime::Runtime;
 
 const IDENTITY: Identity = Identity { id: 7, epoch: 3 };
 
@@ -159,8 +158,7 @@ fn errors_fail_the_transaction_or_the_producer() {
 }
 
 fn start(env: sim::SimEnv, script: Script) -> (Producer, FakeBroker) {
-    let runtime = Runtime::new(env);
-    let broker = FakeBroker::start(&runtime, script);
+    let broker = FakeBroker::start(&env, script);
     let settings = [
         ("transactional.id", "mine"),
         ("linger.ms", "0"),
@@ -169,7 +167,7 @@ fn start(env: sim::SimEnv, script: Script) -> (Producer, FakeBroker) {
         ("request.timeout.ms", "1000"),
     ];
     let config = ProducerConfig::from_pairs(settings).unwrap();
-    (Producer::new(runtime, Bootstrap::Memory(broker.network.clone()), config).unwrap(), broker)
+    (Producer::new(env.into(), Bootstrap::Memory(broker.network.clone()), config).unwrap(), broker)
 }
 
 async fn send(producer: &Producer, value: u8) -> Result<(), ClientError> {

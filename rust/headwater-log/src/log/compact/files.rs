@@ -5,29 +5,28 @@
 
 use std::sync::Arc;
 
-use headwater_env::{Disk, DiskFile, Env, OpenMode, is_full};
+use headwater_env::{DiskFile, OpenMode, is_full};
 
 use crate::context::Context;
 use crate::descriptors::FileKind;
 use crate::error::StorageError;
 use crate::segment::Segment;
 use crate::sparse_index::{IndexEntry, SparseIndex};
-use crate::types::DiskFileOf;
 
 pub(super) const KINDS: [FileKind; 3] = [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex];
 
 /// The temporary files of a segment. Dropping this removes those that were not renamed.
-pub(super) struct CleanedFiles<'a, E: Env> {
-    segment: &'a Segment<E>,
-    context: &'a Context<E>,
+pub(super) struct CleanedFiles<'a> {
+    segment: &'a Segment,
+    context: &'a Context,
 }
 
-impl<'a, E: Env> CleanedFiles<'a, E> {
-    pub(super) fn of(segment: &'a Segment<E>, context: &'a Context<E>) -> Self {
+impl<'a> CleanedFiles<'a> {
+    pub(super) fn of(segment: &'a Segment, context: &'a Context) -> Self {
         CleanedFiles { segment, context }
     }
 
-    pub(super) fn create(&self, kind: FileKind) -> Result<DiskFileOf<E>, StorageError> {
+    pub(super) fn create(&self, kind: FileKind) -> Result<DiskFile, StorageError> {
         let created = self.context.env.disk().open(&self.segment.cleaned_path(kind), OpenMode::Truncate);
         created.map_err(|error| self.failed(kind, error))
     }
@@ -48,7 +47,7 @@ impl<'a, E: Env> CleanedFiles<'a, E> {
     }
 }
 
-impl<E: Env> Drop for CleanedFiles<'_, E> {
+impl Drop for CleanedFiles<'_> {
     fn drop(&mut self) {
         for kind in KINDS {
             // Usually the file was renamed by now. The next open removes what cannot be removed here.

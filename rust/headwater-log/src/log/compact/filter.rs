@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use headwater_env::{DiskFile, Env};
+use headwater_env::DiskFile;
 use headwater_record::{
     BatchHeader, BatchView, DecompressBuffer, Filtered, RecordView, filter_records, without_records,
 };
@@ -18,14 +18,13 @@ use crate::error::StorageError;
 use crate::log::{Log, marker_of};
 use crate::scan::Walk;
 use crate::segment::{Indexes, Segment};
-use crate::types::DiskFileOf;
 
 /// Size of the write buffer in bytes.
 const WRITE_SIZE: usize = 256 << 10;
 
 /// Filters the batches of a log in order, from the log start.
-pub(super) struct SegmentFilter<'a, E: Env> {
-    scope: &'a Scope<E>,
+pub(super) struct SegmentFilter<'a> {
+    scope: &'a Scope,
     newest: &'a OffsetMap,
     now_ms: i64,
     /// Tombstones and markers that are compacted for the first time are kept until this time.
@@ -43,10 +42,10 @@ pub(super) struct SegmentFilter<'a, E: Env> {
     leader_epoch: Option<i32>,
 }
 
-impl<'a, E: Env> SegmentFilter<'a, E> {
+impl<'a> SegmentFilter<'a> {
     pub(super) fn new(
-        log: &Log<E>,
-        scope: &'a Scope<E>,
+        log: &Log,
+        scope: &'a Scope,
         newest: &'a OffsetMap,
         now_ms: i64,
     ) -> Result<Self, StorageError> {
@@ -71,9 +70,9 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
     /// Writes a filtered copy of the segment to temporary files. Returns `None` if no record can be removed.
     pub(super) fn filter_segment<'s>(
         &mut self,
-        log: &'s Log<E>,
-        segment: &'s Segment<E>,
-    ) -> Result<Option<FilteredSegment<'s, E>>, StorageError> {
+        log: &'s Log,
+        segment: &'s Segment,
+    ) -> Result<Option<FilteredSegment<'s>>, StorageError> {
         let context = &log.0.context;
         let mut target = Target::new(segment, context, log.config().index_interval_bytes);
         for_each_batch(log, segment, segment.base_offset(), |found, view, buffer| {
@@ -168,10 +167,7 @@ impl<'a, E: Env> SegmentFilter<'a, E> {
     }
 }
 
-fn last_of_producers<E: Env>(
-    log: &Log<E>,
-    segments: &[Arc<Segment<E>>],
-) -> Result<HashSet<i64>, StorageError> {
+fn last_of_producers(log: &Log, segments: &[Arc<Segment>]) -> Result<HashSet<i64>, StorageError> {
     let remembered: HashSet<i64> = log.producers().iter().map(|producer| producer.producer_id).collect();
     // Key: producer id, and whether the batch is a marker.
     let mut last: HashMap<(i64, bool), i64> = HashMap::new();
@@ -190,31 +186,31 @@ fn last_of_producers<E: Env>(
 }
 
 /// The filtered copy of a segment. It has no file until the first difference from the old segment.
-struct Target<'a, E: Env> {
-    segment: &'a Segment<E>,
-    context: &'a Context<E>,
+struct Target<'a> {
+    segment: &'a Segment,
+    context: &'a Context,
     interval: u32,
     indexes: Indexes,
-    file: Option<(CleanedFiles<'a, E>, DiskFileOf<E>)>,
+    file: Option<(CleanedFiles<'a>, DiskFile)>,
     size: u64,
     pending: Vec<u8>,
 }
 
 /// A filtered segment, written and synced under a temporary name.
-pub(super) struct FilteredSegment<'a, E: Env> {
-    pub(super) files: CleanedFiles<'a, E>,
+pub(super) struct FilteredSegment<'a> {
+    pub(super) files: CleanedFiles<'a>,
     pub(super) size: u64,
     pub(super) indexes: Indexes,
 }
 
-impl<E: Env> FilteredSegment<'_, E> {
+impl FilteredSegment<'_> {
     pub(super) fn size(&self) -> u64 {
         self.size
     }
 }
 
-impl<'a, E: Env> Target<'a, E> {
-    fn new(segment: &'a Segment<E>, context: &'a Context<E>, interval: u32) -> Self {
+impl<'a> Target<'a> {
+    fn new(segment: &'a Segment, context: &'a Context, interval: u32) -> Self {
         let indexes = Indexes::empty(context.env.wall_ms());
         Target { segment, context, interval, indexes, file: None, size: 0, pending: Vec::new() }
     }
@@ -268,7 +264,7 @@ impl<'a, E: Env> Target<'a, E> {
         file.write_all_at(bytes, position).map_err(|error| files.failed(FileKind::Log, error))
     }
 
-    fn finish(mut self) -> Result<Option<FilteredSegment<'a, E>>, StorageError> {
+    fn finish(mut self) -> Result<Option<FilteredSegment<'a>>, StorageError> {
         self.write_pending()?;
         self.indexes.add_time_entry(self.segment.base_offset());
         let Some((files, file)) = self.file else { return Ok(None) };

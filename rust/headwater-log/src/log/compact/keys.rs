@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::hash::Hasher;
 
-use headwater_env::Env;
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use super::{BATCH_SIZE_MAX, Scope, for_each_batch};
@@ -22,11 +21,7 @@ pub(super) struct OffsetMap {
 
 impl OffsetMap {
     /// Reads the keys of the part that was not compacted yet, up to about `keys_max` keys, but at least one batch.
-    pub(super) fn read<E: Env>(
-        log: &Log<E>,
-        scope: &Scope<E>,
-        keys_max: usize,
-    ) -> Result<OffsetMap, StorageError> {
+    pub(super) fn read(log: &Log, scope: &Scope, keys_max: usize) -> Result<OffsetMap, StorageError> {
         let mut seed = [0; 16];
         log.0.context.env.fill_random(&mut seed);
         let mut newest = OffsetMap { seed, offsets: HashMap::new(), mapped_to: scope.dirty_from };

@@ -25,7 +25,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use filter::SegmentFilter;
-use headwater_env::Env;
 use headwater_record::{BatchError, BatchHeader, BatchView, DecompressBuffer, FilterError};
 use keys::OffsetMap;
 
@@ -49,9 +48,9 @@ pub struct Compacted {
 }
 
 /// The input of a pass, fixed when it begins.
-struct Scope<E: Env> {
+struct Scope {
     /// Segments that are sealed, flushed and below the last stable offset, oldest first.
-    segments: Vec<Arc<Segment<E>>>,
+    segments: Vec<Arc<Segment>>,
     dirty_from: i64,
     aborted: Aborted,
     /// Changes when the log is truncated, which invalidates this scope.
@@ -72,7 +71,7 @@ impl Aborted {
     }
 }
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Compacts the log if its cleanup policy has `compact` and enough records are new. One pass handles about
     /// `keys_max` keys; the next pass continues from there. Blocks for as long as it takes to read the log, but does
     /// not block appends, reads and flushes.
@@ -134,7 +133,7 @@ impl<E: Env> Log<E> {
         let newest = OffsetMap::read(self, &scope, keys_max)?;
         let mut filter = SegmentFilter::new(self, &scope, &newest, now_ms)?;
         let (mut compacted, mut persisted) = (Compacted::default(), 0);
-        let is_known = |segment: &&Arc<Segment<E>>| segment.base_offset() < newest.mapped_to();
+        let is_known = |segment: &&Arc<Segment>| segment.base_offset() < newest.mapped_to();
         for segment in scope.segments.iter().take_while(is_known) {
             let Some(filtered) = filter.filter_segment(self, segment)? else { continue };
             let size = filtered.size();
@@ -160,7 +159,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Returns what to compact, if there is enough.
-    fn compactable(&self, now_ms: i64) -> Result<Option<Scope<E>>, StorageError> {
+    fn compactable(&self, now_ms: i64) -> Result<Option<Scope>, StorageError> {
         let config = self.0.config.load();
         if !config.cleanup_policy.compact {
             return Ok(None);
@@ -182,7 +181,7 @@ impl<E: Env> Log<E> {
         let dirty_from = self.0.cleaned.load(Ordering::Relaxed).max(published.log_start);
         let is_clean = |index: &usize| next_base(*index).is_some_and(|next| next <= dirty_from);
         let (clean, dirty) = all[..count].split_at((0..count).take_while(is_clean).count());
-        let size = |segments: &[Arc<Segment<E>>]| segments.iter().map(|one| one.size()).sum::<u64>();
+        let size = |segments: &[Arc<Segment>]| segments.iter().map(|one| one.size()).sum::<u64>();
         let Some(oldest) = dirty.first() else { return Ok(None) };
         let ratio = size(dirty) as f64 / (size(dirty) + size(clean)).max(1) as f64;
         if ratio < config.min_cleanable_dirty_ratio
@@ -200,7 +199,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Returns whether the segment's first batch is older than `max.compaction.lag.ms`.
-    fn is_overdue(&self, segment: &Segment<E>, now_ms: i64, lag_max_ms: i64) -> Result<bool, StorageError> {
+    fn is_overdue(&self, segment: &Segment, now_ms: i64, lag_max_ms: i64) -> Result<bool, StorageError> {
         if lag_max_ms == i64::MAX {
             return Ok(false);
         }
@@ -211,7 +210,7 @@ impl<E: Env> Log<E> {
     }
 
     /// Returns the aborted transactions of all segments, because the marker of a transaction may be in a later segment.
-    fn aborted(&self, segments: &[Arc<Segment<E>>]) -> Result<Aborted, StorageError> {
+    fn aborted(&self, segments: &[Arc<Segment>]) -> Result<Aborted, StorageError> {
         let mut aborted = Aborted::default();
         for block in segments.iter().flat_map(|segment| segment.aborted_blocks(&self.0.context)) {
             for entry in block? {
@@ -224,9 +223,9 @@ impl<E: Env> Log<E> {
 
 /// Calls `visit` for every batch of a segment that reaches `from` or beyond, after checking its CRC. Stops when `visit`
 /// returns `false`.
-fn for_each_batch<E: Env>(
-    log: &Log<E>,
-    segment: &Segment<E>,
+fn for_each_batch(
+    log: &Log,
+    segment: &Segment,
     from: i64,
     mut visit: impl FnMut(&Found, &BatchView<'_>, &mut DecompressBuffer) -> Result<bool, Failure>,
 ) -> Result<(), StorageError> {

@@ -11,8 +11,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use headwater_env::{Disk, Env};
-
 use super::files::KINDS;
 use super::filter::FilteredSegment;
 use crate::descriptors::FileKind;
@@ -20,13 +18,13 @@ use crate::error::StorageError;
 use crate::log::Log;
 use crate::segment::Segment;
 
-impl<E: Env> Log<E> {
+impl Log {
     /// Replaces `old` with `new`. Returns `false` and drops `new` if `old` was deleted or the log was truncated since
     /// `generation`.
     pub(super) fn replace(
         &self,
-        old: &Arc<Segment<E>>,
-        new: FilteredSegment<'_, E>,
+        old: &Arc<Segment>,
+        new: FilteredSegment<'_>,
         generation: u64,
     ) -> Result<bool, StorageError> {
         let context = &self.0.context;
@@ -68,7 +66,7 @@ impl<E: Env> Log<E> {
         segment.unpin();
         // Appends also change the list of segments, so hold their lock.
         let _state = self.0.state();
-        let replaced = |other: &Arc<Segment<E>>| match Arc::ptr_eq(other, old) {
+        let replaced = |other: &Arc<Segment>| match Arc::ptr_eq(other, old) {
             true => Arc::clone(&segment),
             false => Arc::clone(other),
         };

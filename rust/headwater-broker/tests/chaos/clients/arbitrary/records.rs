@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use headwater_env::Env;
 use headwater_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use headwater_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,

@@ -1,6 +1,5 @@
 //! Arbitrary requests that create, change and delete a topic.
 
-use headwater_env::Env;
 use headwater_protocol::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use headwater_protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,

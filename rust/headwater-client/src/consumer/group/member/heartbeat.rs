@@ -60,7 +60,7 @@ impl Member {
                     }
                     Err(error) => match self.heartbeat_failed(error) {
                         Some(change) => return change,
-                        None => next_heartbeat = self.now() + backoff.next(shared.client.runtime()),
+                        None => next_heartbeat = self.now() + backoff.next(shared.client.env()),
                     },
                 }
             }

@@ -1,6 +1,6 @@
 //! Measures the cost of a single-node metadata quorum: time to start, commit and restart, and wake-ups while idle.
 //!
-//! `cargo run --release -p headwater-controller --example idle`. Linux only: wake-ups are read from `/proc`.
+//! `cargo bench -p headwater-controller --bench idle`. Linux only: wake-ups are read from `/proc`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use headwater_controller::{BrokerRegistration, Controller, ControllerOptions, NewTopic};
 use headwater_env::Env;
-use headwater_env::real::RealEnv;
 use headwater_record::Uuid;
 
 const COMMITS: u32 = 200;
@@ -17,7 +16,7 @@ const IDLE: Duration = Duration::from_secs(10);
 #[tokio::main(worker_threads = 2)]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = tempfile::tempdir()?;
-    let env = RealEnv::new();
+    let env = Env::real();
     let open = || Controller::open(env.clone(), root.path().join("metadata"), ControllerOptions::new(1));
 
     let start = env.now();
