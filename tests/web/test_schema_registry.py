@@ -79,38 +79,19 @@ def test_deletion(rest):
     assert rest.records("_schemas")[0]["key"] == '{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}'
 
 
-def test_a_deleted_subject_keeps_its_settings_and_can_return(rest):
-    register(rest, "s", "a")
-    rest.call("PUT", "/config/s", {"compatibility": "FULL"})
-    rest.call("DELETE", "/subjects/s")
-    assert register(rest, "s", "a") == 1
-    assert rest.get("/subjects/s/versions", deleted=True) == [2]
-    assert rest.get("/config/s") == {"compatibilityLevel": "FULL"}
-    for query in ("", "?permanent=true"):
-        rest.call("DELETE", f"/subjects/s{query}")
-    assert code(rest, "GET", "/config/s") == 40408
-
-
-def test_aliases(rest):
-    register(rest, "s", "a")
-    rest.call("PUT", "/config/other", {"alias": "s"})
-    assert register(rest, "other", "b") == rest.get("/subjects/s/versions/2")["id"]
-    assert not rest.call("POST", "/compatibility/subjects/other/versions", {"schema": '"int"'})["is_compatible"]
-    rest.call("PUT", "/config/other", {"alias": None})
-    assert code(rest, "GET", "/subjects/other/versions") == 40401
-
-
-def test_metadata_and_rules(rest):
-    path, rule = "/subjects/s/versions", {"name": "positive", "type": "CEL", "mode": "WRITE"}
-    register(rest, "s", "a", metadata={"properties": {"team": "sales"}})
-    assert code(rest, "POST", path, {"ruleSet": {"migrationRules": [rule]}}) == 42210
-    change = {"version": 2, "ruleSet": {"domainRules": [rule]}}
-    second = rest.call("POST", path, change)
-    assert json.loads(second["schema"]) == json.loads(record("a"))
-    assert second["metadata"] == {"properties": {"team": "sales", "confluent:version": "2"}}
-    assert code(rest, "POST", path, change) == 42201
-    assert [one["version"] for one in rest.get("/schemas", ruleType="CEL")] == [2]
-    assert register(rest, "s", "a") == 2
+@pytest.mark.parametrize(
+    ("status", "body", "reason"),
+    [
+        (409, {"schema": '"int"'}, "TYPE_MISMATCH"),
+        (422, {"schema": '"Money"'}, "unknown type `Money`"),
+        (422, {"schemaType": "XML", "schema": "<a/>"}, "unknown schema type"),
+        (422, {}, "Empty schema"),
+    ],
+)
+def test_a_rejection_has_a_status_and_a_reason(rest, status, body, reason):
+    if status == 409:
+        register(rest, "s", "a")
+    assert reason in rest.fails(status, "POST", "/subjects/s/versions", body)["message"]
 
 
 def test_only_the_default_context_exists(rest):
@@ -139,20 +120,6 @@ def test_the_url_of_a_cluster_outlives_a_node():
         cluster.kill(cluster.leader("_schemas"))
         assert client.register_schema("s", Schema(record("b"), "AVRO")) == 2
         assert client.get_versions("s") == [1, 2]
-
-
-def test_modes(rest):
-    rest.call("PUT", "/mode", {"mode": "IMPORT"})
-    assert register(rest, "s", "a", id=70, version=4) == 70
-    assert code(rest, "POST", "/subjects/t/versions", {"schema": '"int"', "id": 70}) == 42205
-    rest.call("PUT", "/mode", {"mode": "READONLY"})
-    assert code(rest, "POST", "/subjects/t/versions", {"schema": '"int"'}) == 42205
-    rest.call("PUT", "/mode/s", {"mode": "READWRITE"})
-    assert register(rest, "s", "b") == 71
-    assert rest.get("/subjects/s/versions") == [4, 5]
-    assert rest.get("/schemas/ids/70", subject="s")["version"] == 4
-    rest.call("DELETE", "/mode?recursive=true")
-    assert code(rest, "GET", "/mode/s") == 40409
 
 
 def test_the_topic_of_another_registry_is_read_only(rest):

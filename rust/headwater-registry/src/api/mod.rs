@@ -6,6 +6,8 @@ mod delete;
 mod read;
 mod register;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 use serde::Serialize;
 use serde_json::{Value, json};
