@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 from mirror import create, example, fill, outcome, poll, sub, until
+
+# Enough for Headwater's consumer to join its group in the background.
+JOIN_SECONDS = 0.7
 
 
 def recording_listener(kafka: Any, events: list[Any]) -> Any:
@@ -217,6 +221,7 @@ def a_commit_before_the_first_poll(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "a_commit_before_the_first_poll")
     consumer = member(kafka, at, topic)
     consumer.subscribe([topic])
+    time.sleep(JOIN_SECONDS)
     raised = outcome(consumer.commit, {kafka.TopicPartition(topic, 0): kafka.OffsetAndMetadata(0, "", -1)})
     nothing = outcome(consumer.commit)
     consumer.close()
@@ -231,6 +236,7 @@ def a_commit_in_the_background_before_the_first_poll(kafka: Any, at: Any) -> Any
     # On a slow machine, an automatic commit would follow within the test.
     consumer = member(kafka, at, topic, enable_auto_commit=False)
     consumer.subscribe([topic])
+    time.sleep(JOIN_SECONDS)
     consumer.commit_async({partition: kafka.OffsetAndMetadata(7, "", -1)}, lambda *given: called.append(given))
     until(lambda: called, lambda: consumer.poll(timeout_ms=100))
     committed = consumer.committed(partition)

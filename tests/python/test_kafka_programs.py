@@ -96,7 +96,10 @@ PROGRAMS = {
         """
         def work():
             threading.main_thread().join()
-            consumer.commit_async({first: kafka.OffsetAndMetadata(7, "", -1)})
+            commit = consumer.commit_async({first: kafka.OffsetAndMetadata(7, "", -1)})
+            # Unlike Headwater, kafka-python does not wait for the commit when it closes.
+            while kafka.__name__ == "kafka" and not commit.is_done:
+                consumer.poll(timeout_ms=10)
             consumer.close(autocommit=False)
             with new_consumer(group_id=topic, enable_auto_commit=False) as other:
                 print(other.committed(first))

@@ -1,6 +1,7 @@
 """Commits, in the foreground or on a background thread."""
 
 import concurrent.futures
+import threading
 import time
 from collections import deque
 from collections.abc import Callable
@@ -20,6 +21,9 @@ class Commits:
 
     def __init__(self, consumer: Consumer) -> None:
         self._consumer = consumer
+        # The consumer joins its group in the background, but the program only learns of that in a poll.
+        # Not a bool: the callback that sets it must not refer to the consumer, which would never be collected then.
+        self.assignment_polled = threading.Event()
         # Created by the first commit. Even importing the class fails once the main thread has ended.
         self._worker: concurrent.futures.Executor | None = None
         self._newest = Future[None]().success(None)
@@ -35,12 +39,12 @@ class Commits:
         started = time.monotonic()
         self.wait(timeout_ms)
         waited_ms = int((time.monotonic() - started) * 1000)
-        self._send(offsets, as_member, timeout_ms - waited_ms)
+        self._send(offsets, as_member, self.assignment_polled.is_set(), timeout_ms - waited_ms)
 
-    def _send(self, offsets: Offsets, as_member: bool, timeout_ms: float | None = None) -> None:
+    def _send(self, offsets: Offsets, as_member: bool, had_assignment: bool, timeout_ms: float | None = None) -> None:
         if not offsets:
             return
-        if as_member and self._consumer.membership is None:
+        if as_member and (not had_assignment or self._consumer.membership is None):
             # The broker would accept the commit and overwrite the offsets of the group's members.
             raise CommitFailedError("the consumer is not a member of its group: it has not polled yet, or was removed")
         try:
@@ -52,13 +56,13 @@ class Commits:
         """Starts a commit in the background."""
         future = Future[None]()
         future.add_both(lambda outcome: self._completed.append((callback, offsets, outcome)))
-        requested_by = self._consumer.group_metadata
+        requested_by, had_assignment = self._consumer.group_metadata, self.assignment_polled.is_set()
 
         def run() -> None:
             try:
                 if offsets and self._consumer.group_metadata != requested_by:
                     raise CommitFailedError("the group has rebalanced since the commit was requested")
-                self._send(offsets, as_member)
+                self._send(offsets, as_member, had_assignment)
             except BaseException as error:
                 future.failure(error)
             else:

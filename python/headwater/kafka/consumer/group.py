@@ -85,8 +85,13 @@ class KafkaConsumer(RecordClient):
             self._look_for_topics(self._pattern, is_new=True)
 
     def _subscribe(self, **what: Any) -> None:
-        calls = self._listener
-        self._consumer.subscribe(**what, on_assign=calls.assigned, on_revoke=calls.revoked, on_lost=calls.lost)
+        calls, polled = self._listener, self._commits.assignment_polled
+
+        def assigned(partitions: Partitions) -> None:
+            polled.set()
+            calls.assigned(partitions)
+
+        self._consumer.subscribe(**what, on_assign=assigned, on_revoke=calls.revoked, on_lost=calls.lost)
 
     def _look_for_topics(self, pattern: re.Pattern[str], is_new: bool = False) -> None:
         self._next_topic_lookup = time.monotonic() + self.config["metadata_max_age_ms"] / 1000
@@ -106,6 +111,7 @@ class KafkaConsumer(RecordClient):
         """Commits if auto-commit is on, leaves the group and removes all partitions."""
         self._commits.wait(self.config["request_timeout_ms"])
         self._consumer.unsubscribe()
+        self._commits.assignment_polled.clear()
         self._topics, self._pattern, self._listener = None, None, ListenerCalls()
 
     def assign(self, partitions: Partitions) -> None:
