@@ -50,10 +50,10 @@ impl RealDisk {
     pub(crate) fn exchange(&self, one: &Path, other: &Path) -> io::Result<()> {
         use rustix::fs::{CWD, RenameFlags, renameat_with};
         use rustix::io::Errno;
-        renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).map_err(|error| match error {
-            // Old kernels and some file systems do not support this.
-            Errno::NOSYS | Errno::INVAL | Errno::OPNOTSUPP => io::ErrorKind::Unsupported.into(),
-            error => error.into(),
+        // Old kernels and some file systems do not support this. The last two codes differ only on macOS.
+        let unsupported = [Errno::NOSYS, Errno::INVAL, Errno::OPNOTSUPP, Errno::NOTSUP];
+        renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE).map_err(|error| {
+            if unsupported.contains(&error) { io::ErrorKind::Unsupported.into() } else { error.into() }
         })
     }
 

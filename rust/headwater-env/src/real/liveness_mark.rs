@@ -18,8 +18,7 @@ use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-/// Changes with each boot of Linux. Other systems do not support liveness marks.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+use super::system::boot_id;
 
 /// A locked mark. The lock ends when this is dropped or the process ends, even if it is killed.
 #[derive(Debug)]
@@ -67,11 +66,6 @@ impl LivenessMark {
             Err(error) => Err(error),
         }
     }
-}
-
-/// Returns the id of the current boot.
-pub(super) fn boot_id() -> io::Result<Vec<u8>> {
-    fs::read(BOOT_ID)
 }
 
 /// Returns bytes that identify a directory of the current user on this machine and boot.

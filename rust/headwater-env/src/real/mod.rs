@@ -4,7 +4,7 @@ mod disk;
 mod liveness_mark;
 mod lock;
 pub mod private;
-mod usage;
+mod system;
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,8 +17,8 @@ use futures_util::future::BoxFuture;
 pub use liveness_mark::LivenessMark;
 use rand::TryRng;
 use rand::rngs::SysRng;
+pub use system::ProcessUsage;
 use tokio::runtime::Handle;
-pub use usage::ProcessUsage;
 
 use crate::disk::Disk;
 use crate::env::{Outcome, Work};
@@ -95,7 +95,7 @@ impl RealEnv {
     }
 
     pub(crate) fn boot_id(&self) -> Option<String> {
-        let text = liveness_mark::boot_id().ok().and_then(|bytes| String::from_utf8(bytes).ok())?;
+        let text = system::boot_id().ok().and_then(|bytes| String::from_utf8(bytes).ok())?;
         Some(text.trim_end().to_owned())
     }
 

@@ -1,0 +1,74 @@
+//! What the kernel reports about this machine and this process: through `/proc` on Linux, and through system calls on
+//! macOS.
+
+#![expect(clippy::disallowed_methods, reason = "these files are not on the disk of an `Env`")]
+
+use std::{fs, io};
+
+use rustix::time::{ClockId, clock_gettime};
+
+/// The directory that lists the file descriptors of this process.
+const DESCRIPTORS: &str = if cfg!(target_os = "linux") { "/proc/self/fd" } else { "/dev/fd" };
+
+/// The resources that this process uses.
+#[derive(Debug, Clone, Copy)]
+pub struct ProcessUsage {
+    /// Processor time since the start, in user and kernel mode.
+    pub cpu_seconds: f64,
+    /// Resident memory.
+    pub resident_bytes: u64,
+    /// The number of open file descriptors.
+    pub descriptors: usize,
+}
+
+impl ProcessUsage {
+    /// Returns the current values, or `None` if the system does not provide them. Blocking.
+    pub fn read() -> Option<ProcessUsage> {
+        let cpu_time = std::time::Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).ok()?;
+        Some(ProcessUsage {
+            cpu_seconds: cpu_time.as_secs_f64(),
+            resident_bytes: resident_bytes()?,
+            descriptors: fs::read_dir(DESCRIPTORS).ok()?.count(),
+        })
+    }
+}
+
+#[cfg(not(target_os = "macos"))]
+fn resident_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let kib: u64 = status.split_once("VmRSS:")?.1.split_whitespace().next()?.parse().ok()?;
+    Some(kib * 1024)
+}
+
+#[cfg(target_os = "macos")]
+fn resident_bytes() -> Option<u64> {
+    let mut task = std::mem::MaybeUninit::<libc::proc_taskinfo>::uninit();
+    let (pid, size) = (std::process::id().cast_signed(), i32::try_from(size_of_val(&task)).ok()?);
+    // SAFETY: `task` has room for `size` bytes.
+    let written =
+        unsafe { libc::proc_pidinfo(pid, libc::PROC_PIDTASKINFO, 0, task.as_mut_ptr().cast(), size) };
+    // SAFETY: the call has written the whole structure.
+    (written == size).then(|| unsafe { task.assume_init() }.pti_resident_size)
+}
+
+/// Returns an id that changes with each boot of the machine.
+#[cfg(not(target_os = "macos"))]
+pub(super) fn boot_id() -> io::Result<Vec<u8>> {
+    fs::read("/proc/sys/kernel/random/boot_id")
+}
+
+/// Returns an id that changes with each boot of the machine.
+#[cfg(target_os = "macos")]
+pub(super) fn boot_id() -> io::Result<Vec<u8>> {
+    let mut text = [0_u8; 64];
+    let (name, mut length) = (c"kern.bootsessionuuid".as_ptr(), text.len());
+    // SAFETY: `text` has room for `length` bytes, and the null pointer means that no value is set.
+    if unsafe { libc::sysctlbyname(name, text.as_mut_ptr().cast(), &raw mut length, std::ptr::null_mut(), 0) }
+        != 0
+    {
+        return Err(io::Error::last_os_error());
+    }
+    let id: Vec<u8> = text.into_iter().take_while(|byte| *byte != 0).collect();
+    // An empty id would make a power failure look like a restart of the process.
+    if id.is_empty() { Err(io::ErrorKind::Unsupported.into()) } else { Ok(id) }
+}
