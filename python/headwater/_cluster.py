@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import operator
+import sys
 import threading
 import time
 import weakref
@@ -180,8 +181,13 @@ class Cluster:
         An isolated leader keeps acknowledging records with `acks=1`. They are lost if another node takes over.
 
         Raises:
-            MisuseError: the node is down.
+            MisuseError: the node is down, or this system is not Linux.
         """
+        if sys.platform != "linux":
+            raise MisuseError(
+                "isolate() only works on Linux, where `/proc` shows which node has opened a connection; "
+                f"use pause({node}) or kill({node}) to make the node unreachable"
+            )
         self._nodes.send("isolate", [self._live_id(node, "isolate")])
 
     def heal(self, node: int) -> None:

@@ -3,16 +3,32 @@
 from __future__ import annotations
 
 import importlib
+import re
+import shlex
 from typing import Any
 
 from headwater.errors import MissingLibraryError
 
 
 def require(module: str, extra: str) -> Any:
-    """Imports and returns `module`, or raises a `MissingLibraryError` that names the extra which installs it."""
+    """Imports and returns `module`, or raises a `MissingLibraryError` that says how to install its extra."""
     try:
         return importlib.import_module(module)
     except ModuleNotFoundError as error:
         missing = (error.name or module).partition(".")[0]
-        message = f"this feature needs the package `{missing}`\nhint: pip install 'headwater[{extra}]'"
-        raise MissingLibraryError(message) from error
+        raise MissingLibraryError(
+            f"this feature needs the package `{missing}`, which is part of the extra `{extra}`\n"
+            f"hint: pip install {_libraries(extra) or missing}"
+        ) from error
+
+
+def _libraries(extra: str) -> str:
+    """Returns the requirements of an extra as arguments for pip. `headwater[extra]` would be looked up on PyPI."""
+    # Imported here, because it is slow to import and only needed for an error.
+    from importlib import metadata
+
+    try:
+        lines = metadata.requires("headwater") or []
+    except metadata.PackageNotFoundError:
+        return ""
+    return shlex.join(line.partition(";")[0].strip() for line in lines if re.search(f"extra == .{extra}\\b", line))

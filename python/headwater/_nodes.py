@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 
 from headwater import _exit
 from headwater._cluster_status import POLL_SECONDS, NodeStatus
+from headwater._durable import sync
 from headwater._headwater import Broker, ConsoleServer
 from headwater._secure import Secrets
 from headwater.errors import (
@@ -287,17 +288,9 @@ def _save_ports(directory: Path, ports: list[Ports]) -> None:
         return
     temporary = file.with_suffix(".tmp")
     temporary.write_text(text)
-    _sync(temporary)
+    sync(temporary)
     temporary.replace(file)
-    _sync(directory)
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    sync(directory)
 
 
 def _choose_ports(directory: Path, count: int) -> list[Ports]:

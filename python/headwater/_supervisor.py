@@ -107,11 +107,14 @@ class Supervisor:
             node.process.terminate()
 
     async def pause(self, node: Node) -> None:
-        if node.process is not None:
+        if node.process is not None and not node.is_paused:
             os.kill(node.process.pid, signal.SIGSTOP)
             # The signal is asynchronous: the node could still answer a request.
-            os.waitid(os.P_PID, node.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
-            node.is_paused = True
+            _, status = os.waitpid(node.process.pid, os.WUNTRACED)
+            node.is_paused = os.WIFSTOPPED(status)
+            if not node.is_paused:
+                node.process.returncode = os.waitstatus_to_exitcode(status)
+                self._reap(node)
 
     async def resume(self, node: Node) -> None:
         if node.process is not None:

@@ -152,6 +152,8 @@ class Sqlite(Database):
         if not (needed := path.parent if create else path).exists():
             raise ConfigError(f"`{needed}` does not exist")
         self.connection = sqlite3.connect(path, timeout=_LOCK_SECONDS_MAX, isolation_level=None)
+        # Without this, a commit on macOS can stay in the drive's cache. Other systems ignore it.
+        self.execute("pragma fullfsync = on")
 
     def execute(self, sql: str, *parameters: Any) -> Any:
         return self.connection.execute(sql.replace(MARK, "?"), parameters)

@@ -29,8 +29,9 @@ from typing import IO, Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from headwater._durable import sync
 from headwater._headwater import exchange_paths
-from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished, sync
+from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished
 from headwater.lake._table import ConflictError, DataFile, NewFile, State, Table
 
 MANIFEST = "table.parquet"

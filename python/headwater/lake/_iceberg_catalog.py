@@ -18,8 +18,9 @@ from pyiceberg.table.metadata import TableMetadata, TableMetadataUtil, new_table
 from pyiceberg.table.sorting import UNSORTED_SORT_ORDER
 from pyiceberg.table.update import RemoveSnapshotsUpdate, TableRequirement, TableUpdate, update_table_metadata
 
+from headwater._durable import sync
 from headwater.errors import MisuseError
-from headwater.lake._store import S3Store, Store, make_directory, sync
+from headwater.lake._store import S3Store, Store, make_directory
 from headwater.lake._table import ConflictError
 
 HINT = "metadata/version-hint.text"

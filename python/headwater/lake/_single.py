@@ -12,11 +12,12 @@ import shutil
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from headwater._durable import sync
 from headwater._headwater import exchange_paths
 from headwater.lake._columns import widen
 from headwater.lake._directory import REPLACED_EXPORT, ParquetDirectory
 from headwater.lake._files import committing, read
-from headwater.lake._store import LocalStore, locked_directory, sync
+from headwater.lake._store import LocalStore, locked_directory
 from headwater.lake._table import DataFile, State
 
 FILE_NAME = "part-00000.parquet"

@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from pathlib import Path
 from typing import IO
 
+from headwater._durable import sync
 from headwater._extras import require
 from headwater.errors import MisuseError, StorageError
 from headwater.lake._table import ConflictError
@@ -101,21 +102,6 @@ def store_at(location: str) -> Store:
     return LocalStore(Path(path).resolve())
 
 
-@contextmanager
-def _descriptor(path: Path) -> Iterator[int]:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
-
-
-def sync(path: Path) -> None:
-    """Makes the content of a file, or the names in a directory, durable."""
-    with _descriptor(path) as descriptor:
-        os.fsync(descriptor)
-
-
 def make_directory(path: Path) -> None:
     """Creates a directory and its parents durably."""
     if not path.is_dir():
@@ -126,13 +112,16 @@ def make_directory(path: Path) -> None:
 
 @contextmanager
 def locked_directory(directory: Path, flags: int = 0) -> Iterator[None]:
-    with _descriptor(directory) as descriptor:
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | flags)
         try:
             yield
         finally:
             # A forked child would otherwise keep the lock.
             fcntl.flock(descriptor, fcntl.LOCK_UN)
+    finally:
+        os.close(descriptor)
 
 
 def remove_unfinished(parent: Path) -> None:

@@ -5,7 +5,7 @@
     flights.key_by("origin").window("1h").agg(delay=streams.mean("delay")).to("hourly")
     job.run()
 
-Needs `pip install 'headwater[streams]'`.
+Needs Polars, which the extra `streams` installs.
 """
 
 # ruff: noqa: E402
