@@ -169,6 +169,7 @@ nav:
       - Spark options: spark-options.md
       - Protocol versions: reference/protocol.md
       - Metrics: reference/metrics.md
+      - Platforms: reference/platforms.md
   - Explanations:
       - explanations/index.md
       - Durability: explanations/durability.md

@@ -2,7 +2,7 @@
 
 Orders are rows in SQLite, and payments are events. Which orders were paid
 within ten minutes? Each step remembers its position, so the second round only
-processes what is new. Needs `pip install 'headwater[connect,streams,lake]'`.
+processes what is new. Needs `pip install polars pyarrow`.
 
 Prints:
 

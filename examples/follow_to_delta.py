@@ -1,6 +1,6 @@
 """Keep a Delta table up to date with a topic, and read it together with the log.
 
-Needs `pip install 'headwater[delta]' polars`. Prints:
+Needs `pip install deltalake polars pyarrow`. Prints:
 
     1000 rows in the table
     1001 with the log
