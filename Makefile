@@ -1,25 +1,32 @@
 # Headwater: every task of the project. `make` prints this list.
+# It works with make 3.81 and bash 3.2, which macOS has.
 SHELL := /bin/bash
-.SHELLFLAGS := -euo pipefail -c
+MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
 # Without built-in rules, which make would try for every source file.
 .SUFFIXES:
-VENV := $(CURDIR)/.venv
+# The interpreter that creates the virtual environment.
+PYTHON3 ?= python3
+VENV := .venv
 PY := $(VENV)/bin/python
 STEP := scripts/step
-PIP := scripts/quietly $(VENV)/bin/pip install
+PIP := scripts/quietly $(VENV)/bin/pip install --no-compile
 # Makes the targets that follow at the same time.
-TOGETHER := --no-print-directory --jobs=4
-# Makes them in this order, and continues after a failure, so that one run reports all failures.
-IN_ORDER := --no-print-directory --jobs=1 --keep-going
+TOGETHER := --jobs=4
 SEEDS ?= 2000
+# The wheel for `make demo` and `make lab`: `dev` or `release`.
+BUILD := dev
+# The source files in some folders.
+files = $(shell find $(1) -type f ! -name '.*' ! -name '* *' ! -name '*.pyc')
 # Stable rustfmt accepts this option on the command line, but not in rustfmt.toml.
 RUSTFMT := cargo fmt --all -- --config group_imports=StdExternalCrate
 
 # cargo, maturin and pyo3's build script must use the same interpreter; otherwise each of them triggers a rebuild.
-export PYO3_PYTHON := $(PY)
-export VIRTUAL_ENV := $(VENV)
-export PATH := $(VENV)/bin:$(PATH)
+export PYO3_PYTHON := $(CURDIR)/$(PY)
+export VIRTUAL_ENV := $(CURDIR)/$(VENV)
+export PATH := $(VIRTUAL_ENV)/bin:$(PATH)
+# maturin would set this only for its own builds, which would then not share the C code of the others.
+export MACOSX_DEPLOYMENT_TARGET ?= 11.0
 export CARGO_TERM_COLOR ?= auto
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of interpreters, and each would compile the same modules again.
@@ -27,79 +34,124 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help: ## print this list
-	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F':.*## ' '/^[a-z-]+:.*## / {printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 .PHONY: demo
-demo: .venv/quick.stamp ## send 336,776 flights through an embedded broker and compare the results with the source
+demo: .venv/$(BUILD).stamp ## send 336,776 flights through an embedded broker and compare the results with the source
 	@$(PY) -m headwater.demo --data .cache/demo
+ifeq ($(BUILD),dev)
+	@echo 'these rates are those of a development build; `make demo BUILD=release` compiles longer and shows the real speed'
+endif
 
-.PHONY: test test-slow test-rust test-python
-test: test-setup ## test every component: Rust, Python, third-party clients, Spark, notebooks
-	@$(MAKE) $(IN_ORDER) run-rust $(PYTHON_SUITES)
-test-slow: test-setup ## the other tests: long fault runs, more seeds, more Spark versions, comparisons with other software
-	@$(MAKE) --no-print-directory spark-versions
-	@$(MAKE) $(IN_ORDER) MARKS=slow check-fuzz run-seeds run-python run-interop run-network run-spark run-other-sparks
-test-rust: test-setup ## the Rust part of `make test`
-	@$(MAKE) $(IN_ORDER) run-rust
-test-python: python-setup ## the rest of `make test`
-	@$(MAKE) $(IN_ORDER) $(PYTHON_SUITES)
+# Each target `run-NAME` is a suite. scripts/suites runs them in order and prints a summary.
+SUITES := $(PY) scripts/suites
+OWN_SUITES := rust rust-docs python stubs
+EXTERNAL_SUITES := kafka-messages external network spark notebooks
+SLOW_SUITES := fuzz-targets seeds slow slow-network slow-spark spark-4.0.5 spark-4.3.0
+PLATFORM_SUITES := macos aarch64 install
+NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache Kafka, the Java and Go clients, kcat, \
+Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
+
+.PHONY: test test-all test-slow test-rust test-python test-external test-platforms
+test: test-setup ## test all Rust and Python code; needs only Rust, Python and a C compiler
+	@$(SUITES) $(OWN_SUITES) --note '$(NOT_IN_TEST)'
+test-all: external-setup ## also test with other software: Kafka, Spark, Go, a browser, databases, the notebooks
+	@$(SUITES) $(OWN_SUITES) $(EXTERNAL_SUITES)
+test-slow: external-setup ## the other tests: long fault runs, more seeds, more Spark versions, other platforms
+	@$(MAKE) spark-versions platform-setup
+	@$(SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES)
+test-rust: .venv/tools.stamp build-rust-tests ## the Rust tests of `make test`, or those of a nextest filter: ONLY='package(headwater-log)'
+	@$(SUITES) rust
+test-python: .venv/tools.stamp .venv/dev.stamp ## the Python tests of `make test`, or those of a pytest expression: ONLY=streams
+	@$(SUITES) python
+test-external: external-setup ## only what `make test-all` adds to `make test`
+	@$(SUITES) $(EXTERNAL_SUITES)
+test-platforms: platform-setup ## the part of `make test-slow` for macOS, Linux on Arm and `pip install`
+	@$(SUITES) $(PLATFORM_SUITES)
 
 # Downloads run beside the compiler, but tests never do: it would slow down servers that have real timeouts. The wheel
 # comes last, because two processes must not install packages at the same time.
-.PHONY: test-setup python-setup downloads build-rust-tests
+.PHONY: test-setup external-setup platform-setup build-rust-tests
 test-setup: | $(PY)
+	@$(MAKE) $(TOGETHER) build-rust-tests .venv/tools.stamp
+	@$(MAKE) .venv/dev.stamp
+external-setup: | $(PY)
 	@scripts/need java mvn go npm micromamba
-	@$(MAKE) $(TOGETHER) build-rust-tests downloads
-	@$(MAKE) --no-print-directory .venv/dev.stamp
-python-setup: downloads
-	@$(MAKE) --no-print-directory .venv/dev.stamp
-downloads: .venv/spark.stamp go-clients programs .cache/axe.min.js s3-server kafka-jars spark-jars
+	@$(MAKE) $(TOGETHER) build-rust-tests .venv/spark.stamp go-clients programs .cache/axe.min.js s3-server spark-jars
+	@$(MAKE) .venv/dev.stamp
+platform-setup: .venv/tools.stamp .venv/release-tools.stamp .cache/aarch64.stamp
+	@scripts/need rustup
+	@scripts/need-packages qemu-aarch64
+	@scripts/quietly rustup target add aarch64-apple-darwin aarch64-unknown-linux-gnu
 build-rust-tests: | $(PY)
-	@$(STEP) "build of the rust tests" scripts/quietly cargo test --workspace --locked --no-run
+	@$(STEP) "build of the rust tests" scripts/quietly cargo test $(RUST_TESTS) --no-run
 
-# The suites. Most tests wait more than they compute, so two files run at a time, each in its own process.
-MARKS := not slow
-PYTEST_ARGS = -m "$(MARKS)" --numprocesses 2 --dist loadfile
-PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest
-PYTHON_SUITES := run-python run-stubtest run-interop run-network run-spark run-notebooks
+RUST_TESTS := --locked --workspace
+NEXTEST := cargo nextest run $(RUST_TESTS)
+# scripts/suites reads the counts from this report; .config/nextest.toml names the same file.
+REPORT := --junitxml .cache/reports/default/junit.xml
+PYTEST := env PYTHONHASHSEED=0 $(PY) -m pytest $(REPORT)
+# Most tests wait more than they compute, so more files run at a time than a small machine has cores.
+WORKERS ?= 4
+MOST_TESTS := tests --ignore tests/network --ignore tests/platforms --ignore tests/spark --dist loadfile
+SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
-.PHONY: check-fuzz run-rust run-seeds run-other-sparks $(PYTHON_SUITES)
 run-rust:
-	@$(STEP) "rust tests" scripts/rust-tests
+	@scripts/with-server $(NEXTEST) $(if $(ONLY),--filterset '$(ONLY)')
+run-rust-docs:
+	@scripts/quietly cargo test $(RUST_TESTS) --doc
+run-python:
+	@$(PYTEST) $(MOST_TESTS) --numprocesses $(WORKERS) -m "not slow and not external" -k '$(ONLY)'
+run-stubs:
+	@$(PY) -m mypy.stubtest headwater --mypy-config-file pyproject.toml --allowlist python/stubtest-allow.txt
+
+run-kafka-messages:
+	@HEADWATER_KAFKA_CLIENTS_JAR=$$(ls "$$PWD"/.cache/apache-kafka/lib/kafka-clients-*.jar) $(NEXTEST) --run-ignored only the_schema_matches_kafka
+run-external:
+	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m "not slow and external"
+run-network:
+	@scripts/network-tests $(REPORT) -m "not slow"
+run-spark:
+	@$(PYTEST) $(SPARK_TESTS) -m "not slow"
+run-notebooks:
+	@$(PY) notebooks/check.py
+
 # The fuzz targets are a separate workspace, which no other check compiles.
-check-fuzz:
-	@$(STEP) "fuzz targets compile" env RUSTFLAGS="--cfg fuzzing" cargo check --quiet --locked --manifest-path fuzz/Cargo.toml
+run-fuzz-targets:
+	@RUSTFLAGS="--cfg fuzzing" cargo check --quiet --locked --manifest-path fuzz/Cargo.toml
 # The seeds after those of `make test`, without another build. `make sim` is faster for hundreds of seeds.
 run-seeds:
-	@$(STEP) "more simulation seeds" env HEADWATER_SEEDS=6..24 cargo test --workspace --locked --quiet --test chaos
-run-python:
-	@$(STEP) "python tests" $(PYTEST) $(PYTEST_ARGS) tests --ignore tests/interop --ignore tests/network --ignore tests/spark
-run-stubtest:
-	@$(STEP) "stubtest" $(PY) -m mypy.stubtest headwater --mypy-config-file pyproject.toml --allowlist python/stubtest-allow.txt
-run-interop:
-	@$(STEP) "interop tests" $(PYTEST) $(PYTEST_ARGS) tests/interop
-run-network:
-	@$(STEP) "network tests" scripts/network-tests -m "$(MARKS)"
-run-spark:
-	@$(STEP) "spark tests" $(PYTEST) $(PYTEST_ARGS) tests/spark --timeout 300
-run-other-sparks:
-	@$(MAKE) $(TOGETHER) --keep-going --output-sync run-spark-4.0.5 run-spark-4.3.0
+	@HEADWATER_SEEDS=6..24 $(NEXTEST) --filterset 'binary(chaos)'
+run-slow:
+	@$(PYTEST) $(MOST_TESTS) --numprocesses 3 -m slow
+run-slow-network:
+	@scripts/network-tests $(REPORT) -m slow
+run-slow-spark:
+	@$(PYTEST) $(SPARK_TESTS) -m slow
 run-spark-%:
-	@$(STEP) "spark tests on Spark $*" tests/spark/spark.sh pytest $* tests/spark -m every_spark --timeout 300
-run-notebooks:
-	@$(STEP) "notebooks" $(PY) notebooks/check.py
+	@tests/spark/spark.sh pytest $* $(REPORT) tests/spark --timeout 300 -m every_spark
+
+# zig compiles the C code of the dependencies. Linking would need Apple's SDK.
+run-macos:
+	@cargo-zigbuild clippy --quiet --locked --workspace --all-targets --target aarch64-apple-darwin -- -D warnings
+run-aarch64:
+	@rm -rf .cache/aarch64/wheels
+	@scripts/quietly maturin build --locked --zig --target aarch64-unknown-linux-gnu --compatibility manylinux2014 --out .cache/aarch64/wheels
+	@$(PYTEST) tests/platforms/test_aarch64.py
+run-install:
+	@$(PYTEST) tests/platforms/test_install.py
 
 .PHONY: notebooks
-notebooks: .venv/quick.stamp .venv/spark.stamp kafka-jars ## check and run the notebooks of the course, with their solutions
+notebooks: .venv/dev.stamp .venv/spark.stamp kafka-jars ## check and run the notebooks of the course, with their solutions
 	@$(PY) notebooks/check.py $(NOTEBOOKS)
 
 .PHONY: lab
-lab: .venv/quick.stamp .venv/spark.stamp ## open the course in JupyterLab
-	@cd notebooks && $(VENV)/bin/jupyter lab $(LAB_ARGS)
+lab: .venv/$(BUILD).stamp .venv/spark.stamp ## open the course in JupyterLab
+	@cd notebooks && jupyter lab $(LAB_ARGS)
 
 .PHONY: verify
-verify: lint ## `make lint` and `make test`: run this before you submit a change
-	@$(MAKE) --no-print-directory test
+verify: lint ## `make lint` and `make test-all`: run this before you submit a change
+	@$(MAKE) test-all
 
 # The fastest checks come first.
 .PHONY: lint lint-python lint-rust
@@ -116,7 +168,7 @@ lint: tools ## check format, lints, generated code, licenses, types and document
 	@$(MAKE) $(TOGETHER) lint-python lint-rust
 lint-python: .venv/spark.stamp
 	@$(STEP) "mypy" mypy
-	@$(MAKE) --no-print-directory docs
+	@$(MAKE) docs
 lint-rust:
 	@$(STEP) "clippy" cargo clippy --quiet --workspace --all-targets --locked -- -D warnings
 	@$(STEP) "rustdoc" env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --workspace --no-deps --locked --features headwater-log/sim
@@ -125,13 +177,13 @@ lint-rust:
 fix: tools ## format, apply lint fixes, regenerate committed files
 	$(RUSTFMT)
 	cargo xtask codegen
-	HEADWATER_WRITE_DOCS=1 cargo test --locked -q -p headwater-broker --test it -- the_reference_page_is_current
+	HEADWATER_WRITE_DOCS=1 cargo test $(RUST_TESTS) -q --test it -- the_reference_page_is_current
 	ruff check --fix .
 	ruff format .
 
 .PHONY: record
-record: .venv/dev.stamp ## save what kafka-python returns for the examples in tests/mirror, for `make test`
-	@cd tests && $(PY) -m mirror $(EXAMPLES)
+record: .venv/tools.stamp .venv/dev.stamp ## save what kafka-python returns for the examples in tests/mirror, for `make test`
+	@cd tests && python -m mirror $(EXAMPLES)
 
 .PHONY: docs docs-serve
 docs: .venv/docs.stamp ## build the documentation site into site/; broken links are errors
@@ -161,7 +213,7 @@ bench: .venv/release.stamp kafka-jars ## compare the speed with other clients, a
 	@$(PY) benches/decoding.py
 	@scripts/need-packages initdb
 	@$(PY) benches/connectors.py
-	@$(MAKE) --no-print-directory bench-streams BENCH_ARGS=
+	@$(MAKE) bench-streams BENCH_ARGS=
 
 .PHONY: bench-streams
 bench-streams: .venv/release.stamp .cache/quix.stamp ## compare a windowed aggregation with Quix Streams, and measure its latency
@@ -177,7 +229,7 @@ ifeq ($(findstring --tls,$(BENCH_ARGS)),)
 endif
 
 .PHONY: bench-acls
-bench-acls: .venv/dev.stamp ## measure what 10,000 ACLs add to a produce request
+bench-acls: .venv/tools.stamp .venv/dev.stamp ## measure what 10,000 ACLs add to a produce request
 	@$(STEP) "headwater and load generator (release)" cargo build --release --locked -p headwater-cli -p headwater-bench
 	@$(PY) benches/acls.py $(BENCH_ARGS)
 
@@ -224,15 +276,15 @@ spark-versions: .venv/pip.stamp
 go-clients: .cache/go-clients
 s3-server: .cache/minio.stamp
 programs:
-	@scripts/need-packages kcat curl chromium prometheus promtool initdb mosquitto
+	@scripts/need-packages kcat curl openssl chromium prometheus promtool initdb mosquitto
 crates: | $(PY)
 	@$(STEP) "rust crates" cargo fetch --quiet --locked --target host-tuple
 licenses: | $(PY)
 	@$(PY) -X utf8 scripts/third_party_licenses.py > LICENSE-THIRD-PARTY
 
 $(PY):
-	@scripts/need python3 cargo cc
-	@python3 -m venv $(VENV) || { rm -rf $(VENV); exit 1; }
+	@PYTHON3=$(PYTHON3) scripts/need python3 cargo cc
+	@$(PYTHON3) -m venv $(VENV) || { rm -rf $(VENV); exit 1; }
 
 # Dependency groups need pip 25.1 or later.
 .venv/pip.stamp: | $(PY)
@@ -259,18 +311,18 @@ demo-packages: .venv/pip.stamp
 	@$(STEP) "mkdocs" $(PIP) --group docs
 	@touch $@
 
-.venv/spark.stamp: .venv/tools.stamp $(shell git ls-files spark-connector)
+.venv/spark.stamp: .venv/tools.stamp $(call files,spark-connector)
 	@$(STEP) "spark and jupyter" $(PIP) --group spark --group notebooks
 	@$(STEP) "spark connector" $(PIP) --force-reinstall --no-deps ./spark-connector
 	@touch $@
 
-# Only one wheel is installed at a time: `dev` for tests, `quick` for demos, `release` for benchmarks. The names are
+# Only one wheel is installed at a time: `release` for benchmarks, and `dev` for everything else. The names are
 # cargo profiles. Each wheel depends on all source files, and cargo rebuilds only the changed crates.
-SOURCES := $(shell git ls-files rust python Cargo.lock Cargo.toml pyproject.toml 2>/dev/null)
-WHEELS := .venv/dev.stamp .venv/quick.stamp .venv/release.stamp
+SOURCES := $(call files,rust python) Cargo.lock Cargo.toml pyproject.toml
+WHEELS := .venv/dev.stamp .venv/release.stamp
 
-.venv/dev.stamp .venv/release.stamp: | .venv/tools.stamp
-.venv/quick.stamp: | .venv/demo-tools.stamp
+.venv/release.stamp: | .venv/tools.stamp
+.venv/dev.stamp: | .venv/demo-tools.stamp
 $(WHEELS): .venv/%.stamp: $(SOURCES)
 	@$(STEP) "wheel ($*)" scripts/install-wheel --profile $*
 	@rm -f $(WHEELS)
@@ -284,12 +336,18 @@ $(WHEELS): .venv/%.stamp: $(SOURCES)
 # Without optimisations, which only make the build slower.
 .cache/go-clients: $(wildcard tests/interop/go/*)
 	@scripts/need go
-	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/interop/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o $(CURDIR)/$@
+	@$(STEP) "franz-go and sarama" scripts/quietly env CGO_ENABLED=0 go build -C tests/interop/go -buildvcs=false -gcflags='all=-N -l' -ldflags=-s -o "$(CURDIR)/$@"
 	@touch $@
 
 .cache/minio.stamp:
 	@scripts/need micromamba
-	@$(STEP) "MinIO" scripts/quietly micromamba create --yes --prefix $(CURDIR)/.cache/minio --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
+	@$(STEP) "MinIO" scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/minio" --override-channels --channel conda-forge minio-server=2025.01.20.14.49.07
+	@touch $@
+
+# Python and glibc for Linux on Arm, which QEMU runs.
+.cache/aarch64.stamp:
+	@scripts/need micromamba
+	@$(STEP) "Python for aarch64" scripts/quietly micromamba create --yes --prefix "$(CURDIR)/.cache/aarch64" --platform linux-aarch64 --no-pyc --override-channels --channel conda-forge python=3.11 sysroot_linux-aarch64
 	@touch $@
 
 .cache/quix.stamp: pyproject.toml .venv/pip.stamp

@@ -62,6 +62,11 @@ def free_port(count: int = 1) -> int:
     raise AssertionError(f"no {count} free ports in {PORTS}")
 
 
+def open_files_limit(count: int) -> list[str]:
+    """Returns a `run_with` for a `Server` that may open `count` files."""
+    return ["sh", "-c", f'ulimit -n {count} && exec "$@"', "sh"]
+
+
 class Server:
     """A `headwater start` process with its own data directory.
 

@@ -42,6 +42,6 @@ def pg(postgres: Postgres, pipeline: Pipeline) -> Iterator[Database]:
         Database(postgres.port, "postgres")(f"drop database {pipeline.name} with (force)")
 
 
-@pytest.fixture(params=["sqlite", "postgres"])
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.external)])
 def sql(request: pytest.FixtureRequest, tmp_path: Path) -> Database | SqliteFile:
     return SqliteFile(tmp_path / "db") if request.param == "sqlite" else request.getfixturevalue("pg")

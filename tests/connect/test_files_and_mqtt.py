@@ -82,6 +82,7 @@ def test_the_lake_sink_continues(pipeline, tmp_path):
     assert sorted(pq.read_table(tmp_path / "table", partitioning=None)["n"].to_pylist()) == [1, 2]
 
 
+@pytest.mark.external
 def test_mqtt_messages_are_acknowledged_only_after_they_are_stored(pipeline):
     with Mosquitto() as server:
 
@@ -110,6 +111,7 @@ def test_mqtt_messages_are_acknowledged_only_after_they_are_stored(pipeline):
 
 
 @pytest.mark.parametrize("qos", [pytest.param(0, marks=pytest.mark.slow), 1])
+@pytest.mark.external
 def test_mqtt_catches_up_under_traffic_but_not_before_its_backlog(pipeline, qos, monkeypatch):
     monkeypatch.setattr("headwater.connect._mqtt._UNACKNOWLEDGED_MAX", 20)
     done = threading.Event()
@@ -131,6 +133,7 @@ def test_mqtt_catches_up_under_traffic_but_not_before_its_backlog(pipeline, qos,
     assert [value for value in pipeline.values() if value >= 0] == list(range(2000))
 
 
+@pytest.mark.external
 def test_mqtt_with_tls_and_a_login(pipeline, tmp_path):
     server = Mosquitto("certfile node.pem", "keyfile node.pem", "password_file users", "allow_anonymous false")
     shutil.copyfile(Secrets(tmp_path, "127.0.0.1").key_file, server.folder / "node.pem")

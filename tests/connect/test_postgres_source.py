@@ -148,6 +148,7 @@ def test_check_changes_nothing_and_protects_tables_without_a_key(pipeline, pg, s
     assert "REPLICA IDENTITY FULL" in pipeline.check(source)
 
 
+@pytest.mark.external
 def test_the_database_can_shut_down_and_come_back(pipeline):
     with Postgres() as server:
         pg = server.create_database("restarted")

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from apache_kafka import single_node
+from certificates import join, make_certificates
 from server import free_port
 
 PASSWORD = "hunter2-x"
@@ -39,37 +40,12 @@ _ONE_NODE = {
 
 
 def make_keys(keys: Path) -> None:
-    """Creates a CA, servers' certificates with and without faults, and a client's key in every format."""
+    """Creates certificates, and with OpenSSL and Java's keytool also revocation lists and keys in every format."""
 
     def run(command: str) -> None:
         subprocess.run(command.split(), cwd=keys, check=True, capture_output=True)
 
-    def join(name: str, *parts: str) -> None:
-        (keys / name).write_text("".join((keys / part).read_text() for part in parts))
-
-    def issue(name: str, extensions: str, ca: str = "ca", days: int = 2, key: str = "") -> None:
-        run(f"openssl req -new {key or new_key} -keyout {name}.key -subj /CN={name} -out {name}.csr")
-        (keys / "extensions").write_text(extensions)
-        signer = f"-CA {ca}.crt -CAkey {ca}.key -CAcreateserial -days {days}"
-        run(f"openssl x509 -req -in {name}.csr {signer} -extfile extensions -out {name}.crt")
-        join(f"{name}.pem", f"{name}.key", f"{name}.crt")
-
-    new_key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-    address = "subjectAltName=IP:127.0.0.1"
-    for name in ("ca", "selfsigned"):
-        run(f"openssl req -x509 {new_key} -keyout {name}.key -subj /CN={name} -addext {address} -out {name}.crt")
-    join("selfsigned.pem", "selfsigned.key", "selfsigned.crt")
-    issue("expired", address, days=0)
-    issue("server", address)
-    issue("localhost", "basicConstraints=CA:FALSE")
-    issue("notaserver", f"{address}\nextendedKeyUsage=clientAuth")
-    issue("stranger", address, ca="selfsigned")
-    issue("intermediate", "basicConstraints=critical,CA:TRUE")
-    issue("client", "extendedKeyUsage=clientAuth", ca="intermediate", key="-newkey rsa:2048 -nodes")
-    join("chain.crt", "client.crt", "intermediate.crt")
-    join("client.pem", "intermediate.crt", "client.pem")
-    join("two.pem", "stranger.pem", "client.pem")
-
+    make_certificates(keys)
     (keys / "index").touch()
     (keys / "ca.cnf").write_text("[ca]\ndefault_ca=x\n[x]\ndatabase=index\ndefault_md=sha256\ncrlnumber=number\n")
     (keys / "number").write_text("01\n")
@@ -90,7 +66,7 @@ def make_keys(keys: Path) -> None:
     store = f"-destkeystore client.jks -deststoretype jks -deststorepass {PASSWORD} -destkeypass {KEY_PASSWORD}"
     run(f"{keytool} -importkeystore {source} {store}")
     (keys / "directory").mkdir()
-    join("directory/ca.crt", "ca.crt")
+    join(keys, "directory/ca.crt", "ca.crt")
 
 
 @contextmanager

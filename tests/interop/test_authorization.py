@@ -210,6 +210,7 @@ def test_decisions(server: SecuredServer, alice: Connection, flights: str, acls:
     assert allowed(alice, flights) == expected
 
 
+@pytest.mark.linux("the address 127.0.0.2")
 def test_the_host_is_the_address_of_the_client(server: SecuredServer, alice: Connection, flights: str) -> None:
     server.create_acls(allow("Describe", host="127.0.0.2"))
     with server.login("alice", source="127.0.0.2") as elsewhere:

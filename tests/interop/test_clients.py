@@ -65,6 +65,7 @@ def edge_cases(client: ModuleType) -> list[Event]:
 
 
 @pytest.mark.parametrize("client", CLIENTS, ids=name)
+@pytest.mark.external
 def test_a_group_of_two_reads_text_of_every_client_and_codec(
     client: ModuleType, bootstrap: str, text_topics: dict[str, list[Event]], fresh: Callable[[str], str]
 ) -> None:

@@ -65,7 +65,11 @@ def test_the_newest_value_of_each_key_remains(compacted: tuple[Server, list[head
     assert {value[:4] for value in newest.values() if value is not None} == {f"{ROUNDS - 1:04}".encode()}
 
 
-@pytest.mark.parametrize("client", [kafka_python, confluent, aio, kcat], ids=lambda c: c.__name__.rsplit(".", 1)[-1])
+@pytest.mark.parametrize(
+    "client",
+    [kafka_python, confluent, aio, pytest.param(kcat, marks=pytest.mark.external)],
+    ids=lambda c: c.__name__.rsplit(".", 1)[-1],
+)
 def test_every_client_reads_a_compacted_topic(
     client: ModuleType, compacted: tuple[Server, list[headwater.Record]], fresh: Callable[[str], str]
 ) -> None:

@@ -13,6 +13,8 @@ from event import CODECS, events
 from kafka.admin import KafkaAdminClient, NewTopic
 from server import Server
 
+pytestmark = pytest.mark.external
+
 KAFKA = Path(__file__).parents[1] / "kafka" / "kafka.sh"
 COUNT = 20_000
 ERROR_PATTERN = re.compile(

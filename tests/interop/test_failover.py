@@ -36,6 +36,8 @@ from load import (
 from programs import consumer_command, franz_go, java, kcat, running, sarama
 from server import Server
 
+pytestmark = pytest.mark.external
+
 TOPIC = "numbers"
 ACKS_ALL = [kafka_python, java, franz_go, headwater_producer, confluent, kcat]
 ACKS_ONE = [aiokafka, sarama]

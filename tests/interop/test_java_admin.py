@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from java import java
 
+pytestmark = pytest.mark.external
+
 
 def test_a_new_topic_is_found_by_its_id(bootstrap: str, fresh: Callable[[str], str]) -> None:
     topic = fresh("topic-ids")

@@ -10,6 +10,8 @@ import headwater
 import pytest
 from server import Server
 
+pytestmark = pytest.mark.linux("prlimit")
+
 
 def test_too_many_connections_do_not_use_up_the_file_descriptors_of_the_logs(tmp_path: Path) -> None:
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -14,6 +14,7 @@ from pathlib import Path
 import headwater
 import pytest
 import server as servers
+from certificates import AUTHORITY, issue
 from cluster import all_at_once, until
 from server import Server, free_port
 
@@ -190,10 +191,7 @@ def test_an_added_node_joins_without_a_change_on_the_others(cluster: Secured) ->
 
 
 def test_a_certificate_that_expires_soon_causes_a_warning(tmp_path: Path) -> None:
-    create = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 20 -subj /CN=soon"
-    (tmp_path / "node.pem").write_bytes(
-        subprocess.check_output([*create.split(), "-keyout", "-"], stderr=subprocess.DEVNULL)
-    )
+    issue(tmp_path, "node", AUTHORITY, by="node", days=20)
     settings = [f"listeners=SSL://127.0.0.1:{free_port()}", f"ssl.keystore.location={tmp_path}/node.pem"]
     with Server(tmp_path / "data", *settings) as server:
         until(lambda: "`CN=soon` of the listener SSL expires on" in "".join(list(server.log)), "the warning")

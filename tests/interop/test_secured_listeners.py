@@ -8,7 +8,6 @@ import hmac
 import json
 import re
 import ssl
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
@@ -16,9 +15,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from certificates import jks_trust_store, make_certificates, pkcs12_key_store, read_key
 from cluster import until
+from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
+from cryptography.hazmat.primitives.hashes import SHA256
+from programs import COMMANDS
 from secured_clients import Trip, round_trips, tls_context
-from secured_kafka import MODULES, PASSWORD, make_keys
+from secured_kafka import MODULES, PASSWORD
 from secured_server import (
     SCRAM_MECHANISMS,
     SERVERS,
@@ -31,7 +34,7 @@ from secured_server import (
     scram_credential,
     secured_server,
 )
-from server import Server, free_port
+from server import Server, free_port, open_files_limit
 from web.rest import Rest
 from wire import Connection, Message, batch, errors, values
 
@@ -53,18 +56,18 @@ def base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
-def openssl(keys: Path, command: str, stdin: bytes = b"") -> bytes:
-    return subprocess.run(["openssl", *command.split()], cwd=keys, input=stdin, capture_output=True, check=True).stdout
-
-
 def token(keys: Path, *, alg: str = "RS256", kid: str = "1", lifetime: int = 3600, **claims: object) -> str:
     """Returns a JWT, signed with the key of the JWKS. A claim with the value None is left out."""
     now = int(time.time())
     claims = {"sub": "alice", "iss": "issuer", "aud": "brokers", "iat": now - 7200, "exp": now + lifetime, **claims}
     parts = [{"alg": alg, "kid": kid}, {name: value for name, value in claims.items() if value is not None}]
     signed = ".".join(base64url(json.dumps(part).encode()) for part in parts)
-    signer = {"RS256": "-sign client.key", "HS256": "-hmac secret"}.get(alg)
-    return f"{signed}.{base64url(openssl(keys, f'dgst -sha256 -binary {signer}', signed.encode())) if signer else ''}"
+    signature = b""
+    if alg == "RS256":
+        signature = read_key(keys, "client").sign(signed.encode(), PKCS1v15(), SHA256())
+    elif alg == "HS256":
+        signature = hmac.digest(b"secret", signed.encode(), "sha256")
+    return f"{signed}.{base64url(signature)}"
 
 
 def forged_token(keys: Path) -> str:
@@ -74,9 +77,10 @@ def forged_token(keys: Path) -> str:
 @pytest.fixture(scope="module")
 def keys(tmp_path_factory: pytest.TempPathFactory) -> Path:
     keys = tmp_path_factory.mktemp("keys")
-    make_keys(keys)
-    openssl(keys, f"pkcs12 -export -inkey server.key -in server.crt -passout pass:{PASSWORD} -out server.p12")
-    modulus = bytes.fromhex(openssl(keys, "rsa -in client.key -noout -modulus").decode().removeprefix("Modulus="))
+    make_certificates(keys)
+    (keys / "server.p12").write_bytes(pkcs12_key_store(keys, "server", PASSWORD))
+    (keys / "trust.jks").write_bytes(jks_trust_store(keys, "ca", PASSWORD))
+    modulus = read_key(keys, "client").public_key().public_numbers().n.to_bytes(256, "big")
     key = {"kty": "RSA", "kid": "1", "use": "sig", "alg": "RS256", "n": base64url(modulus), "e": "AQAB"}
     (keys / "jwks.json").write_text(json.dumps({"keys": [key]}))
     return keys
@@ -181,7 +185,10 @@ def trip(server: SecuredServer, keys: Path, attempt: str, topic: str) -> Trip:
     return trip._replace(pause_seconds=SESSION_SECONDS + 1 if listener == "expiring" else 0)
 
 
-@pytest.mark.parametrize("client", ATTEMPTS)
+@pytest.mark.parametrize(
+    "client",
+    [pytest.param(name, marks=pytest.mark.external) if name in (*COMMANDS, "kcat") else name for name in ATTEMPTS],
+)
 def test_clients_produce_and_consume_only_with_valid_credentials(
     server: SecuredServer, keys: Path, fresh: Fresh, tmp_path: Path, client: str
 ) -> None:
@@ -534,7 +541,7 @@ def test_silent_connections_cannot_use_up_the_descriptors(tmp_path: Path) -> Non
     address = f"127.0.0.1:{free_port()}"
     config = [f"listeners=SASL_PLAINTEXT://{address}", "sasl.enabled.mechanisms=PLAIN"]
     config.append(f"listener.name.sasl_plaintext.plain.sasl.jaas.config={plain_jaas_config(['alice'])}")
-    with Server(tmp_path, *config, run_with=["prlimit", "--nofile=256"]), ExitStack() as stack:
+    with Server(tmp_path, *config, run_with=open_files_limit(256)), ExitStack() as stack:
         for _ in range(300):
             stack.enter_context(Connection(address)).call("ApiVersions", 0)
         assert errors(stack.enter_context(Connection(address)).authenticate("PLAIN", plain())) == []

@@ -25,6 +25,8 @@ from secured_kafka import (
     unsigned_token,
 )
 
+pytestmark = pytest.mark.external
+
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 
 Settings = dict[str, Any]
@@ -200,7 +202,6 @@ def test_fails_at_once(kafka: dict[str, str], listener: str, settings: Settings,
         ),
     ],
 )
-@pytest.mark.usefixtures("kafka")  # By the time it runs, `expired.pem` has expired.
 def test_unusable_settings(settings: Settings, message: str) -> None:
     with fails_at_once(message, headwater.ConfigError):
         headwater.Admin("127.0.0.1:1", **settings)
@@ -214,7 +215,6 @@ def test_unusable_settings(settings: Settings, message: str) -> None:
         ("notaserver", "not meant for servers"),
     ],
 )
-@pytest.mark.usefixtures("kafka")
 def test_unsuitable_certificates(name: str, message: str) -> None:
     with TokenEndpoint(Path(f"{name}.pem")) as any_tls_server, fails_at_once(message):
         connect(any_tls_server.address, TLS)

@@ -10,8 +10,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import headwater
+import pytest
 from java import java_process
 from server import free_port
+
+pytestmark = pytest.mark.external
 
 
 class Committed:

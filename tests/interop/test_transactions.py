@@ -119,7 +119,15 @@ def copy_with_java(bootstrap: str, source: str, target: str, group: str, last: i
     java(str(script), bootstrap, source, target, group, *decisions(last))
 
 
-@pytest.mark.parametrize("copy", [copy_with_confluent, copy_with_kafka_python, copy_with_aiokafka, copy_with_java])
+@pytest.mark.parametrize(
+    "copy",
+    [
+        copy_with_confluent,
+        copy_with_kafka_python,
+        copy_with_aiokafka,
+        pytest.param(copy_with_java, marks=pytest.mark.external),
+    ],
+)
 def test_a_topic_is_copied_exactly_once(copy: Copy, bootstrap: str, fresh: Callable[[str], str]) -> None:
     source, target, group = fresh("source"), fresh("target"), fresh("copy")
     admin = KafkaAdminClient(bootstrap_servers=bootstrap)

@@ -9,7 +9,7 @@ from pathlib import Path
 import boto3
 import headwater
 import pytest
-from lakes import FORMATS, Lake, Minio
+from lakes import FORMATS, STORES, Lake, Minio
 from server import QUICK_GROUPS
 
 _numbers = itertools.count()
@@ -49,6 +49,11 @@ def local(request: pytest.FixtureRequest, new_lake: Callable[..., Lake]) -> Lake
     return new_lake(request.param)
 
 
-@pytest.fixture(params=list(itertools.product(FORMATS, ["disk", "s3"])), ids="-".join)
-def anywhere(request: pytest.FixtureRequest, new_lake: Callable[..., Lake]) -> Lake:
-    return new_lake(*request.param)
+@pytest.fixture(params=STORES)
+def store(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture(params=FORMATS)
+def anywhere(request: pytest.FixtureRequest, new_lake: Callable[..., Lake], store: str) -> Lake:
+    return new_lake(request.param, store)

@@ -17,6 +17,7 @@ import headwater
 import polars as pl
 import pyarrow as pa
 import pyarrow.dataset as ds
+import pytest
 from headwater import lake
 from pyarrow.fs import S3FileSystem
 from pyiceberg.table import StaticTable
@@ -24,6 +25,7 @@ from services import Service
 
 FORMATS = ["parquet", "iceberg", "delta"]
 S3_SERVER = Path(__file__).parents[2] / ".cache" / "minio" / "bin" / "minio"
+STORES = ["disk", pytest.param("s3", marks=pytest.mark.external)]
 DAY_MS = 86_400_000
 MARCH_1_MS = 1_772_323_200_000
 

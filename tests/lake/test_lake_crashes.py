@@ -60,14 +60,15 @@ class Disk:
 
         def fsync(descriptor: int) -> None:
             self.crash()
-            self.sync(Path(f"/proc/self/fd/{descriptor}").resolve())
+            inode = os.fstat(descriptor).st_ino
+            self.sync(next(path for path in (self.root, *self.root.rglob("*")) if path.stat().st_ino == inode))
 
         def finish_and_sync(commit: Commit, *arguments: Any) -> None:
             finish(commit, *arguments)
             # Rust has synced it.
             self.sync(commit.files[-1].local)
 
-        patch.setattr(os, "fsync", fsync)
+        patch.setattr("headwater._durable._flush", fsync)
         patch.setattr(Commit, "_finish", finish_and_sync)
 
     def restore(self, image: Image) -> None:
@@ -119,7 +120,7 @@ def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypat
     directory.send([{"amount": 1}] * 2, days=[0, 1])
     directory.export(partition_by="timestamp")
     directory.send([{"amount": 19.99}] * 2, days=[1, 2])
-    monkeypatch.setattr(os, "fsync", read_as_after_a_kill)
+    monkeypatch.setattr("headwater._durable._flush", read_as_after_a_kill)
     directory.export()
     assert seen == {1, 19.99}
 
@@ -180,6 +181,7 @@ def test_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: st
 
 
 @pytest.mark.parametrize("ignored", ["IfMatch", "IfNoneMatch"])
+@pytest.mark.external
 def test_a_server_without_conditional_writes_is_refused(
     new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch, ignored: str
 ) -> None:

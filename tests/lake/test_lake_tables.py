@@ -172,7 +172,6 @@ def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
     directory.check_complete()
 
 
-@pytest.mark.parametrize("store", ["disk", "s3"])
 def test_delta_offsets_survive_maintenance(
     new_lake: Callable[..., Lake], store: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -18,7 +18,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if Path(__file__).parent in item.path.parents:
             item.add_marker(pytest.mark.filterwarnings("error"))
-            item.add_marker(pytest.mark.filterwarnings("ignore:this is a debug build:RuntimeWarning"))
             item.add_marker(pytest.mark.filterwarnings("ignore::DeprecationWarning:kafka.*"))
             item.add_marker(pytest.mark.filterwarnings("ignore::DeprecationWarning:importlib.*"))
 

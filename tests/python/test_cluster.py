@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import headwater
+import psutil
 import pytest
 from cluster import until
 
@@ -52,11 +53,11 @@ def until_in_sync(cluster: headwater.Cluster, topic: str, end: int) -> None:
 
 
 def process_state(pid: int | None) -> str:
-    """Returns the state letter of a process; that of a zombie if it is gone."""
+    """Returns the state of a process; that of a zombie if it is gone."""
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (FileNotFoundError, ProcessLookupError):
-        return "Z"
+        return psutil.Process(pid).status()
+    except psutil.NoSuchProcess:
+        return "zombie"
 
 
 def test_kill_and_restart(shared: headwater.Cluster) -> None:
@@ -64,7 +65,7 @@ def test_kill_and_restart(shared: headwater.Cluster) -> None:
     before = shared.nodes[1]
     shared.kill(1)
     shared.kill(1)
-    assert process_state(before.pid) == "Z"
+    assert process_state(before.pid) == "zombie"
     assert "node 1 down" in repr(shared)
     with pytest.raises(headwater.MisuseError, match=r"restart\(1\)"):
         shared.pause(1)
@@ -85,7 +86,8 @@ def test_kill_and_restart(shared: headwater.Cluster) -> None:
 def test_pause_and_resume(shared: headwater.Cluster) -> None:
     create(shared, "paused", [0, 1, 2])
     shared.pause(0)
-    assert process_state(shared.nodes[0].pid) == "T"
+    shared.pause(0)
+    assert process_state(shared.nodes[0].pid) == "stopped"
     assert shared.status().partition("paused").end_offsets[0] == 1
     assert shared.leader("paused") != 0
     write(shared, "paused", "second")
@@ -118,11 +120,13 @@ def lose_a_record(cluster: headwater.Cluster, node: int) -> None:
     assert read(cluster, led) == [b"first", b"kept"]
 
 
+@pytest.mark.linux("Cluster.isolate")
 def test_an_isolated_leader_loses_records_only_with_acks_1(shared: headwater.Cluster) -> None:
     lose_a_record(shared, 2)
 
 
 @pytest.mark.slow
+@pytest.mark.linux("Cluster.isolate")
 def test_each_node_of_a_secured_cluster_can_be_isolated() -> None:
     with headwater.Cluster(3, config=QUICK, secure=True) as cluster:
         for node in range(3):
@@ -194,7 +198,7 @@ def test_the_ports_are_saved_atomically_and_only_on_a_change(tmp_path: Path, mon
     file = tmp_path / "ports"
     saved = (file.read_text(), file.stat().st_mtime_ns)
     headwater.Cluster(1, tmp_path).stop()
-    monkeypatch.setattr(os, "fsync", fail)
+    monkeypatch.setattr("headwater._durable._flush", fail)
     with pytest.raises((OSError, headwater.HeadwaterError), match="the disk has failed"):
         headwater.Cluster(2, tmp_path)
     assert (file.read_text(), file.stat().st_mtime_ns) == saved
@@ -236,7 +240,7 @@ def test_nodes_outlive_the_starting_thread_but_not_the_object() -> None:
     create(cluster, "t", [0])
     pid = cluster.nodes[0].pid
     del cluster
-    assert process_state(pid) == "Z"
+    assert process_state(pid) == "zombie"
 
 
 @contextmanager
@@ -248,7 +252,7 @@ def program(code: str, *arguments: object) -> Iterator[tuple[subprocess.Popen[st
         yield process, process.stdout.readline().split()
 
 
-@pytest.mark.parametrize("victim", ["python", "supervisor"])
+@pytest.mark.parametrize("victim", ["python", pytest.param("supervisor", marks=pytest.mark.linux("PR_SET_PDEATHSIG"))])
 def test_a_paused_node_does_not_survive_kill_9(victim: str) -> None:
     # The forked child keeps all pipes open.
     code = """
@@ -260,9 +264,9 @@ if os.fork():
 sys.stdin.read()
 """
     with program(code) as (process, (pid, directory)):
-        supervisor = int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
+        supervisor = psutil.Process(int(pid)).ppid()
         os.kill(process.pid if victim == "python" else supervisor, signal.SIGKILL)
-        until(lambda: process_state(int(pid)) == process_state(supervisor) == "Z", "a process has survived")
+        until(lambda: process_state(int(pid)) == process_state(supervisor) == "zombie", "a process has survived")
     assert not Path(directory).exists()
 
 

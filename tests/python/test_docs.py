@@ -10,9 +10,17 @@ from typing import Any
 
 import headwater
 import pytest
-from snippets import EXAMPLES, ROOT, needs_spark, pages, run_example, run_page
+from snippets import EXAMPLES, ROOT, needs_spark, pages, run_example, run_page, snippets
 
-PAGES = [page for page in pages() if not needs_spark(page)]
+# The marker of a page whose code contains this text.
+MARKERS = {"curl ": pytest.mark.external, ".isolate(": pytest.mark.linux("Cluster.isolate")}
+PAGES = [
+    pytest.param(
+        page, marks=[mark for text, mark in MARKERS.items() if any(text in one.code for one in snippets(page))]
+    )
+    for page in pages()
+    if not needs_spark(page)
+]
 PROGRAMS = [path for path in sorted(EXAMPLES.glob("*.py")) if not (path.name.startswith("test_") or needs_spark(path))]
 
 # 50 partitions each by default, whose files would take most of the time of a small example.

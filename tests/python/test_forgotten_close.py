@@ -54,7 +54,7 @@ import pytest
 )
 def test_records_are_delivered_without_close(tmp_path: Path, code: tuple[str, str]) -> None:
     script = "import sys, headwater\ndata = sys.argv[1]\n" + textwrap.dedent(code[1])
-    command = [sys.executable, "-W", "ignore:this is a debug build", "-c", script, str(tmp_path)]
+    command = [sys.executable, "-c", script, str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     with headwater.Broker(tmp_path) as broker:

@@ -13,7 +13,7 @@ import pytest
 def run(code: str, soft: int, hard: int, *arguments: object) -> str:
     limited = f"import resource; resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))\n"
     script = f"{limited}import os, sys, headwater\n{textwrap.dedent(code)}"
-    command = [sys.executable, "-W", "ignore:this is a debug build", "-c", script, *map(str, arguments)]
+    command = [sys.executable, "-c", script, *map(str, arguments)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     # On a busy machine, a broker with many partitions reports the progress of its start.
     messages = [line for line in done.stderr.splitlines() if "startup: waiting for the logs" not in line]

@@ -95,7 +95,7 @@ ENDINGS = {
 def run(folder: Path, code: str, *arguments: object) -> subprocess.CompletedProcess[str]:
     script = folder / "script.py"
     script.write_text(PRELUDE + textwrap.indent(textwrap.dedent(code), "    "))
-    command = [sys.executable, "-W", "ignore:this is a debug build", str(script), *map(str, arguments)]
+    command = [sys.executable, str(script), *map(str, arguments)]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 

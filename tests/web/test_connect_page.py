@@ -7,6 +7,8 @@ from playwright.sync_api import expect
 from server import QUICK_GROUPS
 from web.browser import launch, open_console
 
+pytestmark = pytest.mark.external
+
 
 def test_pipelines_appear_with_their_errors_until_they_are_reset(tmp_path):
     (tmp_path / "log").write_text("a\nb\n")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -127,7 +126,7 @@ def test_a_body_with_many_values(rest):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@pytest.mark.linux("/proc")
 def test_concurrent_schemas_take_turns(tmp_path):
     body = {"schemaType": "JSON", "schema": json.dumps({"examples": [{"": 0}] * 60_000})}
     server = Server(tmp_path).start()

@@ -10,21 +10,17 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import headwater
+import psutil
 import pytest
 import requests
 from cluster import Cluster, until
-from server import HEADWATER, Server, free_port
+from server import HEADWATER, Server, free_port, open_files_limit
 from server import headwater as command
 from web.rest import Rest, console
 
 
-def listening_ports(pid: int | str = "self") -> set[int]:
-    own = set()
-    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-        with suppress(OSError):
-            own.add(str(descriptor.readlink()))
-    rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines()[1:])
-    return {int(row[1].split(":")[1], 16) for row in rows if row[3] == "0A" and f"socket:[{row[9]}]" in own}
+def listening_ports(pid: int | None = None) -> set[int]:
+    return {one.laddr.port for one in psutil.Process(pid).net_connections("tcp4") if one.status == psutil.CONN_LISTEN}
 
 
 @pytest.fixture
@@ -119,7 +115,7 @@ def test_stalled_readers_lose_their_slots(rest: Rest) -> None:
 
 
 def test_idle_connections_do_not_lock_others_out(tmp_path: Path) -> None:
-    with Server(tmp_path, run_with=["prlimit", "--nofile=512"]) as server, ExitStack() as idle:
+    with Server(tmp_path, run_with=open_files_limit(512)) as server, ExitStack() as idle:
         rest = Rest(server.http_url)
         events = rest.tail(topic := rest.topic())
         next(events)

@@ -122,6 +122,7 @@ def server(tmp_path: Path) -> Iterator[Server]:
         yield server
 
 
+@pytest.mark.external
 def test_every_alert_is_tested_and_documented() -> None:
     promtool("check", "config", "prometheus.yml")
     promtool("test", "rules", "alerts.test.yml")
@@ -130,6 +131,7 @@ def test_every_alert_is_tested_and_documented() -> None:
     assert defined == tested == documented
 
 
+@pytest.mark.external
 def test_promtool_accepts_the_metrics(cluster: Cluster) -> None:
     for node in cluster.nodes:
         promtool("check", "metrics", stdin=Scrape(node).text)
@@ -178,6 +180,7 @@ def test_replication_is_not_client_traffic(cluster: Cluster) -> None:
     assert scrape.total("kafka_server_brokertopicmetrics_bytesout_total", topic="copied") == 0
 
 
+@pytest.mark.external
 def test_prometheus_has_data_for_the_whole_dashboard(cluster: Cluster, tmp_path: Path) -> None:
     text = (MONITORING / "dashboard.json").read_text()
     dashboard = json.loads(text.replace("$job", "headwater").replace("$topic", ".*").replace("$__rate_interval", "1m"))
@@ -241,6 +244,7 @@ def test_lag_in_seconds_is_the_age_of_the_first_unread_record(server: Server) ->
     assert lags[4:] == [0, 0]
 
 
+@pytest.mark.external
 def test_a_group_name_cannot_break_the_format(server: Server) -> None:
     with headwater.Admin(server.bootstrap) as admin:
         admin.alter_group_offsets('a"} 1\nforged\\', {("t", 0): 0})

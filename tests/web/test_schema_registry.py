@@ -231,6 +231,7 @@ def test_command_line(broker, tmp_path):
     assert run("mode") == "mode: READWRITE\n"
 
 
+@pytest.mark.external
 def test_the_console_shows_differences(broker):
     with launch() as browser, open_console(browser, broker.console() + "#/schemas") as console:
         console.submit("Register schema", {"Subject": "s", "Schema": record("old", "kept")}, "Register")

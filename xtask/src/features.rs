@@ -12,13 +12,13 @@ use std::process::Command;
 /// The feature that compiles the simulation.
 const SIMULATION: &str = "headwater-log/sim";
 
-/// Compares the features of the wheel's dependencies with those of the same crates in the tests. Ignores build scripts
-/// and procedural macros, whose features are resolved separately.
+/// Compares the features of the wheel's dependencies with those of the same crates in the tests. This includes
+/// procedural macros, because all crates that use a macro are compiled again with it.
 pub fn run(root: &Path) -> Result<(), String> {
-    let wheel = ["--package", "headwater-python", "--edges", "normal,no-proc-macro"];
+    let wheel = ["--package", "headwater-python", "--edges", "normal,build"];
     let release = resolved(root, &wheel)?;
     let wheel = resolved(root, &[&wheel[..], &["--features", SIMULATION]].concat())?;
-    let tests = resolved(root, &["--workspace", "--edges", "normal,dev,no-proc-macro"])?;
+    let tests = resolved(root, &["--workspace", "--edges", "normal,build,dev"])?;
     let mut findings = differences(&wheel, &tests);
     findings.extend(release.iter().filter(|entry| has_test_code(entry)).map(|entry| {
         format!("the release wheel builds {entry}; request the test feature in [dev-dependencies] only")

@@ -1,5 +1,5 @@
 name: Set up the tests
-description: Installs what `make test` needs and the Ubuntu runner lacks. The runner has a C compiler, Java 17 and Maven.
+description: Installs what `make test-all` needs and the Ubuntu runner lacks. The runner has a C compiler, Java 17 and Maven.
 
 runs:
   using: composite
@@ -33,7 +33,7 @@ runs:
         key: maven-${{ hashFiles('tests/kafka/*', 'tests/spark/pom.xml', 'tests/spark/spark.sh') }}
     - name: Install the programs that tests use
       shell: bash
-      run: sudo apt-get update && sudo apt-get install --yes kcat prometheus postgresql mosquitto
+      run: sudo apt-get update && sudo apt-get install --yes kcat prometheus postgresql mosquitto qemu-user
     - name: Allow network namespaces
       shell: bash
       run: sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0

@@ -36,6 +36,6 @@ impl PythonCommand {
             "`{}` needs the Python package, and this program was built without it",
             self.name
         ))
-        .hint("use the `headwater` command that `pip install headwater` installs")
+        .hint("use the `headwater` command of the Python wheel, which `pip install .` installs from a clone")
     }
 }

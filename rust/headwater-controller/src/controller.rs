@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use headwater_access::{AccessRequest, Acl};
 use headwater_env::{Disk, Env, TaskHandle};
 use headwater_record::Uuid;
@@ -195,7 +196,16 @@ impl Controller {
     ///
     /// # Errors
     /// See [`OpenError`]; a directory that cannot be opened is not changed.
-    pub async fn open(
+    pub fn open(
+        env: Env,
+        directory: PathBuf,
+        options: ControllerOptions,
+    ) -> BoxFuture<'static, Result<Controller, OpenError>> {
+        // The body of an `async fn` is compiled in each crate that awaits it, and this one contains most of openraft.
+        Box::pin(Self::start(env, directory, options))
+    }
+
+    async fn start(
         env: Env,
         directory: PathBuf,
         options: ControllerOptions,

@@ -57,5 +57,5 @@ impl TableFile {
 /// Exchanges two paths atomically, which Python's `os` cannot do.
 #[pyfunction]
 pub(crate) fn exchange_paths(one: PathBuf, other: PathBuf) -> PyResult<()> {
-    Ok(headwater_env::Disk::exchange(&Disk::REAL, &one, &other)?)
+    Ok(Disk::REAL.exchange(&one, &other)?)
 }

@@ -3,10 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use headwater_env::Disk;
-use headwater_env::Disk;
-use headwater_env::{Disk, crashsafe};
 use headwater_env::sim::SimEnv;
+use headwater_env::{Disk, crashsafe};
 
 /// The content of a folder at one moment, like a snapshot of the file system.
 pub(crate) struct Backup {

@@ -44,7 +44,7 @@ async fn a_partition_with_a_missing_folder_is_offline() {
     produce_ok(&mut client, "t", 1, batch(&["kept"])).await;
     server.broker.stop().await.unwrap();
     let folder = server.directory.path().join("t-0");
-    headwater_env::Disk::remove_dir_all(&headwater_env::Disk::REAL, &folder).unwrap();
+    headwater_env::Disk::REAL.remove_dir_all(&folder).unwrap();
     let broker = start_in(&server.directory, &[]).await;
     let mut client = Client::memory(&broker).await;
     let rejected = produce(&mut client, "t", 0, batch(&["x"])).await;
@@ -68,10 +68,10 @@ async fn the_folder_of_an_unknown_topic_is_moved_aside() {
     server.broker.stop().await.unwrap();
     let disk = headwater_env::Disk::REAL;
     let stranger = server.directory.path().join("stranger-0");
-    headwater_env::Disk::create_dir_all(&disk, &stranger).unwrap();
+    disk.create_dir_all(&stranger).unwrap();
     let broker = start_in(&server.directory, &[]).await;
     assert_eq!(broker.topics(), ["t"]);
-    let entries = headwater_env::Disk::read_dir(&disk, server.directory.path()).unwrap();
+    let entries = disk.read_dir(server.directory.path()).unwrap();
     assert!(
         entries.iter().any(|entry| entry.name.starts_with("stranger-0") && entry.name.ends_with("-stray"))
     );

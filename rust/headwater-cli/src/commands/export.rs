@@ -47,7 +47,7 @@ use crate::values::ValueFlags;
 ///
 /// A second export to the same target continues where the first one ended, and turns it into a table. So does every
 /// later one: a table gets each record exactly once, also after a crash. `--follow`, `--format` or an `s3://` target
-/// create a table at once. Tables need `pip install 'headwater[lake]'`, or the extras `iceberg`, `delta` and `s3`.
+/// create a table at once. Tables need the wheel's extra `lake`, `iceberg`, `delta` or `s3`.
 #[derive(Debug, Args)]
 #[command(after_help = examples!(
     "headwater export flights --to flights.parquet",

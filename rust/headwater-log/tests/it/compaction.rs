@@ -223,6 +223,7 @@ fn readers_can_continue_during_compaction() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn the_space_of_old_segments_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     let log = opened(folder.path());

@@ -40,6 +40,7 @@ fn append(log: &Log) -> i64 {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 async fn a_restart_needs_one_descriptor_per_log() {
     let folder = tempfile::tempdir().unwrap();
     let (directory, _) = start(folder.path()).await;

@@ -6,7 +6,6 @@
 //! tags; our schema does not contain documentation, listeners, entity types and Java's map keys.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -87,13 +86,10 @@ fn the_readme_lists_omitted_messages() {
 }
 
 #[test]
+#[ignore = "needs the JARs of Apache Kafka; `make test-all` runs it"]
 fn the_schema_matches_kafka() {
-    let Some(clients) = std::env::var_os(JAR).map(PathBuf::from) else {
-        warn(&format!(
-            "SKIPPED: the schema was not compared, set {JAR} to the path of kafka-clients-4.3.1.jar"
-        ));
-        return;
-    };
+    let clients =
+        PathBuf::from(std::env::var_os(JAR).unwrap_or_else(|| panic!("{JAR} must name kafka-clients.jar")));
     let mut theirs = definitions(&clients);
     let clients_count = theirs.len();
     assert!(clients_count > 190, "{clients_count} definitions in {}", clients.display());
@@ -101,10 +97,6 @@ fn the_schema_matches_kafka() {
         let name =
             clients.file_name().unwrap_or_default().to_string_lossy().replace("kafka-clients", artifact);
         let jar = clients.with_file_name(name);
-        if !jar.exists() {
-            warn(&format!("SKIPPED in part: {} does not exist", jar.display()));
-            continue;
-        }
         let keep = |name: &str| artifact != "kafka-storage" || STORAGE_ONLY.contains(&name);
         theirs.extend(definitions(&jar).into_iter().filter(|(name, _)| keep(name)));
     }
@@ -119,16 +111,10 @@ fn the_schema_matches_kafka() {
             (Some(_), Some(_)) => differences.push(format!("{name} exists, but is listed as left out")),
         }
     }
-    let complete = theirs.len() > clients_count;
-    let unknown = |name: &&&str| complete && !theirs.contains_key(**name) && !OUR_MESSAGES.contains(*name);
+    let unknown = |name: &&&str| !theirs.contains_key(**name) && !OUR_MESSAGES.contains(*name);
     differences.extend(ours.keys().filter(unknown).map(|name| format!("Kafka does not define {name}")));
     println!("{} definitions compared", theirs.len());
     assert!(differences.is_empty(), "{}", differences.join("\n"));
-}
-
-/// Writes directly to stderr, because the test harness hides the output of successful tests.
-fn warn(message: &str) {
-    writeln!(std::io::stderr(), "{message}").expect("stderr");
 }
 
 /// Reads the definitions in a jar, by name.
