@@ -17,8 +17,8 @@ import pytest
 
 EXTERNAL_FOLDERS = {"network", "spark"}
 EXTERNAL_FIXTURES = {"chromium", "postgres", "s3"}
-# Our own programs, and those of every Unix system.
-ALWAYS_INSTALLED = re.compile(r"python[\d.]*|headwater|bash|sh|uname|ldconfig")
+# Our own programs, the C compiler, and the programs of every Unix system.
+ALWAYS_INSTALLED = re.compile(r"python[\d.]*|headwater|cc|bash|sh|env|uname|ldconfig")
 
 _other_programs: set[str] = set()
 

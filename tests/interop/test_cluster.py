@@ -336,6 +336,7 @@ def test_all_nodes_stop_at_once(tmp_path: Path) -> None:
         assert not re.search(r"waited_s=(1[2-9]|[2-9]\d)", cluster.log_text())
 
 
+@pytest.mark.linux("LD_PRELOAD")
 def test_a_wrong_clock_is_reported(tmp_path: Path) -> None:
     library = tmp_path / "clock_ahead.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-x", "c", "-o", library, "-"], input=CLOCK_AHEAD, text=True, check=True)

@@ -78,6 +78,7 @@ def test_every_client_reads_a_compacted_topic(
     assert [(event.key, event.value) for _, event in seen] == [(record.key, record.value) for record in records]
 
 
+@pytest.mark.external
 def test_compacted_files_are_valid(compacted: tuple[Server, list[headwater.Record]]) -> None:
     server, records = compacted
     scanned = pa.table(headwater.scan(TOPIC, server.bootstrap, columns=["offset"]))

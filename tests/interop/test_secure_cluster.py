@@ -194,4 +194,4 @@ def test_a_certificate_that_expires_soon_causes_a_warning(tmp_path: Path) -> Non
     issue(tmp_path, "node", AUTHORITY, by="node", days=20)
     settings = [f"listeners=SSL://127.0.0.1:{free_port()}", f"ssl.keystore.location={tmp_path}/node.pem"]
     with Server(tmp_path / "data", *settings) as server:
-        until(lambda: "`CN=soon` of the listener SSL expires on" in "".join(list(server.log)), "the warning")
+        until(lambda: "`CN=node` of the listener SSL expires on" in "".join(list(server.log)), "the warning")

@@ -25,9 +25,7 @@ from secured_kafka import (
     unsigned_token,
 )
 
-pytestmark = pytest.mark.external
-
-pytestmark = pytest.mark.filterwarnings("error::UserWarning")
+pytestmark = [pytest.mark.external, pytest.mark.filterwarnings("error::UserWarning")]
 
 Settings = dict[str, Any]
 SSL = {"security_protocol": "SSL"}

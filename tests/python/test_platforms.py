@@ -29,8 +29,9 @@ def test_a_table_is_flushed_with_f_fullfsync_where_it_exists(
         )
         patch.delattr(os, "fsync")
         lake.Exporter(topic, broker, tmp_path / "table").run()
-    [file] = (tmp_path / "table").rglob("*.parquet")
-    assert (file.parent.stat().st_ino, 51) in flushed
+    folders = {(file.parent.stat().st_ino, 51) for file in (tmp_path / "table").rglob("*.parquet")}
+    assert folders
+    assert folders <= set(flushed)
 
 
 def test_sqlite_flushes_with_f_fullfsync(tmp_path: Path) -> None:
