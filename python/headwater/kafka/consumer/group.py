@@ -262,6 +262,8 @@ class KafkaConsumer(RecordClient):
     def _to_commit(self, offsets: Offsets | None) -> Offsets:
         self._expect_group()
         if offsets is None:
+            if self._topics is not None and not self._commits.assignment_polled.is_set():
+                return {}
             return {partition: structs.from_committed(at) for partition, at in self._consumer.positions().items()}
         expect_type(TopicPartition, "a TopicPartition as each key of offsets", *offsets)
         expect_type(OffsetAndMetadata, "an OffsetAndMetadata as each value of offsets", *offsets.values())
