@@ -145,3 +145,19 @@ def test_apache_kafka_as_the_source(tmp_path: Path, request: pytest.FixtureReque
     table.create_topic().send(20)
     with pytest.raises(OffsetError, match=r"was recreated .*\(id \S{22}, was \S{22}\)"):
         table.export()
+
+
+def test_an_exporter_can_be_used_again_after_it_has_stopped(directory: Lake) -> None:
+    exporter = directory.exporter()
+    for _ in range(2):
+        with exporter:
+            directory.send(1)
+        directory.send(1)
+        exporter.run()
+        directory.check_complete()
+    # A signal can arrive just before `run`.
+    exporter.stop()
+    exporter.run(follow=True)
+    directory.send(1)
+    exporter.run()
+    directory.check_complete()

@@ -103,9 +103,11 @@ class Exporter:
         self._display = Display(topic, progress)
         self._working = threading.RLock()
         self._is_stopped = False
+        # The calls of `run` and the `with` block that are under way.
+        self._uses, self._counting = 0, threading.Lock()
         # Unlike an Event, a SimpleQueue may be used by a signal handler.
         self._wakeups: queue.SimpleQueue[None] = queue.SimpleQueue()
-        self._thread = threading.Thread(target=self._follow_in_background, name="headwater-lake", daemon=True)
+        self._thread = threading.Thread()
         self._failure: Exception | None = None
         if start is not None and self._table.state is not None:
             logger.warning("ignoring the start, because the table `%s` continues from its offsets", self._table.name)
@@ -122,23 +124,38 @@ class Exporter:
             CorruptRecordError: a value does not match and `bad_rows` is "fail".
             StorageError: the table cannot be read or written.
         """
+        self._count_use(1)
         try:
             if follow:
                 self._follow()
             else:
                 self._catch_up(is_following=self._thread.is_alive())
         finally:
+            self._count_use(-1)
             self._display.clear()
         return self.progress
 
+    def _count_use(self, change: int) -> None:
+        """Forgets a `stop` when the last use ends, so that the next one exports again."""
+        with self._counting:
+            self._uses += change
+            if self._uses == 0:
+                self._is_stopped = False
+
     def stop(self) -> None:
-        """Makes `run` return after the current commit. Can be called from any thread and from a signal handler."""
+        """Makes `run` return after the current commit. Can be called from any thread and from a signal handler.
+
+        If nothing is running, the next `run` returns at once. Later runs export again.
+        """
         self._is_stopped = True
         self._wakeups.put(None)
 
     def __enter__(self) -> Exporter:
         """Checks the topic and the table, and starts to follow in the background."""
         self._look()
+        self._failure = None
+        self._count_use(1)
+        self._thread = threading.Thread(target=self._follow_in_background, name="headwater-lake", daemon=True)
         self._thread.start()
         return self
 
@@ -150,6 +167,7 @@ class Exporter:
         finally:
             self.stop()
             self._thread.join()
+            self._count_use(-1)
         if kind is None and self._failure is not None:
             raise self._failure
 
