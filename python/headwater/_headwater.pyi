@@ -1183,6 +1183,9 @@ class TableFile:
     def finish(self) -> int:
         """Writes the footer, syncs the file, and returns its size in bytes."""
 
+def connection_settings(target: Broker | str | Sequence[str], **config: Any) -> list[tuple[str, str]]:
+    """Returns the connection settings in the file that a client with these arguments would read. Internal."""
+
 def exchange_paths(one: str | PathLike[str], other: str | PathLike[str]) -> None:
     """Exchanges two paths atomically. Internal, for `headwater.lake`."""
 

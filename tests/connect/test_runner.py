@@ -1,6 +1,7 @@
 """What all pipelines share: takeover, status, secrets, the file and the command."""
 
 import subprocess
+import sys
 import threading
 import traceback
 from dataclasses import dataclass, field
@@ -154,3 +155,23 @@ def test_check_warns_about_a_topic_that_nothing_writes(pipeline, tmp_path, caplo
     sinks = {name: connect.SqlSink(url=f"sqlite:///{tmp_path}/db", table="t", topic=name) for name in ("fed", "typo")}
     assert not any(connect.check(pipeline.target, {"source": Count(topic="fed"), **sinks}).values())
     assert caplog.messages == ["typo: the topic `typo` does not exist, so the sink would wait for it"]
+
+
+@pytest.mark.parametrize("line", ["auto.offset.reset=latest", "group.id=app", "acks=1", "transactional.id=app"])
+def test_the_settings_of_an_application_do_not_reach_the_pipeline(pipeline, broker, tmp_path, monkeypatch, line):
+    (tmp_path / "client.properties").write_text(line)
+    monkeypatch.setenv("HEADWATER_CLIENT_CONFIG_FILE", str(tmp_path / "client.properties"))
+    for _ in range(2):
+        connect.run(broker.bootstrap_servers, {pipeline.name: Count(topic=pipeline.name)}, until_caught_up=True)
+    assert pipeline.values() == [0, 1, 2]
+    assert not headwater.Admin(broker).list_group_offsets("app")
+
+
+def test_a_source_that_calls_exit_has_failed(pipeline):
+    class Exits(Count):
+        def read(self, context):
+            sys.exit("no input")
+
+    with pytest.raises(PipelineError, match="no input"), pipeline.start(Exits(topic=pipeline.name)) as runner:
+        runner.wait()
+    assert runner.status[pipeline.name].state == "failed"

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from datetime import date, timedelta
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
 import headwater
@@ -411,3 +412,35 @@ def test_a_batch_that_is_larger_than_a_record_can_be_repartitioned(broker: Broke
     result = wide.key_by("k").agg(n=streams.count(), text=streams.last("text"))
     job.catch_up()
     assert result.state().rows() == [("a", 100, texts[-1])]
+
+
+@pytest.mark.parametrize("line", ["auto.offset.reset=latest", "group.id=app", "acks=1"])
+def test_the_settings_of_an_application_do_not_reach_the_job(
+    broker: Broker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    (tmp_path / "client.properties").write_text(line)
+    monkeypatch.setenv("HEADWATER_CLIENT_CONFIG_FILE", str(tmp_path / "client.properties"))
+    for value in (10, 5):
+        add(broker, value)
+        job = streams.Job("job", broker.bootstrap_servers)
+        job.stream("one", EVENTS).to("out")
+        job.catch_up()
+    assert pl.DataFrame(headwater.scan("out", broker, value_format="json"))["v"].to_list() == [10, 5]
+    assert not Admin(broker).list_group_offsets("app")
+
+
+def test_a_job_logs_in_with_the_settings_of_a_file(tmp_path: Path) -> None:
+    with Broker(secure=True, config=QUICK_GROUPS) as broker:
+        (tmp_path / "file").write_text("\n".join(f"{name}={value}" for name, value in broker.client_settings().items()))
+        create(broker, one=1)
+        add(broker, 10)
+        totals(broker.bootstrap_servers, config={"config_file": tmp_path / "file"})[0].catch_up()
+        assert headwater.scan("out", broker).count() == 1
+
+
+def test_each_client_of_a_job_takes_its_own_settings(broker: Broker) -> None:
+    add(broker, 10, keys=["k" * 100_000])
+    totals(broker, config={"compression.type": "zstd", "fetch_max_wait_ms": 20})[0].catch_up()
+    assert 0 < sum(file.stat().st_size for file in Path(broker.data).glob("out-0/*.log")) < 10_000
+    with pytest.raises(headwater.ConfigError, match=r"acks(.|\n)*hint:.*compression_type"):
+        totals(broker, config={"acks": 1})[0].catch_up()

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Mapping
+from typing import Any
 
-from headwater._headwater import Admin, Broker, Consumer, InferredSchema, Producer, infer_schema
+from headwater._clients import Clients, Target
+from headwater._headwater import InferredSchema, Producer, infer_schema
 from headwater.connect._json import dumps
 from headwater.errors import BrokerError, TimedOutError
-
-Target: TypeAlias = Broker | str | Sequence[str]
 
 OWNERS = "_connect-owners"
 STATUS = "_connect-status"
@@ -33,24 +32,17 @@ def put(producer: Producer, topic: str, entries: Mapping[str, Any]) -> None:
 
 
 class Cluster:
-    """Creates clients with the user's connection settings."""
+    """The clients of a runner, and access to its topics."""
 
     def __init__(self, target: Target, config: Mapping[str, Any] | None) -> None:
-        self.target = target
-        self.config = {name.replace(".", "_"): value for name, value in (config or {}).items()}
-        self.admin = Admin(target, **self.config)
+        self.clients = Clients(target, config)
+        self.admin = self.clients.admin()
 
     def close(self) -> None:
         self.admin.close()
 
-    def producer(self, **settings: Any) -> Producer:
-        return Producer(self.target, **self.config | settings)
-
-    def consumer(self, **settings: Any) -> Consumer:
-        return Consumer(self.target, isolation_level="read_committed", **self.config | settings)
-
     def infer_schema(self, topic: str, **options: Any) -> InferredSchema:
-        return infer_schema(topic, self.target, config=self.config or None, **options)
+        return infer_schema(topic, self.clients.target, config=self.clients.connection or None, **options)
 
     def create(self, topic: str, partitions: int | None = 1, config: Mapping[str, Any] = _COMPACTED) -> None:
         """Creates a topic unless it exists, in which case the right to create topics is not needed."""
@@ -72,7 +64,7 @@ class Cluster:
         """Returns the entries of a compacted topic. Waits for transactions whose markers are still being written."""
         entries = {}
         end, deadline = self.end(topic), time.monotonic() + _READ_SECONDS_MAX
-        with self.consumer(fetch_max_wait_ms=50) as consumer:
+        with self.clients.consumer(fetch_max_wait_ms=50) as consumer:
             consumer.assign([(topic, 0)])
             while consumer.position((topic, 0)) < end:
                 if time.monotonic() > deadline:
@@ -82,7 +74,7 @@ class Cluster:
 
     def write(self, topic: str, entries: Mapping[str, Any]) -> None:
         self.create(topic)
-        with self.producer() as producer:
+        with self.clients.producer() as producer:
             put(producer, topic, entries)
 
     def lag(self, topic: str, offsets: Mapping[str, int]) -> int | None:

@@ -91,10 +91,10 @@ def _export(sink: LakeSink, worker: Worker, **options: Any) -> None:
         worker.status.offsets = {str(partition): offset for partition, offset in progress.offsets.items()}
         counted = progress.records
 
-    options |= {"config": worker.cluster.config or None, **sink.options, "progress": report}
+    options |= {"config": worker.cluster.clients.connection or None, **sink.options, "progress": report}
     while await_topic(worker, sink.topic):
         counted = 0
-        exporter = lake.Exporter(sink.topic, worker.cluster.target, sink.to, **options)
+        exporter = lake.Exporter(sink.topic, worker.cluster.clients.target, sink.to, **options)
         worker.on_stop = exporter.stop
         if not worker.stopping.is_set():
             report(exporter.run())

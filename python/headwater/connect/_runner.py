@@ -10,7 +10,8 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
-from headwater.connect._cluster import OWNERS, STATUS, Cluster, Target, positions_topic, put
+from headwater._clients import Target
+from headwater.connect._cluster import OWNERS, STATUS, Cluster, positions_topic, put
 from headwater.connect._config import validate
 from headwater.connect._connector import Connector, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake
@@ -125,7 +126,8 @@ def start(target: Target, pipelines: Mapping[str, Connector], *, config: Mapping
     Args:
         target: a `Broker`, or the address of any Kafka-compatible cluster.
         pipelines: connectors by name. A pipeline continues at the position that is stored under its name.
-        config: connection settings, such as those for TLS and SASL, or `config_file`.
+        config: connection settings, such as those for TLS and SASL, or `config_file`. Also settings that only
+            affect speed, such as `compression_type`. Only the connection settings of a file are used.
 
     Raises:
         ConfigError: a name or a setting is invalid.
@@ -205,7 +207,7 @@ def reset(target: Target, pipelines: Mapping[str, Connector], *, config: Mapping
     with closing(Cluster(target, config)) as cluster:
         for name, connector in _validated(pipelines).items():
             cluster.write(OWNERS, {name: None})
-            with cluster.producer(transactional_id=transactional_id(name)) as producer, producer.transaction():
+            with cluster.clients.producer(transactional_id=transactional_id(name)) as producer, producer.transaction():
                 if problem := _problem(connector, connector.reset, name):
                     raise PipelineError(f"cannot reset `{name}`: {problem}")
                 if cluster.has(topic := positions_topic(name)):

@@ -46,6 +46,6 @@ class Redactor:
         # An error can quote half of a surrogate pair from a record, which UTF-8 cannot encode.
         return text.encode(errors="backslashreplace").decode()
 
-    def error(self, error: Exception) -> str:
+    def error(self, error: BaseException) -> str:
         is_ours = type(error).__module__.startswith("headwater")
         return self(str(error) if is_ours else f"{type(error).__name__}: {error}").strip()

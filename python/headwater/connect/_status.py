@@ -9,7 +9,8 @@ from dataclasses import dataclass, field, fields
 from typing import Any
 
 from headwater import _html
-from headwater.connect._cluster import STATUS, Cluster, Target
+from headwater._clients import Target
+from headwater.connect._cluster import STATUS, Cluster
 
 HEARTBEAT_SECONDS = 10
 _LOST_SECONDS = 3 * HEARTBEAT_SECONDS

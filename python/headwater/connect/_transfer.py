@@ -47,7 +47,7 @@ class Output:
         self._topics: set[str] = set()
         self._is_open = False
         self._dead_letters = self.records = 0
-        self._producer = worker.cluster.producer(
+        self._producer = worker.cluster.clients.producer(
             transactional_id=transactional_id(worker.name),
             transaction_timeout_ms=transaction_seconds * 1000,
             compression_type="lz4",
@@ -62,7 +62,7 @@ class Output:
         self._producer.init_transactions()
         cluster = worker.cluster
         return Context(
-            worker.name, cluster.read(topic), worker.warn, cluster.consumer, cluster.infer_schema, cluster.admin
+            worker.name, cluster.read(topic), worker.warn, cluster.clients.consumer, cluster.infer_schema, cluster.admin
         )
 
     def _begin(self) -> None:
@@ -163,7 +163,7 @@ def await_topic(worker: Worker, topic: str) -> bool:
 def run_sink(sink: Sink, worker: Worker) -> None:
     if not await_topic(worker, sink.topic):
         return
-    consumer = worker.cluster.consumer(auto_offset_reset="none", fetch_max_bytes=BUFFER_BYTES_MAX)
+    consumer = worker.cluster.clients.consumer(auto_offset_reset="none", fetch_max_bytes=BUFFER_BYTES_MAX)
     with consumer, closing(Output(worker)) as output, closing(sink):
         delivery = _Delivery(sink, worker, consumer, output)
         worker.progress(0)

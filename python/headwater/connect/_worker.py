@@ -39,7 +39,7 @@ class Worker:
 
     def __init__(self, cluster: Cluster, name: str, connector: Connector, attempt: Callable[[Worker], None]) -> None:
         self.cluster, self.name, self.connector = cluster, name, connector
-        self.redact = Redactor(vars(connector), cluster.config)
+        self.redact = Redactor(vars(connector), cluster.clients.connection)
         runner = f"{socket.gethostname()}:{os.getpid()}"
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
         self.stopping = threading.Event()
@@ -124,9 +124,10 @@ class Worker:
                 if self._owns():
                     self._attempt(self)
                 break
-            except Exception as error:
+            except BaseException as error:
+                # This includes `sys.exit` in a connector, which would otherwise end the thread without a state.
                 self.status.error = self.redact.error(error)[:TEXT_LENGTH_MAX]
-                if not self.connector.is_transient(error):
+                if not isinstance(error, Exception) or not self.connector.is_transient(error):
                     if not isinstance(error, HeadwaterError | ImportError):
                         log.error("%s: %s", self.name, self.redact(traceback.format_exc()))
                     return "failed"
@@ -140,7 +141,7 @@ class Worker:
         return "stopped"
 
     def _report(self) -> None:
-        producer = self.cluster.producer(enable_idempotence=False, max_in_flight_requests_per_connection=1)
+        producer = self.cluster.clients.producer(enable_idempotence=False, max_in_flight_requests_per_connection=1)
         published, is_last = None, False
         while not is_last:
             is_last = self._ended.wait(REPORT_SECONDS)

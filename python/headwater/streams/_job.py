@@ -45,7 +45,8 @@ class Job:
         batch_size: the most records of a topic in one transaction, up to 65,536. The job never waits for a full batch.
         timeout: how long until others replace an instance that has failed, and the limit for writing a transaction.
         on_data_loss: whether to stop or to continue if retention has deleted input before the job has read it.
-        config: client settings for connections, such as those for TLS and SASL, or `config_file`.
+        config: client settings for connections, such as those for TLS and SASL, or `config_file`. Also settings that
+            only affect speed, such as `compression_type`. Only the connection settings of a file are used.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class Job:
         self._settings = Settings(
             name,
             target,
-            config={setting.replace(".", "_"): value for setting, value in (config or {}).items()},
+            config=dict(config or {}),
             dead_letters=dead_letters,
             idle_ms=None if idle is None else milliseconds("idle", idle, 1),
             timeout_ms=milliseconds("timeout", timeout, 1000),

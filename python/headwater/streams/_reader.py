@@ -105,7 +105,7 @@ class Reader:
             end=end,
             columns=["partition", "offset", "value"],
             isolation_level="read_uncommitted",
-            config=self._settings.config,
+            config=self._settings.clients.connection,
         )
         try:
             values = pl.DataFrame(raw).drop_nulls("value").rename(RECORD_COLUMNS, strict=False)

@@ -240,7 +240,7 @@ class Stream:
         node, settings = self._node, self._job._settings
         if not node.stores:
             raise MisuseError("only the streams that `agg`, `join` and `deduplicate` return have a state")
-        with settings.admin() as admin:
+        with settings.clients.admin() as admin:
             if settings.changelog not in admin.list_topics():
                 return node.state({name: Store(schema) for name, schema in node.stores.items()})
             plan = make_plan(admin, self._job._nodes)
@@ -314,7 +314,7 @@ class Table:
 
     def state(self) -> pl.DataFrame:
         """Reads the topic, and returns its current rows in the order of their keys."""
-        with self._settings.admin() as admin:
+        with self._settings.clients.admin() as admin:
             reader = TableReader(self._settings, self._node, admin)
         with reader.consumer:
             for _ in reader.catch_up(Output(self._settings.dead_letters)):

@@ -9,7 +9,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
-from headwater._headwater import Admin, Broker, Consumer
+from headwater._clients import Clients, Target
+from headwater._headwater import Admin, Consumer
 from headwater.errors import BrokerError, MisuseError
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._inputs import Source
@@ -31,7 +32,7 @@ class Settings:
     """The arguments of `Job`."""
 
     name: str
-    cluster: Broker | str | Sequence[str] | None
+    cluster: Target | None
     config: Mapping[str, Any] = field(repr=False)
     dead_letters: str | None
     idle_ms: int | None
@@ -41,7 +42,7 @@ class Settings:
     on_data_loss: str
 
     @property
-    def target(self) -> Broker | str | Sequence[str]:
+    def target(self) -> Target:
         if self.cluster is None:
             raise MisuseError(f"the job `{self.name}` has no cluster\nhint: pass a broker or an address to `Job`")
         return self.cluster
@@ -55,14 +56,15 @@ class Settings:
         """An empty topic whose partitions the group assigns. The changelog would count towards the group's lag."""
         return f"{self.name}-task-assignment"
 
-    def admin(self) -> Admin:
-        return Admin(self.target, **self.config)
+    @property
+    def clients(self) -> Clients:
+        return Clients(self.target, self.config)
 
     def consumer(self, **more: Any) -> Consumer:
         """Returns a consumer of committed records."""
         # A new assignment waits for the fetch that is under way.
         own = {"max_partition_fetch_bytes": _FETCH_BYTES_MAX, "fetch_max_wait_ms": 100}
-        return Consumer(self.target, isolation_level="read_committed", **{**own, **more}, **self.config)
+        return self.clients.consumer(**own | more)
 
 
 @contextmanager
@@ -126,7 +128,7 @@ def _check_changelog(admin: Admin, topic: str, plan: Plan) -> None:
 
 def delete_state(settings: Settings) -> None:
     """Deletes the group, which fails while an instance runs, and then the internal topics of any definition."""
-    with settings.admin() as admin:
+    with settings.clients.admin() as admin:
         try:
             with _ignoring("GROUP_ID_NOT_FOUND"):
                 admin.delete_groups(settings.name)

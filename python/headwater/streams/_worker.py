@@ -77,7 +77,7 @@ class Worker(threading.Thread):
     def __init__(self, settings: Settings, nodes: Sequence[Node]) -> None:
         super().__init__(name=f"{settings.name}-{secrets.token_hex(8)}", daemon=True)
         self._settings = settings
-        self._admin = settings.admin()
+        self._admin = settings.clients.admin()
         self._plan = make_plan(self._admin, nodes)
         create_topics(self._admin, settings, self._plan)
         self.stopping, self.ended = threading.Event(), threading.Event()

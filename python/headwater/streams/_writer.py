@@ -12,7 +12,6 @@ from typing import Any
 
 import polars as pl
 
-from headwater._headwater import Producer
 from headwater._types import GroupMetadata, OffsetAndMetadata
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.streams._errors import StateError
@@ -36,12 +35,10 @@ class Writer:
 
     def __init__(self, settings: Settings, instance: str, results: set[str]) -> None:
         self._results = results
-        self.producer = Producer(
-            settings.target,
+        self.producer = settings.clients.producer(
             transactional_id=instance,
             transaction_timeout_ms=settings.timeout_ms,
             max_request_size=RECORD_BYTES_MAX,
-            **settings.config,
         )
 
     def commit(self, output: Output, positions: Positions, member: GroupMetadata) -> None:

@@ -59,6 +59,16 @@ impl ClientSettings {
     }
 }
 
+/// Returns the connection settings in the file that a client with these arguments would read.
+#[pyfunction]
+#[pyo3(signature = (target, **config))]
+pub(crate) fn connection_settings(
+    target: &Bound<'_, PyAny>,
+    config: Option<&Bound<'_, PyDict>>,
+) -> PyResult<Vec<(String, String)>> {
+    Ok(ClientSettings::read(target, config, &AdminConfig::keys())?.of_file)
+}
+
 /// The settings of a producer, a consumer or an admin client.
 pub(crate) trait Config: Sized {
     fn parse(pairs: Vec<(&str, &str)>, token_callback: Option<TokenCallback>) -> Result<Self, ConfigError>;

@@ -65,6 +65,8 @@ mod _headwater {
     #[pymodule_export]
     use super::cli::run_cli;
     #[pymodule_export]
+    use super::client_settings::connection_settings;
+    #[pymodule_export]
     use super::console::ConsoleServer;
     #[pymodule_export]
     use super::consumer::Consumer;

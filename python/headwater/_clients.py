@@ -1,0 +1,55 @@
+"""Creates the clients that jobs and pipelines use internally.
+
+Exactly-once processing depends on settings such as `acks`, `group.id` and `auto.offset.reset`. These clients therefore
+take only the connection settings from the user's `client.properties`, which may belong to an application. `config=`
+may also contain settings that only affect speed, and each client takes those that apply to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, TypeAlias
+
+from headwater._headwater import Admin, Broker, Consumer, Producer, connection_settings
+from headwater.errors import ConfigError
+
+Target: TypeAlias = Broker | str | Sequence[str]
+
+_PRODUCER_TUNING = ("batch_size", "compression_type", "linger_ms")
+_CONSUMER_TUNING = ("client_rack", "fetch_max_wait_ms", "fetch_min_bytes", "max_partition_fetch_bytes")
+
+
+class Clients:
+    """A cluster and the user's settings. `connection` has those that every client and a scan accept."""
+
+    def __init__(self, target: Target, config: Mapping[str, Any] | None) -> None:
+        self.target = target
+        given = _with_underscores(config or {})
+        self._of_producers = {name: given.pop(name) for name in _PRODUCER_TUNING if name in given}
+        self._of_consumers = {name: given.pop(name) for name in _CONSUMER_TUNING if name in given}
+        self.connection = given
+
+    def admin(self) -> Admin:
+        """Returns an admin client. Create it first: it rejects the settings that the others must not get."""
+        try:
+            return Admin(self.target, **self.connection)
+        except ConfigError as error:
+            tuning = ", ".join(_PRODUCER_TUNING + _CONSUMER_TUNING)
+            raise ConfigError(f"{error}\nhint: `config` takes connection settings, and {tuning}") from None
+
+    def producer(self, **own: Any) -> Producer:
+        return Producer(self.target, **self._connection_only() | own | self._of_producers)
+
+    def consumer(self, **own: Any) -> Consumer:
+        """Returns a consumer of committed records."""
+        own["isolation_level"] = "read_committed"
+        return Consumer(self.target, **self._connection_only() | own | self._of_consumers)
+
+    def _connection_only(self) -> dict[str, Any]:
+        of_file = _with_underscores(dict(connection_settings(self.target, **self.connection)))
+        # The empty path keeps the client from reading the whole file itself.
+        return of_file | self.connection | {"config_file": ""}
+
+
+def _with_underscores(settings: Mapping[str, Any]) -> dict[str, Any]:
+    return {name.replace(".", "_"): value for name, value in settings.items()}
