@@ -143,9 +143,16 @@ fn whole<P: ArrowPrimitiveType<Native: TryFrom<i128>>>(data_type: &DataType) -> 
     })
 }
 
-pub(super) fn float<T: std::str::FromStr>(value: &Value<'_>, narrowed: fn(f64) -> T) -> Option<T> {
+/// Reads a number. One that is too large for `T` is a bad value, not infinity.
+pub(super) fn float<T: std::str::FromStr + Copy + Into<f64>>(
+    value: &Value<'_>,
+    narrowed: fn(f64) -> T,
+) -> Option<T> {
     match value {
-        Value::Word(word) if is_number(word) => std::str::from_utf8(word).ok()?.parse().ok(),
+        Value::Word(word) if is_number(word) => {
+            let number: T = std::str::from_utf8(word).ok()?.parse().ok()?;
+            f64::is_finite(number.into()).then_some(number)
+        }
         Value::Word(word) => not_finite(word).map(narrowed),
         Value::Text(text) => not_finite(text.plain()?).map(narrowed),
         Value::Nested(_) => None,

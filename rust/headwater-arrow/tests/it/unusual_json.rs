@@ -44,18 +44,12 @@ fn json_of_common_writers_is_accepted() {
 
 #[test]
 fn doubles_accept_non_finite_numbers() {
-    let texts = values(&[
-        r#"{"b": NaN}"#,
-        r#"{"b": Infinity}"#,
-        r#"{"b": -Infinity}"#,
-        r#"{"b": 1e400}"#,
-        r#"{"b": -0}"#,
-    ]);
+    let texts = values(&[r#"{"b": NaN}"#, r#"{"b": Infinity}"#, r#"{"b": -Infinity}"#, r#"{"b": -0}"#]);
     let batches = read(&texts, Some(&["b"]), BadRows::Fail, 10, BytesLayout::Binary).unwrap();
     let found = batches[0].column(0).as_primitive::<Float64Type>().values().to_vec();
     assert!(found[0].is_nan());
-    assert_eq!(found[1..], [f64::INFINITY, f64::NEG_INFINITY, f64::INFINITY, 0.0]);
-    assert!(found[4].is_sign_negative());
+    assert_eq!(found[1..], [f64::INFINITY, f64::NEG_INFINITY, 0.0]);
+    assert!(found[3].is_sign_negative());
 }
 
 #[test]
