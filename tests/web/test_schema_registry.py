@@ -228,6 +228,9 @@ def test_command_line(broker, tmp_path):
     run("register", "t", file, "--reference", "Order=s")
     run("delete", "t")
     assert [one["subject"] for one in json.loads(run("list", "--json"))] == ["s"]
+    # An unset shell variable must not change the whole registry.
+    run("compatibility", "", "--set", "none", status=2)
+    run("mode", "", "--set", "readonly", status=2)
     assert run("mode") == "mode: READWRITE\n"
 
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use headwater_env::Disk;
 use headwater_env::crashsafe::read_file;
@@ -123,6 +124,7 @@ struct Delete {
 #[derive(Debug, Args)]
 struct Compatibility {
     /// Name of the subject [default: the whole registry]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
     /// The new level
     #[arg(long, value_name = "LEVEL", value_parser = LEVELS, ignore_case = true)]
@@ -135,6 +137,7 @@ struct Compatibility {
 #[derive(Debug, Args)]
 struct Mode {
     /// Name of the subject [default: the whole registry]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
     /// The new mode
     #[arg(long, value_name = "MODE", value_parser = MODES, ignore_case = true)]
