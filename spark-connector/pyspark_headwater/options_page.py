@@ -55,8 +55,8 @@ without a column `value`, all other columns are written as one JSON object per r
 - Spark plans a DataFrame of a Python source only once: all actions on it read the same offsets. Call `load()` again to
   read new records.
 - Spark reads all columns of a Python source, even if a query uses only some of them.
-- Filters on `topic`, `partition` and `offset`, and lower limits on `timestamp`, reduce the partitions and offsets to
-  read if `spark.sql.python.filterPushdown.enabled` is true (Spark 4.1 and later; false by default).
+- Filters are not pushed down, as in spark-sql-kafka. To read less, set `assign`, `startingOffsets`, `endingOffsets`
+  or `startingTimestamp`.
 - Offsets in checkpoints have the format of spark-sql-kafka, but a query cannot switch between the two sources and keep
   its checkpoint. The first batch also stores its start offsets, under `(start)`.
 - On compacted topics `failOnDataLoss` can raise a false alarm: once the log begins after a gap left by compaction, the

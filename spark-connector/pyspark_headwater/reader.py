@@ -1,8 +1,12 @@
-"""Batch reads. The ranges of offsets are fixed when the query is planned."""
+"""Batch reads. The ranges of offsets are fixed when the query is planned.
+
+Deliberately absent: filter pushdown. Spark keeps one plan for each `load()` of a Python source. A pushed filter
+replaces that plan, so a later query without a filter would miss rows.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING
 
 from pyspark.sql.datasource import DataSourceReader, InputPartition
@@ -18,11 +22,8 @@ from pyspark_headwater.schema import Layout
 
 if TYPE_CHECKING:
     import pyarrow as pa
-    from pyspark.sql.datasource import Filter
 
-    from pyspark_headwater.filters import PushedFilters
-
-__all__ = ["BatchReader", "FilteringReader"]
+__all__ = ["BatchReader"]
 
 
 class BatchReader(SentToWorkers, DataSourceReader):
@@ -31,7 +32,6 @@ class BatchReader(SentToWorkers, DataSourceReader):
     def __init__(self, layout: Layout, read: ReadOptions) -> None:
         self.read_options = read
         self.layout = layout
-        self.pushed: PushedFilters | None = None
 
     def partitions(self) -> list[InputPartition]:
         """Returns one task per partition, or more according to `minPartitions` and `maxRecordsPerPartition`."""
@@ -39,8 +39,6 @@ class BatchReader(SentToWorkers, DataSourceReader):
         with without_traceback("planning the read"), Cluster(read.bootstrap, read.settings) as cluster:
             partitions = cluster.subscribed(read.subscription)
             start, end = self._bounds(partitions, cluster)
-            if self.pushed is not None:
-                start, end = self.pushed.narrow(start, end, cluster)
             offset_ranges = ranges(start, end)
         planned = tasks(offset_ranges, count_min=read.min_partitions, size_max=read.max_records_per_partition)
         return [self._with_times(task) for task in planned]
@@ -88,14 +86,3 @@ def _within(option: str, offsets: Offsets, begins: Offsets, ends: Offsets) -> No
                 f"option {option}: {named(partition)} has no offset {offset}, it holds {begins[partition]} to "
                 f"{ends[partition]}; {LOSS_HINT}"
             )
-
-
-class FilteringReader(BatchReader):
-    """A reader with filter pushdown. Spark rejects readers with `pushFilters` if pushdown is disabled."""
-
-    def pushFilters(self, filters: list[Filter]) -> Iterable[Filter]:
-        """Converts filters to partitions and offsets. Returns the filters that Spark must still apply to each row."""
-        from pyspark_headwater.filters import PushedFilters
-
-        self.pushed, left = PushedFilters.take(filters)
-        return left

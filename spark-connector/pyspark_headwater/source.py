@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from typing import TYPE_CHECKING, Any
 
 from pyspark.sql.datasource import DataSource
@@ -23,8 +22,6 @@ if TYPE_CHECKING:
     )
 
 __all__ = ["DefaultSource"]
-
-_PUSHDOWN = "pyspark.sql.worker.data_source_pushdown_filters"
 
 
 class DefaultSource(SentToWorkers, DataSource):
@@ -53,14 +50,14 @@ class DefaultSource(SentToWorkers, DataSource):
 
     def reader(self, schema: StructType) -> DataSourceReader:
         """Creates the reader of a batch."""
-        from pyspark_headwater.reader import BatchReader, FilteringReader
+        from pyspark_headwater.reader import BatchReader
         from pyspark_headwater.schema import Layout
 
         with without_traceback("planning the read"):
             import_headwater()
             read = ReadOptions.parse(self.options, Use.BATCH)
             layout = Layout.of(schema, read, self._fields)
-            return FilteringReader(layout, read) if _filters_are_pushed() else BatchReader(layout, read)
+            return BatchReader(layout, read)
 
     def streamReader(self, schema: StructType) -> DataSourceStreamReader:
         """Creates the reader of a stream."""
@@ -119,10 +116,3 @@ def _value_columns(read: ReadOptions) -> tuple[pa.Schema, pa.Schema, Any]:
     # The second scan reads no records, since the fields are known.
     fields = keys.value_schema
     return pa.schema(keys), pa.schema(scan("value", fields, bad_rows="fail")), fields
-
-
-def _filters_are_pushed() -> bool:
-    # Spark creates readers in one of two worker modules. Only this one, which it uses if pushdown is enabled, accepts
-    # readers with filter pushdown; in the other they can be an error.
-    main = getattr(sys.modules["__main__"], "__spec__", None)
-    return _PUSHDOWN in sys.modules or (main is not None and main.name == _PUSHDOWN)

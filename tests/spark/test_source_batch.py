@@ -152,7 +152,9 @@ def test_read_committed_returns_committed_records(
     assert len(spark_rows(read(subscribe=topic))) == len(events) + 2 * len(committed)
 
 
-def test_filter_pushdown(spark: SparkSession, read: Read, topic: str, events: list[TopicRow]) -> None:
+def test_a_filter_does_not_change_later_queries(
+    spark: SparkSession, read: Read, topic: str, events: list[TopicRow]
+) -> None:
     setting = "spark.sql.python.filterPushdown.enabled"
     wheres = {
         "partition = 1 and offset >= 3 and offset < 9": lambda row: row.partition == 1 and 3 <= row.offset < 9,
@@ -167,14 +169,10 @@ def test_filter_pushdown(spark: SparkSession, read: Read, topic: str, events: li
     }
     spark.conf.set(setting, "true")
     try:
+        frame = read(subscribe=topic)
         for where, keep in wheres.items():
-            frame = read(subscribe=topic).where(where)
-            assert spark_rows(frame) == without_headers([row for row in events if keep(row)]), where
-        assert read(subscribe=topic).where("partition = 1").rdd.getNumPartitions() == 1
-        plan = (
-            read(subscribe=topic).where("partition = 1 and offset > 3")._jdf.queryExecution().executedPlan().toString()
-        )
-        assert "Filter" not in plan.replace("RuntimeFilters", "")
+            assert spark_rows(frame.where(where)) == without_headers([row for row in events if keep(row)]), where
+            assert frame.count() == len(events), where
     finally:
         spark.conf.unset(setting)
 

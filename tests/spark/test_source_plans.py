@@ -6,7 +6,6 @@ import json
 import os
 import re
 import socket
-from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
 
 import headwater
@@ -198,39 +197,6 @@ def test_a_limit_is_shared_in_proportion_to_the_backlog() -> None:
     assert prorate(100, start, end) == {("t", 0): 90, ("t", 1): 20, ("t", 2): 4}
     assert prorate(5, start, end) == {("t", 0): 4, ("t", 1): 11, ("t", 2): 4}
     assert prorate(1000, start, end) == end
-
-
-def test_filters() -> None:
-    # Filter pushdown exists since Spark 4.1.
-    from pyspark.sql import datasource
-    from pyspark_headwater.filters import PushedFilters
-
-    at = datetime(2024, 1, 1, tzinfo=timezone.utc) + timedelta(microseconds=1)
-    taken = [
-        datasource.EqualTo(("partition",), 1),
-        datasource.GreaterThan(("offset",), 4),
-        datasource.In(("topic",), ("t", "u")),
-        datasource.IsNotNull(("offset",)),
-    ]
-    left = [
-        datasource.GreaterThanOrEqual(("timestamp",), at),
-        datasource.In(("offset",), (7, 9)),
-        datasource.EqualTo(("key",), b"k"),
-        datasource.IsNotNull(("key",)),
-        datasource.Not(datasource.EqualTo(("partition",), 1)),
-        datasource.EqualTo(("headers", "key"), "k"),
-    ]
-    pushed, returned = PushedFilters.take([*taken, *left])
-    assert returned == left
-    assert pushed.since_ms == 1_704_067_200_001
-
-    class Brokers:
-        def at_times(self, times: dict[tuple[str, int], int]) -> dict[tuple[str, int], int | None]:
-            return {partition: {"t": 8, "u": None}[partition[0]] for partition in times}
-
-    start = {(topic, partition): 0 for topic in "tuv" for partition in range(2)}
-    end = dict.fromkeys(start, 100)
-    assert pushed.narrow(start, end, Brokers()) == ({("t", 1): 8, ("u", 1): 10}, {("t", 1): 10, ("u", 1): 10})
 
 
 def test_json_in_messages_is_readable() -> None:
