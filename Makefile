@@ -53,7 +53,7 @@ NOT_IN_TEST := `make test-all` adds the tests that need other software: Apache K
 Spark, Chromium, PostgreSQL, S3, MQTT, Prometheus, network namespaces, and the notebooks.
 
 .PHONY: test test-all test-slow test-rust test-python test-external test-platforms
-test: test-setup ## test all Rust and Python code; needs only Rust, Python and a C compiler
+test: test-setup ## run the tests that need only Rust, Python and a C compiler
 	@$(SUITES) $(OWN_SUITES) --note '$(NOT_IN_TEST)'
 test-all: external-setup ## also test with other software: Kafka, Spark, Go, a browser, databases, the notebooks
 	@$(SUITES) $(OWN_SUITES) $(EXTERNAL_SUITES)
@@ -96,6 +96,7 @@ WORKERS ?= 4
 MOST_TESTS := tests --ignore tests/network --ignore tests/platforms --ignore tests/spark --dist loadfile
 SPARK_TESTS := tests/spark --timeout 300 --dist loadfile --numprocesses 2
 
+.PHONY: $(addprefix run-,$(OWN_SUITES) $(EXTERNAL_SUITES) $(SLOW_SUITES) $(PLATFORM_SUITES))
 run-rust:
 	@scripts/with-server $(NEXTEST) $(if $(ONLY),--filterset '$(ONLY)')
 run-rust-docs:
@@ -128,7 +129,7 @@ run-slow-network:
 	@scripts/network-tests $(REPORT) -m slow
 run-slow-spark:
 	@$(PYTEST) $(SPARK_TESTS) -m slow
-run-spark-%:
+run-spark-4.0.5 run-spark-4.3.0: run-spark-%:
 	@tests/spark/spark.sh pytest $* $(REPORT) tests/spark --timeout 300 -m every_spark
 
 # zig compiles the C code of the dependencies. Linking would need Apple's SDK.

@@ -127,7 +127,8 @@ class Server:
     def _keep_log(self) -> None:
         assert self.process is not None
         assert self.process.stderr is not None
-        self.log.extend(self.process.stderr)
+        with self.process.stderr as lines:
+            self.log.extend(lines)
 
     def log_text(self) -> str:
         return "".join(self.log)
@@ -172,6 +173,7 @@ class Server:
                 f"the server did not exit after {stop_signal.name}; its log: {self.log_text()}"
             ) from None
         self._log_reader.join(STOP_SECONDS_MAX)
+        self.process.stdout.close()
         self.process = None
         return code
 

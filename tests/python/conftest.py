@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 import itertools
+import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -20,6 +22,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.filterwarnings("error"))
             item.add_marker(pytest.mark.filterwarnings("ignore::DeprecationWarning:kafka.*"))
             item.add_marker(pytest.mark.filterwarnings("ignore::DeprecationWarning:importlib.*"))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _without_earlier_garbage() -> None:
+    """An open socket that a test of another folder has left would fail the test that happens to collect it."""
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        gc.collect()
 
 
 @pytest.fixture(scope="module")
