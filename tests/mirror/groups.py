@@ -229,6 +229,17 @@ def a_commit_before_the_first_poll(kafka: Any, at: Any) -> Any:
 
 
 @example
+def a_close_before_the_first_poll(kafka: Any, at: Any) -> Any:
+    topic = create(kafka, at, "a_close_before_the_first_poll")
+    consumer = member(kafka, at, topic, auto_commit_interval_ms=100)
+    consumer.subscribe([topic])
+    time.sleep(JOIN_SECONDS)
+    consumer.close()
+    with member(kafka, at, topic) as other:
+        return other.committed(kafka.TopicPartition(topic, 0))
+
+
+@example
 def a_commit_in_the_background_before_the_first_poll(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "a_commit_in_the_background")
     partition = kafka.TopicPartition(topic, 0)

@@ -259,10 +259,14 @@ class KafkaConsumer(RecordClient):
         callback = callback or self.config["default_offset_commit_callback"]
         return self._commits.start(self._to_commit(offsets), self._topics is not None, callback)
 
+    def _awaits_assignment(self) -> bool:
+        """Whether no poll has delivered partitions yet. Positions that exist by then must not be committed."""
+        return self._topics is not None and not self._commits.assignment_polled.is_set()
+
     def _to_commit(self, offsets: Offsets | None) -> Offsets:
         self._expect_group()
         if offsets is None:
-            if self._topics is not None and not self._commits.assignment_polled.is_set():
+            if self._awaits_assignment():
                 return {}
             return {partition: structs.from_committed(at) for partition, at in self._consumer.positions().items()}
         expect_type(TopicPartition, "a TopicPartition as each key of offsets", *offsets)
@@ -364,7 +368,7 @@ class KafkaConsumer(RecordClient):
             self._listener.revoked(assigned)
         self._commits.close()
         limit = self.config["request_timeout_ms"] if timeout_ms is None else timeout_ms
-        if not autocommit and self.config["enable_auto_commit"]:
+        if (not autocommit or self._awaits_assignment()) and self.config["enable_auto_commit"]:
             # Clear the assignment, so that `close` has nothing to commit.
             self._consumer.assign([])
         try:
