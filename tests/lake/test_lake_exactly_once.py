@@ -161,3 +161,7 @@ def test_an_exporter_can_be_used_again_after_it_has_stopped(directory: Lake) -> 
     directory.send(1)
     exporter.run()
     directory.check_complete()
+    exporter.stop()
+    with exporter:
+        directory.send(1)
+    directory.check_complete()

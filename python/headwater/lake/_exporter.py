@@ -145,7 +145,7 @@ class Exporter:
     def stop(self) -> None:
         """Makes `run` return after the current commit. Can be called from any thread and from a signal handler.
 
-        If nothing is running, the next `run` returns at once. Later runs export again.
+        If nothing is running, the next `run` returns at once. Later runs and `with` blocks export again.
         """
         self._is_stopped = True
         self._wakeups.put(None)
@@ -153,7 +153,7 @@ class Exporter:
     def __enter__(self) -> Exporter:
         """Checks the topic and the table, and starts to follow in the background."""
         self._look()
-        self._failure = None
+        self._failure, self._is_stopped = None, False
         self._count_use(1)
         self._thread = threading.Thread(target=self._follow_in_background, name="headwater-lake", daemon=True)
         self._thread.start()
