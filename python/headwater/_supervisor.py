@@ -107,8 +107,11 @@ class Supervisor:
             node.process.terminate()
 
     async def pause(self, node: Node) -> None:
-        if node.process is not None and not node.is_paused:
+        if node.process is not None:
             os.kill(node.process.pid, signal.SIGSTOP)
+            if node.is_paused:
+                # The kernel reports a stop only once, so a second wait would never end.
+                return
             # The signal is asynchronous: the node could still answer a request.
             _, status = os.waitpid(node.process.pid, os.WUNTRACED)
             node.is_paused = os.WIFSTOPPED(status)
