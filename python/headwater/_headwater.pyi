@@ -1106,7 +1106,7 @@ def scan(
     Types: `int`, `long` and other integer types accept whole numbers, also written as `11.0`. `double` also accepts
     `NaN` and `Infinity`, as Python writes them. `binary` expects base64. `string` accepts any other value as its JSON
     text. An unpaired surrogate, as in text that was cut inside an emoji, becomes U+FFFD. A field that occurs twice in
-    an object is an error.
+    an object is an error, and so is a number that is too large for its type, such as `1e400`.
 
     Times: `timestamp` (microseconds, UTC) accepts ISO 8601 text, and seconds, milliseconds, microseconds or nanoseconds
     since 1970 for the years 1980 to 2199, where the size of a number tells its unit. A type with a unit, such as

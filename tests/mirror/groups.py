@@ -231,7 +231,7 @@ def a_commit_before_the_first_poll(kafka: Any, at: Any) -> Any:
 @example
 def a_close_before_the_first_poll(kafka: Any, at: Any) -> Any:
     topic = create(kafka, at, "a_close_before_the_first_poll")
-    consumer = member(kafka, at, topic, auto_commit_interval_ms=100)
+    consumer = member(kafka, at, topic, auto_commit_interval_ms=600_000)
     consumer.subscribe([topic])
     time.sleep(JOIN_SECONDS)
     consumer.close()

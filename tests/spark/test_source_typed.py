@@ -214,9 +214,10 @@ def test_unusual_values_match_from_json(spark: SparkSession, read: Read, bootstr
     schema = "l long, d double, s string, a array<int>, inner struct<a: int, b: int>, m decimal(20, 0)"
     ours = read(f"offset long, {schema}, value_error string", badRows="column").where("offset >= 9").orderBy("offset")
     rows = ours.drop("offset", "value_error").collect()
-    texts = spark.createDataFrame([(text,) for text in odd], "value string")
+    # from_json turns a number that is too large into infinity. We report it as a bad value.
+    texts = spark.createDataFrame([(text.replace("1e400", "null"),) for text in odd], "value string")
     assert repr(rows) == repr(texts.selectExpr(f"from_json(value, '{schema}') v").select("v.*").collect())
-    assert [row.value_error is None for row in ours.collect()] == [True, True, False, False, False, False, False]
+    assert [row.value_error is None for row in ours.collect()] == [False, True, False, False, False, False, False]
 
 
 def test_large_integers_are_inferred_as_by_spark(read: Read, bootstrap: str, topic: str) -> None:
