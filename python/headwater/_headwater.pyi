@@ -45,6 +45,7 @@ __all__ = [
     "Scan",
     "TableFile",
     "__version__",
+    "connection_settings",
     "deliver_at_exit",
     "deliver_on_sigterm",
     "error_codes",
