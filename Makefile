@@ -12,7 +12,7 @@ PY := $(VENV)/bin/python
 STEP := scripts/step
 PIP := scripts/quietly $(VENV)/bin/pip install --no-compile
 # Makes the targets that follow at the same time.
-TOGETHER := --jobs=4
+TOGETHER := --jobs=4 --silent
 SEEDS ?= 2000
 # The wheel for `make demo` and `make lab`: `dev` or `release`.
 BUILD := dev
@@ -74,11 +74,11 @@ test-platforms: platform-setup ## the part of `make test-slow` for macOS, Linux 
 .PHONY: test-setup external-setup platform-setup build-rust-tests
 test-setup: | $(PY)
 	@$(MAKE) $(TOGETHER) build-rust-tests .venv/tools.stamp
-	@$(MAKE) .venv/dev.stamp
+	@$(MAKE) --silent .venv/dev.stamp
 external-setup: | $(PY)
 	@scripts/need java mvn go npm micromamba
 	@$(MAKE) $(TOGETHER) build-rust-tests .venv/spark.stamp go-clients programs .cache/axe.min.js s3-server spark-jars
-	@$(MAKE) .venv/dev.stamp
+	@$(MAKE) --silent .venv/dev.stamp
 platform-setup: .venv/tools.stamp .venv/release-tools.stamp .cache/aarch64.stamp
 	@scripts/need rustup
 	@scripts/need-packages qemu-aarch64
