@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use headwater_env::OpenMode;
 use headwater_env::sim::{self, SimEnv};
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
 use headwater_log::verify::{verify_directory, verify_partition};
 use headwater_log::{CleanupPolicy, Isolation, Log, LogConfig, LogIdentity, OpenHints, Origin, ReadOnlyDir};
 use headwater_record::{BatchBuilder, Compression, RecordHeader, TopicPartition, Uuid, batches};
@@ -84,7 +84,7 @@ pub fn log_recovery(input: &[u8]) {
 }
 
 fn use_log(env: &SimEnv, hints: OpenHints) {
-    let Ok((log, _)) = Log::open(env.clone(), &folder(), identity(), config(), hints) else { return };
+    let Ok((log, _)) = Log::open(env.clone().into(), &folder(), identity(), config(), hints) else { return };
     let progress = log.progress();
     assert!(0 <= progress.log_start && progress.log_start <= progress.log_end, "{progress:?}");
     assert!(progress.last_stable <= progress.high_watermark, "{progress:?}");
@@ -117,8 +117,8 @@ fn use_log(env: &SimEnv, hints: OpenHints) {
         OpenHints { clean_shutdown: true, recovery_point: end, log_start: progress.log_start, ..hints };
     let compacting =
         LogConfig { cleanup_policy: CleanupPolicy::COMPACT, min_cleanable_dirty_ratio: 0.0, ..config() };
-    let (again, report) =
-        Log::open(env.clone(), &folder(), identity(), compacting, hints).expect("a closed log opens again");
+    let (again, report) = Log::open(env.clone().into(), &folder(), identity(), compacting, hints)
+        .expect("a closed log opens again");
     assert_eq!((again.log_end(), report.cut), (end, None), "closed and opened again");
     // Compaction must not change the start or the end of a damaged log.
     let _ = again.compact(NOW_MS + DAY_MS, KEYS_MAX);
@@ -195,7 +195,7 @@ pub fn data_directory(input: &[u8]) {
             write(&env, &directory.join(name), feed.chunk());
         }
         verify_directory(env.disk(), &directory).expect("readable files");
-        let Ok(opened) = ReadOnlyDir::open(env.clone(), &directory) else { return };
+        let Ok(opened) = ReadOnlyDir::open(env.clone().into(), &directory) else { return };
         std::hint::black_box((opened.directory_id(), opened.clean_shutdown()));
         let _ = opened.partitions();
         if let Ok(log) = opened.open_log(&TopicPartition::new("t", 0)) {

@@ -2,7 +2,6 @@
 
 use headwater_controller::{Controller, ControllerOptions};
 use headwater_env::sim;
-use headwater_env::{Disk, Env};
 
 use crate::log_files::write;
 use crate::{Feed, checksums};
@@ -44,12 +43,12 @@ pub fn metadata_log(input: &[u8]) {
                 write(&env, &directory.join(name), &bytes);
             }
         }
-        let opened = Controller::open(env.clone(), directory.clone(), ControllerOptions::new(1)).await;
+        let opened = Controller::open(env.clone().into(), directory.clone(), ControllerOptions::new(1)).await;
         let Ok(controller) = opened else { return };
         let image = controller.image();
         controller.shutdown().await;
         drop(controller);
-        let again = Controller::open(env, directory, ControllerOptions::new(1)).await;
+        let again = Controller::open(env.into(), directory, ControllerOptions::new(1)).await;
         let again = again.unwrap_or_else(|error| panic!("a closed directory does not open again: {error}"));
         assert_eq!(again.image().topics, image.topics, "closed and opened again");
         assert_eq!(again.image().configs, image.configs, "closed and opened again");

@@ -8,8 +8,8 @@ use headwater_controller::{
     BrokerRegistration, ConfigChange, ConfigOperation, ConfigOperationKind, ConfigResource, Controller,
     ControllerOptions, Endpoint, NewTopic,
 };
+use headwater_env::OpenMode;
 use headwater_env::sim::{self, SimEnv};
-use headwater_env::{Disk, DiskFile, Env, OpenMode};
 use headwater_log::{Log, OpenHints, Origin};
 use headwater_protocol::records::{
     GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue, TransactionLogKey,
@@ -184,7 +184,8 @@ fn log_folder(closed: bool) -> Vec<u8> {
     sim::run(1, |env| async move {
         let folder = log_files::folder();
         let config = headwater_log::LogConfig { segment_bytes: 600, ..log_files::config() };
-        let opened = Log::open(env.clone(), &folder, log_files::identity(), config, OpenHints::default());
+        let opened =
+            Log::open(env.clone().into(), &folder, log_files::identity(), config, OpenHints::default());
         let (log, _) = opened.expect("a new log opens");
         for round in 0..4 {
             log.append_as_leader(transaction(0), round, Origin::Coordinator, NOW_MS).expect("appended");
@@ -242,7 +243,7 @@ fn metadata() -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
         let found = sim::run(1, |env| async move {
             let directory = crate::metadata::seed_directory();
             let options = ControllerOptions { snapshot_entries, ..ControllerOptions::new(1) };
-            let opened = Controller::open(env.clone(), directory.clone(), options).await;
+            let opened = Controller::open(env.clone().into(), directory.clone(), options).await;
             let controller = opened.expect("a new directory opens");
             operate(&controller).await;
             // The controller writes snapshots in the background.
