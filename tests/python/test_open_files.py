@@ -16,7 +16,7 @@ def run(code: str, soft: int, hard: int, *arguments: object) -> str:
     command = [sys.executable, "-c", script, *map(str, arguments)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     # On a busy machine, a broker with many partitions reports the progress of its start.
-    messages = [line for line in done.stderr.splitlines() if "startup: waiting for the logs" not in line]
+    messages = [line for line in done.stderr.splitlines() if "startup: waiting for" not in line]
     assert (done.returncode, messages) == (0, [])
     return done.stdout
 
