@@ -12,8 +12,8 @@ Every `target` argument accepts a `Broker` or the address of any Kafka-compatibl
 """
 
 from headwater import _exit as _exit
-from headwater._cluster import Cluster
-from headwater._cluster_status import ClusterStatus, NodeStatus, PartitionStatus
+from headwater._cluster.cluster import Cluster
+from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
 from headwater._console import ConsoleLink
 from headwater._headwater import (
     Admin,

@@ -15,7 +15,7 @@ from headwater.errors import HeadwaterError
 
 if TYPE_CHECKING:
     from headwater import _types
-    from headwater._cluster_status import ClusterStatus, NodeStatus, PartitionStatus
+    from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
     from headwater._headwater import Broker, Record, RecordMetadata
     from headwater._topic import Topic, Topics
 

@@ -34,7 +34,7 @@ def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):
 
 def test_a_transaction_that_commits_late_is_not_missed(pipeline, pg, monkeypatch):
     """confluentinc/kafka-connect-jdbc#27 and #172."""
-    monkeypatch.setattr("headwater.connect._database._WARN_SECONDS", 0)
+    monkeypatch.setattr("headwater.connect._sql.database._WARN_SECONDS", 0)
     pg("create table t (id int primary key, at timestamptz default now())")
     with closing(psycopg2.connect(pg.url)) as late:
         late.cursor().execute("select")
@@ -157,7 +157,7 @@ def test_hostile_records_neither_run_sql_nor_stop_the_sink(pipeline, sql, broker
 
 
 def test_a_locked_table_is_reported_and_retried(pipeline, pg, monkeypatch):
-    monkeypatch.setattr("headwater.connect._database._LOCK_SECONDS_MAX", 0.05)
+    monkeypatch.setattr("headwater.connect._sql.database._LOCK_SECONDS_MAX", 0.05)
     pg("create table t (n int)")
     pipeline.send((None, {"added": 1}))
     with closing(psycopg2.connect(pg.url)) as reader:

@@ -12,7 +12,7 @@ from pathlib import Path
 import headwater
 import pytest
 from headwater import lake
-from headwater.connect._database import Sqlite
+from headwater.connect._sql.database import Sqlite
 from packaging.requirements import Requirement
 
 

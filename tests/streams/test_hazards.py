@@ -11,8 +11,8 @@ import polars as pl
 import pytest
 from cluster import until
 from headwater import Admin, Broker, MisuseError, Producer, streams
-from headwater.streams._changelog import Restoration
-from headwater.streams._topics import make_plan
+from headwater.streams._runner.changelog import Restoration
+from headwater.streams._runner.topics import make_plan
 from stream_jobs import EVENTS, create, events, read, send
 from test_jobs import add, broker, changelog, totals  # noqa: F401
 
@@ -33,7 +33,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction")
 def test_a_result_that_its_topic_rejects(
     broker: Broker, monkeypatch: pytest.MonkeyPatch, row: Any, reason: str, keeps_value: bool
 ) -> None:
-    monkeypatch.setattr("headwater.streams._writer.RECORD_BYTES_MAX", 40_000)
+    monkeypatch.setattr("headwater.streams._runner.writer.RECORD_BYTES_MAX", 40_000)
 
     def job(**options: Any) -> streams.Job:
         job = streams.Job("job", broker, **options)
@@ -56,7 +56,7 @@ def test_a_result_that_its_topic_rejects(
 
 
 def test_a_topic_that_rejects_everything_stops_the_job(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.streams._writer._REJECTED_RECORDS_MAX", 2)
+    monkeypatch.setattr("headwater.streams._runner.writer._REJECTED_RECORDS_MAX", 2)
     Admin(broker).create_topic("out", config={"cleanup.policy": "compact"})
     send(broker, "one", events(*[("a", 0, 0)] * 3))
     job = streams.Job("job", broker, dead_letters="dead")
@@ -99,7 +99,7 @@ def test_every_key_of_a_table_is_checked(broker: Broker, batch_size: int) -> Non
 
 
 def test_a_table_is_read_while_the_stream_is_silent(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.streams._session._TABLE_READ_SECONDS", 0.05)
+    monkeypatch.setattr("headwater.streams._runner.session._TABLE_READ_SECONDS", 0.05)
     job = streams.Job("job", broker)
     job.stream("two", EVENTS).join_table(job.table("one", EVENTS, key="k")).to("out")
     add(broker, 1, "ab")
@@ -142,7 +142,7 @@ def test_a_partition_that_keeps_windows_open_is_named(
     job.stream("two", EVENTS, time="t").key_by("k").window("1s").agg(n=streams.count()).to("out")
     send(broker, "two", events(("a", 0, 0), ("a", 5000, 0)), partition="v")
     if in_background:
-        monkeypatch.setattr("headwater.streams._worker._WAITING_WARNING_MS", 0)
+        monkeypatch.setattr("headwater.streams._runner.worker._WAITING_WARNING_MS", 0)
         with job.start():
             until(lambda: caplog.text)
     else:

@@ -304,7 +304,7 @@ def test_a_deleted_changelog_is_reported(broker: Broker) -> None:
 
 
 def test_a_job_without_state_follows_new_partitions(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.streams._worker._MAINTENANCE_SECONDS", 0.2)
+    monkeypatch.setattr("headwater.streams._runner.worker._MAINTENANCE_SECONDS", 0.2)
     job = streams.Job("job", broker)
     job.stream("one", EVENTS).to("out")
     with job.start():

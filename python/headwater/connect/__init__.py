@@ -14,11 +14,11 @@ from headwater.connect._files import FileSource
 from headwater.connect._lake import LakeSink
 from headwater.connect._log_file import LogSource
 from headwater.connect._mqtt import MqttSource
-from headwater.connect._postgres import PostgresSource
-from headwater.connect._runner import Runner, check, reset, run, start
-from headwater.connect._sql_sink import SqlSink
-from headwater.connect._sql_source import SqlSource
-from headwater.connect._status import Status, Statuses, status
+from headwater.connect._postgres.source import PostgresSource
+from headwater.connect._runner.runner import Runner, check, reset, run, start
+from headwater.connect._runner.status import Status, Statuses, status
+from headwater.connect._sql.sink import SqlSink
+from headwater.connect._sql.source import SqlSource
 
 __all__ = [
     "BadRecordError",

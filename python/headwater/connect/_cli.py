@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from headwater import connect
-from headwater.connect._cluster import STATUS, Cluster
 from headwater.connect._config import read_tables
+from headwater.connect._runner.topics import STATUS, Cluster
 
 
 def main(arguments: dict[str, Any]) -> int:

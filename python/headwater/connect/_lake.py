@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from headwater._headwater import scan
 from headwater.connect._connector import Connector, PipelineError
-from headwater.connect._transfer import Output, await_topic, dead_letter
-from headwater.connect._worker import Worker
+from headwater.connect._runner.transfer import Output, await_topic, dead_letter
+from headwater.connect._runner.worker import Worker
 from headwater.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Callable
 from typing import NamedTuple
 
-from headwater._progress import notebook_bar
+from headwater._runtime.progress import notebook_bar
 
 
 class Progress(NamedTuple):

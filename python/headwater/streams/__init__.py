@@ -13,11 +13,11 @@ from headwater._extras import require as _require
 
 _require("polars", "streams")
 
-from headwater.streams._aggregates import Aggregate, count, first, last, max, mean, min, sum
 from headwater.streams._errors import RecordError, StateError
 from headwater.streams._job import Job
+from headwater.streams._operators.aggregates import Aggregate, count, first, last, max, mean, min, sum
+from headwater.streams._runner.worker import Progress
 from headwater.streams._stream import Stream, Table, Windows
-from headwater.streams._worker import Progress
 
 __all__ = [
     "Aggregate",

@@ -13,15 +13,15 @@ import polars as pl
 
 from headwater._command import stop_on_signal
 from headwater._headwater import Broker, scan
-from headwater._progress import notebook_bar
+from headwater._runtime.progress import notebook_bar
 from headwater.errors import ClosedError, MisuseError
-from headwater.streams._inputs import DEBEZIUM_OPERATION, Source, TableSource
-from headwater.streams._node import Node
+from headwater.streams._operators.inputs import DEBEZIUM_OPERATION, Source, TableSource
+from headwater.streams._operators.node import Node
+from headwater.streams._operators.rows import Duration, milliseconds
 from headwater.streams._picture import draw
-from headwater.streams._rows import Duration, milliseconds
+from headwater.streams._runner.topics import Settings, delete_state
+from headwater.streams._runner.worker import Goal, Progress, Worker
 from headwater.streams._stream import Stream, Table
-from headwater.streams._topics import Settings, delete_state
-from headwater.streams._worker import Goal, Progress, Worker
 
 _BATCH_SIZE_MAX = 65_536
 _PROGRESS_SECONDS = 0.1

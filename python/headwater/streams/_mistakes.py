@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator
 
 import polars as pl
 
-from headwater.streams._inputs import TOMBSTONE, Source, TableSource
-from headwater.streams._node import REASON, Node
-from headwater.streams._topics import log
-from headwater.streams._transforms import Sink
+from headwater.streams._operators.inputs import TOMBSTONE, Source, TableSource
+from headwater.streams._operators.node import REASON, Node
+from headwater.streams._operators.transforms import Sink
+from headwater.streams._runner.topics import log
 
 # How long after the first record an optional field has to show a value.
 _SAMPLE_SECONDS = 10

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from html import escape
 
-from headwater.streams._inputs import Repartition, Source
-from headwater.streams._node import Node
-from headwater.streams._transforms import Sink
+from headwater.streams._operators.inputs import Repartition, Source
+from headwater.streams._operators.node import Node
+from headwater.streams._operators.transforms import Sink
 
 _ROW, _HEIGHT, _GAP, _CHARACTER = 52, 28, 24, 8
 

@@ -10,18 +10,25 @@ import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams import _testing
-from headwater.streams._aggregates import Aggregate
-from headwater.streams._changelog import Restoration
-from headwater.streams._inputs import Repartition, TableSource
-from headwater.streams._joins import TableJoin, WindowJoin
 from headwater.streams._mistakes import warn_of_second_output
-from headwater.streams._node import Node, Output
-from headwater.streams._reader import TableReader
-from headwater.streams._rows import HIDDEN, Duration, milliseconds, record_key, require_columns
-from headwater.streams._store import Store
-from headwater.streams._topics import make_plan
-from headwater.streams._transforms import BatchFunction, Sink, Transform, on_numbered, on_visible, require_row_wise
-from headwater.streams._windows import COPIES_MAX, Aggregation, Deduplication, Window
+from headwater.streams._operators.aggregates import Aggregate
+from headwater.streams._operators.inputs import Repartition, TableSource
+from headwater.streams._operators.joins import TableJoin, WindowJoin
+from headwater.streams._operators.node import Node, Output
+from headwater.streams._operators.rows import HIDDEN, Duration, milliseconds, record_key, require_columns
+from headwater.streams._operators.store import Store
+from headwater.streams._operators.transforms import (
+    BatchFunction,
+    Sink,
+    Transform,
+    on_numbered,
+    on_visible,
+    require_row_wise,
+)
+from headwater.streams._operators.windows import COPIES_MAX, Aggregation, Deduplication, Window
+from headwater.streams._runner.changelog import Restoration
+from headwater.streams._runner.reader import TableReader
+from headwater.streams._runner.topics import make_plan
 
 if TYPE_CHECKING:
     from headwater.streams._job import Job

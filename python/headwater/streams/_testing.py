@@ -8,12 +8,12 @@ from itertools import zip_longest
 import polars as pl
 
 from headwater.errors import MisuseError
-from headwater.streams._inputs import TOMBSTONE, Source
-from headwater.streams._node import RAW, REASON, Node, Output
-from headwater.streams._rows import KEY, TIME, record_key, require_columns
-from headwater.streams._store import Store
-from headwater.streams._task import Plan, Task
-from headwater.streams._topics import Settings
+from headwater.streams._operators.inputs import TOMBSTONE, Source
+from headwater.streams._operators.node import RAW, REASON, Node, Output
+from headwater.streams._operators.rows import KEY, TIME, record_key, require_columns
+from headwater.streams._operators.store import Store
+from headwater.streams._operators.task import Plan, Task
+from headwater.streams._runner.topics import Settings
 
 
 def run(

@@ -7,7 +7,7 @@ use headwater_env::descriptors;
 use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
 
-use crate::embedded;
+use crate::broker::embedded;
 
 /// Appends a hint to a message.
 pub(crate) fn with_hint(message: &str, hint: Option<&str>) -> String {

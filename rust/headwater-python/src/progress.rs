@@ -45,7 +45,8 @@ impl Progress {
                 return Err(misuse(py, &format!("{expected}, got {kind}")));
             }
             _ => {
-                let display = py.import("headwater._progress")?.call_method1("notebook_bar", (label,))?;
+                let display =
+                    py.import("headwater._runtime.progress")?.call_method1("notebook_bar", (label,))?;
                 is_display = !display.is_none();
                 on_terminal = !is_display;
                 callback = is_display.then(|| display.unbind());

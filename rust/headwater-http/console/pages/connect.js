@@ -1,4 +1,4 @@
-// The pipelines of `headwater connect`, from the topic in which their runners report (connect/_status.py).
+// The pipelines of `headwater connect`, from the topic in which their runners report (connect/_runner/status.py).
 
 import { Page } from "../components/layout.js";
 import { Badge, Loaded, Warnings } from "../components/status.js";

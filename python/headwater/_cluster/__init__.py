@@ -1,0 +1,1 @@
+"""`Cluster`: several broker processes on this machine, for courses and tests."""

@@ -1,0 +1,347 @@
+"""The directory and the processes of a `Cluster`. Several `Cluster` objects can share them.
+
+The directory contains `node-N/`, `node-N.log` and `node-N.properties` for each node, the file `ports` and a lock.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import itertools
+import json
+import os
+import random
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import weakref
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from headwater import _exit
+from headwater._cluster.status import POLL_SECONDS, NodeStatus
+from headwater._durable import sync
+from headwater._headwater import Broker, ConsoleServer
+from headwater._secure import Secrets
+from headwater.errors import (
+    ClosedError,
+    ConfigError,
+    ConnectionFailedError,
+    HeadwaterError,
+    MisuseError,
+    StorageError,
+    TimedOutError,
+)
+
+_HOST = "127.0.0.1"
+# Below Linux's range of ephemeral ports, so that a port is still free after a restart.
+_PORTS = range(20_000, 32_768)
+_START_SECONDS_MAX = 120
+_STOP_SECONDS_MAX = 30
+_LOG_LINES_SHOWN = 5
+_NODE_LISTENER = "NODES"
+_OWN_SETTINGS = (
+    "listeners",
+    "advertised.listeners",
+    "listener.security.protocol.map",
+    "inter.broker.listener.name",
+    "controller.quorum.bootstrap.servers",
+    "node.id",
+)
+
+
+class Ports(NamedTuple):
+    """The ports of a node: for clients, of its relay, and of the listener behind the relay."""
+
+    clients: int
+    relay: int
+    listener: int
+
+
+class Nodes:
+    """Prepares a directory and runs a supervisor for it; `start` starts the nodes.
+
+    Attributes:
+        users: the `Cluster` objects that keep the nodes running.
+        order: the node ids, those with the most recent failures last. Their metadata may be outdated.
+    """
+
+    def __init__(self, count: int, directory: Path | None, config: Mapping[str, Any], secure: bool) -> None:
+        self.arguments = (count, dict(config), secure)
+        self.users: weakref.WeakSet[object] = weakref.WeakSet()
+        self.order = list(range(count))
+        self.is_closed = False
+        self._owner = os.getpid()
+        self._mutex = threading.RLock()
+        self._numbers = itertools.count()
+        self._resources = contextlib.ExitStack()
+        self.console = ConsoleServer()
+        self._resources.callback(self.console.stop)
+        self._is_temporary = directory is None
+        self._supervisor: subprocess.Popen[str] | None = None
+        try:
+            self._prepare(count, directory, config, secure)
+        except BaseException as error:
+            self.close()
+            if isinstance(error, OSError) and not isinstance(error, HeadwaterError):
+                raise StorageError(f"{error}; data expects a directory that can be created and written") from error
+            raise
+        _exit.close_at_exit.add(self)
+
+    def _prepare(self, count: int, directory: Path | None, config: Mapping[str, Any], secure: bool) -> None:
+        for name in _OWN_SETTINGS:
+            if name in config:
+                raise ConfigError(f"a Cluster chooses `{name}` itself; pass secure=True for TLS and SASL")
+        if directory is None:
+            directory = Path(tempfile.mkdtemp(prefix="headwater-cluster-"))
+            self._resources.callback(shutil.rmtree, directory, ignore_errors=True)
+        self.directory = directory
+        directory.mkdir(parents=True, exist_ok=True)
+        self._lock_file = _lock(directory, self._resources)
+        self.secrets = Secrets(directory / ".security", _HOST) if secure else None
+        self._ports = _choose_ports(directory, count)
+        self.addresses = [f"{_HOST}:{ports.clients}" for ports in self._ports]
+        _check_settings({**self._own_settings(0), **config})
+        for node in range(count):
+            _write_settings(self._file(node, ".properties"), {**self._own_settings(node), **config})
+        _save_ports(directory, self._ports)
+        self._start_supervisor()
+
+    def _own_settings(self, node: int) -> dict[str, Any]:
+        ports, address = self._ports[node], self.addresses[node]
+        protocol = "SASL_SSL" if self.secrets else "PLAINTEXT"
+        return {
+            **(self.secrets.broker_settings(address, _NODE_LISTENER) if self.secrets else {}),
+            "node.id": node,
+            "listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.listener}",
+            "advertised.listeners": f"{protocol}://{address},{_NODE_LISTENER}://{_HOST}:{ports.relay}",
+            "listener.security.protocol.map": f"{protocol}:{protocol},{_NODE_LISTENER}:{protocol}",
+            "inter.broker.listener.name": _NODE_LISTENER,
+            "controller.quorum.bootstrap.servers": [f"{_HOST}:{other.relay}" for other in self._ports],
+        }
+
+    def _start_supervisor(self) -> None:
+        start = [sys.executable, "-m", "headwater", "start", "--no-http"]
+        nodes = [
+            {
+                "command": [*start, "--data", self._file(node), "--config", self._file(node, ".properties")],
+                "log_file": self._file(node, ".log"),
+                "relay_port": ports.relay,
+                "listener_port": ports.listener,
+            }
+            for node, ports in enumerate(self._ports)
+        ]
+        plan = {"parent": self._owner, "temporary": self._is_temporary and self.directory, "nodes": nodes}
+        script = Path(__file__).with_name("supervisor.py")
+        with (self.directory / "supervisor.log").open("ab") as log:
+            self._supervisor = subprocess.Popen(
+                [sys.executable, "-I", "-S", script, json.dumps(plan, default=str)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                text=True,
+                # The nodes must find this package, even if the program has changed `sys.path` to import it.
+                env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sys.path))},
+                # Ctrl-C, and the interrupt of a notebook, go to the whole process group.
+                start_new_session=True,
+            )
+
+    def _file(self, node: int, suffix: str = "") -> Path:
+        return self.directory / f"node-{node}{suffix}"
+
+    def is_usable(self) -> bool:
+        """Returns whether this process runs the nodes, in a directory that has not been deleted or replaced since."""
+        if self.is_closed or self._owner != os.getpid() or not self._supervisor or self._supervisor.poll() is not None:
+            return False
+        try:
+            return os.path.samestat(self._lock_file, (self.directory / ".lock").stat())
+        except OSError:
+            return False
+
+    def send(self, command: str, nodes: Iterable[int] = ()) -> list[dict[str, Any]]:
+        """Has the supervisor apply a command to some nodes, and returns its report about all of them."""
+        if self._owner != os.getpid():
+            raise ClosedError("the Cluster was created before a fork; only its own process can control it")
+        with self._mutex:
+            if self._supervisor is None:
+                raise ClosedError("the cluster is stopped; create a new Cluster on the same directory")
+            assert self._supervisor.stdin is not None
+            assert self._supervisor.stdout is not None
+            number = next(self._numbers)
+            with contextlib.suppress(BrokenPipeError):
+                print(json.dumps([number, command, list(nodes)]), file=self._supervisor.stdin, flush=True)
+            # Skips the replies to calls that Ctrl-C has interrupted.
+            for answered, error, reports in map(json.loads, self._supervisor.stdout):
+                if answered != number:
+                    continue
+                if error and error[0] == errno.EADDRINUSE:
+                    raise _port_in_use(error[1])
+                if error:
+                    raise StorageError(f"cannot {command} the node: {error[1]}")
+                self.order = sorted(self.order, key=lambda node: reports[node]["state"] != "running")
+                return list(reports)
+        raise ClosedError(
+            f"the processes of the cluster have ended, see {self.directory / 'supervisor.log'}; create a new Cluster"
+        )
+
+    def status(self) -> list[NodeStatus]:
+        """Returns the state of each process."""
+        return [
+            NodeStatus(node, report["state"], address, report["pid"], self._file(node), self._file(node, ".log"))
+            for node, (address, report) in enumerate(zip(self.addresses, self.send("report"), strict=True))
+        ]
+
+    def start(self, nodes: Iterable[int]) -> None:
+        """Starts those of the nodes that are down. Waits until they serve, unless the metadata quorum may be lost."""
+        nodes = list(nodes)
+        reports = self.send("start", nodes)
+        nodes += [node for node, report in enumerate(reports) if report["state"] == "starting"]
+        deadline = time.monotonic() + _START_SECONDS_MAX
+        while True:
+            states = [report["state"] for report in reports]
+            for node in nodes:
+                if states[node] == "down":
+                    raise self._start_error(node, reports[node]["exit_code"])
+            waiting = [node for node in nodes if states[node] == "starting"]
+            # Three nodes vote, or one in a smaller cluster. Without a quorum, a node only gets as far as listening.
+            if sum(state not in ("running", "starting") for state in states) > (1 if len(states) >= 3 else 0):
+                waiting = [node for node in waiting if not _is_listening(self._ports[node].clients)]
+            if not waiting:
+                return
+            if time.monotonic() > deadline:
+                last = "\n".join(self._log(waiting[0])[-_LOG_LINES_SHOWN:])
+                raise TimedOutError(f"node {waiting[0]} has not started within {_START_SECONDS_MAX} s:\n{last}")
+            time.sleep(POLL_SECONDS)
+            reports = self.send("report")
+
+    def _log(self, node: int) -> list[str]:
+        return self._file(node, ".log").read_text(errors="replace").splitlines()
+
+    def _start_error(self, node: int, exit_code: int) -> HeadwaterError:
+        lines = self._log(node)[-_LOG_LINES_SHOWN:]
+        errors = [index for index, line in enumerate(lines) if line.startswith("error: ")]
+        reason = "\n".join(lines[errors[-1] :] if errors and exit_code > 0 else [f"exit code {exit_code}", *lines])
+        message = f"node {node} cannot start: {reason.removeprefix('error: ')}"
+        if f"(os error {errno.EADDRINUSE})" in reason:
+            return _port_in_use(message.splitlines()[0])
+        # The command exits with 2 if its settings are invalid.
+        return ConfigError(message) if exit_code == 2 else StorageError(message)
+
+    def stop(self, nodes: Iterable[int]) -> None:
+        """Shuts nodes down cleanly. Kills those that take too long; their next start recovers their logs."""
+        nodes = list(nodes)
+        reports = self.send("terminate", nodes)
+        deadline = time.monotonic() + _STOP_SECONDS_MAX
+        while any(reports[node]["pid"] for node in nodes) and time.monotonic() < deadline:
+            time.sleep(POLL_SECONDS)
+            reports = self.send("report")
+        self.send("kill", nodes)
+
+    def close(self) -> None:
+        """Ends all processes, and unlocks or removes the directory."""
+        if self._owner != os.getpid():
+            return
+        with self._mutex, self._resources:
+            self.is_closed = True
+            if (supervisor := self._supervisor) is None:
+                return
+            try:
+                if not self._is_temporary:
+                    with contextlib.suppress(ClosedError):
+                        self.stop(range(len(self._ports)))
+            finally:
+                self._supervisor = None
+                supervisor.communicate(json.dumps([0, "exit", []]) + "\n")
+
+    def __del__(self) -> None:
+        if not self.is_closed:
+            self.close()
+
+
+def _lock(directory: Path, resources: contextlib.ExitStack) -> os.stat_result:
+    """Locks a directory until `resources` is closed, and returns the identity of the lock file."""
+    file = resources.enter_context((directory / ".lock").open("a+"))
+    try:
+        # Unlike `flock`, this lock is not inherited by forked children.
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except (BlockingIOError, PermissionError):
+        file.seek(0)
+        message = f"{directory} is locked by process {file.read()}; stop that process, or use another directory"
+        raise StorageError(message, retriable=True) from None
+    file.truncate(0)
+    file.write(str(os.getpid()))
+    file.flush()
+    return os.fstat(file.fileno())
+
+
+def _save_ports(directory: Path, ports: list[Ports]) -> None:
+    """Saves the ports if they have changed. After a power failure, the file has either the old or the new ones."""
+    file, text = directory / "ports", "".join(" ".join(map(str, of_node)) + "\n" for of_node in ports)
+    if file.exists() and file.read_text() == text:
+        return
+    temporary = file.with_suffix(".tmp")
+    temporary.write_text(text)
+    sync(temporary)
+    temporary.replace(file)
+    sync(directory)
+
+
+def _choose_ports(directory: Path, count: int) -> list[Ports]:
+    """Returns the ports of each node. A restarted cluster must use the same ones as before."""
+    file = directory / "ports"
+    try:
+        known = [Ports(*map(int, line.split())) for line in file.read_text().splitlines()] if file.exists() else []
+    except (TypeError, ValueError):
+        raise MisuseError(f"{file} must contain one line with three ports for each node") from None
+    if len(known) > count:
+        raise MisuseError(f"{directory} holds a cluster of {len(known)} nodes, which cannot shrink to {count}")
+    taken = set(itertools.chain(*known))
+    # Not the global generator: programs with the same seed would choose the same ports.
+    free = (port for port in random.Random().sample(_PORTS, len(_PORTS)) if port not in taken and _is_free(port))
+    try:
+        return known + [Ports(next(free), next(free), next(free)) for _ in range(count - len(known))]
+    except StopIteration:
+        raise ConnectionFailedError(f"too few free ports between {_PORTS.start} and {_PORTS.stop - 1}") from None
+
+
+def _is_free(port: int) -> bool:
+    with socket.socket() as probe, contextlib.suppress(OSError):
+        probe.bind((_HOST, port))
+        return True
+    return False
+
+
+def _is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((_HOST, port)) == 0
+
+
+def _port_in_use(reason: str) -> ConnectionFailedError:
+    return ConnectionFailedError(f"{reason}; a node keeps its ports, so stop the program that uses this one")
+
+
+def _check_settings(settings: dict[str, Any]) -> None:
+    """Raises the `ConfigError` of `Broker`. A server would only log a warning about a misspelled setting."""
+    # `Broker` checks its settings first, and then fails on this directory.
+    with contextlib.suppress(StorageError, ConnectionFailedError):
+        Broker(os.devnull, config=settings)
+
+
+def _write_settings(file: Path, settings: Mapping[str, Any]) -> None:
+    """Writes a properties file that only its owner can read, because settings can contain passwords."""
+
+    def text(value: object) -> str:
+        if isinstance(value, (list, tuple)):
+            return ",".join(map(text, value))
+        plain = str(value).lower() if isinstance(value, bool) else str(value)
+        return re.sub(r"[\\\n\r]", lambda found: f"\\u{ord(found[0]):04x}", plain)
+
+    file.touch(0o600)
+    file.write_text("".join(f"{key}={text(value)}\n" for key, value in settings.items() if value is not None), "utf-8")

@@ -1,0 +1,1 @@
+"""What jobs, pipelines and exporters share: clients, a thread that retries and stops, and progress."""

@@ -1,0 +1,1 @@
+"""The source that captures changes from the replication stream of PostgreSQL."""

@@ -1,0 +1,237 @@
+"""Writes the rows and changes of a PostgreSQL table as Debezium's events, in the JSON of Kafka Connect."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+from headwater._headwater import __version__
+from headwater.connect._connector import Context, Message
+from headwater.connect._json import dumps
+from headwater.connect._postgres.pgoutput import Relation, Values
+from headwater.connect._postgres.types import logical, look_up, member
+from headwater.connect._sql.database import MARK, Postgres, Row, quote, quote_table
+from headwater.errors import HeadwaterError
+
+_VISIBLE_SECONDS_MAX = 10
+_SNAPSHOT = {"allowed": "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental"}
+_SOURCE = [
+    *(member(name, "string") for name in ("version", "connector", "name")),
+    member("ts_ms", "int64"),
+    member("snapshot", logical("string", "data.Enum", parameters=_SNAPSHOT, default="false"), optional=True),
+    member("db", "string"),
+    member("sequence", "string", optional=True),
+    *(member(name, "int64", optional=True) for name in ("ts_us", "ts_ns")),
+    *(member(name, "string") for name in ("schema", "table")),
+    *(member(name, "int64", optional=True) for name in ("txId", "lsn", "xmin")),
+    member("origin", "string", optional=True),
+    member("origin_lsn", "int64", optional=True),
+]
+_BLOCK = [member("id", "string"), member("total_order", "int64"), member("data_collection_order", "int64")]
+_ENVELOPE = [
+    member("source", logical("struct", "connector.postgresql.Source", fields=_SOURCE)),
+    member("transaction", {"type": "struct", "fields": _BLOCK, "name": "event.block", "version": 1}, optional=True),
+    member("op", "string"),
+    *(member(name, "int64", optional=True) for name in ("ts_ms", "ts_us", "ts_ns")),
+]
+
+
+class Options(NamedTuple):
+    """The settings of the source, and the row filter that its publication has for the table."""
+
+    prefix: str
+    schemas: bool
+    truncates: bool
+    row_filter: str
+
+
+class Transaction(NamedTuple):
+    """`fields` is the JSON that its events share. It ends inside `sequence`, before an event's LSN."""
+
+    number: int
+    fields: str
+
+
+def transaction_at(micros: int, number: int, commit_lsn: int) -> Transaction:
+    times = f'"ts_ms":{micros // 1000},"ts_us":{micros},"ts_ns":{micros * 1000}'
+    return Transaction(number, f'{times},"txId":{number},"sequence":"[\\"{commit_lsn}\\",')
+
+
+def topic_name(prefix: str, table: str) -> str:
+    return re.sub(r"[^A-Za-z0-9._-]", "_", f"{prefix}.{table}")
+
+
+class Events:
+    """Encodes the events of one version of a table. The JSON that they all share is encoded once."""
+
+    def __init__(self, database: Postgres, context: Context, options: Options, relation: Relation) -> None:
+        self._database, self._warn, self._admin, self._options = database, context.warn, context.admin, options
+        self.table = f"{relation.schema}.{relation.name}"
+        sql = f"""select nspname || '.' || relname, relkind = 'r' from pg_class c, pg_namespace n
+            where c.oid = {MARK} and n.oid = relnamespace"""
+        found: tuple[str, bool] = database.execute(sql, relation.oid).fetchone() or (self.table, True)
+        self._name_now, is_plain = found
+        self._from = f"{'only' if is_plain else ''} {quote_table(self._name_now)} t"
+        self._topic = topic_name(options.prefix, self.table)
+        self._types = {name: look_up(database, oid, modifier) for name, oid, modifier in relation.columns}
+        self._converters = [(name, kind.convert) for name, kind in self._types.items()]
+        # The catalog has the order of the key, but it may be newer than the relation.
+        key = database.index_columns(self._name_now, "indisreplident") or database.primary_key(self._name_now)
+        is_current = set(key) == set(relation.identity or key) and set(key) <= self._types.keys()
+        self.key = key if is_current else relation.identity
+        deferrable = database.index_columns(self._name_now, "indisprimary and not indimmediate")
+        self._is_deferrable = bool(deferrable) and deferrable == self.key
+        self._visible: Transaction | None = None
+        source = {"version": f"headwater-{__version__}", "connector": "postgresql", "name": options.prefix}
+        source |= {"db": database.connection.info.dbname, "schema": relation.schema, "table": relation.name}
+        self._source = dumps(source | dict.fromkeys(("xmin", "origin", "origin_lsn")))[:-1]
+        self._key_start = self._value_start = self._end = ""
+        if options.schemas:
+            self._key_start, self._value_start = (f'{{"schema":{dumps(each)},"payload":' for each in self._schemas())
+            self._end = "}"
+
+    def _schemas(self) -> tuple[dict[str, Any], dict[str, Any]]:
+        def struct(name: str, fields: list[dict[str, Any]]) -> dict[str, Any]:
+            return {"type": "struct", "fields": fields, "optional": False, "name": f"{self._topic}.{name}"}
+
+        fields = {name: member(name, kind.schema, optional=name not in self.key) for name, kind in self._types.items()}
+        rows = [member(name, struct("Value", list(fields.values())), optional=True) for name in ("before", "after")]
+        return struct("Key", [fields[name] for name in self.key]), struct("Envelope", rows + _ENVELOPE) | {"version": 2}
+
+    def _select(self, names: Sequence[str] = ()) -> str:
+        """Returns a query for the same text as in the replication stream, which a cast to `text` does not give."""
+        texts = (
+            f"case when num_nulls({name}) = 0 then concat({name}) end" for name in map(quote, names or self._types)
+        )
+        return f"select array[{', '.join(texts)}]::text[] from {self._from} where ({self._options.row_filter})"
+
+    def _key_is(self, operator: str) -> str:
+        # PostgreSQL cannot infer the type of a parameter that is compared with a composite value.
+        values = ", ".join(f"case when false then {quote(name)} else {MARK} end" for name in self.key)
+        return f"and ({quote(*self.key)}) {operator} ({values})"
+
+    def key_texts(self, values: Values) -> Row:
+        row = dict(zip(self._types, values, strict=True))
+        return {name: row[name] for name in self.key}
+
+    def rows(self, after: Row) -> Iterator[Values]:
+        """Reads the table in the order of its key. `after` is empty, or what `key_texts` has returned."""
+        order = f"order by {', '.join(f't.{quote(name)}' for name in self.key)}" if self.key else ""
+        return self._database.arrays(f"{self._select()} {self._key_is('>') if after else ''} {order}", *after.values())
+
+    def truncated(self, transaction: Transaction, lsn: int) -> list[Message]:
+        if self._options.truncates and not self._is_compacted():
+            return [self._event("t", None, None, _origin(transaction, lsn, "false"))]
+        reason = "its topic is compacted" if self._options.truncates else "`truncates` is false"
+        self._warn(f"`{self.table}` was truncated, and {reason}: copies of the table keep their rows")
+        return []
+
+    def _is_compacted(self) -> bool:
+        try:
+            policy = self._admin.describe_config(self._topic)["cleanup.policy"].value if self._admin else None
+        except HeadwaterError as error:
+            if error.code in ("UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_AUTHORIZATION_FAILED"):
+                return False
+            raise
+        return "compact" in (policy or "")
+
+    def read(self, values: Values, transaction: Transaction, lsn: int, snapshot: str) -> Message:
+        """Returns the event for a row of the snapshot."""
+        row = self._row(values)
+        return self._event("r", None, row, _origin(transaction, lsn, snapshot))
+
+    def changed(
+        self, op: str, old: Values | None, new: Values | None, transaction: Transaction, lsn: int
+    ) -> list[Message]:
+        """Returns the events for a change. A tombstone follows a delete, and a new key is a delete and a create."""
+        origin = _origin(transaction, lsn, "false")
+        before = None if old is None else self._row(old)
+        if new is None:
+            deleted = self._event("d", before, None, origin)
+            return (
+                [deleted, deleted._replace(value=None), *self._successor(old, transaction, origin)]
+                if self.key
+                else [deleted]
+            )
+        after = self._row(self._complete(old, new, transaction) if ... in new else new)
+        if before is None or (old_key := self._key_of(before)) == (new_key := self._key_of(after)):
+            return [self._event(op, before, after, origin)]
+        deleted = self._event("d", before, None, origin)._replace(headers=[("__debezium.newkey", new_key)])
+        created = self._event("c", None, after, origin)._replace(headers=[("__debezium.oldkey", old_key)])
+        return [deleted, deleted._replace(value=None), created, *self._successor(old, transaction, origin)]
+
+    def _successor(self, old: Values | None, transaction: Transaction, origin: str) -> list[Message]:
+        """Returns an update with the row that has the key of a deleted row now, if the key is deferrable.
+
+        Two rows can share such a key within a transaction, as in `set id = id + 1`, and the deletion of one would
+        remove the other from a copy. The other row need not have an event, so only the table can tell.
+        """
+        if not self._is_deferrable or old is None:
+            return []
+        row = self._look_up(list(self._types), list(self.key_texts(old).values()), transaction)
+        return [self._event("u", None, self._row([row.get(name) for name in self._types]), origin)] if row else []
+
+    def _look_up(self, names: list[str], key: Values, transaction: Transaction) -> Row:
+        """Returns the current text of those columns that still exist; nothing if the row does not."""
+        # The stream has a commit before other sessions see it, above all with a synchronous standby.
+        deadline = time.monotonic() + _VISIBLE_SECONDS_MAX
+        sql = f"select true from pg_locks where transactionid = '{transaction.number}' and mode = 'ExclusiveLock'"
+        while self._visible is not transaction and self._database.value(sql):
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"the commit of transaction {transaction.number} is not visible yet")
+            time.sleep(0.01)
+        self._visible = transaction
+        existing = self._database.columns(self._name_now).keys()
+        if not (names := [name for name in names if name in existing]) or set(self.key) - existing:
+            return {}
+        texts = self._database.value(f"{self._select(names)} {self._key_is('=')}", *key)
+        return dict(zip(names, texts or (), strict=False))
+
+    def _complete(self, old: Values | None, new: Values, transaction: Transaction) -> Values:
+        """Fills in unchanged TOAST values from the old row, or from the table where a placeholder would lose them.
+
+        That is the case under a new key. The table may have a newer value, which a later event then repeats.
+        """
+        before = dict(zip(self._types, old or (), strict=False))
+        row = {
+            name: (before.get(name) or ...) if text is ... else text
+            for name, text in zip(self._types, new, strict=True)
+        }
+        key = [row[name] for name in self.key]
+        has_moved = bool(before) and key != [before[name] for name in self.key]
+        names = [name for name in row if row[name] is ... and (has_moved or self._types[name].placeholder() is None)]
+        if names and key:
+            row |= self._look_up(names, key, transaction)
+        return list(row.values())
+
+    def _row(self, values: Values) -> Row:
+        row: Row = {}
+        for (name, convert), text in zip(self._converters, values, strict=True):
+            if text is None:
+                row[name] = None
+                continue
+            value = row[name] = self._types[name].placeholder() if text is ... else convert(text)
+            if value is None:
+                what = "an unchanged large value" if text is ... else text
+                self._warn(f"{what} in `{self.table}.{name}` was sent as null, because the format cannot express it")
+        return row
+
+    def _key_of(self, row: Row) -> str:
+        return dumps({name: row[name] for name in self.key})
+
+    def _event(self, op: str, before: Row | None, after: Row | None, origin: str) -> Message:
+        now = str(time.time_ns())
+        value = (
+            f'{self._value_start}{{"before":{dumps(before) if before else "null"},"after":{dumps(after)},'
+            f'"source":{self._source},{origin}}},"transaction":null,"op":"{op}",'
+            f'"ts_ms":{now[:-6]},"ts_us":{now[:-3]},"ts_ns":{now}}}{self._end}'
+        )
+        row = after or before
+        key = f"{self._key_start}{self._key_of(row)}{self._end}".encode() if self.key and row else None
+        return Message(self._topic, value.encode(), key)
+
+
+def _origin(transaction: Transaction, lsn: int, snapshot: str) -> str:
+    return f'{transaction.fields}\\"{lsn}\\"]","lsn":{lsn},"snapshot":"{snapshot}"'

@@ -1,0 +1,147 @@
+"""Turns a replication stream into batches.
+
+The position is `[lsn, count]`: all transactions that commit before `lsn`, and `count` changes of the one that commits
+at `lsn`. The LSN of a change would not do, because changes share LSNs, and those of concurrent transactions interleave.
+
+A database that was restored with its slot writes other transactions at the same LSNs. So the entry `last` has LSN and
+time of the last commit, and a restart reads again from there, unless the slot has confirmed more. It must find that
+commit, and no other one before the position.
+"""
+
+from __future__ import annotations
+
+import select
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from headwater.connect._connector import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, START_AGAIN, Batch, Message, PipelineError
+from headwater.connect._postgres import pgoutput
+from headwater.connect._postgres.change_events import Events, Transaction, transaction_at
+from headwater.connect._sql.database import Postgres, quote
+
+_OPERATIONS = {b"I": "c", b"U": "u", b"D": "d", b"T": "t"}
+_POLL_SECONDS = 0.2
+_LINGER_SECONDS = 0.005
+_IDLE_COMMIT_SECONDS = 1.0
+_NEVER_SECONDS = 10**9
+_RESTORED = f"the database has other transactions than those that were sent, as if it was restored\n{START_AGAIN}"
+
+
+class Stream:
+    """The changes after a position.
+
+    `events` returns the encoder of a table, or None to ignore the table. `confirmed` is the LSN of the slot.
+    """
+
+    def __init__(
+        self, events: Callable[[pgoutput.Relation], Events | None], position: Mapping[str, Any], confirmed: int
+    ) -> None:
+        self._events = events
+        self._tables: dict[bytes, Events | None] = {}
+        self._lsn, self._count = position["at"]
+        self._last = position.get("last", [0, 0])
+        self._awaits_last = confirmed <= self._last[0]
+        # Less than `_lsn` while the server repeats what the position covers.
+        self._received_lsn = confirmed
+        self._to_skip = 0
+        # None between transactions.
+        self._transaction: Transaction | None = None
+
+    def batches(self, database: Postgres, replication: Postgres, slot: str, publication: str) -> Iterator[Batch]:
+        # When psycopg2 answers a keepalive or reports by itself, it may confirm the LSN of the server, which is ahead
+        # of what we have stored. So both are turned off, and TCP keepalives detect a dead connection.
+        cursor = replication.execute("set wal_sender_timeout = 0")
+        options = {"proto_version": "1", "publication_names": quote(publication)}
+        cursor.start_replication(slot, start_lsn=self._last[0], options=options, status_interval=_NEVER_SECONDS)
+        stored, stored_at, goal = None, 0.0, None
+        while True:
+            messages: list[Message] = []
+            try:
+                end = int(database.value("select pg_current_wal_flush_lsn() - '0/0'"))
+                self._receive(database, cursor, messages)
+            except database.driver.Error:
+                # If `_receive` has noticed a shutdown too late, store what psycopg2 has confirmed.
+                self._follow_keepalive(cursor)
+                yield Batch(messages, {"at": [self._lsn, self._count], "last": self._last})
+                raise
+            if self._awaits_last or self._received_lsn < self._lsn:
+                # Confirming the position now would hide a restore from the next attempt.
+                yield Batch()
+                continue
+            goal, position = goal or end, [self._lsn, self._count]
+            caught_up = self._lsn >= goal
+            is_due = messages or (position != stored and time.monotonic() - stored_at >= _IDLE_COMMIT_SECONDS)
+            entries = {"at": position, "last": self._last}
+            yield Batch(messages, entries if is_due else None, caught_up, max(0, end - self._lsn))
+            if is_due:
+                cursor.send_feedback(write_lsn=self._lsn, flush_lsn=self._lsn, force=True)
+                stored, stored_at = position, time.monotonic()
+            if caught_up:
+                goal = None
+
+    def _follow_keepalive(self, cursor: Any) -> None:
+        """Moves past WAL without changes of our tables, which the slot would otherwise retain."""
+        if self._transaction is None:
+            self._advance(cursor.wal_end)
+
+    def _advance(self, lsn: int) -> None:
+        if self._awaits_last and lsn > self._last[0]:
+            raise PipelineError(_RESTORED)
+        self._received_lsn = max(self._received_lsn, lsn)
+        if lsn > self._lsn:
+            self._lsn, self._count = lsn, 0
+
+    def _receive(self, database: Postgres, cursor: Any, messages: list[Message]) -> None:
+        size, deadline = 0, time.monotonic() + _POLL_SECONDS
+        readable = select.poll()
+        readable.register(cursor, select.POLLIN)
+        readable.register(database.connection, select.POLLIN)
+        while len(messages) < BATCH_RECORDS_MAX and size < BATCH_BYTES_MAX and time.monotonic() < deadline:
+            if received := cursor.read_message():
+                for message in self._decode(received.payload, received.data_start):
+                    messages.append(message)
+                    size += len(message.value or b"")
+                continue
+            self._follow_keepalive(cursor)
+            ready = dict(readable.poll(1000 * (_LINGER_SECONDS if messages else _POLL_SECONDS)))
+            # A server that shuts down first ends ordinary sessions, and then demands an answer to a keepalive. Reading
+            # that would move the slot past the stored position.
+            if not ready or database.connection.fileno() in ready:
+                return
+
+    def _decode(self, data: bytes, lsn: int) -> list[Message]:
+        kind = data[:1]
+        if kind in _OPERATIONS:
+            if self._to_skip:
+                self._to_skip -= 1
+                return []
+            messages = self._change(_OPERATIONS[kind], data, lsn)
+            self._count += 1
+            return messages
+        if kind == b"B":
+            self._begin(*pgoutput.begin(data))
+        elif kind == b"C":
+            self._transaction = None
+            self._advance(pgoutput.commit(data))
+        elif kind == b"R":
+            self._tables[pgoutput.table_id(data)] = self._events(pgoutput.relation(data))
+        return []
+
+    def _begin(self, commit_lsn: int, micros: int, number: int) -> None:
+        if [commit_lsn, micros] != self._last and (self._awaits_last or commit_lsn < self._lsn):
+            raise PipelineError(_RESTORED)
+        self._last, self._awaits_last = [commit_lsn, micros], False
+        self._advance(commit_lsn)
+        self._to_skip = self._count if commit_lsn == self._lsn else sys.maxsize
+        # The commit's LSN orders the events, and is the same after a restart.
+        self._transaction = transaction_at(micros, number, commit_lsn)
+
+    def _change(self, op: str, data: bytes, lsn: int) -> list[Message]:
+        assert self._transaction is not None
+        if op == "t":
+            tables = filter(None, map(self._tables.get, pgoutput.truncated(data)))
+            return [event for table in tables for event in table.truncated(self._transaction, lsn)]
+        table = self._tables[pgoutput.table_id(data)]
+        return table.changed(op, *pgoutput.change(data), self._transaction, lsn) if table else []

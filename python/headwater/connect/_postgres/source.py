@@ -1,0 +1,335 @@
+"""Captures the changes of PostgreSQL tables: the publication, the slot and the snapshot.
+
+The entry `phase` of the position tells a restart what to do:
+
+    (none)     nothing was created, so a slot with our name belongs to someone else
+    snapshot   no row was committed: create the slot again, which gives a snapshot that matches it exactly
+    partial    a long snapshot committed some rows: keep the slot, which has their changes, and continue after `row`
+    stream     continue at the entry `at`
+
+The entry `tables` has the OID of each table, because a name can move to another table. `layout TABLE` is what
+`_layout` compares with the catalog, and includes all transactions before the entry `compared`.
+"""
+
+from __future__ import annotations
+
+import time
+import zlib
+from collections.abc import Generator, Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from itertools import chain, pairwise
+from typing import Any, Literal
+
+from headwater.connect._connector import (
+    BATCH_BYTES_MAX,
+    BATCH_RECORDS_MAX,
+    START_AGAIN,
+    Batch,
+    Context,
+    PipelineError,
+    Source,
+)
+from headwater.connect._postgres.change_events import Events, Options, topic_name, transaction_at
+from headwater.connect._postgres.layout import breaking_changes, other_changes, read_layout
+from headwater.connect._postgres.pgoutput import Column, Relation, Values
+from headwater.connect._postgres.replication import Stream
+from headwater.connect._sql.database import MARK, DatabaseConnector, Postgres, await_transactions, quote_table
+from headwater.errors import ConfigError
+
+SNAPSHOT_COMMIT_SECONDS = 600
+_VERIFY_SECONDS = 10
+_RELEASE_SECONDS_MAX = 10
+_WRITERS = "select pid, transactionid::text from pg_locks where locktype = 'transactionid' and granted and pid > 0"
+_OUR_SLOT = f"from pg_replication_slots where slot_name = {MARK} and database = current_database()"
+
+
+@dataclass(kw_only=True)
+class PostgresSource(DatabaseConnector, Source):
+    """Sends a consistent snapshot of tables and then each change exactly once, as Debezium's JSON events.
+
+    Needs PostgreSQL 13 or later with `wal_level = logical`, and a user with `REPLICATION`. The server retains WAL for
+    the pipeline while it is stopped, until you `reset` it.
+
+    Attributes:
+        url: `postgresql://user@host:port/database`, with parameters of libpq such as `?sslmode=verify-full`.
+        password: the password of the user.
+        tables: names as `schema.table`, or `table` in `public`. Each needs a primary key or a replica identity.
+        topic_prefix: topics are named `prefix.schema.table`; None is the name of the pipeline.
+        schemas: include the schema in each record. Readers need it to decode decimals and times.
+        snapshot: False sends only the changes after the first start.
+        publication: an existing publication. None creates one, for which the user must own the tables.
+        on_data_loss: "warn" continues if something else has advanced or recreated the replication slot.
+        on_schema_change: "warn" continues after a change that has no events: a renamed or rewritten column, a new key,
+            a renamed enum value, a detached partition, or an attached one with rows.
+        truncates: False only warns about `TRUNCATE`. So does a compacted topic, because the event has no key.
+    """
+
+    tables: list[str]
+    topic_prefix: str | None = None
+    schemas: bool = True
+    snapshot: bool = True
+    publication: str | None = None
+    on_data_loss: Literal["fail", "warn"] = "fail"
+    on_schema_change: Literal["fail", "warn"] = "fail"
+    truncates: bool = True
+    interval: float = 0.0
+
+    lag_unit = "bytes"
+    # The default of `transaction.max.timeout.ms`.
+    transaction_seconds_max = 900
+
+    @property
+    def _tables(self) -> list[str]:
+        return sorted({table if "." in table else f"public.{table}" for table in self.tables})
+
+    def _topics(self, name: str) -> list[str]:
+        return [topic_name(self.topic_prefix or name, table) for table in self._tables]
+
+    def _open(self, *, replication: bool = False) -> closing[Postgres]:
+        return closing(Postgres(self.url, self.password, replication=replication))
+
+    def check(self, name: str) -> None:
+        with self._open() as database, self._open(replication=True):
+            # Closing the connection rolls this back.
+            database.begin()
+            self._publish(database, _slot(name))
+
+    def reset(self, name: str) -> None:
+        with self._open() as database:
+            _drop_slot(database, _slot(name))
+            if not self.publication:
+                database.execute(f"drop publication if exists {_slot(name)}")
+
+    def _publish(self, database: Postgres, slot: str) -> None:
+        if database.value("show wal_level") != "logical":
+            raise ConfigError("`wal_level` is not `logical`\nhint: `ALTER SYSTEM SET wal_level = logical`, and restart")
+        if not self.tables or len({topic_name("", table) for table in self._tables}) < len(self._tables):
+            raise ConfigError("`tables` must name at least one table, and no two that get the same topic")
+        for table in self._tables:
+            _check_table(database, table)
+        if not self.publication:
+            tables = ", ".join(f"only {quote_table(table)}" for table in self._tables)
+            database.execute(
+                f"drop publication if exists {slot};"
+                f"create publication {slot} for table {tables} with (publish_via_partition_root)"
+            )
+        self._oids = {table: _oid(database, table) for table in self._tables}
+        self._verify(database, slot)
+
+    def _verify(self, database: Postgres, slot: str) -> None:
+        """A table that is dropped and created again leaves the publication without a trace in the stream."""
+        publication = self.publication or slot
+        sql = f"select schemaname || '.' || tablename from pg_publication_tables where pubname = {MARK}"
+        if missing := set(self._tables) - {table for (table,) in database.execute(sql, publication)}:
+            raise PipelineError(f"`{min(missing)}` is not in the publication `{publication}`\n{START_AGAIN}")
+        for table, oid in self._oids.items():
+            if _oid(database, table) != oid:
+                raise PipelineError(f"`{table}` was replaced by another table with that name\n{START_AGAIN}")
+
+    def read(self, context: Context) -> Generator[Batch, None, None]:
+        slot, phase, at = _slot(context.name), context.position.get("phase"), context.position.get("at", [])
+        self._layouts = {name: entry for name, entry in context.position.items() if name.startswith("layout ")}
+        self._compared = context.position.get("compared", 0)
+        with self._open() as database, self._open(replication=True) as replication:
+            if phase is None and database.value(f"select 1 from pg_replication_slots where slot_name = {MARK}", slot):
+                raise PipelineError(
+                    f"the replication slot `{slot}` exists, but this cluster has no position for it\n"
+                    "hint: rename the pipeline, or drop the slot with `headwater connect reset` if nothing uses it"
+                )
+            if phase in (None, "snapshot"):
+                self._publish(database, slot)
+                yield Batch(position={"phase": "snapshot", "tables": self._oids})
+                # The server also waits for these before it creates a slot, but then the pipeline cannot stop.
+                yield from await_transactions(lambda: set(database.execute(_WRITERS)), context)
+                replication.execute("set idle_in_transaction_session_timeout = 0")
+                _drop_slot(database, slot)
+                _, lsn, exported, _ = replication.execute(f"CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput").fetchone()
+                at = [int(database.value(f"select {MARK}::pg_lsn - '0/0'", lsn)), 0]
+                yield from self._snapshot(database, context, at, exported)
+            else:
+                self._resume(database, context, slot)
+            if phase == "partial":
+                yield from self._snapshot(database, context, at, None)
+            sql = f"""select pubinsert and pubupdate and pubdelete and pubtruncate
+                from pg_publication where pubname = {MARK}"""
+            if database.value(sql, self.publication) is False:
+                context.warn(f"the publication `{self.publication}` leaves out inserts, updates, deletes or truncates")
+            yield from self._stream(database, replication, context, at)
+
+    def _stream(self, database: Postgres, replication: Postgres, context: Context, at: list[int]) -> Iterator[Batch]:
+        slot, verify_at, compare_at = _slot(context.name), 0.0, 0.0
+
+        def events(relation: Relation) -> Events | None:
+            # The server describes a table again before its first change after `ALTER TABLE`.
+            described.add(relation.oid)
+            return self._events(database, context, relation)
+
+        described: set[int] = set()
+        confirmed = int(database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT}", slot))
+        stream = Stream(events, {**context.position, "at": at}, confirmed)
+        for batch in stream.batches(database, replication, slot, self.publication or slot):
+            if time.monotonic() >= compare_at:
+                described.update(self._oids.values())
+                compare_at = time.monotonic() + _VERIFY_SECONDS
+            if layouts := self._compare_layouts(database, context, described):
+                yield Batch(position=layouts)
+            described.clear()
+            yield batch
+            if batch.caught_up and time.monotonic() >= verify_at:
+                self._verify(database, slot)
+                verify_at = time.monotonic() + _VERIFY_SECONDS
+
+    def _compare_layouts(self, database: Postgres, context: Context, oids: set[int]) -> dict[str, Any]:
+        """Reports the schema changes of these tables, and returns the entries of the position that change."""
+        changed: dict[str, Any] = {}
+        compared = self._compared
+        if oids >= set(self._oids.values()):
+            self._compared = database.value("select txid_snapshot_xmin(txid_current_snapshot()) % 4294967296")
+        if self._compared != compared:
+            changed["compared"] = self._compared
+        for table, oid in self._oids.items():
+            old = self._layouts.get(entry := f"layout {table}")
+            if oid not in oids or not (new := read_layout(database, oid)) or new == old:
+                continue
+            if changes := ", and ".join(breaking_changes(database, oid, old or new, new, compared)):
+                problem = f"in `{table}`, {changes}; this has no events, so copies of the table may be wrong"
+                if self.on_schema_change == "fail":
+                    raise PipelineError(f'{problem}\n{START_AGAIN}, and `on_schema_change = "warn"` continues')
+                context.warn(problem)
+            for change in other_changes(database, oid, old or new, new):
+                context.warn(f"in `{table}`, {change}")
+            changed[entry] = self._layouts[entry] = new
+        return changed
+
+    def _resume(self, database: Postgres, context: Context, slot: str) -> None:
+        self._oids = context.position["tables"]
+        if sorted(self._oids) != self._tables:
+            earlier = ", ".join(self._oids)
+            raise PipelineError(f"`tables` was {earlier} at first; use a second pipeline for others\n{START_AGAIN}")
+        _release_slot(database, slot)
+        confirmed = database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT} and wal_status <> 'lost'", slot)
+        if confirmed is None:
+            raise PipelineError(f"the replication slot `{slot}` is gone or invalid, so changes are lost\n{START_AGAIN}")
+        if database.value("select pg_current_wal_insert_lsn() - '0/0'") < context.position["at"][0]:
+            raise PipelineError(f"the database is behind the stored position, as if it was restored\n{START_AGAIN}")
+        if confirmed > context.position["at"][0]:
+            problem = f"the replication slot `{slot}` is ahead of the stored position, so changes may be lost"
+            if self.on_data_loss == "fail":
+                raise PipelineError(f'{problem}\n{START_AGAIN}, and `on_data_loss = "warn"` continues')
+            context.warn(problem)
+
+    def _events(self, database: Postgres, context: Context, relation: Relation) -> Events | None:
+        """A renamed table keeps its topic."""
+        for table, oid in self._oids.items():
+            if oid == relation.oid:
+                schema, _, name = table.partition(".")
+                relation = relation._replace(schema=schema, name=name)
+                row_filter = self._published(database, table).get("rowfilter") or "true"
+                options = Options(self.topic_prefix or context.name, self.schemas, self.truncates, row_filter)
+                return Events(database, context, options, relation)
+        return None
+
+    def _published(self, database: Postgres, table: str) -> dict[str, Any]:
+        # As JSON, because column lists and row filters only exist since PostgreSQL 15.
+        sql = f"""select to_json(p) from pg_publication_tables p
+            where pubname = {MARK} and schemaname || '.' || tablename = {MARK}"""
+        return database.value(sql, self.publication, table) or {}
+
+    def _snapshot(self, database: Postgres, context: Context, at: list[int], exported: str | None) -> Iterator[Batch]:
+        database.execute("begin isolation level repeatable read, read only")
+        if exported:
+            database.execute(f"set transaction snapshot {MARK}", exported)
+        # Without row security, a policy that would hide rows is an error.
+        database.execute("set local row_security = off; set local idle_in_transaction_session_timeout = 0")
+        # A table that is rewritten before we reach it would appear empty.
+        database.execute(f"lock {', '.join(map(quote_table, self._tables))} in access share mode")
+        yield Batch(position=self._compare_layouts(database, context, set(self._oids.values())), commit=False)
+        number = database.value("select txid_snapshot_xmax(txid_current_snapshot()) % 4294967296")
+        transaction = transaction_at(time.time_ns() // 1000, number, at[0] - 1)
+        first = context.position.get("row", {}).get("table", "")
+        tables = [table for table in self._tables if self.snapshot and table >= first]
+        rows = (row for table in tables for row in self._rows(database, context, table))
+        messages, size, began = [], 0, time.monotonic()
+        for row, following in pairwise(chain(rows, [None])):
+            assert row is not None
+            events, values = row
+            messages.append(events.read(values, transaction, at[0], "true" if following else "last"))
+            size += len(messages[-1].value)
+            if len(messages) >= BATCH_RECORDS_MAX or size >= BATCH_BYTES_MAX:
+                is_due = time.monotonic() - began >= SNAPSHOT_COMMIT_SECONDS
+                last = {"table": events.table, "key": events.key_texts(values)}
+                yield Batch(messages, {"phase": "partial", "at": at, "row": last} if is_due else None, commit=is_due)
+                messages, size, began = [], 0, time.monotonic() if is_due else began
+        database.execute("commit")
+        yield Batch(messages, {"phase": "stream", "at": at, "row": None})
+
+    def _rows(self, database: Postgres, context: Context, table: str) -> Iterator[tuple[Events, Values]]:
+        name, published = quote_table(table), self._published(database, table)
+        sql = f"""select attname, atttypid, atttypmod, attgenerated from pg_attribute
+            where attrelid = {MARK}::regclass and attnum > 0 and not attisdropped order by attnum"""
+        columns = []
+        for *column, generated in database.execute(sql, name):
+            if generated:
+                context.warn(f"the generated column `{table}.{column[0]}` is not replicated")
+            elif "attnames" not in published or column[0] in published["attnames"]:
+                columns.append(Column(*column))
+        schema, _, short_name = table.partition(".")
+        events = self._events(database, context, Relation(self._oids[table], schema, short_name, columns, []))
+        assert events is not None
+        last, after = context.position.get("row", {}), {}
+        if last.get("table") == table:
+            if events.key and list(last["key"]) == events.key:
+                after = last["key"]
+                context.warn("an interrupted snapshot continues, so its other rows already include later changes")
+            else:
+                context.warn(
+                    f"the snapshot of `{table}` was interrupted and has no key to continue at, so rows are repeated"
+                )
+        yield from ((events, row) for row in events.rows(after))
+
+
+def _oid(database: Postgres, table: str) -> int:
+    if (oid := database.value(f"select to_regclass({MARK})::oid", quote_table(table))) is None:
+        raise ConfigError(f"the table `{table}` does not exist")
+    return int(oid)
+
+
+def _check_table(database: Postgres, table: str) -> None:
+    oid = _oid(database, table)
+    # Partitions do not inherit the replica identity.
+    sql = f"""select nspname || '.' || relname, relreplident from pg_class c, pg_namespace n where n.oid = relnamespace
+        and c.oid in (select {MARK}::oid union select relid from pg_partition_tree({MARK}::oid) where isleaf)"""
+    for each, identity in database.execute(sql, oid, oid):
+        _check_identity(database, each, identity)
+    database.execute(f"select * from {quote_table(table)} limit 0")
+
+
+def _check_identity(database: Postgres, table: str, identity: str) -> None:
+    index = "indisprimary and indimmediate" if identity == "d" else "indisreplident"
+    if identity != "f" and not database.index_columns(table, index):
+        raise ConfigError(
+            f"`{table}` has no replica identity, so PostgreSQL would reject its updates once it is published\n"
+            f"hint: add a primary key, or run `ALTER TABLE {quote_table(table)} REPLICA IDENTITY FULL`"
+        )
+
+
+def _slot(pipeline: str) -> str:
+    """A slot name has at most 63 bytes and no `-`. The checksum tells `a-b` from `a_b`."""
+    if "-" not in pipeline:
+        return f"headwater_{pipeline}"
+    return f"headwater_{pipeline.replace('-', '_')[:44]}_{zlib.crc32(pipeline.encode()):08x}"
+
+
+def _release_slot(database: Postgres, slot: str) -> None:
+    """Disconnects an earlier runner, which may be paused or unreachable."""
+    deadline = time.monotonic() + _RELEASE_SECONDS_MAX
+    while database.value(f"select pg_terminate_backend(active_pid) {_OUR_SLOT} and active", slot):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"the replication slot `{slot}` is still in use")
+        time.sleep(0.05)
+
+
+def _drop_slot(database: Postgres, slot: str) -> None:
+    _release_slot(database, slot)
+    database.execute(f"select pg_drop_replication_slot(slot_name) {_OUR_SLOT}", slot)

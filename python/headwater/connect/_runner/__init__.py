@@ -1,0 +1,1 @@
+"""Runs connectors as pipelines: their owner, their transactions and their status."""

@@ -1,0 +1,1 @@
+"""The source that polls a table and the sink that writes one, for SQLite and PostgreSQL."""

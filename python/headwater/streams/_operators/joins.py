@@ -1,0 +1,149 @@
+"""Joins of a stream with a table, and of two streams within a time window."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from typing import Literal
+
+import polars as pl
+
+from headwater.errors import MisuseError
+from headwater.streams._operators.node import Node, Step
+from headwater.streams._operators.rows import CLOCK, KEY, ORIGIN, TIME, identity
+from headwater.streams._operators.store import BUCKET, ID, UNTIL
+
+_UNMATCHED, _RIGHT_TIME = "@@unmatched", "@@right time"
+_CELL_BYTES = 8
+
+
+class _Join(Node):
+    def __init__(self, left: Node, right: Node, on: Sequence[str], how: Literal["inner", "left"], suffix: str) -> None:
+        if how not in ("inner", "left"):
+            raise MisuseError(f"`how` expects `inner` or `left`, got {how!r}")
+        ours, theirs = [left.schema[name] for name in on], [right.schema[name] for name in right.key]
+        if len(ours) != len(theirs) or not all(
+            a == b or (a.is_integer() and b.is_integer()) for a, b in zip(ours, theirs, strict=True)
+        ):
+            raise MisuseError(
+                f"cannot join {list(on)} of the types {ours} with {list(right.key)} of the types {theirs}\n"
+                "hint: give the keys the same types in the schemas, or cast one with `with_columns`"
+            )
+        self._on, self._how = on, how
+        self._right_columns = [
+            pl.col(name).alias(name + suffix if name in left.schema else name)
+            for name in right.schema
+            if name not in right.key
+        ]
+        added = right.empty.select(self._right_columns).schema
+        if twice := [name for name in added if name in left.schema]:
+            raise MisuseError(f"the join would have two columns `{twice[0]}`\nhint: pass another `suffix`")
+        super().__init__(f"{how} join", [left, right], pl.Schema({**left.schema, **added}), left.key)
+
+
+class TableJoin(_Join):
+    """Looks rows up in a table, which all partitions of an instance share."""
+
+    def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        rows = batches[0].with_columns(identity(self.schema, self._on).alias(ID))
+        found = step.stores[self.parents[1].name].find(rows[ID]).select(ID, *self._right_columns)
+        return rows.join(found, on=ID, how=self._how, maintain_order="left")[self.empty.columns]
+
+
+class WindowJoin(_Join):
+    """Keeps the rows of both sides until no partner can arrive. A result has the time and origin of its left row.
+
+    Rows are in buckets of one key and one period as long as the window. The partners of a row are thus in two buckets,
+    however many rows its key has.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        left: Node,
+        right: Node,
+        *,
+        how: Literal["inner", "left"],
+        suffix: str,
+        within_ms: tuple[int, int],
+        grace_ms: int,
+        late: str | None,
+    ) -> None:
+        super().__init__(left, right, left.key, how, suffix)
+        self._before_ms, self._after_ms = within_ms
+        self._grace_ms, self._late = grace_ms, late
+        self.name, self.topics = name, [late]
+        self.definition = f"{how} on {left.key} and {right.key} within {within_ms} ms, grace {grace_ms} ms"
+        self.span_ms, self.delay_ms = max(within_ms) + grace_ms + 1, self._after_ms + grace_ms
+        self.stores = {
+            f"{name}-left": self._lefts(left.empty).schema,
+            f"{name}-right": self._rights(right.empty).schema,
+        }
+
+    def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        left_store, right_store = (step.stores[name] for name in self.stores)
+        results = []
+        if len(rights := self._on_time(step, batches[1])):
+            rights = rights.drop_nulls(self.parents[1].key)
+            probes = self._probes(rights, self.parents[1], self._after_ms)
+            pairs = self._pairs(step, left_store.find(probes[BUCKET]), self._as_right(probes))
+            left_store.add(left_store.take(pairs.filter(_UNMATCHED)).with_columns(pl.lit(False).alias(_UNMATCHED)))
+            right_store.add(self._rights(rights))
+            results.append(pairs)
+        if len(lefts := self._on_time(step, batches[0])):
+            lefts = self._lefts(lefts)
+            probes = self._probes(lefts, self.parents[0], self._before_ms)
+            pairs = self._pairs(step, probes, right_store.find(probes[BUCKET]).drop(ID, UNTIL, *self.key))
+            left_store.add(lefts.with_columns(pl.col(_UNMATCHED) & ~pl.col(ID).is_in(pairs[ID].implode())))
+            results.append(pairs)
+        right_store.expire(step.watermark)
+        if len(expired := left_store.expire(step.watermark)):
+            results.append(expired.filter(_UNMATCHED))
+        if not results:
+            return self.empty
+        joined = pl.concat([self.empty, *results], how="diagonal")[self.empty.columns]
+        return joined.with_columns(pl.col(TIME).alias(CLOCK)).sort(TIME, *ORIGIN)
+
+    def _on_time(self, step: Step, rows: pl.DataFrame) -> pl.DataFrame:
+        if rows.is_empty():
+            return rows
+        is_late = pl.col(TIME) + self._grace_ms < pl.col(CLOCK)
+        step.output.late(rows.filter(is_late), self._late)
+        return rows.filter(~is_late)
+
+    def _bucket(self, side: Node, back_ms: int = 0, shift: int = 0) -> pl.Expr:
+        period = (pl.col(TIME) - back_ms) // (self._before_ms + self._after_ms + 1) + shift
+        return identity(side.schema, side.key, period).alias(BUCKET)
+
+    def _probes(self, rows: pl.DataFrame, side: Node, back_ms: int) -> pl.DataFrame:
+        return pl.concat(rows.with_columns(self._bucket(side, back_ms, shift)) for shift in (0, 1))
+
+    def _pairs(self, step: Step, lefts: pl.DataFrame, rights: pl.DataFrame) -> pl.DataFrame:
+        pair_bytes = (lefts.width + rights.width) * _CELL_BYTES
+        if len(lefts) * len(rights) * pair_bytes > step.state_bytes_max:
+            sizes = lefts.group_by(BUCKET).agg(pl.len(), pl.first(KEY)).join(rights.group_by(BUCKET).len(), on=BUCKET)
+            sizes = sizes.select(pl.col("len").cast(pl.Int64) * pl.col("len_right"), KEY)
+            if len(sizes):
+                most, key = sizes.top_k(1, by="len").row(0)
+                what = f"one batch of `{self.name}`, with {most:,} pairs of the key {key!r}"
+                step.require_memory(int(sizes["len"].sum()) * pair_bytes, what, "use a shorter `within` or a finer key")
+        distance = pl.col(_RIGHT_TIME) - pl.col(TIME)
+        return lefts.join(rights, on=BUCKET).filter(distance.is_between(-self._before_ms, self._after_ms))
+
+    def _stored(self, rows: pl.DataFrame, side: Node, ahead_ms: int) -> pl.DataFrame:
+        # Offsets cannot be ids: one record can become several equal rows.
+        unique = pl.format("{}#{}", BUCKET, secrets.token_hex(8) + pl.int_range(pl.len()).cast(pl.String))
+        until = pl.col(TIME) + (ahead_ms + self._grace_ms + 1)
+        return rows.with_columns(self._bucket(side)).with_columns(unique.alias(ID), until.alias(UNTIL))
+
+    def _lefts(self, rows: pl.DataFrame) -> pl.DataFrame:
+        stored = self._stored(rows, self.parents[0], self._after_ms)
+        return stored.with_columns(pl.lit(self._how == "left").alias(_UNMATCHED))
+
+    def _rights(self, rows: pl.DataFrame) -> pl.DataFrame:
+        names = zip(self.key, self.parents[1].key, strict=True)
+        key = (pl.col(theirs).cast(self.schema[ours], strict=False).alias(ours) for ours, theirs in names)
+        return self._as_right(self._stored(rows, self.parents[1], self._before_ms), ID, UNTIL, *key)
+
+    def _as_right(self, rows: pl.DataFrame, *more: str | pl.Expr) -> pl.DataFrame:
+        return rows.select(*self._right_columns, pl.col(TIME).alias(_RIGHT_TIME), BUCKET, *more)

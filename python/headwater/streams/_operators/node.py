@@ -1,0 +1,121 @@
+"""What all operators have in common. Operators only compute: their state and their output belong to a `Step`."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+import polars as pl
+
+from headwater.errors import MisuseError
+from headwater.streams._errors import RecordError, StateError
+from headwater.streams._operators.rows import HIDDEN, KEY, ORIGIN, PREFIX, START, empty
+from headwater.streams._operators.store import Store
+
+REASON, RAW = "@@reason", "@@raw"
+
+
+def record_error(rows: pl.DataFrame, hint: str) -> RecordError:
+    """Returns the error for the first of these rows, which have a `REASON`."""
+    topic, partition, offset, reason = rows.select(*ORIGIN, REASON).row(0)
+    where = f"topic `{topic}`, partition {partition}, offset {offset}" if topic else "an aggregated row"
+    error = RecordError(f"{where}: {reason}\nhint: {hint}")
+    error.topic, error.partition, error.offset = topic, partition, offset
+    return error
+
+
+@dataclass
+class Output:
+    """The records of one transaction, by topic. Their columns are arguments of `send_arrow`, or `ORIGIN`."""
+
+    dead_letters: str | None = None
+    records: list[tuple[str, pl.DataFrame]] = field(default_factory=list)
+    counts: Counter[str] = field(default_factory=Counter)
+
+    def write(self, topic: str, rows: pl.DataFrame, **columns: pl.Expr) -> None:
+        """Writes the visible columns as JSON, unless `columns` has another value."""
+        defaults = {"key": pl.col(KEY), "value": pl.struct(pl.exclude(*HIDDEN, REASON))}
+        self.records.append((topic, rows.select(*ORIGIN, **defaults | columns)))
+
+    def late(self, rows: pl.DataFrame, topic: str | None) -> None:
+        """Reports late rows."""
+        self.counts["late"] += len(rows)
+        if topic and len(rows):
+            self.write(topic, rows)
+
+    def reject(self, rows: pl.DataFrame, cause: BaseException | None = None) -> None:
+        """Writes rows with a `REASON` to the dead-letter topic, or raises an error for the first."""
+        if self.dead_letters is None:
+            hint = "correct the job's schema or code, or set such records aside with `Job(..., dead_letters=TOPIC)`"
+            raise record_error(rows, hint) from cause
+        headers = [
+            pl.struct(key=pl.lit(name.removeprefix(PREFIX)), value=pl.col(name).cast(pl.String))
+            for name in (REASON, *ORIGIN)
+        ]
+        value = {"value": pl.col(RAW)} if RAW in rows else {}
+        self.write(self.dead_letters, rows, headers=pl.concat_list(headers), **value)
+        self.counts["bad"] += len(rows)
+
+
+@dataclass
+class Step:
+    """What an operator may use while it processes one batch of one partition."""
+
+    output: Output
+    stores: Mapping[str, Store]
+    state_bytes_max: int
+    # Holds for all inputs of the operator, after this batch.
+    watermark: int = START
+
+    def require_memory(self, size_bytes: int, what: str, remedy: str) -> None:
+        """Stops an operator that multiplies rows. The check of the whole state after the step would be too late."""
+        if size_bytes > self.state_bytes_max:
+            raise StateError(
+                f"{size_bytes:,} bytes are needed for {what}, but `state_bytes_max` is {self.state_bytes_max:,}\n"
+                f"hint: raise the limit, or {remedy}"
+            )
+
+
+class Node:
+    """An operator in the graph of a job. This base class merges its parents.
+
+    Attributes:
+        key: the columns by which the rows are partitioned, if known.
+        is_updates: whether a row replaces the previous one of its key.
+        name: identifies its topic or state. Operators without either have none, so a job can gain and lose them.
+        definition: what its stored data depends on.
+        stores: the schema of each store.
+        topics: the user's topics that it writes.
+        span_ms: how long after its event time a row can stay in the state.
+        delay_ms: how far the watermark of its output is behind that of its input.
+    """
+
+    name = definition = ""
+    span_ms = delay_ms = 0
+
+    def __init__(self, label: str, parents: Sequence[Node], schema: pl.Schema, key: tuple[str, ...]) -> None:
+        if reserved := [name for name in schema if name.startswith(PREFIX)]:
+            raise MisuseError(f"the column name `{reserved[0]}` is reserved")
+        self.label, self.parents, self.schema, self.key = label, parents, schema, key
+        self.is_updates: bool = any(parent.is_updates for parent in parents)
+        self.empty = empty(schema)
+        self.stores: dict[str, pl.Schema] = {}
+        self.topics: list[str | None] = []
+
+    def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
+        """Returns the output for one batch of each parent."""
+        return pl.concat(batch[self.empty.columns] for batch in batches)
+
+    def state(self, stores: Mapping[str, Store]) -> pl.DataFrame:
+        """Returns the state as the user sees it."""
+        rows = pl.concat((stores[name].rows() for name in self.stores), how="diagonal")
+        return rows.select(name for name in self.schema if name in rows)
+
+    def lineage(self) -> list[Node]:
+        """Returns this node and all that feed it, parents first."""
+        return [*dict.fromkeys(node for parent in self.parents for node in parent.lineage()), self]
+
+    def inputs(self) -> list[Node]:
+        """Returns the nearest nodes in its lineage that read a topic."""
+        return [*dict.fromkeys(node for parent in self.parents for node in parent.inputs())]

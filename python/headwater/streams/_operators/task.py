@@ -1,0 +1,181 @@
+"""The engine. A task runs the whole graph for one partition number of all its topics, without any I/O."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+import polars as pl
+
+from headwater.errors import MisuseError
+from headwater.streams._operators.inputs import Repartition, Source, TableSource
+from headwater.streams._operators.node import Node, Output, Step
+from headwater.streams._operators.rows import CLOCK, END, KEY, START, TIME
+from headwater.streams._operators.store import Store
+
+_FORMAT = "2"
+
+
+class Plan:
+    """A graph, with what follows from it and from the partition counts of its topics.
+
+    Attributes:
+        count: the number of tasks, and of the partitions of internal topics.
+        keyed: the inputs with several partitions whose keys decide which task has the state of a row.
+        peers: for each source whose event time matters, those that share a window with it, including itself.
+        span_ms: how far a clock must pass the newest record to close all its windows.
+        definition: everything that the stored state depends on.
+    """
+
+    def __init__(self, nodes: Sequence[Node], partitions: Mapping[str, int]) -> None:
+        self.nodes = nodes
+        self.tables = [node for node in nodes if isinstance(node, TableSource)]
+        self.sources = [node for node in nodes if isinstance(node, Source) and node not in self.tables]
+        self.repartitions = [node for node in nodes if isinstance(node, Repartition)]
+        self.inputs: list[Source | Repartition] = sorted([*self.sources, *self.repartitions], key=nodes.index)
+        self.count = max((partitions[node.topic] for node in self.sources), default=1)
+        self.partitions: dict[Node, int] = {
+            node: partitions.get(node.topic, self.count) for node in (*self.inputs, *self.tables)
+        }
+        self.stores = {name: schema for node in nodes for name, schema in node.stores.items()}
+        self.keyed = {each for node in nodes if node.stores for each in node.inputs() if self.partitions[each] > 1}
+        for node in nodes:
+            if node.stores:
+                self._require_equal_counts(node)
+        windows = [node.lineage() for node in nodes if node.span_ms]
+        self.timed = {node for lineage in windows for node in lineage}
+        self.peers = {
+            source: [peer for peer in self.sources if any(source in each and peer in each for each in windows)]
+            for source in self.sources
+            if source in self.timed
+        }
+        self.span_ms = max((sum(node.span_ms for node in lineage) for lineage in windows), default=0)
+        self.definition = {"format": _FORMAT} | {
+            each.name: self._describe(each)
+            for node in nodes
+            if node.stores or node in self.repartitions
+            for each in node.lineage()
+            if each.name and each not in self.tables
+        }
+
+    def _describe(self, node: Node) -> str:
+        parts = [node.definition, *(each.name for parent in node.parents for each in parent.inputs())]
+        parts += [str(dict(schema)) for schema in node.stores.values()]
+        if node in self.partitions:
+            parts.append(f"{self.partitions[node]} partitions")
+        return "; ".join(parts)
+
+    def _require_equal_counts(self, node: Node) -> None:
+        inputs = node.inputs()
+        if len({self.partitions[each] for each in inputs}) > 1:
+            counts = ", ".join(f"`{each.label}` has {self.partitions[each]}" for each in inputs)
+            fewer = " and ".join(f"`{each.label}`" for each in inputs if self.partitions[each] < self.count)
+            raise MisuseError(
+                f"the topics of `{node.label}` are not partitioned alike: {counts} partitions\n"
+                f"hint: call `key_by` on the stream of {fewer}"
+            )
+
+
+@dataclass
+class Checkpoint:
+    """The state of a task besides its stores, by the name of the input.
+
+    Attributes:
+        clocks: the clock of each source, and the watermark last sent to each repartition topic.
+        received: the watermark that each task has sent through a repartition topic.
+        newest: the highest event time of each source that this task has heard of, in any partition.
+    """
+
+    offsets: dict[str, int] = field(default_factory=dict)
+    topic_ids: dict[str, str] = field(default_factory=dict)
+    clocks: dict[str, int] = field(default_factory=dict)
+    received: dict[str, list[int]] = field(default_factory=dict)
+    newest: dict[str, int] = field(default_factory=dict)
+
+
+class Task:
+    """The state of one partition number, and the step that changes it."""
+
+    def __init__(self, plan: Plan, partition: int) -> None:
+        self.plan, self.partition = plan, partition
+        self.inputs = [node for node in plan.inputs if partition < plan.partitions[node]]
+        self.stores = {name: Store(schema) for name, schema in plan.stores.items()}
+        self.checkpoint = Checkpoint()
+        self.has_stored_definition = False
+        self.has_closed_windows = False
+
+    def clock(self, node: Node) -> int:
+        """Returns the clock of an input. A partition that does not exist holds nothing back."""
+        return self.checkpoint.clocks.get(node.name, START) if node in self.inputs else END
+
+    def newest(self, source: Source) -> int:
+        """Returns the highest known event time of a source and its peers."""
+        return max(self.checkpoint.newest.get(peer.name, START) for peer in self.plan.peers[source])
+
+    def advance(self, source: Source, beyond_newest_ms: int) -> bool:
+        """Moves the clock of a source without a record. Returns whether it has moved."""
+        clock = self.newest(source) + beyond_newest_ms
+        if self.newest(source) == START or clock <= self.clock(source):
+            return False
+        self.checkpoint.clocks[source.name] = clock
+        return True
+
+    def close_windows(self) -> None:
+        """Moves the clocks so far that the next steps close all windows."""
+        for source in self.plan.peers:
+            self.advance(source, self.plan.span_ms)
+        self.has_closed_windows = True
+
+    def step(
+        self, records: Mapping[Node, pl.DataFrame], tables: Mapping[str, Store], output: Output, state_bytes_max: int
+    ) -> dict[Node, pl.DataFrame]:
+        """Processes records of any of the inputs. Returns the rows that have left each node."""
+        step = Step(output, {**self.stores, **tables}, state_bytes_max)
+        rows: dict[Node, pl.DataFrame] = {}
+        watermarks: dict[Node, int] = {}
+        for node in self.plan.nodes:
+            batches = [rows[parent] for parent in node.parents]
+            step.watermark = min((watermarks[parent] for parent in node.parents), default=END)
+            if isinstance(node, Source):
+                rows[node] = self._read(node, records[node], output) if node in records else node.empty
+                watermarks[node] = self.clock(node)
+            elif isinstance(node, Repartition):
+                self._send(node, batches[0], step)
+                rows[node] = self._receive(node, records[node]) if node in records else node.empty
+                watermarks[node] = min(self.checkpoint.received.get(node.name, [START]))
+            else:
+                rows[node] = node.process(step, batches) if node.stores or any(map(len, batches)) else node.empty
+                watermarks[node] = step.watermark - node.delay_ms
+        return rows
+
+    def _read(self, source: Source, records: pl.DataFrame, output: Output) -> pl.DataFrame:
+        rows = source.rows(records, output, clock=self.clock(source), is_timed=source in self.plan.timed)
+        if len(rows):
+            if source in self.plan.keyed:
+                source.require_default_partitioner(rows, self.plan.partitions[source])
+            self.checkpoint.clocks[source.name] = rows[CLOCK][-1]
+            self._hear({source.name: rows.select(pl.max(TIME)).item()})
+        return rows
+
+    def _send(self, node: Repartition, rows: pl.DataFrame, step: Step) -> None:
+        """Writes the rows, and after them the watermark, which also goes to the partitions that get no rows."""
+        chunks = node.chunks(rows, self.plan.count)
+        records = [(partition, "", chunk) for partition, each in chunks.items() for chunk in each]
+        if node in self.plan.timed and (records or step.watermark > self.clock(node)):
+            self.checkpoint.clocks[node.name] = step.watermark
+            note = json.dumps([self.partition, step.watermark, self.checkpoint.newest])
+            records += [(partition, note, b"") for partition in range(self.plan.count)]
+        if records:
+            step.output.records.append((node.topic, pl.DataFrame(records, ["partition", "key", "value"], orient="row")))
+
+    def _receive(self, node: Repartition, records: pl.DataFrame) -> pl.DataFrame:
+        for note in filter(None, records[KEY]):
+            sender, watermark, newest = json.loads(note)
+            self.checkpoint.received.setdefault(node.name, [START] * self.plan.count)[sender] = watermark
+            self._hear(newest)
+        return node.rows(records["value"])
+
+    def _hear(self, newest: Mapping[str, int]) -> None:
+        for name, time in newest.items():
+            self.checkpoint.newest[name] = max(time, self.checkpoint.newest.get(name, START))

@@ -1,0 +1,246 @@
+"""The runtime of the tasks of one instance: restore, read, compute, and commit in one transaction.
+
+Between two steps, everything in memory is committed, so a task can be handed over by forgetting it. After any failure
+the whole session is discarded, and the next one starts from the changelog.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+
+import polars as pl
+
+from headwater._headwater import Admin
+from headwater._types import GroupMetadata, OffsetAndMetadata
+from headwater.errors import HeadwaterError
+from headwater.streams._errors import StateError
+from headwater.streams._operators.inputs import Source
+from headwater.streams._operators.node import Node, Output
+from headwater.streams._operators.store import Store
+from headwater.streams._operators.task import Plan, Task
+from headwater.streams._operators.transforms import Sink
+from headwater.streams._runner.changelog import Restoration, changes
+from headwater.streams._runner.reader import Reader, TableReader
+from headwater.streams._runner.topics import Settings, log, offsets
+from headwater.streams._runner.writer import Writer
+
+# The metadata of a committed offset that tells other instances that its task has closed its windows.
+CLOSED = "windows closed"
+_IDLE_CHECK_SECONDS = 0.5
+_OUTAGE_SECONDS = 2
+_SILENCE_WARNING_MS = 60_000
+# Tables are also read without a batch. Otherwise compaction could remove a tombstone before it is applied.
+_TABLE_READ_SECONDS = 5
+
+
+class Session:
+    """The tasks of an instance and their clients."""
+
+    def __init__(self, settings: Settings, plan: Plan, admin: Admin, instance: str, stop: threading.Event) -> None:
+        self._settings, self._plan, self._admin, self._stop = settings, plan, admin, stop
+        self.tasks: dict[int, Task] = {}
+        self._restoration: Restoration | None = None
+        self._is_assigned = False
+        # Tasks that need a step even without records.
+        self._due: set[int] = set()
+        # When a partition last had a record, and since when its newest known event time is unchanged.
+        self._active_at: dict[tuple[Node, int], float] = {}
+        self._newest_since: dict[tuple[Node, int], tuple[int, float]] = {}
+        self._idle_checked_at = 0.0
+        self._has_warned = False
+        self._readers: dict[Node, Reader] = {node: Reader(settings, node) for node in plan.inputs}
+        self._tables = [TableReader(settings, table, admin) for table in plan.tables]
+        self._tables_read_at = time.monotonic()
+        self._writer = Writer(settings, instance, {node.label for node in plan.nodes if isinstance(node, Sink)})
+
+    def close(self) -> None:
+        self.warn_of_null_fields()
+        with suppress(HeadwaterError), ExitStack() as clients:
+            clients.callback(self._writer.producer.close, 1)
+            clients.callback(self._end_restoration)
+            for reader in (*self._readers.values(), *self._tables):
+                clients.callback(reader.consumer.close)
+
+    def forget(self, partitions: set[int]) -> None:
+        """Drops tasks that another instance may now change."""
+        self.tasks = {partition: task for partition, task in self.tasks.items() if partition not in partitions}
+        self._is_assigned = False
+        if self._restoration and partitions & self._restoration.tasks.keys():
+            self._end_restoration()
+
+    def restore(self, partitions: set[int]) -> bool:
+        """Continues to restore these tasks. Returns whether all are ready for `step`."""
+        if missing := partitions - self.tasks.keys():
+            if self._restoration is None:
+                # Ends the transaction that the previous session of this instance may have left open.
+                self._writer.producer.init_transactions()
+                self._restoration = Restoration(self._admin, self._settings, self._plan, sorted(missing))
+            if self._restoration.poll():
+                self.tasks |= self._restoration.tasks
+                self._end_restoration()
+                self._is_assigned = False
+            self._require_memory()
+            return False
+        if not self._is_assigned:
+            for reader in self._readers.values():
+                reader.assign(self._admin, self.tasks.values())
+            self._is_assigned, self._due, self._active_at, self._newest_since = True, set(self.tasks), {}, {}
+        return True
+
+    def step(self, member: GroupMetadata, *, close_windows: bool) -> Counter[str] | None:
+        """Processes and commits what has arrived. Returns the counts; None if nothing was committed."""
+        self._align()
+        self._advance_idle()
+        records = self._poll()
+        for task in self.tasks.values():
+            if close_windows and not task.has_closed_windows:
+                task.close_windows()
+                self._due.add(task.partition)
+        if not self._due and time.monotonic() < self._tables_read_at + _TABLE_READ_SECONDS:
+            return None
+        output = Output(self._settings.dead_letters)
+        self._tables = [table.current(self._admin) for table in self._tables]
+        for table in self._tables:
+            for _ in table.catch_up(output):
+                self._require_memory()
+                if self._stop.is_set():
+                    return None
+        self._tables_read_at = time.monotonic()
+        if output.records:
+            self._due |= self.tasks.keys()
+        if not self._due:
+            return None
+        tables = {table.node.name: table.store for table in self._tables}
+        tasks, self._due = [self.tasks[partition] for partition in sorted(self._due)], set()
+        for task in tasks:
+            task.step(records[task.partition], tables, output, self._settings.state_bytes_max)
+            output.records += [(self._settings.changelog, changed) for changed in changes(task)]
+        self._require_memory()
+        self._commit(output, tasks, member)
+        return output.counts
+
+    def warn_of_null_fields(self) -> None:
+        for reader in self._readers.values():
+            reader.warn_of_null_fields()
+
+    def lag(self) -> int:
+        return sum(self._readers[node].lag(p) or 0 for p in self.tasks for node in self._plan.sources)
+
+    def waiting_for(self) -> tuple[str, ...]:
+        """Returns the partitions that are read to their end, but at least a window behind the others in event time."""
+        distance_ms = self._plan.span_ms + (self._settings.idle_ms or 0)
+        return tuple(
+            f"{source.topic}-{partition}"
+            for source in self._plan.peers
+            for partition, task in sorted(self.tasks.items())
+            if task.clock(source) + distance_ms <= task.newest(source) and not self._readers[source].lag(partition)
+        )
+
+    def stores(self) -> Iterator[tuple[str, Store]]:
+        for task in (self.tasks | (self._restoration.tasks if self._restoration else {})).values():
+            yield from task.stores.items()
+        yield from ((table.node.name, table.store) for table in self._tables)
+
+    def purge(self) -> None:
+        """Deletes the records of repartition topics that were processed and committed."""
+        if before := {
+            (node.topic, partition): task.checkpoint.offsets[node.name]
+            for node in self._plan.repartitions
+            for partition, task in self.tasks.items()
+        }:
+            self._admin.delete_records(before)
+
+    def _end_restoration(self) -> None:
+        if self._restoration:
+            self._restoration.close()
+        self._restoration = None
+
+    def _poll(self) -> dict[int, dict[Node, pl.DataFrame]]:
+        records: dict[int, dict[Node, pl.DataFrame]] = defaultdict(dict)
+        for node, reader in self._readers.items():
+            for partition, batch in reader.poll().items():
+                records[partition][node] = batch
+                self._active_at[node, partition] = time.monotonic()
+            # Positions also move without records, past transaction markers and aborted records.
+            for partition, offset in reader.positions().items():
+                if self.tasks[partition].checkpoint.offsets[node.name] != offset:
+                    self.tasks[partition].checkpoint.offsets[node.name] = offset
+                    self._due.add(partition)
+        return records
+
+    def _commit(self, output: Output, tasks: list[Task], member: GroupMetadata) -> None:
+        positions = {
+            (node.topic, task.partition): OffsetAndMetadata(
+                task.checkpoint.offsets[node.name], CLOSED if task.has_closed_windows else ""
+            )
+            for task in tasks
+            for node in task.inputs
+        }
+        positions |= {(self._settings.tasks, task.partition): OffsetAndMetadata(0) for task in tasks}
+        self._writer.commit(output, positions, member)
+
+    def _align(self) -> None:
+        """Pauses partitions that are ahead of one with a backlog. This changes no result, but keeps the state small."""
+        for source, peers in self._plan.peers.items():
+            behind = [
+                task.clock(peer) for peer in peers for p, task in self.tasks.items() if self._has_backlog(peer, p)
+            ]
+            limit = min(behind) + self._plan.span_ms if behind else float("inf")
+            ahead = {p for p, task in self.tasks.items() if source in task.inputs and task.clock(source) > limit}
+            self._readers[source].pause(ahead)
+
+    def _has_backlog(self, source: Source, partition: int) -> bool:
+        return (self._readers[source].lag(partition) or 0) > self._settings.batch_size // self._plan.count
+
+    def _advance_idle(self) -> None:
+        """Moves the clocks of idle partitions.
+
+        A flag that excludes them from watermarks would outlive a killed owner, and turn its backlog into late records.
+        """
+        now, idle_ms = time.monotonic(), self._settings.idle_ms
+        if now < self._idle_checked_at + _IDLE_CHECK_SECONDS or self._has_warned:
+            return
+        self._idle_checked_at = now
+        for source in self._plan.peers:
+            for task, seconds in self._silent(source, now, idle_ms or _SILENCE_WARNING_MS):
+                if idle_ms is None:
+                    message = "job %s: windows wait for the silent partition %s-%d; see the argument `idle` of `Job`"
+                    log.warning(message, self._settings.name, source.topic, task.partition)
+                    self._has_warned = True
+                    return
+                if task.advance(source, int(seconds * 1000) - idle_ms):
+                    self._due.add(task.partition)
+
+    def _silent(self, source: Source, now: float, least_ms: int) -> Iterator[tuple[Task, float]]:
+        """Yields the tasks whose partition is silent, with the seconds since they last heard of a newer event time."""
+        silent = []
+        for partition, task in self.tasks.items():
+            place = source, partition
+            if place not in self._newest_since or self._newest_since[place][0] != task.newest(source):
+                self._newest_since[place] = task.newest(source), now
+            if source in task.inputs and now - self._active_at.setdefault(place, now) >= least_ms / 1000:
+                silent.append(partition)
+        # Only the leader can tell silence from a backlog, an outage or an open transaction.
+        ends = offsets(self._admin, source.topic, silent) if silent else {}
+        if time.monotonic() - now > _OUTAGE_SECONDS:
+            # Producers need time to deliver what they have buffered meanwhile.
+            self._active_at.clear()
+            return
+        for partition, end in ends.items():
+            if self.tasks[partition].checkpoint.offsets[source.name] >= end:
+                yield self.tasks[partition], now - self._newest_since[source, partition][1]
+
+    def _require_memory(self) -> None:
+        sizes: Counter[str] = Counter()
+        for name, store in self.stores():
+            sizes[name] += store.size_bytes
+        if sizes.total() > self._settings.state_bytes_max:
+            raise StateError(
+                f"the state needs {sizes.total():,} bytes, most of them in `{sizes.most_common(1)[0][0]}`, but "
+                f"`state_bytes_max` is {self._settings.state_bytes_max:,}\n"
+                "hint: raise the limit, start more instances, or set `idle` if a silent partition keeps windows open"
+            )

@@ -1,0 +1,116 @@
+"""Commits the output of a step, and finds the records that a topic rejects.
+
+An error of the producer does not name its record. The writer finds it by sending halves of the output in transactions
+that it aborts. Checking records beforehand would slow every step, and could only guess at the broker's rules.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from typing import Any
+
+import polars as pl
+
+from headwater._types import GroupMetadata, OffsetAndMetadata
+from headwater.errors import HeadwaterError, MisuseError
+from headwater.streams._errors import StateError
+from headwater.streams._operators.node import RAW, REASON, Output, record_error
+from headwater.streams._operators.rows import KEY, ORIGIN
+from headwater.streams._runner.topics import RECORD_BYTES_MAX, Settings
+
+_RECORD_ERRORS = ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP")
+# For each topic and task in one step. Finding a record takes several transactions.
+_REJECTED_RECORDS_MAX = 100
+
+Positions = Mapping[tuple[str, int], OffsetAndMetadata]
+
+
+def _is_about_a_record(error: HeadwaterError) -> bool:
+    return not error.fatal and (isinstance(error, MisuseError) or error.code in _RECORD_ERRORS)
+
+
+class Writer:
+    """The transactional producer of an instance. `results` are the topics whose records count as written."""
+
+    def __init__(self, settings: Settings, instance: str, results: set[str]) -> None:
+        self._results = results
+        self.producer = settings.clients.producer(
+            transactional_id=instance,
+            transaction_timeout_ms=settings.timeout_ms,
+            max_request_size=RECORD_BYTES_MAX,
+        )
+
+    def commit(self, output: Output, positions: Positions, member: GroupMetadata) -> None:
+        """Commits records and offsets. A rejected record becomes a dead letter, or raises an error."""
+        try:
+            self._commit(output, positions, member)
+            return
+        except HeadwaterError as error:
+            if not _is_about_a_record(error):
+                raise
+        # The loop also visits the dead letters that it appends.
+        for number, (topic, records) in enumerate(output.records):
+            output.records[number] = topic, self._acceptable(topic, records, output)
+        self._commit(output, positions, member)
+
+    def _commit(self, output: Output, positions: Positions, member: GroupMetadata) -> None:
+        with self.producer.transaction():
+            self._send(output.records)
+            # The order matters. The group accepts the offsets only from the current owner of the tasks. By then the
+            # records are in the changelog, so the next owner sees the open transaction and waits for its outcome.
+            self.producer.send_offsets_to_transaction(positions, member)
+
+    def _send(self, batches: list[tuple[str, pl.DataFrame]]) -> None:
+        for topic, records in batches:
+            if len(records):
+                columns: dict[str, Any] = {name: name for name in records.columns if name not in ORIGIN}
+                self.producer.send_arrow(topic, records[list(columns)], **columns)
+        self.producer.flush()
+
+    def _acceptable(self, topic: str, records: pl.DataFrame, output: Output) -> pl.DataFrame:
+        """Returns the records that the topic accepts, and reports the others."""
+        is_internal = ORIGIN[0] not in records
+        count = 1 if is_internal or output.dead_letters is None else _REJECTED_RECORDS_MAX + 1
+        reasons = dict(islice(self._rejections(topic, records, 0), count))
+        if not reasons:
+            return records
+        rejected = records[list(reasons)].with_columns(pl.Series(REASON, list(reasons.values())))
+        if is_internal:
+            raise StateError(f"{rejected[REASON][0]}\nhint: drop large values before `key_by`, `agg` and `join`")
+        if len(reasons) > _REJECTED_RECORDS_MAX:
+            limit = _REJECTED_RECORDS_MAX
+            hint = f"the topic rejects more than {limit} records of one batch; change its settings, or filter them out"
+            raise record_error(rejected, hint)
+        if topic == output.dead_letters and "headers" in records:
+            if rejected["value"].dtype == pl.Null:
+                raise record_error(rejected, "raise `max.message.bytes` of the dead-letter topic")
+            # The headers still lead to the original record.
+            output.records.append((topic, rejected.select(*ORIGIN, "headers", key=pl.lit(b""), value=None)))
+        else:
+            output.reject(rejected.rename({"key": KEY, "value": RAW}))
+            if topic in self._results:
+                output.counts["written"] -= len(rejected)
+        return records.filter(~pl.int_range(pl.len()).is_in(list(reasons)))
+
+    def _rejections(self, topic: str, records: pl.DataFrame, first: int) -> Iterator[tuple[int, str]]:
+        """Yields the numbers of the rejected records, counted from `first`, and the reasons."""
+        error = self._try(topic, records)
+        if error and len(records) > 1:
+            half = len(records) // 2
+            yield from self._rejections(topic, records[:half], first)
+            yield from self._rejections(topic, records[half:], first + half)
+        elif error:
+            yield first, f"cannot write the record with the key {records['key'][0]!r:.100} to `{topic}`: {error}"
+
+    def _try(self, topic: str, records: pl.DataFrame) -> HeadwaterError | None:
+        self.producer.begin_transaction()
+        try:
+            self._send([(topic, records)])
+        except HeadwaterError as error:
+            if not _is_about_a_record(error):
+                raise
+            return error
+        finally:
+            self.producer.abort_transaction()
+        return None

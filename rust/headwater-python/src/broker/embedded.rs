@@ -1,0 +1,132 @@
+//! The brokers that run in this process. `Broker` objects for the same directory share one of them.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Weak};
+
+use headwater_broker::BrokerHandle;
+use headwater_env::net::MemoryNetwork;
+use headwater_env::sync::Mutex;
+use headwater_log::LOCK_FILE;
+use pyo3::prelude::*;
+
+use crate::broker::console::ConsoleServer;
+use crate::broker::temporary::Temporary;
+use crate::errors::ExceptionClass;
+use crate::producer::open_producers;
+use crate::runtime::OwnerProcess;
+use crate::wait::wait;
+
+pub(crate) type Handle = BrokerHandle;
+
+/// Only locked with the GIL held, or after SIGTERM. So no other thread holds the lock during a fork.
+static STARTED: Mutex<Vec<Weak<Embedded>>> = Mutex::new(Vec::new());
+
+/// The arguments of `Broker`, except for the directory.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Arguments {
+    pub(crate) listen: Option<String>,
+    pub(crate) config: BTreeMap<String, String>,
+}
+
+/// A broker that was started in this process.
+pub(crate) struct Embedded {
+    /// `None` once stopped.
+    pub(crate) handle: Mutex<Option<Handle>>,
+    pub(crate) console: ConsoleServer,
+    pub(crate) memory: MemoryNetwork,
+    /// An absolute path, because the program may change its working directory.
+    pub(crate) directory: PathBuf,
+    pub(crate) lock_file: Option<FileId>,
+    /// `None` if the caller chose the directory, or after it was removed.
+    pub(crate) temporary: Mutex<Option<Temporary>>,
+    pub(crate) bootstrap_servers: Option<String>,
+    pub(crate) arguments: Arguments,
+    /// The number of `Broker` objects that keep it running.
+    pub(crate) users: AtomicUsize,
+    pub(crate) owner: OwnerProcess,
+}
+
+/// Identifies a file, whatever path leads to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+/// Identifies the lock file of a data directory without opening it, which would release the lock.
+pub(crate) fn lock_file(directory: &Path) -> Option<FileId> {
+    let metadata = directory.join(LOCK_FILE).metadata().ok()?;
+    Some(FileId { device: metadata.dev(), inode: metadata.ino() })
+}
+
+/// Remembers a new broker until it is dropped.
+pub(crate) fn add(_: Python<'_>, broker: Embedded) -> Arc<Embedded> {
+    let (broker, mut started) = (Arc::new(broker), STARTED.lock());
+    started.retain(|known| known.strong_count() > 0);
+    started.push(Arc::downgrade(&broker));
+    broker
+}
+
+/// Returns the brokers that this process has started and not stopped.
+pub(crate) fn running() -> Vec<(Arc<Embedded>, Handle)> {
+    let started: Vec<_> = STARTED.lock().iter().filter_map(Weak::upgrade).collect();
+    let with_handle = |broker: Arc<Embedded>| {
+        let handle = broker.handle.lock().clone()?;
+        Some((broker, handle))
+    };
+    started.into_iter().filter(|broker| broker.owner.is_current()).filter_map(with_handle).collect()
+}
+
+/// Returns the broker that runs on `directory`. Fails if it has other arguments.
+///
+/// A broker that has failed, or whose directory was removed or replaced, is of no use to anybody and is stopped.
+pub(crate) fn find(
+    py: Python<'_>,
+    directory: &Path,
+    arguments: &Arguments,
+) -> PyResult<Option<Arc<Embedded>>> {
+    let file = lock_file(directory);
+    let uses_it =
+        |broker: &Embedded| broker.directory == directory || (file.is_some() && broker.lock_file == file);
+    let Some((broker, handle)) = running().into_iter().find(|(broker, _)| uses_it(broker)) else {
+        return Ok(None);
+    };
+    if handle.failure().is_some() || lock_file(&broker.directory) != broker.lock_file {
+        if let Some(handle) = broker.take() {
+            // It cannot close its directory cleanly.
+            wait(py, async { Ok::<_, PyErr>(handle.stop().await.ok()) })?;
+        }
+        return Ok(None);
+    }
+    if broker.arguments != *arguments {
+        let message = format!(
+            "a broker in this process already uses {} with another listen or config; call stop() on that Broker \
+             first, or use another directory",
+            directory.display()
+        );
+        return Err(ExceptionClass::Storage.error(py, &message, None, true, true));
+    }
+    Ok(Some(broker))
+}
+
+/// Delivers the records of open producers, and stops a broker.
+pub(crate) fn stop(py: Python<'_>, broker: &Embedded) -> PyResult<()> {
+    broker.console.stop(py)?;
+    let Some(handle) = broker.take() else { return Ok(()) };
+    let producers = open_producers::pending(py, &handle.cluster_id().to_string());
+    let delivered = wait(py, open_producers::deliver(producers));
+    let stopped = wait(py, handle.stop());
+    drop(broker.temporary.lock().take());
+    delivered.and(stopped)
+}
+
+impl Embedded {
+    /// Marks the broker as stopped. Returns its handle to the first caller, who must stop it.
+    pub(crate) fn take(&self) -> Option<Handle> {
+        drop(self.console.take());
+        self.handle.lock().take()
+    }
+}

@@ -1,0 +1,9 @@
+//! Converts the arguments and results that several classes share.
+
+pub(crate) mod bytes_like;
+pub(crate) mod client_settings;
+pub(crate) mod config;
+pub(crate) mod offset_spec;
+pub(crate) mod serializer;
+pub(crate) mod target;
+pub(crate) mod tuples;

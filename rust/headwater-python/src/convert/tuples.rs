@@ -1,0 +1,120 @@
+//! Converts between Rust types and the named tuples of `headwater._types`.
+
+use std::collections::BTreeMap;
+
+use headwater_client::{GroupMetadata, OffsetAndMetadata, OffsetAndTimestamp};
+use headwater_record::TopicPartition;
+use pyo3::prelude::*;
+use pyo3::sync::PyOnceLock;
+use pyo3::types::{PyDict, PyList, PyType};
+
+use crate::consumer::record::Record;
+use crate::errors::misuse;
+
+static TOPIC_PARTITION: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+static OFFSET_AND_METADATA: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+static OFFSET_AND_TIMESTAMP: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+static MEMBERSHIP: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+static RECORDS: PyOnceLock<Py<PyType>> = PyOnceLock::new();
+
+/// Creates `TopicPartition(topic, partition)`.
+pub(crate) fn topic_partition<'py>(py: Python<'py>, of: &TopicPartition) -> PyResult<Bound<'py, PyAny>> {
+    TOPIC_PARTITION.import(py, "headwater._types", "TopicPartition")?.call1((&*of.topic, of.partition))
+}
+
+/// Creates `OffsetAndMetadata(offset, metadata, leader_epoch)`.
+pub(crate) fn offset_and_metadata<'py>(
+    py: Python<'py>,
+    of: &OffsetAndMetadata,
+) -> PyResult<Bound<'py, PyAny>> {
+    let class = OFFSET_AND_METADATA.import(py, "headwater._types", "OffsetAndMetadata")?;
+    class.call1((of.offset, &of.metadata, of.leader_epoch))
+}
+
+/// Creates `OffsetAndTimestamp(offset, timestamp, leader_epoch)`.
+pub(crate) fn offset_and_timestamp<'py>(
+    py: Python<'py>,
+    of: &OffsetAndTimestamp,
+) -> PyResult<Bound<'py, PyAny>> {
+    OFFSET_AND_TIMESTAMP.import(py, "headwater._types", "OffsetAndTimestamp")?.call1((
+        of.offset,
+        of.timestamp,
+        of.leader_epoch,
+    ))
+}
+
+/// Creates `GroupMembership(member_id, generation)`.
+pub(crate) fn membership(py: Python<'_>, of: (String, i32)) -> PyResult<Bound<'_, PyAny>> {
+    MEMBERSHIP.import(py, "headwater._types", "GroupMembership")?.call1(of)
+}
+
+/// Creates `GroupMetadata(group, generation, member_id, instance_id)`.
+pub(crate) fn group_metadata(py: Python<'_>, of: GroupMetadata) -> PyResult<Bound<'_, PyAny>> {
+    make(py, "GroupMetadata", (of.group_id, of.generation, of.member_id, of.instance_id))
+}
+
+/// Reads a `GroupMetadata` tuple.
+pub(crate) fn read_group_metadata(value: &Bound<'_, PyAny>) -> PyResult<GroupMetadata> {
+    let (group_id, generation, member_id, instance_id) = value.extract().map_err(|_| {
+        misuse(value.py(), &format!("expected a Consumer with a group, or its group_metadata, got {value}"))
+    })?;
+    Ok(GroupMetadata { group_id, generation, member_id, instance_id })
+}
+
+/// Creates a `Records` list, which notebooks show as a table.
+pub(crate) fn records(py: Python<'_>, records: Vec<Py<Record>>) -> PyResult<Bound<'_, PyAny>> {
+    RECORDS.import(py, "headwater._types", "Records")?.call1((PyList::new(py, records)?,))
+}
+
+/// Creates a tuple of `headwater._types` by class name. Looks the class up on every call, so not for hot paths.
+pub(crate) fn make<'py>(
+    py: Python<'py>,
+    class: &str,
+    fields: impl pyo3::call::PyCallArgs<'py>,
+) -> PyResult<Bound<'py, PyAny>> {
+    py.import("headwater._types")?.getattr(class)?.call1(fields)
+}
+
+/// Reads a `(topic, partition)` tuple.
+pub(crate) fn read_partition(value: &Bound<'_, PyAny>) -> PyResult<TopicPartition> {
+    let (topic, partition): (String, i32) = value.extract().map_err(|_| {
+        misuse(value.py(), &format!("expected a TopicPartition or (topic, partition), got {value}"))
+    })?;
+    Ok(TopicPartition { topic: topic.into(), partition })
+}
+
+/// Reads an iterable of `(topic, partition)` tuples.
+pub(crate) fn read_partitions(values: &Bound<'_, PyAny>) -> PyResult<Vec<TopicPartition>> {
+    values.try_iter()?.map(|value| read_partition(&value?)).collect()
+}
+
+/// Reads a dict `{partition: offset or OffsetAndMetadata}`.
+pub(crate) fn read_offsets(
+    values: &Bound<'_, PyDict>,
+) -> PyResult<BTreeMap<TopicPartition, OffsetAndMetadata>> {
+    values.iter().map(|(key, value)| Ok((read_partition(&key)?, read_offset(&value)?))).collect()
+}
+
+/// Reads an offset or an `OffsetAndMetadata`.
+pub(crate) fn read_offset(value: &Bound<'_, PyAny>) -> PyResult<OffsetAndMetadata> {
+    if let Ok(offset) = value.extract::<i64>() {
+        return Ok(OffsetAndMetadata { offset, leader_epoch: None, metadata: String::new() });
+    }
+    let (offset, metadata, leader_epoch) = value.extract().map_err(|_| {
+        misuse(value.py(), &format!("expected an offset (int) or an OffsetAndMetadata, got {value}"))
+    })?;
+    Ok(OffsetAndMetadata { offset, leader_epoch, metadata })
+}
+
+/// Creates a dict with partitions as keys.
+pub(crate) fn by_partition<'py, V>(
+    py: Python<'py>,
+    items: impl IntoIterator<Item = (TopicPartition, V)>,
+    make: impl Fn(V) -> PyResult<Bound<'py, PyAny>>,
+) -> PyResult<Bound<'py, PyDict>> {
+    let dict = PyDict::new(py);
+    for (partition, value) in items {
+        dict.set_item(topic_partition(py, &partition)?, make(value)?)?;
+    }
+    Ok(dict)
+}

@@ -1,0 +1,176 @@
+//! Delivers the records of producers that the program forgot to close: before a broker of this process stops, and
+//! before the process ends. `headwater._exit` knows the ways in which that happens.
+
+use std::ffi::{CString, c_int};
+use std::io::{self, Read, Write};
+use std::os::fd::IntoRawFd;
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicI32, AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use std::{process, ptr, thread};
+
+use futures_util::future::join_all;
+use headwater_client::{ClientError, Producer};
+use headwater_env::sync::Mutex;
+use pyo3::exceptions::PyRuntimeWarning;
+use pyo3::prelude::*;
+
+use crate::hints;
+use crate::producer::delivery::Reports;
+use crate::runtime::{OwnerProcess, runtime};
+use crate::wait::wait;
+
+/// How long to wait for the records of a producer that was not closed.
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
+
+struct Entry {
+    owner: OwnerProcess,
+    producer: Weak<Producer>,
+    reports: Arc<Reports>,
+}
+
+/// Only locked with the GIL held, or after SIGTERM. So no other thread holds the lock during a fork.
+static OPEN: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
+
+/// Remembers a new producer.
+pub(crate) fn add(py: Python<'_>, producer: &Arc<Producer>, reports: &Arc<Reports>) -> PyResult<()> {
+    py.import("headwater._exit")?.call_method0("watch")?;
+    let (producer, reports) = (Arc::downgrade(producer), Arc::clone(reports));
+    OPEN.lock().push(Entry { owner: OwnerProcess::current(), producer, reports });
+    Ok(())
+}
+
+/// Forgets a producer that is closed or dropped.
+pub(crate) fn remove(_: Python<'_>, producer: &Arc<Producer>) {
+    OPEN.lock().retain(|entry| entry.producer.as_ptr() != Arc::as_ptr(producer));
+}
+
+fn all() -> Vec<(Arc<Producer>, Arc<Reports>)> {
+    let open = OPEN.lock();
+    let own = open.iter().filter(|entry| entry.owner.is_current());
+    own.filter_map(|entry| Some((entry.producer.upgrade()?, Arc::clone(&entry.reports)))).collect()
+}
+
+/// Returns the producers with undelivered records for this cluster.
+pub(crate) fn pending(_: Python<'_>, cluster_id: &str) -> Vec<Arc<Producer>> {
+    let is_pending = |producer: &Arc<Producer>| {
+        !producer.is_idle() && producer.client().metadata().cluster_id.as_deref() == Some(cluster_id)
+    };
+    all().into_iter().map(|(producer, _)| producer).filter(is_pending).collect()
+}
+
+/// Waits for the records of these producers, for a limited time. Each producer reports its own failures.
+pub(crate) async fn deliver(producers: Vec<Arc<Producer>>) -> PyResult<()> {
+    join_all(producers.iter().map(|producer| producer.flush(Some(DELIVERY_TIMEOUT)))).await;
+    Ok(())
+}
+
+/// Returns a warning if records were lost because the program did not call `close` or `flush`, which would have raised
+/// or run the callbacks. `sent` is the result of the last wait for them.
+pub(crate) fn loss(producer: &Producer, reports: &Reports, sent: Result<(), ClientError>) -> Option<String> {
+    // The records of a transaction that was not committed are not expected to arrive.
+    if producer.config().transactional_id.is_some() {
+        return None;
+    }
+    let unclaimed = reports.take_unclaimed_failures(producer).map(|(_, error)| error);
+    let error = sent.err().or(unclaimed).or(reports.take_unreported_error())?;
+    Some(format!(
+        "a producer was not closed, and some of its records were not delivered: {}; call close() or flush() to wait \
+         for them",
+        hints::with_hint(&error.to_string(), hints::local_cause(&error).as_deref())
+    ))
+}
+
+/// Issues a `RuntimeWarning` where no exception can be raised.
+pub(crate) fn warn(py: Python<'_>, message: String) {
+    let warned = CString::new(message)
+        .map_err(PyErr::from)
+        .and_then(|message| PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), &message, 1));
+    if let Err(error) = warned {
+        error.write_unraisable(py, None);
+    }
+}
+
+/// Delivers the remaining records and aborts open transactions. Returns a warning for each producer that lost records.
+async fn finish(open: Vec<(Arc<Producer>, Arc<Reports>)>) -> Vec<String> {
+    let finished = open.iter().map(|(producer, reports)| async move {
+        let sent = if producer.config().transactional_id.is_some() && !producer.is_idle() {
+            producer.close(DELIVERY_TIMEOUT).await
+        } else {
+            // Stays open if possible: a destructor may still send records, which its own drop then delivers.
+            producer.flush(Some(DELIVERY_TIMEOUT)).await
+        };
+        if sent.is_err() {
+            producer.close(Duration::ZERO).await.ok();
+        }
+        loss(producer, reports, sent)
+    });
+    join_all(finished).await.into_iter().flatten().collect()
+}
+
+/// Delivers the records of all open producers, or warns.
+#[pyfunction]
+pub(crate) fn deliver_at_exit(py: Python<'_>) -> PyResult<()> {
+    let open = all();
+    // Without this check, the wait would create a runtime.
+    if !open.is_empty() {
+        let losses = wait(py, async { Ok::<_, PyErr>(finish(open).await) })?;
+        losses.into_iter().for_each(|message| warn(py, message));
+    }
+    Ok(())
+}
+
+/// The process that has installed [`on_sigterm`], and the socket that wakes its thread.
+static SIGTERM_PROCESS: AtomicU32 = AtomicU32::new(0);
+static SIGTERM_SOCKET: AtomicI32 = AtomicI32::new(-1);
+
+/// Makes SIGTERM deliver the records before it ends the process, unless the program handles or ignores that signal.
+///
+/// Not a Python handler, which would never run in a process that is stuck in native code. The parent would then wait
+/// for it forever.
+#[pyfunction]
+pub(crate) fn deliver_on_sigterm() -> PyResult<()> {
+    // SAFETY: all zeros are a valid `sigaction`, and without a new action the call only reads the current one.
+    let current = unsafe {
+        let mut current: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGTERM, ptr::null(), &raw mut current);
+        current.sa_sigaction
+    };
+    if current != libc::SIG_DFL {
+        return Ok(());
+    }
+    let (runtime, (mut woken, wake)) = (runtime()?, UnixStream::pair()?);
+    thread::Builder::new().name("headwater-sigterm".into()).spawn(move || {
+        if woken.read_exact(&mut [0]).is_ok() {
+            for message in runtime.block_on(finish(all())) {
+                writeln!(io::stderr(), "RuntimeWarning: {message}").ok();
+            }
+            terminate();
+        }
+    })?;
+    SIGTERM_SOCKET.store(wake.into_raw_fd(), Ordering::SeqCst);
+    SIGTERM_PROCESS.store(process::id(), Ordering::SeqCst);
+    // SAFETY: the handler only does async-signal-safe work.
+    unsafe { libc::signal(libc::SIGTERM, on_sigterm as extern "C" fn(c_int) as libc::sighandler_t) };
+    Ok(())
+}
+
+extern "C" fn on_sigterm(_: c_int) {
+    // A forked child inherits the handler, but not the thread.
+    let is_woken = SIGTERM_PROCESS.load(Ordering::SeqCst) == process::id()
+        // SAFETY: writes one byte from a valid buffer.
+        && unsafe { libc::write(SIGTERM_SOCKET.load(Ordering::SeqCst), [0_u8].as_ptr().cast(), 1) } == 1;
+    if !is_woken {
+        terminate();
+    }
+}
+
+/// Ends the process as SIGTERM does by default.
+fn terminate() {
+    // SAFETY: these calls are async-signal-safe and take no pointers.
+    unsafe {
+        libc::signal(libc::SIGTERM, libc::SIG_DFL);
+        libc::kill(libc::getpid(), libc::SIGTERM);
+    }
+}

@@ -1,0 +1,137 @@
+//! `Producer.send_arrow`: sends the rows of an Arrow table with the GIL released.
+
+use std::time::Duration;
+
+use arrow_schema::ArrowError;
+use headwater_arrow::Schemas;
+use headwater_arrow::send::{RecordSink, RowProblem, SendColumns, SendError, ValueFormat, rows_before, send};
+use headwater_client::{ProduceError, ProduceRecord, Producer, TopicHandle};
+use headwater_env::Env;
+use pyo3::exceptions::PyKeyboardInterrupt;
+use pyo3::prelude::*;
+use tokio::time::Instant;
+
+use crate::errors::{ExceptionClass, IntoPyErr, in_context, misuse};
+use crate::producer::delivery::Reports;
+use crate::runtime::env;
+use crate::signals;
+use crate::tables::capsule;
+use crate::wait::{wait, without_gil};
+
+/// How often to run signal handlers and delivery callbacks.
+const ATTACH_EVERY: Duration = Duration::from_millis(50);
+
+/// Parses the `value_format` argument.
+pub(crate) fn value_format(
+    py: Python<'_>,
+    name: Option<&str>,
+    has_registry: bool,
+    registry: impl FnOnce() -> PyResult<Schemas>,
+) -> PyResult<ValueFormat> {
+    match name {
+        Some("avro") => registry().map(ValueFormat::Avro),
+        _ if has_registry => Err(misuse(py, "schema_registry needs value_format=\"avro\"")),
+        None => Ok(ValueFormat::ByType),
+        Some("json") => Ok(ValueFormat::Json),
+        Some(other) => {
+            Err(misuse(py, &format!("value_format expects \"json\", \"avro\" or None, got \"{other}\"")))
+        }
+    }
+}
+
+/// Sends every row of `data` and returns their number.
+pub(crate) fn run(
+    producer: &Producer,
+    reports: &Reports,
+    data: &Bound<'_, PyAny>,
+    columns: &SendColumns,
+) -> PyResult<u64> {
+    let py = data.py();
+    let reader = capsule::reader(data)?;
+    let env = env()?;
+    let attached = env.now();
+    let mut sink = Sink { producer, reports, env, attached };
+    let sent = without_gil(py, || send(reader, columns, &mut sink));
+    sent.map_err(|error| {
+        let message = error.to_string();
+        match error {
+            SendError::Row { problem: RowProblem::NotRegistered { is_outage: true, .. }, .. } => {
+                ExceptionClass::ConnectionFailed.error(py, &message, None, true, false)
+            }
+            SendError::Plan(_) | SendError::Row { .. } => {
+                signals::take_raised().unwrap_or_else(|| misuse(py, &message))
+            }
+            SendError::Data { row, source } => match python_error(&source) {
+                Some(raised) => {
+                    in_context(py, raised.clone_ref(py), &format!("row {row}"), &rows_before(row))
+                }
+                None => unreadable(py, &message, &source.to_string()),
+            },
+            SendError::Sink { row, source } => {
+                in_context(py, source, &format!("row {row}"), &rows_before(row))
+            }
+        }
+    })
+}
+
+/// Returns the exception that Python code in the data source has raised.
+fn python_error(error: &ArrowError) -> Option<&PyErr> {
+    std::error::Error::source(error)?.downcast_ref()
+}
+
+/// Converts an error of the data source. Arrow's C interface passes Python exceptions as text with a traceback: removes
+/// the traceback, and turns a `KeyboardInterrupt` back into one.
+fn unreadable(py: Python<'_>, message: &str, reason: &str) -> PyErr {
+    if let Some(raised) = signals::take_raised().or_else(|| py.check_signals().err()) {
+        return raised;
+    }
+    if reason.contains("KeyboardInterrupt") {
+        return PyKeyboardInterrupt::new_err(());
+    }
+    let short = reason.split(" Detail: Python exception").next().unwrap_or(reason).trim_end();
+    misuse(py, &message.replace(reason, short))
+}
+
+/// Sends rows to the producer. Blocks like `produce`: up to `max.block.ms`, running callbacks in between.
+struct Sink<'a> {
+    producer: &'a Producer,
+    reports: &'a Reports,
+    env: Env,
+    /// When signal handlers and callbacks last ran.
+    attached: Instant,
+}
+
+impl RecordSink for Sink<'_> {
+    type Topic = TopicHandle;
+    type Error = PyErr;
+
+    fn topic(&mut self, name: &str) -> PyResult<TopicHandle> {
+        self.producer.topic(name).map_err(|error| Python::attach(|py| error.into_py_err(py)))
+    }
+
+    #[inline]
+    fn send(&mut self, topic: &TopicHandle, record: &ProduceRecord<'_>) -> PyResult<()> {
+        loop {
+            match self.producer.produce(topic, record) {
+                Ok(_) => return Ok(()),
+                Err(ProduceError::WouldBlock(_)) => Python::attach(|py| {
+                    wait(py, self.producer.ready(topic, record))?;
+                    self.reports.run_unless_nested(py)
+                })?,
+                Err(error) => return Err(Python::attach(|py| error.into_py_err(py))),
+            }
+        }
+    }
+
+    fn check(&mut self) -> PyResult<()> {
+        let now = self.env.now();
+        if now - self.attached < ATTACH_EVERY {
+            return Ok(());
+        }
+        self.attached = now;
+        Python::attach(|py| {
+            py.check_signals()?;
+            self.reports.run_unless_nested(py)
+        })
+    }
+}

@@ -1,0 +1,12 @@
+//! Topics as tables: scans, exports and their arguments.
+
+pub(crate) mod capsule;
+pub(crate) mod export;
+pub(crate) mod inspect;
+pub(crate) mod lake;
+pub(crate) mod scan;
+pub(crate) mod schema_registry;
+pub(crate) mod selection;
+pub(crate) mod sources;
+pub(crate) mod table_file;
+pub(crate) mod values;

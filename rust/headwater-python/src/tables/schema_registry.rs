@@ -1,0 +1,61 @@
+//! Reads the argument `schema_registry`.
+
+use std::collections::BTreeMap;
+
+use headwater_arrow::Schemas;
+use headwater_client::{Admin, AdminConfig, Client};
+use headwater_env::sync::Mutex;
+use headwater_registry::Registry;
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+
+use crate::convert::config::text_map;
+use crate::errors::misuse;
+use crate::runtime::{env, runtime};
+use crate::signals::python_interrupt;
+
+type Settings = BTreeMap<String, String>;
+
+/// The registry that a client has used last, so that its next call finds the schemas in the cache.
+#[derive(Default)]
+pub(crate) struct LastRegistry(Mutex<Option<(Option<Settings>, Schemas)>>);
+
+impl LastRegistry {
+    /// Returns the given registry, or that in the cluster of `client`.
+    pub(crate) fn get(&self, given: Option<&Bound<'_, PyAny>>, client: &Client) -> PyResult<Schemas> {
+        let settings = given.map(settings).transpose()?;
+        if let Some((_, schemas)) = self.0.lock().as_ref().filter(|(last, _)| *last == settings) {
+            return Ok(schemas.clone());
+        }
+        let schemas = given.map_or_else(|| in_cluster(client.clone()), at_url)?;
+        *self.0.lock() = Some((settings, schemas.clone()));
+        Ok(schemas)
+    }
+}
+
+pub(crate) fn in_cluster(client: Client) -> PyResult<Schemas> {
+    let config = AdminConfig { client: client.config().clone(), ..AdminConfig::default() };
+    cached(Registry::in_cluster(Admin::with_client(client, config)))
+}
+
+pub(crate) fn at_url(given: &Bound<'_, PyAny>) -> PyResult<Schemas> {
+    let mut settings = settings(given)?;
+    let url = settings.remove("url").ok_or_else(|| misuse(given.py(), "schema_registry has no \"url\""))?;
+    let registry = Registry::at_url(&env()?, &url, &Vec::from_iter(settings));
+    cached(registry.map_err(|error| misuse(given.py(), &format!("schema_registry: {error}")))?)
+}
+
+fn cached(registry: Registry) -> PyResult<Schemas> {
+    Ok(Schemas::new(registry, runtime()?.handle().clone()).with_interrupt(python_interrupt()))
+}
+
+fn settings(given: &Bound<'_, PyAny>) -> PyResult<Settings> {
+    match (given.extract(), given.cast::<PyDict>()) {
+        (Ok(url), _) => Ok(Settings::from([("url".to_owned(), url)])),
+        (_, Ok(settings)) => text_map(Some(settings)),
+        _ => Err(misuse(
+            given.py(),
+            "schema_registry expects a URL, or a dict with \"url\" and other settings",
+        )),
+    }
+}

@@ -1,0 +1,198 @@
+//! Opens the sources of scans and exports: an embedded broker, a stopped broker's directory, or any cluster.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use headwater_arrow::source::{
+    ClusterSources, Isolation, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources,
+    StoppedDirError,
+};
+use headwater_arrow::{BytesLayout, Interrupt, Schemas};
+use headwater_client::{AdminConfig, Client, ConsumerConfig};
+use headwater_log::OpenDirError;
+use pyo3::prelude::*;
+use pyo3::types::{PyDict, PyString};
+
+use crate::broker::Broker;
+use crate::convert::client_settings::{ClientSettings, warn};
+use crate::convert::offset_spec::read_isolation;
+use crate::convert::target;
+use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::hints;
+use crate::runtime::{env, runtime};
+use crate::tables::schema_registry;
+use crate::wait::without_gil;
+
+/// The arguments `config` and `isolation_level` of a scan.
+#[derive(Clone, Debug)]
+pub(crate) struct ReadConfig(ConsumerConfig);
+
+impl ReadConfig {
+    /// Reads a mapping of Kafka's consumer settings, names with dots or underscores. Of a `client.properties` file, only
+    /// the settings of connections apply.
+    pub(crate) fn read(
+        target: &Bound<'_, PyAny>,
+        config: Option<&Bound<'_, PyAny>>,
+        isolation_level: Option<&str>,
+    ) -> PyResult<ReadConfig> {
+        let py = target.py();
+        let mut copy = None;
+        if let Some(config) = config {
+            let Ok(settings) = py.get_type::<PyDict>().call1((config,)) else {
+                let kind = config.get_type().name()?;
+                return Err(misuse(
+                    py,
+                    &format!("config expects a mapping of consumer settings, got {kind}"),
+                ));
+            };
+            copy = Some(settings.cast_into::<PyDict>()?);
+        }
+        let given = ClientSettings::read(target, copy.as_ref(), &AdminConfig::keys())?;
+        if given.pairs().any(|(key, _)| matches!(key, "group.id" | "group_id")) {
+            return Err(misuse(py, "config has group.id, but a scan does not use a group; remove it"));
+        }
+        Self::parse(py, given, isolation_level)
+    }
+
+    /// Connects in the same way as `client`.
+    pub(crate) fn like(
+        py: Python<'_>,
+        client: &Client,
+        isolation_level: Option<&str>,
+    ) -> PyResult<ReadConfig> {
+        let mut config = Self::parse(py, ClientSettings::default(), isolation_level)?;
+        config.0.client = client.config().clone();
+        Ok(config)
+    }
+
+    fn parse(py: Python<'_>, given: ClientSettings, isolation_level: Option<&str>) -> PyResult<ReadConfig> {
+        let mut settings: ConsumerConfig = given.parse(py, &SCAN_SETTINGS)?;
+        if let Some(level) = isolation_level {
+            settings.isolation_level = read_isolation(py, level)?;
+        }
+        Ok(ReadConfig(settings))
+    }
+}
+
+/// Opens the sources of a topic's partitions, in order.
+pub(crate) fn open(
+    target: &Bound<'_, PyAny>,
+    topic: &str,
+    layout: BytesLayout,
+    config: &ReadConfig,
+    interrupt: &Arc<dyn Interrupt>,
+) -> PyResult<Sources> {
+    let py = target.py();
+    let isolation = Isolation::from(config.0.isolation_level);
+    if let Ok(broker) = target.cast::<Broker>()
+        && let Some(logs) = broker.get().local_logs(py, topic)?
+    {
+        let source = |(partition, log)| -> Box<dyn PartitionSource> {
+            Box::new(LogSource::new(topic, partition, log, isolation, layout))
+        };
+        return Ok(logs.into_iter().map(source).collect());
+    }
+    if is_directory(target)? {
+        let directory: PathBuf = target.extract()?;
+        let env = env()?;
+        let opened = without_gil(py, || {
+            ReadOnlySources::open(env, &directory)
+                .and_then(|sources| sources.of_topic(topic, isolation, layout))
+        });
+        return opened.map_err(|error| error.into_py_err(py));
+    }
+    of_cluster(target, topic, config, interrupt)
+}
+
+fn is_directory(target: &Bound<'_, PyAny>) -> PyResult<bool> {
+    Ok(!target.is_instance_of::<PyString>() && target.hasattr("__fspath__")?)
+}
+
+/// Returns the given schema registry, or that of `target`.
+pub(crate) fn registry(
+    given: Option<&Bound<'_, PyAny>>,
+    target: &Bound<'_, PyAny>,
+    config: &ReadConfig,
+) -> PyResult<Option<Schemas>> {
+    if given.is_some() {
+        return given.map(schema_registry::at_url).transpose();
+    }
+    if is_directory(target)? {
+        let (py, directory) = (target.py(), target.extract::<PathBuf>()?);
+        let all = ReadOnlySources::open(env()?, &directory);
+        let sources =
+            match all.and_then(|all| all.of_topic("_schemas", Isolation::default(), BytesLayout::Binary)) {
+                Err(StoppedDirError::UnknownTopic { .. }) => return Ok(None),
+                found => found.map_err(|error| error.into_py_err(py))?,
+            };
+        return Schemas::stored(sources, runtime()?.handle().clone())
+            .map(Some)
+            .map_err(|error| error.into_py_err(py));
+    }
+    let client = Client::new(env()?, target::bootstrap(target)?, config.0.client.clone());
+    schema_registry::in_cluster(client.map_err(|error| error.into_py_err(target.py()))?).map(Some)
+}
+
+fn of_cluster(
+    target: &Bound<'_, PyAny>,
+    topic: &str,
+    config: &ReadConfig,
+    interrupt: &Arc<dyn Interrupt>,
+) -> PyResult<Sources> {
+    let py = target.py();
+    let settings = config.0.clone();
+    let consumer = ClusterSources::consumer(env()?, target::bootstrap(target)?, settings)
+        .map_err(|error| error.into_py_err(py))?;
+    warn(py, consumer.client().warnings())?;
+    let sources = ClusterSources::new(consumer, runtime()?.handle().clone());
+    let found = without_gil(py, || sources.of_topic(topic, &**interrupt));
+    match found {
+        Ok(Some(sources)) => Ok(sources),
+        Ok(None) => {
+            let message =
+                hints::with_hint(&format!("topic {topic:?} does not exist"), Some(hints::UNKNOWN_TOPIC));
+            Err(ExceptionClass::Broker.error(py, &message, Some("UNKNOWN_TOPIC_OR_PARTITION"), true, false))
+        }
+        Err(error) => Err(error.into_py_err(py)),
+    }
+}
+
+impl IntoPyErr for headwater_arrow::SourceError {
+    fn into_py_err(self, py: Python<'_>) -> PyErr {
+        match self {
+            Self::Client(error) => error.into_py_err(py),
+            Self::Interrupted(_) => crate::signals::interruption(),
+            error @ Self::OffsetOutOfRange { .. } => ExceptionClass::Offset.error(
+                py,
+                &error.to_string(),
+                Some("OFFSET_OUT_OF_RANGE"),
+                false,
+                false,
+            ),
+            error => ExceptionClass::Storage.error(
+                py,
+                &error.to_string(),
+                Some("KAFKA_STORAGE_ERROR"),
+                false,
+                false,
+            ),
+        }
+    }
+}
+
+impl IntoPyErr for StoppedDirError {
+    fn into_py_err(self, py: Python<'_>) -> PyErr {
+        let code = match &self {
+            Self::UnknownTopic { .. } => Some("UNKNOWN_TOPIC_OR_PARTITION"),
+            Self::Directory(_) => None,
+        };
+        let hint = match &self {
+            Self::Directory(OpenDirError::Lock(_)) => {
+                Some("while a broker is running, pass the Broker or its address instead of the directory")
+            }
+            Self::Directory(OpenDirError::Missing { .. }) => Some("expected the data directory of a broker"),
+            _ => None,
+        };
+        ExceptionClass::Storage.error(py, &hints::with_hint(&self.to_string(), hint), code, false, false)
+    }
+}

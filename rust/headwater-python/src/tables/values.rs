@@ -1,0 +1,300 @@
+//! Reads the arguments that choose the columns of a table, and shows inferred schemas.
+
+use std::collections::hash_map::DefaultHasher;
+use std::ffi::CString;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use arrow_schema::Field;
+use headwater_arrow::{
+    BadRows, Coverage, Decoding, Definition, Encoding, FieldSource, Format, InferError, Inferred, Part,
+    ProjectionError, Schemas, TableOptions, ValueSchema, ValueSchemaError,
+};
+use pyo3::exceptions::PyRuntimeWarning;
+use pyo3::prelude::*;
+use pyo3::types::{PyCapsule, PyString, PyType};
+
+use crate::display::html;
+use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::runtime::env;
+use crate::tables::capsule;
+
+type Object<'a, 'py> = Option<&'a Bound<'py, PyAny>>;
+
+/// The arguments that choose the columns. See `scan` in the stub.
+#[derive(Default)]
+pub(crate) struct TableArguments<'a, 'py> {
+    pub(crate) columns: Option<Vec<String>>,
+    /// `value_format` and `value_schema`.
+    pub(crate) value: (Option<&'a str>, Object<'a, 'py>),
+    pub(crate) key: (Option<&'a str>, Object<'a, 'py>),
+    pub(crate) envelope: Option<&'a str>,
+    pub(crate) schema_registry: Object<'a, 'py>,
+    pub(crate) bad_rows: Option<&'a str>,
+    pub(crate) sample: Option<usize>,
+}
+
+impl<'a, 'py> TableArguments<'a, 'py> {
+    /// Checks the arguments. Calls `registry` with `schema_registry` if a format needs one.
+    pub(crate) fn read(
+        self,
+        py: Python<'py>,
+        registry: impl FnOnce(Object<'a, 'py>) -> PyResult<Option<Schemas>>,
+    ) -> PyResult<TableOptions> {
+        let bad_rows = match self.bad_rows {
+            None => None,
+            Some("fail") => Some(BadRows::Fail),
+            Some("column") => Some(BadRows::Column),
+            Some(other) => {
+                return Err(misuse(py, &format!("bad_rows expects \"fail\" or \"column\", got {other:?}")));
+            }
+        };
+        let envelope = self
+            .envelope
+            .map(str::parse)
+            .transpose()
+            .map_err(|reason| misuse(py, &format!("envelope {reason}")))?;
+        let value_format = self.value.0.or(envelope.and(Some(Format::Auto.name())));
+        let (value, fields) = encoding(py, Part::Value, (value_format, self.value.1))?;
+        let (key, key_type) = encoding(py, Part::Key, self.key)?;
+        let fields = match (&value, fields, self.sample) {
+            (_, _, Some(0)) => return Err(misuse(py, "sample expects a number of records ≥ 1, got 0")),
+            (None, _, Some(_)) => return Err(needs_format(py, "sample", Part::Value)),
+            (None, ..) if bad_rows == Some(BadRows::Column) && key.is_none() => {
+                return Err(needs_format(py, "bad_rows", Part::Value));
+            }
+            (None, ..) => None,
+            (_, None, sample) => Some(FieldSource::Records { sample }),
+            (_, Some(_), Some(_)) => return Err(misuse(py, "sample has no effect with a value_schema")),
+            (_, Some(schema), None) => Some(match schema.cast::<InferredSchema>() {
+                Ok(known) => known.get().source(),
+                Err(_) => FieldSource::Chosen(value_schema(&schema)?),
+            }),
+        };
+        let key_type = key_type.map(|given| {
+            ValueSchema::new(&vec![field("key", &given)?].into()).map_err(|error| error.into_py_err(py))
+        });
+        let mut decoding = Decoding {
+            value: value.unwrap_or_default(),
+            key,
+            key_type: key_type.transpose()?,
+            envelope,
+            registry: None,
+        };
+        if decoding.uses_registry() {
+            decoding.registry = registry(self.schema_registry)?;
+        } else if self.schema_registry.is_some() {
+            return Err(misuse(
+                py,
+                "schema_registry needs a format with schemas, such as value_format=\"auto\"",
+            ));
+        }
+        Ok(TableOptions { columns: self.columns, fields, bad_rows, decoding })
+    }
+}
+
+fn needs_format(py: Python<'_>, argument: &str, part: Part) -> PyErr {
+    misuse(py, &format!("{argument} needs {}_format=\"json\" or another format", part.name()))
+}
+
+/// Reads a format and a schema: an `.avsc` or `.proto`, column types, or a pair of both. Returns the types unread.
+fn encoding<'py>(
+    py: Python<'py>,
+    part: Part,
+    (format, schema): (Option<&str>, Object<'_, 'py>),
+) -> PyResult<(Option<Encoding>, Option<Bound<'py, PyAny>>)> {
+    let name = part.name();
+    let Some(format) = format else {
+        return schema.map_or(Ok((None, None)), |_| Err(needs_format(py, &format!("{name}_schema"), part)));
+    };
+    let format: Format = format.parse().map_err(|reason| misuse(py, &format!("{name}_format {reason}")))?;
+    let Some(schema) = schema else { return Ok((Some(format.into()), None)) };
+    let (mut source, types) = schema.extract().unwrap_or_else(|_| (schema.clone(), None));
+    if source.get_item("type").is_ok_and(|kind| kind.eq("record").unwrap_or(false)) {
+        source = py.import("json")?.call_method1("dumps", (source,))?;
+    }
+    let definition = match source.extract::<std::path::PathBuf>() {
+        Ok(text) => Definition::read(env()?.disk(), format, &text.to_string_lossy())
+            .map_err(|reason| misuse(py, &format!("{name}_schema: {reason}")))?,
+        Err(_) => None,
+    };
+    let types = if definition.is_some() { types } else { Some(schema.clone()) };
+    Ok((Some(Encoding { format, definition }), types))
+}
+
+/// Writes a line to Python's stderr. Notebooks do not show the stderr of the process.
+pub(crate) fn print_note(py: Python<'_>, note: &str) -> PyResult<()> {
+    let stderr = py.import("sys")?.getattr("stderr")?;
+    if !stderr.is_none() {
+        stderr.call_method1("write", (format!("headwater: {note}\n"),))?;
+    }
+    Ok(())
+}
+
+/// Prints an inferred schema.
+pub(crate) fn print_schema(
+    py: Python<'_>,
+    topic: &str,
+    inferred: &Inferred,
+    coverage: Coverage,
+) -> PyResult<()> {
+    print_note(py, &format!("value schema of {topic}, {}", inferred.summary(coverage)))
+}
+
+/// Issues a `RuntimeWarning` for each sentence.
+pub(crate) fn warn(py: Python<'_>, warnings: &[String]) -> PyResult<()> {
+    let category = py.get_type::<PyRuntimeWarning>();
+    warnings.iter().try_for_each(|text| PyErr::warn(py, &category, &CString::new(text.as_str())?, 1))
+}
+
+/// Reads a schema: a DDL string, a mapping of names to types, or any object with an Arrow schema.
+fn value_schema(given: &Bound<'_, PyAny>) -> PyResult<ValueSchema> {
+    let py = given.py();
+    let schema = if let Ok(text) = given.cast::<PyString>() {
+        ValueSchema::parse(text.to_str()?)
+    } else if given.hasattr("__arrow_c_schema__")? {
+        ValueSchema::new(&capsule::schema_of(given)?.fields)
+    } else if given.hasattr("items")? {
+        let mut fields = Vec::new();
+        for item in given.call_method0("items")?.try_iter()? {
+            let (name, data_type): (Bound<'_, PyAny>, Bound<'_, PyAny>) = item?.extract()?;
+            let Ok(name) = name.extract::<String>() else {
+                return Err(misuse(py, &format!("value_schema expects names as str, got {name}")));
+            };
+            fields.push(field(&name, &data_type)?);
+        }
+        ValueSchema::new(&fields.into())
+    } else {
+        let kind = given.get_type().name()?;
+        let expected =
+            "expects a str (\"carrier string, delay long\"), a mapping of names to types, or an Arrow schema";
+        return Err(misuse(py, &format!("value_schema {expected}, got {kind}")));
+    };
+    schema.map_err(|error| error.into_py_err(py))
+}
+
+fn field(name: &str, given: &Bound<'_, PyAny>) -> PyResult<Field> {
+    let py = given.py();
+    if let Ok(text) = given.cast::<PyString>() {
+        let read = ValueSchema::parse_field(name, text.to_str()?);
+        return read.map_err(|error| misuse(py, &format!("value_schema, field {name:?}: {error}")));
+    }
+    if given.hasattr("__arrow_c_schema__")? {
+        return Ok(Field::new(name, capsule::data_type_of(given)?, true));
+    }
+    let kind = given.get_type().name()?;
+    Err(misuse(py, &format!("value_schema, field {name:?}: expects the name of a type as str, got {kind}")))
+}
+
+/// The schema of values. Can be passed as `value_schema` or to anything that reads Arrow schemas.
+#[pyclass(frozen, module = "headwater", eq)]
+pub(crate) struct InferredSchema {
+    schema: ValueSchema,
+    /// `None` if the user has chosen the schema.
+    inferred: Option<Arc<Inferred>>,
+}
+
+impl PartialEq for InferredSchema {
+    fn eq(&self, other: &Self) -> bool {
+        self.schema.fields() == other.schema.fields()
+    }
+}
+
+impl From<Arc<Inferred>> for InferredSchema {
+    fn from(inferred: Arc<Inferred>) -> Self {
+        Self { schema: inferred.schema(Coverage::All), inferred: Some(inferred) }
+    }
+}
+
+impl From<ValueSchema> for InferredSchema {
+    fn from(schema: ValueSchema) -> Self {
+        Self { schema, inferred: None }
+    }
+}
+
+impl InferredSchema {
+    fn source(&self) -> FieldSource {
+        self.inferred.clone().map_or_else(|| FieldSource::Chosen(self.schema.clone()), FieldSource::Inferred)
+    }
+}
+
+#[pymethods]
+impl InferredSchema {
+    /// The number of records that it was inferred from.
+    #[getter]
+    fn records(&self) -> u64 {
+        self.inferred.as_ref().map_or(0, |inferred| inferred.records)
+    }
+
+    /// The number of these that cannot be decoded.
+    #[getter]
+    fn bad_records(&self) -> u64 {
+        self.inferred.as_ref().map_or(0, |inferred| inferred.bad)
+    }
+
+    /// The names of the fields.
+    #[getter]
+    fn names(&self) -> Vec<&str> {
+        self.schema.fields().iter().map(|field| field.name().as_str()).collect()
+    }
+
+    fn __arrow_c_schema__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
+        capsule::schema(py, &self.schema.to_arrow())
+    }
+
+    fn __reduce__<'py>(&self, py: Python<'py>) -> PyResult<(Bound<'py, PyAny>, (String,))> {
+        let text =
+            self.inferred.as_ref().map_or_else(|| self.schema.to_string(), |inferred| inferred.to_json());
+        Ok((py.get_type::<Self>().getattr("_restore")?, (text,)))
+    }
+
+    #[classmethod]
+    fn _restore(class: &Bound<'_, PyType>, text: &str) -> PyResult<Self> {
+        match Inferred::from_json(text) {
+            Some(inferred) => Ok(Arc::new(inferred).into()),
+            None => ValueSchema::parse(text).map(Self::from).map_err(|error| error.into_py_err(class.py())),
+        }
+    }
+
+    fn __str__(&self) -> String {
+        self.schema.to_string()
+    }
+
+    fn __repr__(&self) -> String {
+        format!("InferredSchema({:?})", self.schema.to_string())
+    }
+
+    fn __hash__(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.schema.to_string().hash(&mut hasher);
+        hasher.finish()
+    }
+
+    fn _repr_html_<'py>(slf: &Bound<'py, Self>) -> PyResult<Bound<'py, PyAny>> {
+        let fields: Vec<_> = slf.get().schema.type_names().collect();
+        html(&fields.into_pyobject(slf.py())?, "schema")
+    }
+}
+
+impl IntoPyErr for ProjectionError {
+    fn into_py_err(self, py: Python<'_>) -> PyErr {
+        misuse(py, &self.to_string())
+    }
+}
+
+impl IntoPyErr for ValueSchemaError {
+    fn into_py_err(self, py: Python<'_>) -> PyErr {
+        misuse(py, &self.to_string())
+    }
+}
+
+impl IntoPyErr for InferError {
+    fn into_py_err(self, py: Python<'_>) -> PyErr {
+        match self {
+            Self::Scan(error) => error.into_py_err(py),
+            error @ Self::TooMany => {
+                ExceptionClass::CorruptRecord.error(py, &error.to_string(), None, false, false)
+            }
+        }
+    }
+}
