@@ -6,6 +6,8 @@ All of them derive from `HeadwaterError` and, where one fits, from a builtin exc
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+
 __all__ = [
     "AuthenticationError",
     "AuthorizationError",
@@ -23,27 +25,51 @@ __all__ = [
     "TransactionError",
 ]
 
+_HINT = "\nhint: "
+
 
 class HeadwaterError(Exception):
-    """Base of all errors of this package.
+    """Base of all errors of this package. It prints as its message, and its hint on a second line.
 
     Attributes:
+        message: what went wrong.
+        hint: what to do about it, or None.
+        arguments: the arguments that the message or the hint mentions, each with the suggested value or None.
         code: Kafka's name of the error, such as `UNKNOWN_TOPIC_OR_PARTITION`; None if the protocol has none.
         retriable: whether the same call may succeed later.
         fatal: whether the object that raised it is unusable; create a new one.
     """
 
-    code: str | None
-    retriable: bool
-    fatal: bool
-
     def __init__(
-        self, message: str = "", code: str | None = None, retriable: bool = False, fatal: bool = False
+        self,
+        message: str = "",
+        code: str | None = None,
+        retriable: bool = False,
+        fatal: bool = False,
+        *,
+        hint: str | None = None,
+        arguments: Mapping[str, str | None] | None = None,
     ) -> None:
-        super().__init__(message)
+        # The text of another error keeps its hint, for example after pickling.
+        self.message, _, inherited = message.partition(_HINT)
+        self.hint = hint or inherited or None
+        self.arguments = dict(arguments or {})
         self.code = code
         self.retriable = retriable
         self.fatal = fatal
+        super().__init__(f"{self.message}{_HINT}{self.hint}" if self.hint else self.message)
+
+    def describe(self, spell: Callable[[str, str | None], str]) -> str:
+        """Returns the text for an interface with other names, such as the command line.
+
+        `spell` gets the name and the suggested value of each of `arguments`, and returns what to print instead.
+        """
+        text = str(self)
+        for name, value in self.arguments.items():
+            if value is not None:
+                text = text.replace(f'`{name}="{value}"`', f"`{spell(name, value)}`")
+            text = text.replace(f"`{name}`", f"`{spell(name, None)}`")
+        return text
 
 
 class BrokerError(HeadwaterError):
@@ -102,12 +128,3 @@ class CorruptRecordError(HeadwaterError):
 
 class StorageError(HeadwaterError, OSError):
     """A data directory or a file cannot be used."""
-
-    def __init__(
-        self, message: str = "", code: str | None = None, retriable: bool = False, fatal: bool = False
-    ) -> None:
-        # OSError would interpret a second argument as an errno.
-        OSError.__init__(self, message)
-        self.code = code
-        self.retriable = retriable
-        self.fatal = fatal

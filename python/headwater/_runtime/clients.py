@@ -1,4 +1,4 @@
-"""Creates the clients that jobs and pipelines use internally.
+"""Creates the clients that jobs, pipelines and exporters use internally.
 
 Exactly-once processing depends on settings such as `acks`, `group.id` and `auto.offset.reset`. These clients therefore
 take only the connection settings from the user's `client.properties`, which may belong to an application. `config=`
@@ -28,14 +28,16 @@ class Clients:
         self._of_producers = {name: given.pop(name) for name in _PRODUCER_TUNING if name in given}
         self._of_consumers = {name: given.pop(name) for name in _CONSUMER_TUNING if name in given}
         self.connection = given
+        self._is_checked = False
 
     def admin(self) -> Admin:
-        """Returns an admin client. Create it first: it rejects the settings that the others must not get."""
         try:
-            return Admin(self.target, **self.connection)
+            admin = Admin(self.target, **self.connection)
         except ConfigError as error:
             tuning = ", ".join(_PRODUCER_TUNING + _CONSUMER_TUNING)
-            raise ConfigError(f"{error}\nhint: `config` takes connection settings, and {tuning}") from None
+            raise ConfigError(error.message, hint=f"`config` takes connection settings, and {tuning}") from None
+        self._is_checked = True
+        return admin
 
     def producer(self, **own: Any) -> Producer:
         return Producer(self.target, **self._connection_only() | own | self._of_producers)
@@ -46,6 +48,9 @@ class Clients:
         return Consumer(self.target, **self._connection_only() | own | self._of_consumers)
 
     def _connection_only(self) -> dict[str, Any]:
+        if not self._is_checked:
+            # An admin client rejects the settings that producers and consumers must not get.
+            self.admin().close()
         of_file = _with_underscores(dict(connection_settings(self.target, **self.connection)))
         # The empty path keeps the client from reading the whole file itself.
         return of_file | self.connection | {"config_file": ""}

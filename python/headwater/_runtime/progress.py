@@ -1,13 +1,59 @@
-"""Progress bars in notebooks, for long calls of the extension module."""
+"""Shows the progress of long calls in a terminal or a notebook."""
 
 from __future__ import annotations
 
 import importlib
+import shutil
 import sys
 import time
-from typing import Any
+from collections.abc import Callable
+from typing import Any, Generic, Protocol, TypeVar
 
 from headwater import _html
+
+
+class Report(Protocol):
+    """The progress of a job, of pipelines or of an exporter at one moment."""
+
+    def _counts(self) -> tuple[int, int]:
+        """Returns the records that are done, and their expected total."""
+
+    def _line(self) -> str:
+        """Returns one line for a terminal."""
+
+
+R = TypeVar("R", bound=Report)
+
+
+class Display(Generic[R]):
+    """Passes each new report to the user's function, or shows it as a bar in a notebook or a line in a terminal."""
+
+    def __init__(self, label: str, requested: bool | Callable[[R], object]) -> None:
+        self._label = label
+        self._callback = requested if callable(requested) else None
+        self._bar = notebook_bar(label) if requested is True else None
+        self._on_terminal = requested is True and self._bar is None and sys.stderr is not None and sys.stderr.isatty()
+        self._shown: R | None = None
+
+    def show(self, report: R) -> None:
+        if report == self._shown:
+            return
+        self._shown = report
+        if self._callback:
+            self._callback(report)
+        if self._bar:
+            self._bar(*report._counts())
+        self._print(f"{self._label}: {report._line()}")
+
+    def finish(self, *, succeeded: bool) -> None:
+        if self._bar:
+            self._bar.finish(succeeded)
+        self._print("")
+
+    def _print(self, line: str) -> None:
+        if self._on_terminal:
+            # A line that wraps could not be overwritten.
+            print(f"\x1b[K{line[: shutil.get_terminal_size().columns - 1]}", end="\r", file=sys.stderr, flush=True)
 
 
 def notebook_bar(label: str) -> NotebookBar | None:

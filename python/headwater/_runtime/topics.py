@@ -1,0 +1,44 @@
+"""Creates internal topics, and reads compacted ones to their end."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Literal, TypeVar
+
+from headwater._headwater import Admin, Consumer
+from headwater.errors import BrokerError
+
+_POLL_SECONDS = 0.02
+Batch = TypeVar("Batch")
+
+
+def ensure_topic(admin: Admin, topic: str, partitions: int | None, config: Mapping[str, Any] | None) -> None:
+    """Creates a topic unless it exists, in which case the permission to create topics is not needed."""
+    try:
+        if topic not in admin.list_topics(internal=True):
+            admin.create_topic(topic, partitions=partitions, config=config)
+    except BrokerError as error:
+        if error.code != "TOPIC_ALREADY_EXISTS":
+            raise
+
+
+def read_to_end(admin: Admin, consumer: Consumer, poll: Callable[..., Batch]) -> Iterator[tuple[Batch, dict[int, int]]]:
+    """Reads the assigned partitions of one topic to their end. `poll` is `poll` or `poll_arrow` of the consumer.
+
+    An open transaction of a previous owner may still commit. So this waits until the last stable offset has passed the
+    current end of the log, and reads up to that offset, because the end of the log can be inside a transaction.
+
+    Yields each batch with the end offset of each partition; ignore records from there on. Batches are empty while it
+    waits, so that the caller can stop, report the wait, or take part in a rebalance.
+    """
+    ends = {each: end or 0 for each, end in admin.list_offsets(consumer.assignment()).items()}
+    unstable: dict[tuple[str, int], Literal["latest"]] = dict.fromkeys(ends, "latest")
+    while unstable or any(consumer.position(each) < end for each, end in ends.items()):
+        batch = poll(timeout=_POLL_SECONDS)
+        # After the poll, so that the batch has no record beyond an end that may still move.
+        if unstable:
+            for each, stable in admin.find_offsets(unstable, isolation_level="read_committed").items():
+                if stable and stable.offset >= ends[each]:
+                    ends[each] = stable.offset
+                    del unstable[each]
+        yield batch, {each.partition: end for each, end in ends.items()}

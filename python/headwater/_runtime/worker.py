@@ -1,0 +1,149 @@
+"""The thread that does the work of a job, a pipeline or an exporter.
+
+There is one way to recover: after a temporary error, the worker waits and calls `attempt` again, which starts from the
+stored position. A retry is therefore the same as a restart of the process.
+"""
+
+from __future__ import annotations
+
+import atexit
+import logging
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from headwater.errors import HeadwaterError
+
+BACKOFF_SECONDS_MIN = 0.2
+BACKOFF_SECONDS_MAX = 30.0
+# A shorter wait is normal, and is not logged.
+SILENT_SECONDS_MAX = 2.0
+_POLL_SECONDS = 0.02
+_EXIT_SECONDS_MAX = 15
+
+
+class Stopped(BaseException):
+    """Ends an attempt from inside a wait, after `stop`. Like `KeyboardInterrupt`, it passes `except Exception`."""
+
+
+@dataclass(eq=False)
+class Goal:
+    """A request to catch up. A worker first takes its open goals, then looks up the end of its input."""
+
+    is_reached: bool = False
+
+
+def is_temporary(error: BaseException) -> bool:
+    """Returns whether waiting may fix `error`."""
+    return isinstance(error, TimeoutError | ConnectionError) or (isinstance(error, HeadwaterError) and error.retriable)
+
+
+class Worker(ABC):
+    """Runs `attempt` in a thread until `stop` is called or an error is not temporary. It can be started only once.
+
+    Attributes:
+        retries: the limit for failed attempts in a row; None for no limit.
+        error: what has ended the thread.
+        goals: the requests of callers that wait in `catch_up`.
+    """
+
+    def __init__(self, name: str, log: logging.Logger, *, retries: int | None = None) -> None:
+        self.name, self.log, self.retries = name, log, retries
+        self.stopping, self.ended = threading.Event(), threading.Event()
+        self.error: BaseException | None = None
+        self.goals: list[Goal] = []
+        # Whether a caller is waiting who will raise `error`, so that it need not be logged.
+        self.is_watched = False
+        self._failures, self._backoff_seconds = 0, BACKOFF_SECONDS_MIN
+        self._wake = threading.Condition()
+
+    @abstractmethod
+    def attempt(self) -> None:
+        """Starts from the stored position, and works until `stopping` is set. An earlier return starts it again."""
+
+    def is_temporary(self, error: Exception) -> bool:
+        return is_temporary(error)
+
+    def describe(self, error: BaseException) -> str:
+        """Returns the text of an error for the log."""
+        return str(error)
+
+    def on_retry(self, error: Exception) -> None:  # noqa: B027
+        """Is called before the wait for the next attempt."""
+
+    def close(self) -> None:  # noqa: B027
+        """Is called by the thread at its end, when `error` is known."""
+
+    def start(self) -> None:
+        atexit.register(self._stop_at_exit)
+        threading.Thread(target=self._run, name=f"headwater-{self.name}", daemon=True).start()
+
+    def stop(self) -> None:
+        """Asks the thread to end after its current commit, and returns at once."""
+        with self._wake:
+            self.stopping.set()
+            self._wake.notify_all()
+
+    def abandon(self) -> None:
+        """Lets the process exit without waiting for the thread."""
+        atexit.unregister(self._stop_at_exit)
+
+    def request(self, goal: Goal) -> None:
+        with self._wake:
+            self.goals.append(goal)
+            self._wake.notify_all()
+
+    def open_goals(self) -> list[Goal]:
+        return [goal for goal in list(self.goals) if not goal.is_reached]
+
+    def succeeded(self) -> None:
+        """Records progress, so that the next failure counts as the first."""
+        self._failures, self._backoff_seconds = 0, BACKOFF_SECONDS_MIN
+
+    def pause(self, seconds: float) -> None:
+        """Sleeps, but wakes up for `stop` and for a goal."""
+        with self._wake:
+            self._wake.wait_for(lambda: self.stopping.is_set() or self.open_goals(), seconds)
+
+    def wait_until(self, is_done: Callable[[], object], what: str) -> None:
+        """Polls `is_done`, and logs `what` it waits for if that takes long. Raises `Stopped` after `stop`."""
+        report_at: float | None = time.monotonic() + SILENT_SECONDS_MAX
+        while not is_done():
+            if report_at is not None and time.monotonic() >= report_at:
+                report_at = None
+                self.log.warning("%s: waiting for %s", self.name, what)
+            if self.stopping.wait(_POLL_SECONDS):
+                raise Stopped
+
+    def _run(self) -> None:
+        for step in (self._retry, self.close):
+            try:
+                step()
+            except Stopped:
+                pass
+            except BaseException as error:
+                # This includes `sys.exit` in the user's code, which would end the thread without a trace.
+                self.error = self.error or error
+        if self.error and not self.is_watched:
+            self.log.error("%s: failed: %s", self.name, self.describe(self.error))
+        self.abandon()
+        self.ended.set()
+
+    def _retry(self) -> None:
+        while not self.stopping.is_set():
+            try:
+                self.attempt()
+            except Exception as error:
+                if not self.is_temporary(error) or (self.retries is not None and self._failures >= self.retries):
+                    raise
+                self._failures += 1
+                self.on_retry(error)
+                self.log.warning("%s: retrying in %.1f s: %s", self.name, self._backoff_seconds, self.describe(error))
+                self.stopping.wait(self._backoff_seconds)
+                self._backoff_seconds = min(2 * self._backoff_seconds, BACKOFF_SECONDS_MAX)
+
+    def _stop_at_exit(self) -> None:
+        self.stop()
+        self.ended.wait(_EXIT_SECONDS_MAX)
