@@ -40,7 +40,7 @@ with (
 
     def update_lake(*, is_closing_time: bool) -> list[tuple[int, str, int | None]]:
         till.flush()
-        connect.run(broker, {"shop": changes}, until_caught_up=True)
+        connect.Runner({"shop": changes}, broker).catch_up()
         job.catch_up(close_windows=is_closing_time)
         lake.export("paid", broker, f"{folder}/paid", value_format="json")
         table = pl.read_parquet(f"{folder}/paid/**/*.parquet")

@@ -26,7 +26,7 @@ with tempfile.TemporaryDirectory() as folder, headwater.Broker() as broker:
     table = connect.SqlSink(
         topic="prices", url=f"sqlite:///{folder}/shop.db", table="prices", mode="upsert"
     )
-    connect.run(broker, {"files": files, "table": table}, until_caught_up=True)
+    connect.Runner({"files": files, "table": table}, broker).catch_up()
 
     with closing(sqlite3.connect(f"{folder}/shop.db")) as database:
         print(database.execute("select * from prices order by item").fetchall())

@@ -30,16 +30,16 @@ class Pipeline:
 
     def run(self, connector: connect.Connector, suffix: str = "") -> connect.Status:
         name = self.name + suffix
-        return connect.run(self.target, {name: connector}, until_caught_up=True)[name]
+        return connect.Runner({name: connector}, self.target).catch_up()[name]
 
     def start(self, connector: connect.Connector) -> connect.Runner:
-        return connect.start(self.target, {self.name: connector})
+        return connect.Runner({self.name: connector}, self.target).start()
 
     def check(self, connector: connect.Connector) -> str | None:
-        return connect.check(self.target, {self.name: connector})[self.name]
+        return connect.check({self.name: connector}, self.target)[self.name]
 
     def reset(self, connector: connect.Connector) -> None:
-        connect.reset(self.target, {self.name: connector})
+        connect.reset({self.name: connector}, self.target)
 
     def send(self, *pairs: tuple[Any, Any]) -> None:
         with headwater.Producer(self.target) as producer:

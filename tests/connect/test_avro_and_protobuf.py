@@ -45,7 +45,7 @@ def test_debezium_in_avro_rebuilds_the_table(pipeline, broker, sql, pg):
         pg(statement)
     records = avro.replay(broker, pipeline.name)
     sink = SqlSink(
-        url=sql.url, topic=pipeline.name, table="copy", mode="upsert", value_format="avro", dead_letter=pipeline.dead
+        url=sql.url, topic=pipeline.name, table="copy", mode="upsert", value_format="avro", dead_letters=pipeline.dead
     )
     for part in (records[:10], records[10:]):
         pipeline.send(*part)
@@ -79,7 +79,7 @@ def test_a_topic_that_moves_from_json_to_avro(pipeline, broker, pg):
     with headwater.Producer(broker) as producer:
         table = pa.table({"n": [2], "at": pa.array([1001], pa.timestamp("ns"))})
         producer.send_arrow(pipeline.name, table, value_format="avro")
-    sink = SqlSink(url=pg.url, topic=pipeline.name, table="t", value_format="avro", dead_letter=pipeline.dead)
+    sink = SqlSink(url=pg.url, topic=pipeline.name, table="t", value_format="avro", dead_letters=pipeline.dead)
     assert pipeline.run(sink).dead_letters == 1
     assert pg("select * from t") == [(1, None), (2, datetime(1970, 1, 1, microsecond=1))]
 

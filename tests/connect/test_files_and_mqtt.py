@@ -32,11 +32,11 @@ def test_each_row_of_each_format_arrives_once(pipeline, tmp_path, monkeypatch):
     (tmp_path / ".unfinished.jsonl").write_text('{"n":0}')
     pq.write_table(pa.table({"n": [5], "d": [date(2020, 1, 2)], "p": [Decimal("1.10")]}), tmp_path / "c.parquet")
     source = FileSource(
-        path=tmp_path, topic=pipeline.name, types={"n": "int"}, key=["n"], stable_seconds=0, record_bytes_max=99
+        path=tmp_path, topic=pipeline.name, types={"n": "int"}, key=["n"], stable_for=0, record_bytes_max=99
     )
     with pytest.raises(PipelineError, match=r"`a\.csv`, row 2"):
         pipeline.run(source)
-    source.dead_letter = pipeline.dead
+    source.dead_letters = pipeline.dead
     assert pipeline.run(interrupted(source, 1, 3)).dead_letters == 4
     rows = [{"n": 1, "zip": "007"}, {"n": 2, "zip": "a\nb"}, {"n": 3}, {"n": 4}]
     assert pipeline.values() == [*rows, {"n": 5, "d": "2020-01-02", "p": "1.10"}]
@@ -95,13 +95,13 @@ def test_mqtt_messages_are_acknowledged_only_after_they_are_stored(pipeline):
         send("rooms/a", range(100), retain=True)
         send("other", [-1])
         with pytest.raises(PipelineError, match="record_bytes_max"):
-            pipeline.start(replace(source, record_bytes_max=1)).wait()
+            pipeline.start(replace(source, record_bytes_max=1)).run()
         server.stop()
         with pipeline.start(source) as runner:
-            until(lambda: runner.status[pipeline.name].state == "retrying")
+            until(lambda: runner.progress[pipeline.name].state == "retrying")
             server.start()
             send("rooms/b", [100])
-            until(lambda: runner.status[pipeline.name].records >= 101)
+            until(lambda: runner.progress[pipeline.name].records >= 101)
             runner.catch_up()
         pipeline.run(source)
         assert pipeline.values() == list(range(101))
@@ -177,7 +177,7 @@ def test_logs_that_start_alike_are_not_confused(pipeline, tmp_path, banner):
 
 def test_a_key_that_is_not_unicode_is_a_dead_letter(pipeline, tmp_path):
     (tmp_path / "a.jsonl").write_text('{"n":"\\ud83d"}\n{"n":1}\n')
-    source = FileSource(path=tmp_path, topic=pipeline.name, key=["n"], stable_seconds=0, dead_letter=pipeline.dead)
+    source = FileSource(path=tmp_path, topic=pipeline.name, key=["n"], stable_for=0, dead_letters=pipeline.dead)
     assert pipeline.run(source).dead_letters == 1
     assert pipeline.values() == [{"n": 1}]
 

@@ -23,13 +23,13 @@ PIPELINES = """
 cdc = {type="postgres-source", url="${PG}", tables=["accounts", "events"], partitions=2}
 poll = {type="sql-source", url="${PG}", table="events", increasing="id", topic="polled", interval=0.2}
 log = {type="log-source", path="${FOLDER}/app.log", topic="lines"}
-files = {type="file-source", path="${FOLDER}", pattern="*.jsonl", topic="rows", stable_seconds=0}
+files = {type="file-source", path="${FOLDER}", pattern="*.jsonl", topic="rows", stable_for=0}
 mqtt = {type="mqtt-source", url="${MQTT}", filters=["a"], topic="sensors"}
 accounts = {type="sql-sink", url="${PG}", topic="cdc.public.accounts", table="copy", mode="upsert"}
 events = {type="sql-sink", url="sqlite:///${FOLDER}/db", topic="cdc.public.events", table="events"}
 polled = {type="sql-sink", url="${PG}", topic="polled", table="polled"}
 """
-RUN = "import sys; from headwater import connect; connect.run(sys.argv[1], connect.load(sys.argv[2]))"
+RUN = "import sys; from headwater import connect; connect.Runner(connect.load(sys.argv[2]), sys.argv[1]).run()"
 
 
 def change_rows(pg, done, seed):
@@ -94,7 +94,7 @@ def test_both_ends_are_equal(tmp_path, monkeypatch, kind, faults):
         pg("create table polled (id int); insert into events select from generate_series(1, 6000)")
         for name, value in {"PG": pg.url, "FOLDER": tmp_path, "MQTT": f"mqtt://127.0.0.1:{mqtt.port}"}.items():
             monkeypatch.setenv(name, str(value))
-        connect.run(bootstrap, connect.load(file, "mqtt"), until_caught_up=True)
+        connect.Runner(connect.load(file, "mqtt"), bootstrap).catch_up()
         stack.callback(done.set)
         writers = [pool.submit(change_rows, pg, done, seed) for seed in (0, 1)]
         writers.append(pool.submit(write_numbers, tmp_path, mqtt, mqtt_is_up, done))
@@ -127,7 +127,7 @@ def test_both_ends_are_equal(tmp_path, monkeypatch, kind, faults):
         done.set()
         *_, numbers = [writer.result() for writer in writers]
         runner.kill()
-        connect.run(bootstrap, connect.load(file), until_caught_up=True)
+        connect.Runner(connect.load(file), bootstrap).catch_up()
 
         assert pg("select * from copy order by id") == pg("select * from accounts order by id")
         events = "select id from events order by id"

@@ -13,7 +13,7 @@ SIZES = [1] * 20 + [40_000] * 480
 
 @pytest.fixture(autouse=True)
 def small_batches(monkeypatch):
-    for module in ("_database", "_files", "_postgres", "_sql_source"):
+    for module in ("_sql.database", "_files", "_postgres.source", "_sql.source"):
         monkeypatch.setattr(f"headwater.connect.{module}.BATCH_BYTES_MAX", 500_000)
 
 
@@ -48,4 +48,4 @@ def test_snapshot(pg):
 
 def test_parquet(tmp_path):
     pq.write_table(pa.table({"note": ["x" * size for size in SIZES]}), tmp_path / "a.parquet")
-    assert_bounded(FileSource(path=tmp_path, topic="t", stable_seconds=0))
+    assert_bounded(FileSource(path=tmp_path, topic="t", stable_for=0))

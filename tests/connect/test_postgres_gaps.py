@@ -10,7 +10,9 @@ import debezium
 import headwater
 import pytest
 from cluster import until
-from headwater.connect import Context, PipelineError, PostgresSource, SqlSink, _postgres, _replication
+from headwater.connect import Context, PipelineError, PostgresSource, SqlSink
+from headwater.connect._postgres import replication as _replication
+from headwater.connect._postgres import source as _postgres
 from pipelines import Pipeline, interrupted
 from services import Postgres
 

@@ -8,7 +8,10 @@ import headwater
 import psycopg2
 import pytest
 from cluster import until
-from headwater.connect import PipelineError, PostgresSource, SqlSink, _postgres, _replication
+from headwater.connect import PipelineError, PostgresSource, SqlSink
+from headwater.connect._postgres import replication as _replication
+from headwater.connect._postgres import source as _postgres
+from headwater.connect._runner.topics import position_topic, put
 from pipelines import Pipeline, interrupted
 from server import QUICK_GROUPS
 from services import Postgres
@@ -206,17 +209,17 @@ def test_a_table_that_was_swapped_for_another_is_an_error(pipeline, pg, source):
 def test_a_database_that_went_back_in_time_is_an_error(pipeline, pg, source):
     pipeline.run(source)
     with headwater.Producer(pipeline.target) as producer:
-        producer.produce(f"_connect-positions-{pipeline.name}", f"[{2**50}, 0]", key="at")
+        put(producer, position_topic(pipeline.name), {"at": [2**50, 0]})
     with pytest.raises(PipelineError, match="restored"):
         pipeline.run(source)
 
 
 def test_a_first_start_behind_an_open_transaction_says_so_and_can_stop(pipeline, pg, source, monkeypatch):
-    monkeypatch.setattr("headwater.connect._sql.database._WARN_SECONDS", 0)
+    monkeypatch.setattr("headwater.connect._waits.SILENT_SECONDS_MAX", 0)
     with closing(psycopg2.connect(pg.url)) as forgotten:
         forgotten.cursor().execute("insert into t values (1)")
         with pipeline.start(source) as runner:
-            until(lambda: runner.status[pipeline.name].warnings)
+            until(lambda: "an open transaction of the PostgreSQL process" in str(runner.progress))
 
 
 def test_similar_names_do_not_share_a_slot(pipeline, pg, source):

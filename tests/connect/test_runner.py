@@ -11,7 +11,9 @@ import pytest
 import server
 from cluster import until
 from headwater import connect
-from headwater.connect import Batch, Message, PipelineError, _status, _worker
+from headwater.connect import Batch, Message, PipelineError
+from headwater.connect._runner import status as _status
+from headwater.connect._runner import worker as _worker
 
 
 @dataclass(kw_only=True)
@@ -37,11 +39,11 @@ def test_a_paused_runner_writes_nothing_after_a_takeover(pipeline, monkeypatch):
     monkeypatch.setattr(_worker, "REPORT_SECONDS", 1000)
     gate = threading.Semaphore(1)
     first = pipeline.start(Count(topic=pipeline.name, gate=gate))
-    until(lambda: first.status[pipeline.name].records)
+    until(lambda: first.progress[pipeline.name].records)
     pipeline.run(Count(topic=pipeline.name))
     gate.release(2)
     with pytest.raises(PipelineError, match="taken over"):
-        first.wait()
+        first.run()
     assert pipeline.values() == [0, 1, 2]
 
 
@@ -60,7 +62,7 @@ def test_a_sink_of_your_own_with_new_partitions_takeover_and_lag(pipeline, broke
     assert connect.status(broker)[pipeline.name].state == "lost"
     pipeline.run(sink)
     with pytest.raises(PipelineError, match="taken over"):
-        first.wait()
+        first.run()
     assert sink.values == [b"a", b"b"]
     pipeline.send((None, "c"))
     until(lambda: connect.status(broker)[pipeline.name].state == "stopped")
@@ -70,7 +72,7 @@ def test_a_sink_of_your_own_with_new_partitions_takeover_and_lag(pipeline, broke
 def test_a_secured_cluster():
     with headwater.Broker(secure=True, config=server.QUICK_GROUPS) as broker:
         sink, config = Collect(topic="t"), {"config_file": broker.client_config_file}
-        connect.run(broker.bootstrap_servers, {"a": Count(topic="t"), "b": sink}, until_caught_up=True, config=config)
+        connect.Runner({"a": Count(topic="t"), "b": sink}, broker.bootstrap_servers, config=config).catch_up()
     assert sink.values == [b"0", b"1", b"2"]
 
 
@@ -144,7 +146,7 @@ def test_a_failed_pipeline_that_has_left_the_file_can_be_cleared(tmp_path, monke
     with headwater.Broker(config=server.QUICK_GROUPS) as broker:
         monkeypatch.setenv("HEADWATER_BOOTSTRAP", broker.bootstrap_servers)
         with pytest.raises(PipelineError):
-            connect.run(broker, {"gone": connect.FileSource(path=file, topic="t")})
+            connect.Runner({"gone": connect.FileSource(path=file, topic="t")}, broker).run()
         assert server.headwater("connect", "reset", str(file), "gone", "typo", check=False).returncode == 2
         assert connect.status(broker)["gone"].state == "failed"
         assert b"only its status" in server.headwater("connect", "reset", str(file), "gone").stderr
@@ -153,7 +155,7 @@ def test_a_failed_pipeline_that_has_left_the_file_can_be_cleared(tmp_path, monke
 
 def test_check_warns_about_a_topic_that_nothing_writes(pipeline, tmp_path, caplog):
     sinks = {name: connect.SqlSink(url=f"sqlite:///{tmp_path}/db", table="t", topic=name) for name in ("fed", "typo")}
-    assert not any(connect.check(pipeline.target, {"source": Count(topic="fed"), **sinks}).values())
+    assert not any(connect.check({"source": Count(topic="fed"), **sinks}, pipeline.target).values())
     assert caplog.messages == ["typo: the topic `typo` does not exist, so the sink would wait for it"]
 
 
@@ -162,7 +164,7 @@ def test_the_settings_of_an_application_do_not_reach_the_pipeline(pipeline, brok
     (tmp_path / "client.properties").write_text(line)
     monkeypatch.setenv("HEADWATER_CLIENT_CONFIG_FILE", str(tmp_path / "client.properties"))
     for _ in range(2):
-        connect.run(broker.bootstrap_servers, {pipeline.name: Count(topic=pipeline.name)}, until_caught_up=True)
+        connect.Runner({pipeline.name: Count(topic=pipeline.name)}, broker.bootstrap_servers).catch_up()
     assert pipeline.values() == [0, 1, 2]
     assert not headwater.Admin(broker).list_group_offsets("app")
 
@@ -173,5 +175,5 @@ def test_a_source_that_calls_exit_has_failed(pipeline):
             sys.exit("no input")
 
     with pytest.raises(PipelineError, match="no input"), pipeline.start(Exits(topic=pipeline.name)) as runner:
-        runner.wait()
-    assert runner.status[pipeline.name].state == "failed"
+        runner.run()
+    assert runner.progress[pipeline.name].state == "failed"

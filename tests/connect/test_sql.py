@@ -8,7 +8,8 @@ import headwater
 import psycopg2
 import pytest
 from cluster import until
-from headwater.connect import Context, PipelineError, SqlSink, SqlSource, _sql_source
+from headwater.connect import Context, PipelineError, SqlSink, SqlSource
+from headwater.connect._sql import source as _sql_source
 from pipelines import Pipeline, SqliteFile, interrupted
 
 
@@ -34,13 +35,13 @@ def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):
 
 def test_a_transaction_that_commits_late_is_not_missed(pipeline, pg, monkeypatch):
     """confluentinc/kafka-connect-jdbc#27 and #172."""
-    monkeypatch.setattr("headwater.connect._sql.database._WARN_SECONDS", 0)
+    monkeypatch.setattr("headwater.connect._waits.SILENT_SECONDS_MAX", 0)
     pg("create table t (id int primary key, at timestamptz default now())")
     with closing(psycopg2.connect(pg.url)) as late:
         late.cursor().execute("select")
         pg("insert into t values (2)")
         with pipeline.start(SqlSource(url=pg.url, table="t", increasing="at", topic=pipeline.name)) as runner:
-            until(lambda: runner.status[pipeline.name].warnings)
+            until(lambda: "an open transaction of the PostgreSQL process" in str(runner.progress))
             late.cursor().execute("insert into t values (1)")
             late.commit()
             runner.catch_up()
@@ -69,7 +70,7 @@ def test_bad_records_stop_the_sink_or_become_dead_letters(pipeline, sql):
     with pytest.raises(PipelineError, match="partition 0, offset 1"):
         pipeline.run(sink)
     pipeline.send(*((None, value) for value in values[3:]))
-    sink.dead_letter = pipeline.dead
+    sink.dead_letters = pipeline.dead
     assert pipeline.run(sink).dead_letters == 6
     assert sql("select * from t") == [(1,), (2,), (3,)]
     offsets = [int(dict(record.headers)["headwater.offset"]) for record in pipeline.records(pipeline.dead)]
@@ -151,7 +152,7 @@ def test_hostile_records_neither_run_sql_nor_stop_the_sink(pipeline, sql, broker
     pipeline.send((None, {attack: attack}), (None, typed), (None, {"op": "\ud800", "source": 1, "after": 1}))
     with headwater.Producer(broker) as producer:
         producer.produce(pipeline.name, "bad", headers=[("large", random.Random(0).randbytes(100_000))])
-    sink = SqlSink(url=sql.url, topic=pipeline.name, table="t", dead_letter=pipeline.dead, record_bytes_max=1000)
+    sink = SqlSink(url=sql.url, topic=pipeline.name, table="t", dead_letters=pipeline.dead, record_bytes_max=1000)
     assert pipeline.run(sink).dead_letters == 2
     assert [row[0] for row in sql("select * from t")] == [attack, None]
 
@@ -163,7 +164,7 @@ def test_a_locked_table_is_reported_and_retried(pipeline, pg, monkeypatch):
     with closing(psycopg2.connect(pg.url)) as reader:
         reader.cursor().execute("select * from t")
         with pipeline.start(SqlSink(url=pg.url, topic=pipeline.name, table="t")) as runner:
-            until(lambda: "lock timeout" in str(runner.status))
+            until(lambda: "lock timeout" in str(runner.progress))
             reader.commit()
             runner.catch_up()
     assert pg("select * from t") == [(None, 1)]
@@ -174,8 +175,8 @@ def test_the_sink_asks_for_the_format_of_avro(pipeline, tmp_path):
     sink = SqlSink(url=f"sqlite:///{tmp_path}/db", topic=pipeline.name, table="t")
     with pytest.raises(PipelineError, match=r"offset 0: .*\nhint: set `value_format`") as raised:
         pipeline.run(sink)
-    assert "dead_letter" not in str(raised.value)
-    sink.dead_letter = pipeline.dead
+    assert "dead_letters" not in str(raised.value)
+    sink.dead_letters = pipeline.dead
     assert pipeline.run(sink).dead_letters == 1
 
 

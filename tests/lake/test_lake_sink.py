@@ -16,14 +16,14 @@ from lakes import FORMATS, Lake
 from pipelines import Pipeline
 from server import QUICK_GROUPS, Server
 
-RUN = "import sys; from headwater import connect; connect.run(sys.argv[1], connect.load(sys.argv[2]))"
+RUN = "import sys; from headwater import connect; connect.Runner(connect.load(sys.argv[2]), sys.argv[1]).run()"
 
 
 @pytest.mark.parametrize("schema", [None, "n long"])
 def test_bad_records_go_to_the_dead_letter_topic(directory: Lake, schema: str | None) -> None:
     pipeline = Pipeline(directory.target, directory.topic)
     options = {"value_format": "json", "value_schema": schema, "key_format": "json"}
-    sink = connect.LakeSink(topic=directory.topic, to=directory.to, dead_letter=pipeline.dead, options=options)
+    sink = connect.LakeSink(topic=directory.topic, to=directory.to, dead_letters=pipeline.dead, options=options)
     with headwater.Producer(directory.target) as producer:
         producer.send(directory.topic, "{", key='{"id": 1}', partition=1, headers=[("trace", b"7")]).result()
         directory.send(4)
@@ -84,7 +84,7 @@ def test_runner_and_broker_are_killed(tmp_path: Path) -> None:
                         await_the_middle_of_an_export()
                 finally:
                     runner.kill()
-        connect.run(server.bootstrap, connect.load(file), until_caught_up=True)
+        connect.Runner(connect.load(file), server.bootstrap).catch_up()
         for name in FORMATS:
             Lake(server.bootstrap, table.topic, str(tmp_path / name), name, table.sent).check_complete()
             assert {letter.value for letter in Pipeline(server.bootstrap, f"{name}-dead").records()} == bad

@@ -22,7 +22,7 @@ def test_pipelines_appear_with_their_errors_until_they_are_reset(tmp_path):
         console.click("Connect", "link")
         console.shows("No pipelines")
         with pytest.raises(connect.PipelineError):
-            connect.run(broker, lines | table, until_caught_up=True)
+            connect.Runner(lines | table, broker).catch_up()
         console.page.reload()
         expect(console.column(3)).to_have_text(["Stopped", "Failed"])
         expect(console.column(4)).to_have_text(["2", "0"])
@@ -31,6 +31,6 @@ def test_pipelines_appear_with_their_errors_until_they_are_reset(tmp_path):
         assert console.control("Table of pipelines", "group").evaluate("box => box.scrollWidth <= box.clientWidth")
         console.shows("partition 0, offset 0")
         console.check_accessibility()
-        connect.reset(broker, table)
+        connect.reset(table, broker)
         console.page.reload()
         expect(console.column(1)).to_have_text(["lines"])

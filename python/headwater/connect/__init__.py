@@ -5,7 +5,7 @@ A pipeline is a connector with a name, under which its position is stored:
     from headwater import connect
 
     orders = connect.SqlSource(url="sqlite:///shop.db", table="orders", increasing="id", topic="orders")
-    connect.run("localhost:9092", {"orders": orders})
+    connect.Runner({"orders": orders}, "localhost:9092").catch_up()
 """
 
 from headwater.connect._config import load
@@ -15,7 +15,7 @@ from headwater.connect._lake import LakeSink
 from headwater.connect._log_file import LogSource
 from headwater.connect._mqtt import MqttSource
 from headwater.connect._postgres.source import PostgresSource
-from headwater.connect._runner.runner import Runner, check, reset, run, start
+from headwater.connect._runner.runner import Runner, check, reset
 from headwater.connect._runner.status import Status, Statuses, status
 from headwater.connect._sql.sink import SqlSink
 from headwater.connect._sql.source import SqlSource
@@ -42,7 +42,5 @@ __all__ = [
     "check",
     "load",
     "reset",
-    "run",
-    "start",
     "status",
 ]

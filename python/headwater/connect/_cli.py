@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-import signal
 import sys
 from contextlib import closing
 from dataclasses import asdict
@@ -13,7 +12,7 @@ from typing import Any
 
 from headwater import connect
 from headwater.connect._config import read_tables
-from headwater.connect._runner.topics import STATUS, Cluster
+from headwater.connect._runner.topics import Cluster, status_topic
 
 
 def main(arguments: dict[str, Any]) -> int:
@@ -33,28 +32,27 @@ def main(arguments: dict[str, Any]) -> int:
         return 0
     pipelines = connect.load(arguments["file"], *arguments["names"])
     if action == "check":
-        problems = connect.check(target, pipelines, config=config)
+        problems = connect.check(pipelines, target, config=config)
         lines = (f"{name}: {problem or 'ok'}" for name, problem in problems.items())
         print(json.dumps(problems) if as_json else "\n".join(lines))
         return int(any(problems.values()))
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     logging.getLogger("headwater.connect").setLevel(logging.INFO)
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.default_int_handler)
-    _print(connect.run(target, pipelines, until_caught_up=arguments["until_caught_up"], config=config), as_json)
+    runner = connect.Runner(pipelines, target, config=config)
+    _print(runner.catch_up() if arguments["until_caught_up"] else runner.run(), as_json)
     return 0
 
 
 def _reset(target: str, config: dict[str, Any], file: str, names: list[str]) -> dict[str, list[str]]:
-    """A pipeline that has left the file only loses its status: a part of its position may be in the other system."""
+    """Resets pipelines. For one that is no longer in the file, only clears the status."""
     tables, statuses = read_tables(file), connect.status(target, config=config)
     ended = {name for name, each in statuses.items() if each.state in ("stopped", "failed", "lost")}
     removed = [name for name in names if name in ended and name not in tables]
     if others := [name for name in names if name not in removed]:
-        connect.reset(target, connect.load(file, *others), config=config)
+        connect.reset(connect.load(file, *others), target, config=config)
     for name in removed:
         with closing(Cluster(target, config)) as cluster:
-            cluster.write(STATUS, {name: None})
+            cluster.write(status_topic(name), {"status": None})
         print(
             f"warning: `{name}` is not in {file}, so only its status was cleared\n"
             "hint: to remove its position and any replication slot or MQTT session, put it back and reset it again",

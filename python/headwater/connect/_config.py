@@ -11,11 +11,12 @@ from pathlib import Path
 from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
+from headwater._durations import Duration, seconds
 from headwater._extras import require
 from headwater.connect._connector import Connector
 from headwater.connect._json import dumps
 from headwater.connect._secrets import Expanded
-from headwater.errors import ConfigError
+from headwater.errors import ConfigError, MisuseError
 
 _TYPES = {
     "postgres-source": "PostgresSource",
@@ -93,7 +94,7 @@ def _connector(settings: dict[str, Any]) -> Connector:
         raise ConfigError("`type` must name a subclass of `Source` or `Sink`")
     fields = {field.name: field for field in dataclasses.fields(found)}
     if unknown := [name for name in settings if name not in fields]:
-        raise ConfigError(f"unknown setting `{unknown[0]}`\nhint: the settings are {', '.join(sorted(fields))}")
+        raise ConfigError(f"unknown setting `{unknown[0]}`", hint=f"the settings are {', '.join(sorted(fields))}")
     for name, field in fields.items():
         if name not in settings and field.default is field.default_factory is dataclasses.MISSING:
             raise ConfigError(f"the setting `{name}` is missing")
@@ -110,7 +111,12 @@ def validate(connector: Connector) -> None:
         # The annotations of a user's class may name types that only a type checker imports.
         return
     for field in dataclasses.fields(connector):
-        if field.init and not _fits(getattr(connector, field.name, None), hints[field.name]):
+        if hints[field.name] == Duration:
+            try:
+                seconds(field.name, getattr(connector, field.name))
+            except MisuseError:
+                raise ConfigError(f'the setting `{field.name}` must be a duration such as "30s", or seconds') from None
+        elif field.init and not fits(getattr(connector, field.name, None), hints[field.name]):
             raise ConfigError(f"the setting `{field.name}` must be {_described(hints[field.name])}")
 
 
@@ -125,14 +131,14 @@ def _described(hint: Any) -> str:
     return _KINDS.get(origin, f"`{getattr(origin, '__name__', origin)}`")
 
 
-def _fits(value: Any, hint: Any) -> bool:
+def fits(value: Any, hint: Any) -> bool:
     origin, arguments = get_origin(hint) or hint, get_args(hint)
     if origin in (Union, UnionType):
-        return any(_fits(value, argument) for argument in arguments)
+        return any(fits(value, argument) for argument in arguments)
     if origin is Literal:
         return value in arguments
     if origin in (list, dict) and arguments and isinstance(value, origin):
-        return all(_fits(item, arguments[-1]) for item in (value.values() if origin is dict else value))
+        return all(fits(item, arguments[-1]) for item in (value.values() if origin is dict else value))
     if origin is float:
         return isinstance(value, int | float)
     return origin not in (str, int, bool, list, dict, os.PathLike, type(None)) or isinstance(value, origin)

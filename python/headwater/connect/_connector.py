@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import os
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
+from headwater._durations import Duration
 from headwater._headwater import Admin, Consumer, InferredSchema, Record, infer_schema
+from headwater._runtime.worker import is_temporary
 from headwater.errors import HeadwaterError, TransactionError
 
 if TYPE_CHECKING:
@@ -15,7 +19,7 @@ if TYPE_CHECKING:
 
 BATCH_RECORDS_MAX = 5000
 BATCH_BYTES_MAX = 8 << 20
-START_AGAIN = "hint: `headwater connect reset` makes the pipeline start from the beginning"
+START_AGAIN = "`headwater connect reset` makes the pipeline start from the beginning"
 
 
 class PipelineError(HeadwaterError):
@@ -50,7 +54,8 @@ class Batch(NamedTuple):
 
     Attributes:
         position: the entries of the position that change, with JSON values; None removes an entry.
-        caught_up: everything that existed at the previous such batch has been read. The runner then waits `interval`.
+        caught_up: the source has read everything that existed when it resumed after the previous such batch. The
+            runner then waits `interval`.
         lag: how much is left to read, in the `lag_unit` of the source; None if unknown.
         commit: False keeps the transaction open for the next batch.
     """
@@ -72,6 +77,8 @@ class Context(NamedTuple):
         consumer: creates a consumer of the cluster from further settings. The connector must close it.
         infer_schema: `headwater.infer_schema` for the cluster, without the argument `target`.
         admin: the runner's client of the cluster. The connector must not close it.
+        table_topic: takes the name of a topic and whether its records have keys, and creates it with settings that keep
+            every row of a table. Warns if an existing topic would lose rows. Returns whether the topic is compacted.
     """
 
     name: str
@@ -80,6 +87,7 @@ class Context(NamedTuple):
     consumer: Callable[..., Consumer] = Consumer
     infer_schema: Callable[..., InferredSchema] = infer_schema
     admin: Admin | None = None
+    table_topic: Callable[[str, bool], bool] = lambda _topic, has_key: has_key
 
 
 @dataclass(kw_only=True)
@@ -87,16 +95,32 @@ class Connector:
     """The settings of every connector. A runner works with a shallow copy of the object.
 
     Attributes:
-        dead_letter: the topic for bad records; None stops the pipeline at the first one.
-        retries: how often in a row to retry after an outage. None is forever, or 8 times with `until_caught_up`.
+        dead_letters: the topic for bad records; None stops the pipeline at the first one.
+        retries: how often in a row to retry after an outage. None is forever, or 8 times in `catch_up`.
         record_bytes_max: the largest key plus value that the pipeline writes to a topic. Larger records are bad.
+        replaces: lets the pipeline continue after its database, table, directory or topic has moved. The error that
+            rejects the changed pipeline tells the value.
     """
 
-    dead_letter: str | None = None
+    dead_letters: str | None = None
     retries: int | None = None
     record_bytes_max: int = 1_000_000
+    replaces: str | None = None
 
     lag_unit: ClassVar[str] = "records"
+
+    def identity(self) -> dict[str, Any]:
+        """Returns the settings that the position belongs to. A pipeline with this name and other values is rejected.
+
+        By default, these are `topic`, `table`, `path`, and `url` without its login and query, where they exist.
+        """
+        found = {name: value for name in ("url", "path", "table", "topic") if (value := getattr(self, name, None))}
+        if "url" in found:
+            found["url"] = re.sub(r"(?<=://)[^/]*@|\?.*", "", str(found["url"]))
+        if "path" in found and "://" not in str(found["path"]):
+            # Links are not resolved, because the link to a log file may change with each rotation.
+            found["path"] = os.path.abspath(str(found["path"]))  # noqa: PTH100
+        return found
 
     def check(self, name: str) -> None:
         """Raises an exception if the pipeline `name` cannot work. Changes nothing."""
@@ -104,13 +128,13 @@ class Connector:
     def reset(self, name: str) -> None:
         """Removes the position that the pipeline `name` keeps in the other system."""
 
-    def is_transient(self, error: Exception) -> bool:
+    def is_temporary(self, error: Exception) -> bool:
         """Returns whether to retry after an error. By default, these are `OSError` and outages of the cluster."""
         if isinstance(error, OSError | TransactionError):
             return True
         # The coordinator also fences a producer whose transaction has timed out.
         fenced = ("PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH", "INVALID_TXN_STATE", "INVALID_PRODUCER_ID_MAPPING")
-        return isinstance(error, HeadwaterError) and (error.retriable or error.code in fenced)
+        return is_temporary(error) or (isinstance(error, HeadwaterError) and error.code in fenced)
 
 
 @dataclass(kw_only=True)
@@ -118,18 +142,20 @@ class Source(Connector, ABC):
     """Reads another system. Subclasses implement `read`.
 
     Attributes:
-        interval: seconds to wait after the source has caught up.
+        interval: how long to wait after the source has caught up, such as "30s". A number is seconds.
         partitions: the partitions of topics that the pipeline creates; None is the default of the cluster.
+        topic_config: settings of these topics, such as `{"retention.ms": -1}`. Existing topics are not changed.
     """
 
-    interval: float = 1.0
+    interval: Duration = "1s"
     partitions: int | None = None
+    topic_config: dict[str, str | float] = field(default_factory=dict)
 
-    transaction_seconds_max: ClassVar[int] = 60
+    transaction_timeout: ClassVar[Duration] = "1m"
 
     @abstractmethod
     def read(self, context: Context) -> Generator[Batch, None, None]:
-        """Yields the batches after `context.position`. It is called again after a transient error.
+        """Yields the batches after `context.position`. It is called again after a temporary error.
 
         The code after a `yield` runs once the batch is committed. Yield an empty batch instead of blocking for long,
         so that the pipeline can stop. Returning ends the pipeline.

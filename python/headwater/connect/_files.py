@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import io
 import os
-import time
 import zlib
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
@@ -13,6 +12,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO, Literal
 
+from headwater._durations import Duration, seconds
 from headwater._extras import require
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
@@ -24,10 +24,11 @@ from headwater.connect._connector import (
     Source,
 )
 from headwater.connect._json import dumps, loads, to_bytes
+from headwater.connect._waits import sleep, waiting
 from headwater.errors import ConfigError
 
 _FORMATS = {".csv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}
-# Few, because the metadata hides skew, and counts a large value only once however many rows repeat it.
+# Read few rows at a time, because rows can be far larger than the file's metadata suggests.
 _PARQUET_ROWS_MAX = 64
 _PARQUET_BUFFER_BYTES = 64 << 10
 _TYPES: dict[str, Callable[[str], object]] = {"int": int, "float": float, "json": loads}
@@ -48,7 +49,7 @@ class FileSource(Source):
         key: the columns of the record key, which is a JSON object.
         delimiter: separates the fields of CSV files, which must be UTF-8 and have a header line.
         types: types of CSV columns, in which an empty field is null. Other columns stay text.
-        stable_seconds: seconds for which a file must be unchanged before it is read.
+        stable_for: how long a file must be unchanged before it is read.
     """
 
     path: str | os.PathLike[str]
@@ -58,14 +59,17 @@ class FileSource(Source):
     key: list[str] = field(default_factory=list)
     delimiter: str = ","
     types: dict[str, Literal["int", "float", "json"]] = field(default_factory=dict)
-    stable_seconds: float = 1.0
+    stable_for: Duration = "1s"
 
     lag_unit = "files"
+
+    def identity(self) -> dict[str, Any]:
+        return super().identity() | {"pattern": self.pattern}
 
     def check(self, name: str) -> None:
         path = Path(self.path)
         if path.is_file() or (set(str(path)) & set("*?") and not path.exists()):
-            raise ConfigError('`path` must be a directory\nhint: select its files with `pattern`, such as "*.csv"')
+            raise ConfigError("`path` must be a directory", hint='select its files with `pattern`, such as "*.csv"')
         # `glob` treats a missing or unreadable directory as empty.
         os.scandir(self.path).close()
 
@@ -78,10 +82,10 @@ class FileSource(Source):
                 yield Batch(position=dict.fromkeys(removed))
                 known = {name: entry for name, entry in known.items() if name in versions}
             changed = [name for name in sorted(versions) if known.get(name, {}).get("done") != versions[name]]
-            stable_at = time.monotonic() + self.stable_seconds
-            while changed and time.monotonic() < stable_at:
-                time.sleep(min(self.stable_seconds, 0.1))
+            if changed:
                 yield Batch(lag=len(changed))
+                with waiting("new files to stay unchanged for `stable_for`"):
+                    sleep(seconds("stable_for", self.stable_for))
             for index, name in enumerate(changed):
                 with Path(self.path, name).open("rb") as file:
                     if _version(os.fstat(file.fileno())) == versions[name]:
@@ -130,7 +134,7 @@ class FileSource(Source):
             yield from readers[self.format or _FORMATS[Path(name).suffix.lower()]](file)
         except (ValueError, csv.Error) as error:
             # Not a dead letter, because the rows after it would be lost.
-            raise PipelineError(f"cannot read `{name}`: {error}\nhint: repair or remove the file") from None
+            raise PipelineError(f"cannot read `{name}`: {error}", hint="repair or remove the file") from None
 
     def _message(self, row: Any, value: str | bytes) -> Message:
         if missing := [name for name in self.key if not isinstance(row, dict) or name not in row]:

@@ -6,12 +6,14 @@ import inspect
 import os
 from contextlib import closing
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from headwater._durations import Duration, seconds
 from headwater._headwater import scan
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._runner.transfer import Output, await_topic, dead_letter
-from headwater.connect._runner.worker import Worker
+from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -22,23 +24,27 @@ if TYPE_CHECKING:
 class LakeSink(Connector):
     """Appends a topic to a Parquet, Iceberg or Delta table, exactly once. The table stores the offsets.
 
-    With `dead_letter`, records that cannot be decoded go to that topic, at least once, and not into the table.
+    With `dead_letters`, records that cannot be decoded go to that topic, at least once, and not into the table.
 
     Attributes:
         topic: the topic to read. The sink waits until it exists.
         to: the directory, URL or name of the table.
-        interval: seconds between commits once the sink has caught up.
+        interval: the time between commits once the sink has caught up.
         options: more arguments of `headwater.lake.Exporter`, such as `format`, `partition_by` and `value_format`.
     """
 
     topic: str
     to: str | os.PathLike[str]
-    interval: float = 60.0
+    interval: Duration = "1m"
     options: dict[str, Any] = field(default_factory=dict, repr=False)
 
     def __post_init__(self) -> None:
-        if self.dead_letter is not None and "bad_rows" in self.options:
-            raise ConfigError("`dead_letter` and the option `bad_rows` both handle bad records\nhint: remove one")
+        if self.dead_letters is not None and "bad_rows" in self.options:
+            raise ConfigError("`dead_letters` and the option `bad_rows` both handle bad records\nhint: remove one")
+
+    def identity(self) -> dict[str, Any]:
+        to = os.fspath(self.to).rstrip("/")
+        return {"topic": self.topic, "to": to if "://" in to or "catalog" in self.options else Path(to).resolve()}
 
     def check(self, name: str) -> None:
         _check_options(self.options)
@@ -65,9 +71,9 @@ def _check_options(options: dict[str, Any]) -> None:
         raise ConfigError(f"unknown option `{min(unknown)}`\nhint: the options are {', '.join(sorted(known))}")
 
 
-def run_lake(sink: LakeSink, worker: Worker) -> None:
+def run_lake(sink: LakeSink, worker: PipelineWorker) -> None:
     _check_options(sink.options)
-    if sink.dead_letter is None:
+    if sink.dead_letters is None:
         _export(sink, worker)
         return
 
@@ -80,7 +86,7 @@ def run_lake(sink: LakeSink, worker: Worker) -> None:
         _export(sink, worker, on_bad_records=send)
 
 
-def _export(sink: LakeSink, worker: Worker, **options: Any) -> None:
+def _export(sink: LakeSink, worker: PipelineWorker, **options: Any) -> None:
     from headwater import lake
 
     counted = 0
@@ -98,4 +104,4 @@ def _export(sink: LakeSink, worker: Worker, **options: Any) -> None:
         worker.on_stop = exporter.stop
         if not worker.stopping.is_set():
             report(exporter.run())
-            worker.end_round(sink.interval)
+            worker.end_round(seconds("interval", sink.interval))

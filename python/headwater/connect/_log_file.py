@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from headwater._durations import Duration
 from headwater.connect._connector import Batch, Context, Message, Source
 
 _HEAD_BYTES = 4096
@@ -77,7 +78,7 @@ class LogSource(Source):
     path: str | os.PathLike[str]
     topic: str
     rotated: str | None = None
-    interval: float = 0.2
+    interval: Duration = "200ms"
 
     lag_unit = "bytes"
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import urlsplit
 
+from headwater._durations import Duration
 from headwater._extras import require
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
@@ -56,7 +57,10 @@ class MqttSource(Source):
     password: str | None = field(default=None, repr=False)
     ca_file: str | None = None
     client_id: str | None = None
-    interval: float = 0.0
+    interval: Duration = 0
+
+    def identity(self) -> dict[str, Any]:
+        return super().identity() | {"client_id": self.client_id}
 
     def check(self, name: str) -> None:
         # An anonymous session, which leaves that of a running pipeline alone.
@@ -117,13 +121,13 @@ class _Session:
             )
         except ssl.SSLCertVerificationError as error:
             raise ConfigError(
-                f"the certificate of the MQTT broker is not trusted: {error.verify_message}\n"
-                "hint: set `ca_file` to its authority, and use a host name that the certificate has"
+                f"the certificate of the MQTT broker is not trusted: {error.verify_message}",
+                hint="set `ca_file` to its authority, and use a host name that the certificate has",
             ) from None
         self.client.socket().setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         flags, reason = self._reply()
         if reason.value in _LOGIN_REJECTED:
-            raise ConfigError(f"the MQTT broker rejected the login: {reason}\nhint: check `username` and `password`")
+            raise ConfigError(f"the MQTT broker rejected the login: {reason}", hint="check `username` and `password`")
         if reason.is_failure:
             raise ConnectionError(f"the MQTT broker rejected the connection: {reason}")
         self.is_resumed: bool = flags.session_present

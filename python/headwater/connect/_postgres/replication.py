@@ -26,7 +26,7 @@ _POLL_SECONDS = 0.2
 _LINGER_SECONDS = 0.005
 _IDLE_COMMIT_SECONDS = 1.0
 _NEVER_SECONDS = 10**9
-_RESTORED = f"the database has other transactions than those that were sent, as if it was restored\n{START_AGAIN}"
+_RESTORED = "the database has other transactions than those that were sent, as if it was restored"
 
 
 class Stream:
@@ -88,7 +88,7 @@ class Stream:
 
     def _advance(self, lsn: int) -> None:
         if self._awaits_last and lsn > self._last[0]:
-            raise PipelineError(_RESTORED)
+            raise PipelineError(_RESTORED, hint=START_AGAIN)
         self._received_lsn = max(self._received_lsn, lsn)
         if lsn > self._lsn:
             self._lsn, self._count = lsn, 0
@@ -131,7 +131,7 @@ class Stream:
 
     def _begin(self, commit_lsn: int, micros: int, number: int) -> None:
         if [commit_lsn, micros] != self._last and (self._awaits_last or commit_lsn < self._lsn):
-            raise PipelineError(_RESTORED)
+            raise PipelineError(_RESTORED, hint=START_AGAIN)
         self._last, self._awaits_last = [commit_lsn, micros], False
         self._advance(commit_lsn)
         self._to_skip = self._count if commit_lsn == self._lsn else sys.maxsize

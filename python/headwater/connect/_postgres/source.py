@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from itertools import chain, pairwise
 from typing import Any, Literal
 
+from headwater._durations import Duration
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
     BATCH_RECORDS_MAX,
@@ -35,11 +36,11 @@ from headwater.connect._postgres.layout import breaking_changes, other_changes, 
 from headwater.connect._postgres.pgoutput import Column, Relation, Values
 from headwater.connect._postgres.replication import Stream
 from headwater.connect._sql.database import MARK, DatabaseConnector, Postgres, await_transactions, quote_table
+from headwater.connect._waits import wait_while
 from headwater.errors import ConfigError
 
 SNAPSHOT_COMMIT_SECONDS = 600
 _VERIFY_SECONDS = 10
-_RELEASE_SECONDS_MAX = 10
 _WRITERS = "select pid, transactionid::text from pg_locks where locktype = 'transactionid' and granted and pid > 0"
 _OUR_SLOT = f"from pg_replication_slots where slot_name = {MARK} and database = current_database()"
 
@@ -57,7 +58,7 @@ class PostgresSource(DatabaseConnector, Source):
         tables: names as `schema.table`, or `table` in `public`. Each needs a primary key or a replica identity.
         topic_prefix: topics are named `prefix.schema.table`; None is the name of the pipeline.
         schemas: include the schema in each record. Readers need it to decode decimals and times.
-        snapshot: False sends only the changes after the first start.
+        start: "earliest" begins with a snapshot. "latest" sends only the changes after the first start.
         publication: an existing publication. None creates one, for which the user must own the tables.
         on_data_loss: "warn" continues if something else has advanced or recreated the replication slot.
         on_schema_change: "warn" continues after a change that has no events: a renamed or rewritten column, a new key,
@@ -68,16 +69,16 @@ class PostgresSource(DatabaseConnector, Source):
     tables: list[str]
     topic_prefix: str | None = None
     schemas: bool = True
-    snapshot: bool = True
+    start: Literal["earliest", "latest"] = "earliest"
     publication: str | None = None
     on_data_loss: Literal["fail", "warn"] = "fail"
     on_schema_change: Literal["fail", "warn"] = "fail"
     truncates: bool = True
-    interval: float = 0.0
+    interval: Duration = 0
 
     lag_unit = "bytes"
     # The default of `transaction.max.timeout.ms`.
-    transaction_seconds_max = 900
+    transaction_timeout = "15m"
 
     @property
     def _tables(self) -> list[str]:
@@ -88,6 +89,9 @@ class PostgresSource(DatabaseConnector, Source):
 
     def _open(self, *, replication: bool = False) -> closing[Postgres]:
         return closing(Postgres(self.url, self.password, replication=replication))
+
+    def identity(self) -> dict[str, Any]:
+        return super().identity() | {"tables": self._tables, "topic_prefix": self.topic_prefix}
 
     def check(self, name: str) -> None:
         with self._open() as database, self._open(replication=True):
@@ -103,7 +107,9 @@ class PostgresSource(DatabaseConnector, Source):
 
     def _publish(self, database: Postgres, slot: str) -> None:
         if database.value("show wal_level") != "logical":
-            raise ConfigError("`wal_level` is not `logical`\nhint: `ALTER SYSTEM SET wal_level = logical`, and restart")
+            raise ConfigError(
+                "`wal_level` is not `logical`", hint="`ALTER SYSTEM SET wal_level = logical`, and restart"
+            )
         if not self.tables or len({topic_name("", table) for table in self._tables}) < len(self._tables):
             raise ConfigError("`tables` must name at least one table, and no two that get the same topic")
         for table in self._tables:
@@ -122,10 +128,10 @@ class PostgresSource(DatabaseConnector, Source):
         publication = self.publication or slot
         sql = f"select schemaname || '.' || tablename from pg_publication_tables where pubname = {MARK}"
         if missing := set(self._tables) - {table for (table,) in database.execute(sql, publication)}:
-            raise PipelineError(f"`{min(missing)}` is not in the publication `{publication}`\n{START_AGAIN}")
+            raise PipelineError(f"`{min(missing)}` is not in the publication `{publication}`", hint=START_AGAIN)
         for table, oid in self._oids.items():
             if _oid(database, table) != oid:
-                raise PipelineError(f"`{table}` was replaced by another table with that name\n{START_AGAIN}")
+                raise PipelineError(f"`{table}` was replaced by another table with that name", hint=START_AGAIN)
 
     def read(self, context: Context) -> Generator[Batch, None, None]:
         slot, phase, at = _slot(context.name), context.position.get("phase"), context.position.get("at", [])
@@ -134,14 +140,14 @@ class PostgresSource(DatabaseConnector, Source):
         with self._open() as database, self._open(replication=True) as replication:
             if phase is None and database.value(f"select 1 from pg_replication_slots where slot_name = {MARK}", slot):
                 raise PipelineError(
-                    f"the replication slot `{slot}` exists, but this cluster has no position for it\n"
-                    "hint: rename the pipeline, or drop the slot with `headwater connect reset` if nothing uses it"
+                    f"the replication slot `{slot}` exists, but this cluster has no position for it",
+                    hint="rename the pipeline, or drop the slot with `headwater connect reset` if nothing uses it",
                 )
             if phase in (None, "snapshot"):
                 self._publish(database, slot)
                 yield Batch(position={"phase": "snapshot", "tables": self._oids})
                 # The server also waits for these before it creates a slot, but then the pipeline cannot stop.
-                yield from await_transactions(lambda: set(database.execute(_WRITERS)), context)
+                await_transactions(lambda: set(database.execute(_WRITERS)))
                 replication.execute("set idle_in_transaction_session_timeout = 0")
                 _drop_slot(database, slot)
                 _, lsn, exported, _ = replication.execute(f"CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput").fetchone()
@@ -195,7 +201,7 @@ class PostgresSource(DatabaseConnector, Source):
             if changes := ", and ".join(breaking_changes(database, oid, old or new, new, compared)):
                 problem = f"in `{table}`, {changes}; this has no events, so copies of the table may be wrong"
                 if self.on_schema_change == "fail":
-                    raise PipelineError(f'{problem}\n{START_AGAIN}, and `on_schema_change = "warn"` continues')
+                    raise PipelineError(problem, hint=f'{START_AGAIN}, and `on_schema_change="warn"` continues')
                 context.warn(problem)
             for change in other_changes(database, oid, old or new, new):
                 context.warn(f"in `{table}`, {change}")
@@ -206,17 +212,19 @@ class PostgresSource(DatabaseConnector, Source):
         self._oids = context.position["tables"]
         if sorted(self._oids) != self._tables:
             earlier = ", ".join(self._oids)
-            raise PipelineError(f"`tables` was {earlier} at first; use a second pipeline for others\n{START_AGAIN}")
+            raise PipelineError(f"`tables` was {earlier} at first; use a second pipeline for others", hint=START_AGAIN)
         _release_slot(database, slot)
         confirmed = database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT} and wal_status <> 'lost'", slot)
         if confirmed is None:
-            raise PipelineError(f"the replication slot `{slot}` is gone or invalid, so changes are lost\n{START_AGAIN}")
+            raise PipelineError(
+                f"the replication slot `{slot}` is gone or invalid, so changes are lost", hint=START_AGAIN
+            )
         if database.value("select pg_current_wal_insert_lsn() - '0/0'") < context.position["at"][0]:
-            raise PipelineError(f"the database is behind the stored position, as if it was restored\n{START_AGAIN}")
+            raise PipelineError("the database is behind the stored position, as if it was restored", hint=START_AGAIN)
         if confirmed > context.position["at"][0]:
             problem = f"the replication slot `{slot}` is ahead of the stored position, so changes may be lost"
             if self.on_data_loss == "fail":
-                raise PipelineError(f'{problem}\n{START_AGAIN}, and `on_data_loss = "warn"` continues')
+                raise PipelineError(problem, hint=f'{START_AGAIN}, and `on_data_loss="warn"` continues')
             context.warn(problem)
 
     def _events(self, database: Postgres, context: Context, relation: Relation) -> Events | None:
@@ -248,7 +256,7 @@ class PostgresSource(DatabaseConnector, Source):
         number = database.value("select txid_snapshot_xmax(txid_current_snapshot()) % 4294967296")
         transaction = transaction_at(time.time_ns() // 1000, number, at[0] - 1)
         first = context.position.get("row", {}).get("table", "")
-        tables = [table for table in self._tables if self.snapshot and table >= first]
+        tables = [table for table in self._tables if self.start == "earliest" and table >= first]
         rows = (row for table in tables for row in self._rows(database, context, table))
         messages, size, began = [], 0, time.monotonic()
         for row, following in pairwise(chain(rows, [None])):
@@ -309,8 +317,8 @@ def _check_identity(database: Postgres, table: str, identity: str) -> None:
     index = "indisprimary and indimmediate" if identity == "d" else "indisreplident"
     if identity != "f" and not database.index_columns(table, index):
         raise ConfigError(
-            f"`{table}` has no replica identity, so PostgreSQL would reject its updates once it is published\n"
-            f"hint: add a primary key, or run `ALTER TABLE {quote_table(table)} REPLICA IDENTITY FULL`"
+            f"`{table}` has no replica identity, so PostgreSQL would reject its updates once it is published",
+            hint=f"add a primary key, or run `ALTER TABLE {quote_table(table)} REPLICA IDENTITY FULL`",
         )
 
 
@@ -323,11 +331,8 @@ def _slot(pipeline: str) -> str:
 
 def _release_slot(database: Postgres, slot: str) -> None:
     """Disconnects an earlier runner, which may be paused or unreachable."""
-    deadline = time.monotonic() + _RELEASE_SECONDS_MAX
-    while database.value(f"select pg_terminate_backend(active_pid) {_OUR_SLOT} and active", slot):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"the replication slot `{slot}` is still in use")
-        time.sleep(0.05)
+    sql = f"select pg_terminate_backend(active_pid) {_OUR_SLOT} and active"
+    wait_while(lambda: database.value(sql, slot), f"another connection to release the replication slot `{slot}`")
 
 
 def _drop_slot(database: Postgres, slot: str) -> None:

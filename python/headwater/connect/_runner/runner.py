@@ -1,34 +1,34 @@
-"""Starts, checks and resets pipelines."""
+"""Runs, checks and resets pipelines."""
 
 from __future__ import annotations
 
 import copy
 import re
-import time
-from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 from typing import Any
 
 from headwater._runtime.clients import Target
+from headwater._runtime.runnable import Runnable
 from headwater.connect._config import validate
 from headwater.connect._connector import Connector, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake
 from headwater.connect._postgres.source import PostgresSource
+from headwater.connect._runner.identity import IDENTITY, Identity
 from headwater.connect._runner.status import Statuses
-from headwater.connect._runner.topics import OWNERS, STATUS, Cluster, positions_topic, put
+from headwater.connect._runner.topics import Cluster, position_topic, put, status_topic
 from headwater.connect._runner.transfer import run_sink, run_source, transactional_id
-from headwater.connect._runner.worker import Worker, log
+from headwater.connect._runner.worker import PipelineWorker
 from headwater.connect._secrets import Redactor
-from headwater.errors import ConfigError, TimedOutError
+from headwater.connect._waits import log, watched
+from headwater.errors import ConfigError
 
 # Also part of the name of a replication slot, which has at most 63 bytes.
 _NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,49}")
-_RETRIES_UNTIL_CAUGHT_UP = 8
-_WAIT_SECONDS = 0.02
 
 
-def _attempt(connector: Connector) -> Callable[[Worker], None]:
+def _transfer(connector: Connector) -> Callable[[PipelineWorker], None]:
     if isinstance(connector, Source):
         return partial(run_source, connector)
     if isinstance(connector, Sink):
@@ -39,139 +39,81 @@ def _attempt(connector: Connector) -> Callable[[Worker], None]:
 
 def _validated(pipelines: Mapping[str, Connector]) -> dict[str, Connector]:
     if not isinstance(pipelines, Mapping) or not pipelines:
-        raise ConfigError("expected at least one pipeline, as a name with its connector")
+        raise ConfigError("the first argument must map the name of at least one pipeline to its connector")
     for name, connector in pipelines.items():
         if not _NAME.fullmatch(name):
-            raise ConfigError(f"invalid pipeline name `{name}`: use up to 50 lowercase letters, digits, `-` and `_`")
+            raise ConfigError(
+                f"invalid pipeline name `{name}`", hint="use up to 50 lowercase letters, digits, `-` and `_`"
+            )
         if not isinstance(connector, Source | Sink | LakeSink):
             raise ConfigError(f"pipeline `{name}` must be a `Source` or a `Sink`")
         validate(connector)
-        if connector.dead_letter == getattr(connector, "topic", ""):
-            raise ConfigError(f"pipeline `{name}`: `dead_letter` must differ from `topic`")
+        if connector.dead_letters == getattr(connector, "topic", ""):
+            raise ConfigError(f"pipeline `{name}`: `dead_letters` must differ from `topic`")
     return {name: copy.copy(connector) for name, connector in pipelines.items()}
 
 
-class Runner:
-    """Pipelines that run in background threads; see `start`. The end of a `with` block stops them."""
+class Runner(Runnable[PipelineWorker, Statuses]):
+    """Runs pipelines, each in its own thread, and takes them over from any other runner.
 
-    def __init__(self, cluster: Cluster, pipelines: Mapping[str, Connector]) -> None:
-        self._cluster = cluster
-        self._workers = [Worker(cluster, name, each, _attempt(each)) for name, each in pipelines.items()]
-        for worker in self._workers:
-            worker.thread.start()
-
-    @property
-    def status(self) -> Statuses:
-        """The current status of these pipelines. The lag of sinks is updated once a second."""
-        return Statuses({worker.name: copy.copy(worker.status) for worker in self._workers})
-
-    def catch_up(self, timeout: float | None = None) -> Statuses:
-        """Waits until the sources, and then the sinks, have moved all data that exists now.
-
-        Raises:
-            PipelineError: a pipeline has failed or was taken over.
-            TimedOutError: they have not caught up after `timeout` seconds. They continue.
-        """
-        started = time.monotonic()
-        for sources in (True, False):
-            workers = [worker for worker in self._workers if isinstance(worker.connector, Source) == sources]
-            for worker, wanted in [(worker, worker.request_round()) for worker in workers]:
-                while worker.rounds < wanted and worker.thread.is_alive():
-                    if timeout is not None and time.monotonic() - started > timeout:
-                        raise TimedOutError(f"`{worker.name}` has not caught up after {timeout} s\n{self.status}")
-                    time.sleep(_WAIT_SECONDS)
-        self._raise_failures()
-        return self.status
-
-    def wait(self) -> None:
-        """Waits until all pipelines have ended. One that fails does not stop the others.
-
-        Raises:
-            PipelineError: a pipeline has failed or was taken over.
-        """
-        self._join()
-        self._raise_failures()
-
-    def stop(self) -> None:
-        """Stops the pipelines after their current batch, and waits for that."""
-        for worker in self._workers:
-            worker.stop()
-        self._join()
-        self._cluster.close()
-
-    def _join(self) -> None:
-        # Ctrl-C during `Thread.join` can mark a running thread as ended.
-        while any(worker.thread.is_alive() for worker in self._workers):
-            time.sleep(_WAIT_SECONDS)
-
-    def _raise_failures(self) -> None:
-        if failed := [each for each in self.status.values() if each.state in ("failed", "fenced")]:
-            raise PipelineError("\n".join(f"pipeline `{each.name}`: {each.error}" for each in failed))
-
-    def _repr_html_(self) -> str:
-        return self.status._repr_html_()
-
-    def __enter__(self) -> Runner:
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self.stop()
-        if kind is None:
-            self._raise_failures()
-
-
-def start(target: Target, pipelines: Mapping[str, Connector], *, config: Mapping[str, Any] | None = None) -> Runner:
-    """Starts pipelines in the background, and takes them over from any other runner.
+    `catch_up` waits for the sources first, and then for the sinks. A pipeline that fails or is taken over does not stop
+    the others. `catch_up`, `run` and `stop` raise a `PipelineError` for it when they end.
 
     Args:
-        target: a `Broker`, or the address of any Kafka-compatible cluster.
         pipelines: connectors by name. A pipeline continues at the position that is stored under its name.
+        target: a `Broker`, or the address of any Kafka-compatible cluster.
         config: connection settings, such as those for TLS and SASL, or `config_file`. Also settings that only
             affect speed, such as `compression_type`. Only the connection settings of a file are used.
 
     Raises:
         ConfigError: a name or a setting is invalid.
     """
-    pipelines = _validated(pipelines)
-    return Runner(Cluster(target, config), pipelines)
+
+    def __init__(
+        self, pipelines: Mapping[str, Connector], target: Target, *, config: Mapping[str, Any] | None = None
+    ) -> None:
+        super().__init__("pipelines")
+        self._pipelines, self._target, self._config = _validated(pipelines), target, config
+
+    def _create_workers(self) -> list[PipelineWorker]:
+        workers = [
+            PipelineWorker(Cluster(self._target, self._config), name, connector, _transfer(connector))
+            for name, connector in _validated(self._pipelines).items()
+        ]
+        return sorted(workers, key=lambda worker: not isinstance(worker.connector, Source))
+
+    @property
+    def progress(self) -> Statuses:
+        """The status of each pipeline in the current or last run. The lag of sinks is updated once a second."""
+        return Statuses({worker.name: worker.current_status() for worker in self._workers})
+
+    def _failure(self, failed: Sequence[PipelineWorker]) -> PipelineError:
+        # The original errors may contain secrets, so only their redacted text is passed on.
+        return PipelineError("\n".join(f"pipeline `{worker.name}`: {worker.status.error}" for worker in failed))
+
+    def _repr_html_(self) -> str:
+        return self.progress._repr_html_()
 
 
-def run(
-    target: Target,
-    pipelines: Mapping[str, Connector],
-    *,
-    until_caught_up: bool = False,
-    config: Mapping[str, Any] | None = None,
-) -> Statuses:
-    """Runs pipelines until Ctrl-C, or until they have moved the data that exists now. Arguments as in `start`.
+def _problem(
+    action: Callable[[Cluster, str, Connector], None], cluster: Cluster, name: str, connector: Connector
+) -> str | None:
+    """Calls `action` unless the name belongs to another pipeline. Returns the text of any error, without secrets."""
 
-    Raises:
-        PipelineError: a pipeline has failed or was taken over. The others run to their end first.
-        KeyboardInterrupt: Ctrl-C came before the pipelines had caught up, with `until_caught_up`.
-    """
-    pipelines = _validated(pipelines)
-    for connector in pipelines.values():
-        if until_caught_up and connector.retries is None:
-            connector.retries = _RETRIES_UNTIL_CAUGHT_UP
-    with Runner(Cluster(target, config), pipelines) as runner:
-        if until_caught_up:
-            runner.catch_up()
-        else:
-            with suppress(KeyboardInterrupt):
-                runner.wait()
-    return runner.status
+    def run() -> None:
+        if cluster.has(status_topic(name)):
+            Identity(name, connector).check_status(cluster.read(status_topic(name), log.warning))
+        action(cluster, name, connector)
 
-
-def _problem(connector: Connector, action: Callable[[str], None], name: str) -> str | None:
     try:
-        action(name)
+        watched(name, run)
     except Exception as error:
         return Redactor(vars(connector)).error(error)
     return None
 
 
 def check(
-    target: Target, pipelines: Mapping[str, Connector], *, config: Mapping[str, Any] | None = None
+    pipelines: Mapping[str, Connector], target: Target, *, config: Mapping[str, Any] | None = None
 ) -> dict[str, str | None]:
     """Tests settings and connections without moving data. Returns the problem of each pipeline, or None.
 
@@ -182,9 +124,10 @@ def check(
     """
     pipelines = _validated(pipelines)
     with closing(Cluster(target, config)) as cluster:
-        topics: set[str | None] = set(cluster.admin.list_topics(internal=True))
+        topics: set[str | None] = set(watched("check", cluster.topics))
+        problems = {name: _problem(_check, cluster, name, connector) for name, connector in pipelines.items()}
     for name, connector in pipelines.items():
-        topics.add(connector.dead_letter)
+        topics.add(connector.dead_letters)
         if isinstance(connector, PostgresSource):
             topics.update(connector._topics(name))
         elif isinstance(connector, Source):
@@ -193,23 +136,36 @@ def check(
         if isinstance(connector, Sink | LakeSink) and connector.topic not in topics:
             topic = Redactor(vars(connector))(connector.topic)
             log.warning("%s: the topic `%s` does not exist, so the sink would wait for it", name, topic)
-    return {name: _problem(connector, connector.check, name) for name, connector in pipelines.items()}
+    return problems
 
 
-def reset(target: Target, pipelines: Mapping[str, Connector], *, config: Mapping[str, Any] | None = None) -> None:
+def _check(_: Cluster, name: str, connector: Connector) -> None:
+    connector.check(name)
+
+
+def reset(pipelines: Mapping[str, Connector], target: Target, *, config: Mapping[str, Any] | None = None) -> None:
     """Stops pipelines wherever they run, and removes their position, status, replication slot and MQTT session.
 
     The data that they have moved stays, so the next run moves it a second time.
 
     Raises:
-        PipelineError: the position in the other system cannot be removed.
+        PipelineError: the name belongs to a different pipeline, or the position cannot be removed.
     """
+    pipelines = _validated(pipelines)
     with closing(Cluster(target, config)) as cluster:
-        for name, connector in _validated(pipelines).items():
-            cluster.write(OWNERS, {name: None})
-            with cluster.clients.producer(transactional_id=transactional_id(name)) as producer, producer.transaction():
-                if problem := _problem(connector, connector.reset, name):
-                    raise PipelineError(f"cannot reset `{name}`: {problem}")
-                if cluster.has(topic := positions_topic(name)):
-                    put(producer, topic, dict.fromkeys(cluster.read(topic)))
-            cluster.write(STATUS, {name: None})
+        for name, connector in pipelines.items():
+            if problem := _problem(_reset, cluster, name, connector):
+                raise PipelineError(f"cannot reset `{name}`: {problem}")
+
+
+def _reset(cluster: Cluster, name: str, connector: Connector) -> None:
+    cluster.create(status := status_topic(name))
+    cluster.write(status, {"owner": None})
+    with cluster.clients.producer(transactional_id=transactional_id(name)) as producer, producer.transaction():
+        position: dict[str, Any] = (
+            cluster.read(topic, log.warning) if cluster.has(topic := position_topic(name)) else {}
+        )
+        Identity(name, connector).check(position.get(IDENTITY))
+        connector.reset(name)
+        put(producer, topic, dict.fromkeys(position))
+    cluster.write(status, dict.fromkeys(("status", "owner identity", IDENTITY)))

@@ -5,12 +5,15 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from contextlib import closing
-from dataclasses import dataclass, field, fields
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, get_type_hints
 
 from headwater import _html
 from headwater._runtime.clients import Target
-from headwater.connect._runner.topics import STATUS, Cluster
+from headwater.connect._config import fits
+from headwater.connect._runner.topics import Cluster, status_topic
+from headwater.connect._waits import log, watched
+from headwater.errors import AuthorizationError
 
 HEARTBEAT_SECONDS = 10
 _LOST_SECONDS = 3 * HEARTBEAT_SECONDS
@@ -31,6 +34,7 @@ class Status:
         topic: the topic that a sink reads.
         offsets: the next offset that a sink reads in each partition.
         error: why the pipeline has failed or is retrying.
+        waiting_for: what the pipeline has been waiting for, if that takes more than 2 s.
         warnings: the latest warnings of this runner.
         updated_ms: when the runner reported, in milliseconds since the epoch.
     """
@@ -46,8 +50,17 @@ class Status:
     topic: str | None = None
     offsets: dict[str, int] | None = None
     error: str | None = None
+    waiting_for: str | None = None
     warnings: list[str] = field(default_factory=list)
     updated_ms: int = 0
+
+    @property
+    def _is_alive(self) -> bool:
+        return self.state in ("starting", "running", "retrying")
+
+    def _notes(self) -> list[str]:
+        notes = (self.error, self.waiting_for and f"waiting for {self.waiting_for}", *self.warnings)
+        return [f"{self.name}: {note}" for note in notes if note]
 
 
 class Statuses(dict[str, Status]):
@@ -62,7 +75,16 @@ class Statuses(dict[str, Status]):
         return rows
 
     def _notes(self) -> list[str]:
-        return [f"{name}: {note}" for name, each in self.items() for note in (each.error, *each.warnings) if note]
+        return [note for each in self.values() for note in each._notes()]
+
+    def _counts(self) -> tuple[int, int]:
+        done = sum(each.records for each in self.values())
+        return done, done + sum(each.lag or 0 for each in self.values() if each.lag_unit in ("records", "rows"))
+
+    def _line(self) -> str:
+        states = (f"waiting for {each.waiting_for}" if each.waiting_for else each.state for each in self.values())
+        pairs = zip(self.values(), states, strict=True)
+        return "; ".join(f"{each.name} {state}, {each.records:,} records" for each, state in pairs)
 
     def __str__(self) -> str:
         rows = [tuple(map(str.upper, _HEAD)), *self._rows()]
@@ -74,15 +96,41 @@ class Statuses(dict[str, Status]):
         return _html.table("Pipelines", _HEAD, self._rows(), "; ".join(self._notes()))
 
 
+def read_status(entries: Mapping[str, Any]) -> Status | None:
+    """Returns the report in the entries of a status topic, or None if there is no valid one."""
+    entry, kinds = entries.get("status"), get_type_hints(Status)
+    if not isinstance(entry, dict) or not all(fits(entry.get(name), kind) for name, kind in kinds.items()):
+        return None
+    found = Status(**{name: entry.get(name) for name in kinds})  # type: ignore[arg-type]
+    if found._is_alive and time.time() * 1000 - _LOST_SECONDS * 1000 > found.updated_ms:
+        found.state = "lost"
+    return found
+
+
 def status(target: Target, *, config: Mapping[str, Any] | None = None) -> Statuses:
-    """Returns what the runners of a cluster reported last. The lag of sinks is current, even if they are stopped."""
-    found = Statuses()
-    known = {each.name for each in fields(Status)}
-    with closing(Cluster(target, config)) as cluster:
-        for name, entry in sorted(cluster.read(STATUS).items() if cluster.has(STATUS) else ()):
-            each = found[name] = Status(**{key: value for key, value in entry.items() if key in known})
-            if each.state not in ("stopped", "failed") and time.time() - each.updated_ms / 1000 > _LOST_SECONDS:
-                each.state = "lost"
-            if each.topic and each.offsets is not None:
-                each.lag = cluster.lag(each.topic, each.offsets)
+    """Returns the last report of each pipeline that you may see. The lag of sinks is current, even if they are stopped.
+
+    `target` and `config` are as in `Runner`.
+    """
+
+    def read_all() -> Statuses:
+        with closing(Cluster(target, config)) as cluster:
+            return Statuses({name: each for name in cluster.pipelines() if (each := _last_report(cluster, name))})
+
+    return watched("status", read_all)
+
+
+def _last_report(cluster: Cluster, name: str) -> Status | None:
+    warnings: list[str] = []
+    try:
+        found = read_status(cluster.read(status_topic(name), warnings.append))
+    except AuthorizationError as error:
+        found, warnings = None, [f"cannot read the status: {error.message}"]
+    if found is None:
+        for warning in warnings:
+            log.warning("%s: %s", name, warning)
+        return None
+    found.name, found.warnings = name, list(dict.fromkeys(found.warnings + warnings))
+    if found.topic and found.offsets is not None:
+        found.lag = cluster.lag(found.topic, found.offsets)
     return found

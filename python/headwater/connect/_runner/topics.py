@@ -1,38 +1,73 @@
-"""The compacted topics in which runners keep owners, positions and status."""
+"""The two compacted topics of each pipeline.
+
+`_connect-NAME.position` is written in transactions. `_connect-NAME.status` has the owner and its reports, and no
+transactions, so it can be read while a killed runner's transaction is open. Pipelines share no topic, so an ACL on a
+prefix such as `_connect-sales-` separates teams. A header marks our records, and all others are ignored and reported.
+"""
 
 from __future__ import annotations
 
 import json
-import time
-from collections.abc import Mapping
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
-from headwater._headwater import InferredSchema, Producer, infer_schema
+from headwater._headwater import InferredSchema, Producer, Record, infer_schema
 from headwater._runtime.clients import Clients, Target
+from headwater._runtime.topics import ensure_topic, read_to_end
 from headwater.connect._json import dumps
-from headwater.errors import BrokerError, TimedOutError
+from headwater.connect._waits import sleep, waiting
 
-OWNERS = "_connect-owners"
-STATUS = "_connect-status"
 CLOSE_SECONDS_MAX = 5
-_READ_SECONDS_MAX = 60
+CLUSTER = "an answer from the cluster"
+_HEADER = ("headwater.connect", b"1")
 # Small segments, because the active one is never compacted.
 _COMPACTED = {"cleanup.policy": "compact", "segment.bytes": 1 << 20}
 
 
-def positions_topic(name: str) -> str:
-    """Each pipeline has its own, so that the open transaction of a killed pipeline blocks no other."""
-    return f"_connect-positions-{name}"
+def position_topic(name: str) -> str:
+    return f"_connect-{name}.position"
+
+
+def status_topic(name: str) -> str:
+    return f"_connect-{name}.status"
 
 
 def put(producer: Producer, topic: str, entries: Mapping[str, Any]) -> None:
     """Sends entries of a compacted topic; None removes one."""
     for key, value in entries.items():
-        producer.produce(topic, None if value is None else dumps(value), key=key, partition=0)
+        producer.produce(topic, None if value is None else dumps(value), key=key, partition=0, headers=[_HEADER])
+
+
+class Entries(dict[str, Any]):
+    """The content of a compacted topic.
+
+    Attributes:
+        overwritten: the entries whose key a later foreign record has. Write them again, or compaction removes them.
+    """
+
+    def __init__(self) -> None:
+        self.overwritten: dict[str, Any] = {}
+
+    def add(self, record: Record) -> bool:
+        """Returns False for a foreign record."""
+        key = (record.key or b"").decode(errors="replace")
+        if record.key is not None and _HEADER in record.headers:
+            with suppress(ValueError, RecursionError):
+                if record.value is None:
+                    self.pop(key, None)
+                else:
+                    self[key] = json.loads(record.value)
+                self.overwritten.pop(key, None)
+                return True
+        if key in self:
+            self.overwritten[key] = self[key]
+        return False
 
 
 class Cluster:
-    """The clients of a runner, and access to its topics."""
+    """The clients of a pipeline, and access to its topics."""
 
     def __init__(self, target: Target, config: Mapping[str, Any] | None) -> None:
         self.clients = Clients(target, config)
@@ -45,36 +80,42 @@ class Cluster:
         return infer_schema(topic, self.clients.target, config=self.clients.connection or None, **options)
 
     def create(self, topic: str, partitions: int | None = 1, config: Mapping[str, Any] = _COMPACTED) -> None:
-        """Creates a topic unless it exists, in which case the right to create topics is not needed."""
-        try:
-            if not self.has(topic):
-                self.admin.create_topic(topic, partitions=partitions, config=config)
-        except BrokerError as error:
-            if error.code != "TOPIC_ALREADY_EXISTS":
-                raise
+        with waiting(CLUSTER):
+            ensure_topic(self.admin, topic, partitions, config)
+
+    def topics(self) -> list[str]:
+        with waiting(CLUSTER):
+            return list(self.admin.list_topics(internal=True))
 
     def has(self, topic: str) -> bool:
-        return topic in self.admin.list_topics(internal=True)
+        return topic in self.topics()
+
+    def pipelines(self) -> list[str]:
+        """Returns the names of the pipelines whose status topic the user may see."""
+        return sorted(found[1] for topic in self.topics() if (found := re.fullmatch(r"_connect-(.+)\.status", topic)))
 
     def end(self, topic: str) -> int:
         """Returns the high watermark of a compacted topic."""
-        return next(iter(self.admin.list_offsets([(topic, 0)]).values())) or 0
+        with waiting(CLUSTER):
+            return next(iter(self.admin.list_offsets([(topic, 0)]).values())) or 0
 
-    def read(self, topic: str) -> dict[str, Any]:
-        """Returns the entries of a compacted topic. Waits for transactions whose markers are still being written."""
-        entries = {}
-        end, deadline = self.end(topic), time.monotonic() + _READ_SECONDS_MAX
-        with self.clients.consumer(fetch_max_wait_ms=50) as consumer:
+    def read(self, topic: str, warn: Callable[[str], object]) -> Entries:
+        """Returns the entries of a compacted topic, which must exist."""
+        entries, foreign = Entries(), None
+        what = f"the end of `{topic}`, which may have an open transaction"
+        with self.clients.consumer(fetch_max_wait_ms=50) as consumer, waiting(what):
             consumer.assign([(topic, 0)])
-            while consumer.position((topic, 0)) < end:
-                if time.monotonic() > deadline:
-                    raise TimedOutError(f"cannot read `{topic}` to its end within {_READ_SECONDS_MAX} s")
-                entries.update({record.key: record.value for record in consumer.poll(timeout=0.05)})
-        return {key.decode(): json.loads(value) for key, value in entries.items() if value is not None}
+            for records, ends in read_to_end(self.admin, consumer, consumer.poll):
+                sleep(0)
+                for record in records:
+                    if record.offset < ends[0] and not entries.add(record) and foreign is None:
+                        foreign = record.offset
+        if foreign is not None:
+            warn(f"ignoring records that another program wrote to `{topic}`, the first at offset {foreign}")
+        return entries
 
     def write(self, topic: str, entries: Mapping[str, Any]) -> None:
-        self.create(topic)
-        with self.clients.producer() as producer:
+        with waiting(CLUSTER), self.clients.producer() as producer:
             put(producer, topic, entries)
 
     def lag(self, topic: str, offsets: Mapping[str, int]) -> int | None:

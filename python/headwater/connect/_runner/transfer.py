@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any
 
+from headwater._durations import milliseconds, seconds
 from headwater._headwater import Consumer, Record
 from headwater.connect._connector import (
     BATCH_RECORDS_MAX,
@@ -19,9 +20,11 @@ from headwater.connect._connector import (
     place,
 )
 from headwater.connect._json import to_bytes
-from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, positions_topic, put
-from headwater.connect._runner.worker import TEXT_LENGTH_MAX, Worker
-from headwater.errors import HeadwaterError, OffsetError
+from headwater.connect._runner.identity import IDENTITY
+from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, position_topic, put
+from headwater.connect._runner.worker import TEXT_LENGTH_MAX, PipelineWorker
+from headwater.connect._waits import waiting
+from headwater.errors import AuthorizationError, BrokerError, HeadwaterError, OffsetError
 
 if TYPE_CHECKING:
     from headwater.lake import BadRecord
@@ -32,6 +35,11 @@ BUFFER_BYTES_MAX = 8 << 20
 OVERHEAD_BYTES = 48_588
 _HEADERS_BYTES_MAX = 32 << 10
 _HEADER_FRAMING_BYTES = 6
+_DAY_MS = 86_400_000
+# Every change stays for Kafka's usual 7 days, and the last one of each row stays for good. Tombstones stay for 10
+# years, because a sink that has missed one would keep the deleted row.
+_TABLE = {"cleanup.policy": "compact", "min.compaction.lag.ms": 7 * _DAY_MS, "delete.retention.ms": 3650 * _DAY_MS}
+_TABLE_WITHOUT_KEY = {"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1}
 
 
 def transactional_id(name: str) -> str:
@@ -41,15 +49,19 @@ def transactional_id(name: str) -> str:
 class Output:
     """Writes the records, dead letters and position of a pipeline in transactions."""
 
-    def __init__(self, worker: Worker, partitions: int | None = None, transaction_seconds: int = 60) -> None:
-        self._worker, self._partitions = worker, partitions
+    def __init__(self, worker: PipelineWorker) -> None:
+        self._worker = worker
+        source = worker.connector if isinstance(worker.connector, Source) else None
+        self._partitions, self._topic_config = (source.partitions, source.topic_config) if source else (None, {})
+        # Entries of the position that the next transaction adds.
+        self._pending: dict[str, Any] = {}
         self._bytes_max = worker.connector.record_bytes_max
         self._topics: set[str] = set()
         self._is_open = False
         self._dead_letters = self.records = 0
         self._producer = worker.cluster.clients.producer(
             transactional_id=transactional_id(worker.name),
-            transaction_timeout_ms=transaction_seconds * 1000,
+            transaction_timeout_ms=milliseconds("transaction_timeout", (source or Source).transaction_timeout),
             compression_type="lz4",
             max_request_size=self._bytes_max + OVERHEAD_BYTES,
             buffer_memory=BUFFER_BYTES_MAX + self._bytes_max,
@@ -57,22 +69,79 @@ class Output:
 
     def take_over(self) -> Context:
         """Ends the transaction of the previous attempt or runner, and then reads the position."""
-        worker, topic = self._worker, positions_topic(self._worker.name)
+        worker, topic = self._worker, position_topic(self._worker.name)
         worker.cluster.create(topic)
-        self._producer.init_transactions()
+        with waiting(CLUSTER):
+            self._producer.init_transactions()
         cluster = worker.cluster
+        position = cluster.read(topic, worker.warn)
+        worker.identity.check(identity := position.pop(IDENTITY, None))
+        self._pending = position.overwritten
+        if identity != worker.identity.digests:
+            self._pending[IDENTITY] = worker.identity.digests
+        if identity and self._pending:
+            self._begin()
+            self.commit()
+        worker.has_position |= bool(identity)
         return Context(
-            worker.name, cluster.read(topic), worker.warn, cluster.clients.consumer, cluster.infer_schema, cluster.admin
+            worker.name,
+            position,
+            worker.warn,
+            cluster.clients.consumer,
+            cluster.infer_schema,
+            cluster.admin,
+            table_topic=self._table_topic,
         )
 
     def _begin(self) -> None:
         if not self._is_open:
             self._producer.begin_transaction()
             self._is_open = True
+            put(self._producer, position_topic(self._worker.name), self._pending)
+            self._pending = {}
 
-    def _create(self, topic: str) -> None:
-        self._worker.cluster.create(topic, self._partitions, {"max.message.bytes": self._bytes_max + OVERHEAD_BYTES})
+    def _create(self, topic: str, defaults: Mapping[str, Any] | None = None) -> None:
+        config = {"max.message.bytes": self._bytes_max + OVERHEAD_BYTES, **(defaults or {})}
+        if topic != self._worker.connector.dead_letters:
+            config |= self._topic_config
+        self._worker.cluster.create(topic, self._partitions, config)
         self._topics.add(topic)
+
+    def _table_topic(self, topic: str, has_key: bool) -> bool:
+        defaults: dict[str, Any] = _TABLE if has_key else _TABLE_WITHOUT_KEY
+        self._create(topic, defaults)
+        wanted = {name: str(value) for name, value in (defaults | self._topic_config).items()}
+        try:
+            config = {
+                name: each.value or "" for name, each in self._worker.cluster.admin.describe_config(topic).items()
+            }
+        except AuthorizationError:
+            self._worker.warn(f"cannot check that `{topic}` keeps old rows without the permission DescribeConfigs")
+            return has_key and "compact" in wanted["cleanup.policy"]
+        except BrokerError as error:
+            # Another broker may not know a new topic yet.
+            error.retriable |= error.code == "UNKNOWN_TOPIC_OR_PARTITION"
+            raise
+        policy = config["cleanup.policy"]
+        different = ", ".join(f"`{name}={value}`" for name, value in wanted.items() if config.get(name) != value)
+        if "compact" in policy and not has_key:
+            raise PipelineError(
+                f"`{topic}` is compacted, but its table has no key",
+                hint="add a primary key, or set `cleanup.policy=delete` and `retention.ms=-1` on the topic",
+            )
+        if "delete" in policy and (config["retention.ms"], config["retention.bytes"]) != ("-1", "-1"):
+            problem = "deletes old records, so readers that start later miss rows"
+        elif "compact" in policy and config["delete.retention.ms"] != wanted["delete.retention.ms"]:
+            problem = f"keeps deletions for {config['delete.retention.ms']} ms, so readers further behind miss them"
+        elif any(config.get(name) != wanted[name] for name in self._topic_config):
+            problem = "differs from `topic_config`"
+        else:
+            problem = None
+        if problem and different:
+            self._worker.warn(
+                f"the existing topic `{topic}` {problem}: set {different} on it, or repeat its values in `topic_config`"
+            )
+        return "compact" in policy
 
     def send(self, messages: Sequence[Message], position: Mapping[str, Any] | None = None) -> None:
         if messages or position:
@@ -94,18 +163,20 @@ class Output:
             if topic not in self._topics:
                 self._create(topic)
             self._producer.produce(topic, value, key=key, headers=headers, timestamp=timestamp)
-        put(self._producer, positions_topic(self._worker.name), position or {})
+        put(self._producer, position_topic(self._worker.name), position or {})
 
     def _dead_letter_topic(self, reason: str) -> str:
-        topic = self._worker.connector.dead_letter
+        topic = self._worker.connector.dead_letters
         if topic is None:
-            raise PipelineError(f"{reason}\nhint: set `dead_letter` to a topic to continue after bad records")
+            raise PipelineError(reason, hint="set `dead_letters` to a topic to continue after bad records")
         self._worker.warn(f"bad records were sent to `{topic}`")
         return topic
 
     def commit(self) -> None:
         if self._is_open:
-            self._producer.commit_transaction()
+            with waiting(CLUSTER):
+                self._producer.commit_transaction()
+            self._worker.has_position = True
         self._worker.status.dead_letters += self._dead_letters
         self._worker.progress(self.records)
         self._is_open, self._dead_letters, self.records = False, 0, 0
@@ -129,23 +200,24 @@ def dead_letter(record: Record | BadRecord, error: str) -> Message:
     return Message(record.topic, record.value, record.key, headers, error=reason)
 
 
-def run_source(source: Source, worker: Worker) -> None:
-    output = Output(worker, source.partitions, source.transaction_seconds_max)
+def run_source(source: Source, worker: PipelineWorker) -> None:
+    output = Output(worker)
     with closing(output), closing(source.read(output.take_over())) as batches:
         for batch in batches:
-            # Not at the end of the loop: the source must resume to acknowledge what was committed.
+            # Stop here and not after the commit, because the source must resume to acknowledge the committed batch.
             if worker.stopping.is_set():
                 return
-            output.send(batch.messages, batch.position)
+            with waiting(CLUSTER):
+                output.send(batch.messages, batch.position)
             worker.status.lag = 0 if batch.caught_up and batch.lag is None else batch.lag
             if batch.commit:
                 output.commit()
                 if batch.caught_up:
-                    worker.end_round(source.interval)
+                    worker.end_round(seconds("interval", source.interval))
         output.commit()
 
 
-def await_topic(worker: Worker, topic: str) -> bool:
+def await_topic(worker: PipelineWorker, topic: str) -> bool:
     """Waits until the topic of a sink exists. Returns False if the pipeline stops first."""
     worker.status.topic = worker.redact(topic)
     note = worker.redact(f"waiting for the topic `{topic}`, which does not exist")
@@ -160,7 +232,7 @@ def await_topic(worker: Worker, topic: str) -> bool:
     return False
 
 
-def run_sink(sink: Sink, worker: Worker) -> None:
+def run_sink(sink: Sink, worker: PipelineWorker) -> None:
     if not await_topic(worker, sink.topic):
         return
     consumer = worker.cluster.clients.consumer(auto_offset_reset="none", fetch_max_bytes=BUFFER_BYTES_MAX)
@@ -171,13 +243,13 @@ def run_sink(sink: Sink, worker: Worker) -> None:
             while not worker.stopping.is_set():
                 delivery.round()
         except OffsetError as error:
-            raise PipelineError(f"the topic no longer holds the next record: {error}\n{START_AGAIN}") from None
+            raise PipelineError(f"the topic no longer holds the next record: {error}", hint=START_AGAIN) from None
 
 
 class _Delivery:
     """Hands the records of all partitions to a sink."""
 
-    def __init__(self, sink: Sink, worker: Worker, consumer: Consumer, output: Output) -> None:
+    def __init__(self, sink: Sink, worker: PipelineWorker, consumer: Consumer, output: Output) -> None:
         self._sink, self._worker, self._consumer, self._output = sink, worker, consumer, output
         context = output.take_over()
         stored = sink.open(context)
@@ -191,7 +263,7 @@ class _Delivery:
         topic = self._worker.cluster.admin.describe_topic(self._sink.topic)
         if self._topic_id not in (None, topic.topic_id):
             raise PipelineError(
-                f"the stored offsets are of another topic, or of an earlier `{topic.name}`\n{START_AGAIN}"
+                f"the stored offsets are of another topic, or of an earlier `{topic.name}`", hint=START_AGAIN
             )
         self._topic_id = topic.topic_id
         partitions = [(topic.name, each.partition) for each in topic.partitions]

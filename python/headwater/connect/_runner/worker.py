@@ -1,13 +1,12 @@
-"""Keeps one pipeline running: ownership, retries and status.
+"""Adds ownership and status reports to the shared worker, which runs one pipeline.
 
 A transactional id alone cannot tell which runner is the newer one, because the older one would take it back with its
-next retry. So each runner claims the pipeline once in the topic of owners, and stops when it sees a later claim. Until
+next retry. So each runner claims the pipeline once in the status topic, and stops when it sees a later claim. Until
 then, the epoch of the producer or the position in the sink's database rejects its writes.
 """
 
 from __future__ import annotations
 
-import logging
 import os
 import socket
 import threading
@@ -15,65 +14,96 @@ import time
 import traceback
 import uuid
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import asdict
+from contextlib import closing, suppress
+from dataclasses import asdict, replace
 
 from headwater._headwater import Producer
-from headwater.connect._connector import Connector
+from headwater._runtime.worker import Goal, Worker
+from headwater.connect._connector import Connector, PipelineError
+from headwater.connect._runner.identity import IDENTITY, Identity
 from headwater.connect._runner.status import HEARTBEAT_SECONDS, Status
-from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, OWNERS, STATUS, Cluster, put
+from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, Cluster, put, status_topic
 from headwater.connect._secrets import Redactor
+from headwater.connect._waits import Waits, log
 from headwater.errors import HeadwaterError
 
-log = logging.getLogger("headwater.connect")
-
-BACKOFF_SECONDS_MIN = 0.2
-BACKOFF_SECONDS_MAX = 30.0
 REPORT_SECONDS = 1.0
 WARNINGS_MAX = 10
 TEXT_LENGTH_MAX = 2000
 
 
-class Worker:
-    """Runs `attempt` in one thread until it returns or fails for good, and reports from a second thread."""
+class PipelineWorker(Worker):
+    """Calls `transfer` for each attempt. Two more threads publish the status and watch for long waits.
 
-    def __init__(self, cluster: Cluster, name: str, connector: Connector, attempt: Callable[[Worker], None]) -> None:
-        self.cluster, self.name, self.connector = cluster, name, connector
+    Attributes:
+        rounds: how often the pipeline has caught up.
+        has_position: whether the pipeline has stored something, which reserves its name.
+        on_stop: is called by `stop`, in the caller's thread.
+    """
+
+    def __init__(
+        self, cluster: Cluster, name: str, connector: Connector, transfer: Callable[[PipelineWorker], None]
+    ) -> None:
+        super().__init__(name, log, retries=connector.retries)
+        self.cluster, self.connector, self._transfer = cluster, connector, transfer
+        self.identity = Identity(name, connector)
         self.redact = Redactor(vars(connector), cluster.clients.connection)
         runner = f"{socket.gethostname()}:{os.getpid()}"
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
-        self.stopping = threading.Event()
-        self.on_stop: Callable[[], None] = lambda: None
-        # A round ends each time that the pipeline has caught up.
-        self.rounds = self._rounds_wanted = 0
-        self._wake = threading.Condition()
-        self._attempt = attempt
-        self._failures = 0
+        self.on_stop: Callable[[], object] = lambda: None
+        self.rounds = 0
+        self.has_position = self._is_reserved = self._is_fenced = self._is_finished = False
+        self._goals_of_round: list[Goal] = []
+        self._topic = status_topic(name)
         self._claim: str | None = None
-        self._owners_end = 0
-        self._is_fenced = False
-        self._ended = threading.Event()
-        self.thread = threading.Thread(target=self._run, name=f"connect-{name}", daemon=True)
+        # The status topic has no other claim before this offset.
+        self._checked_offset = 0
+        self._published: Status | None = None
+        self._waits = Waits(name, self.stopping, self.redact)
+        self._closing = threading.Event()
+        self._reporter = threading.Thread(target=self._report, name=f"headwater-{name}-status", daemon=True)
+
+    def start(self) -> None:
+        self._reporter.start()
+        threading.Thread(target=self._waits.watch, args=[self.ended], daemon=True).start()
+        super().start()
 
     def stop(self) -> None:
-        with self._wake:
-            self.stopping.set()
-            self._wake.notify()
+        super().stop()
         self.on_stop()
 
-    def request_round(self) -> int:
-        """Returns the value of `rounds` at which a whole round has passed since this call."""
-        with self._wake:
-            self._rounds_wanted = self.rounds + 2
-            self._wake.notify()
-            return self._rounds_wanted
+    def request(self, goal: Goal) -> None:
+        super().request(goal)
+        if self._is_finished:
+            goal.is_reached = True
+
+    def attempt(self) -> None:
+        self._waits.attach()
+        if self._claim is None:
+            self.cluster.create(self._topic)
+            self.identity.check_status(self.cluster.read(self._topic, self.warn))
+            claim, self.status.updated_ms = uuid.uuid4().hex, int(time.time() * 1000)
+            entries = {"owner": claim, "owner identity": self.identity.digests, "status": asdict(self.status)}
+            self.cluster.write(self._topic, entries)
+            self._claim = claim
+        if self._owns():
+            self._transfer(self)
+        if not self.stopping.is_set():
+            # The source has returned, so it has no more data.
+            self._is_finished = True
+            for goal in self.open_goals():
+                goal.is_reached = True
+            self.stop()
 
     def end_round(self, pause_seconds: float) -> None:
+        """Records that the data that existed at the start of this round has been moved, and waits for the next one."""
         self.progress(0)
-        with self._wake:
-            self._failures = 0
-            self.rounds += 1
-            self._wake.wait_for(lambda: self.stopping.is_set() or self.rounds < self._rounds_wanted, pause_seconds)
+        self.succeeded()
+        self.rounds += 1
+        for goal in self._goals_of_round:
+            goal.is_reached = True
+        self.pause(pause_seconds)
+        self._goals_of_round = self.open_goals()
 
     def progress(self, records: int) -> None:
         if self.status.state != "running":
@@ -81,7 +111,8 @@ class Worker:
         self.status.state, self.status.error = "running", None
         self.status.records += records
         if records:
-            self._failures = 0
+            self.has_position = True
+            self.succeeded()
 
     def warn(self, text: str) -> None:
         text = self.redact(text)[:TEXT_LENGTH_MAX]
@@ -89,78 +120,72 @@ class Worker:
             log.warning("%s: %s", self.name, text)
             self.status.warnings = [*self.status.warnings, text][-WARNINGS_MAX:]
 
+    def current_status(self) -> Status:
+        return replace(self.status, waiting_for=self._waits.describe())
+
+    def is_temporary(self, error: Exception) -> bool:
+        return self.connector.is_temporary(error)
+
+    def describe(self, error: BaseException) -> str:
+        return self.redact.error(error)[:TEXT_LENGTH_MAX]
+
+    def on_retry(self, error: Exception) -> None:
+        self.status.state, self.status.error = "retrying", self.describe(error)
+
+    def close(self) -> None:
+        status = self.status
+        if self._is_fenced:
+            self.error = PipelineError("another runner has taken over this pipeline")
+        if self.error:
+            status.state, status.error = "fenced" if self._is_fenced else "failed", self.describe(self.error)
+            is_outage = isinstance(self.error, Exception) and self.is_temporary(self.error)
+            if not is_outage and not isinstance(self.error, HeadwaterError | ImportError):
+                log.error("%s: %s", self.name, self.redact("".join(traceback.format_exception(self.error))))
+        else:
+            status.state = "stopped"
+            log.info("%s: stopped after %d record%s", self.name, status.records, "" if status.records == 1 else "s")
+        self._closing.set()
+        self._reporter.join(HEARTBEAT_SECONDS)
+
     def _owns(self) -> bool:
         """Returns whether the latest claim is ours, and stops the pipeline otherwise."""
-        end = self.cluster.end(OWNERS)
-        if end != self._owners_end and self.cluster.read(OWNERS).get(self.name) != self._claim:
-            self._is_fenced = True
-            self.stop()
-        self._owners_end = end
+        if (end := self.cluster.end(self._topic)) != self._checked_offset:
+            entries = self.cluster.read(self._topic, self.warn)
+            if entries.get("owner") != self._claim:
+                self._is_fenced = True
+                self.stop()
+            elif entries.overwritten:
+                self.cluster.write(self._topic, entries.overwritten)
+            self._checked_offset = end
         return not self._is_fenced
-
-    def _run(self) -> None:
-        reporter = threading.Thread(target=self._report, name=f"connect-{self.name}-status", daemon=True)
-        reporter.start()
-        self.status.state = self._retry()
-        if self._is_fenced:
-            self.status.state, self.status.error = "fenced", "another runner has taken over this pipeline"
-        if self.status.state == "stopped":
-            count = self.status.records
-            log.info("%s: stopped after %d %s", self.name, count, "record" if count == 1 else "records")
-        else:
-            log.error("%s: %s: %s", self.name, self.status.state, self.status.error)
-        self._ended.set()
-        reporter.join(HEARTBEAT_SECONDS)
-
-    def _retry(self) -> str:
-        """Returns the final state."""
-        backoff = BACKOFF_SECONDS_MIN
-        while not self.stopping.is_set():
-            try:
-                if self._claim is None:
-                    self.cluster.create(STATUS)
-                    self.cluster.write(OWNERS, {self.name: (claim := uuid.uuid4().hex)})
-                    self._claim = claim
-                if self._owns():
-                    self._attempt(self)
-                break
-            except BaseException as error:
-                # This includes `sys.exit` in a connector, which would otherwise end the thread without a state.
-                self.status.error = self.redact.error(error)[:TEXT_LENGTH_MAX]
-                if not isinstance(error, Exception) or not self.connector.is_transient(error):
-                    if not isinstance(error, HeadwaterError | ImportError):
-                        log.error("%s: %s", self.name, self.redact(traceback.format_exc()))
-                    return "failed"
-            if self.connector.retries is not None and self._failures >= self.connector.retries:
-                return "failed"
-            backoff = min(2 * backoff, BACKOFF_SECONDS_MAX) if self._failures else BACKOFF_SECONDS_MIN
-            self._failures += 1
-            self.status.state = "retrying"
-            log.warning("%s: retrying in %.1f s: %s", self.name, backoff, self.status.error)
-            self.stopping.wait(backoff)
-        return "stopped"
 
     def _report(self) -> None:
         producer = self.cluster.clients.producer(enable_idempotence=False, max_in_flight_requests_per_connection=1)
-        published, is_last = None, False
+        is_last = False
         while not is_last:
-            is_last = self._ended.wait(REPORT_SECONDS)
+            is_last = self._closing.wait(REPORT_SECONDS)
             try:
                 if self._claim and self._owns():
-                    published = self._publish(producer, published)
+                    self._publish(producer)
             except HeadwaterError as error:
-                log.warning("%s: cannot publish the status: %s", self.name, self.redact.error(error))
-                self._ended.wait(HEARTBEAT_SECONDS)
-        with suppress(HeadwaterError):
+                log.warning("%s: cannot publish the status: %s", self.name, self.describe(error))
+                self._closing.wait(HEARTBEAT_SECONDS)
+        with closing(self.cluster), suppress(HeadwaterError):
             producer.close(CLOSE_SECONDS_MAX)
 
-    def _publish(self, producer: Producer, published: dict[str, object] | None) -> dict[str, object] | None:
-        status = self.status
-        if status.offsets is not None:
-            status.lag = self.cluster.lag(getattr(self.connector, "topic", ""), status.offsets)
-        if asdict(status) != published or time.time() - status.updated_ms / 1000 >= HEARTBEAT_SECONDS:
-            status.updated_ms = int(time.time() * 1000)
-            published = asdict(status)
-            put(producer, STATUS, {self.name: published})
-            producer.flush(HEARTBEAT_SECONDS)
-        return published
+    def _publish(self, producer: Producer) -> None:
+        if self.status.offsets is not None:
+            self.status.lag = self.cluster.lag(getattr(self.connector, "topic", ""), self.status.offsets)
+        status = self.current_status()
+        if status == self._published and time.time() - status.updated_ms / 1000 < HEARTBEAT_SECONDS:
+            return
+        status.updated_ms = self.status.updated_ms = int(time.time() * 1000)
+        entries = {"status": asdict(status)}
+        if self.has_position and not self._is_reserved:
+            entries[IDENTITY] = self.identity.digests
+        checked = self._checked_offset
+        put(producer, self._topic, entries)
+        producer.flush(HEARTBEAT_SECONDS)
+        self._published, self._is_reserved = status, self._is_reserved or IDENTITY in entries
+        # `_owns` need not read the topic if these are its only new records.
+        self._checked_offset = checked + len(entries)

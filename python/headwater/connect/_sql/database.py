@@ -1,15 +1,16 @@
 """The differences between SQLite and PostgreSQL.
 
-ADBC would hide some of them, but its SQLite driver has its own copy of SQLite. Two copies in one process do not see
-each other's file locks, which can corrupt a database that the program also opens with `sqlite3`.
+The SQL connectors use `sqlite3` and psycopg2, although ADBC would hide some of the differences. ADBC's SQLite driver
+contains its own copy of SQLite, which ignores the file locks of `sqlite3` in the same process, as in a notebook, and
+can corrupt the file. Its PostgreSQL driver lacks the replication protocol, so we would need a second driver.
 """
 
 from __future__ import annotations
 
 import math
+import os
 import re
 import sqlite3
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
@@ -17,10 +18,12 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
+from urllib.parse import parse_qsl, unquote
 
 from headwater._extras import require
-from headwater.connect._connector import BATCH_BYTES_MAX, Batch, Connector, Context
+from headwater.connect._connector import BATCH_BYTES_MAX, Connector
 from headwater.connect._json import document, dumps
+from headwater.connect._waits import wait_while, waiting
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]
@@ -30,7 +33,6 @@ Selected = Generator[tuple[str, list[Any]], None, None]
 MARK = "\0"
 _SQLITE = "sqlite:///"
 _LOCK_SECONDS_MAX = 10
-_WARN_SECONDS = 10
 _FETCH_ROWS_MAX = 500
 _CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
 # The text of values must not depend on the settings of the server.
@@ -56,15 +58,12 @@ def marks(count: int) -> str:
     return ", ".join(MARK * count)
 
 
-def await_transactions(find: Callable[[], set[tuple[int, str]]], context: Context) -> Iterator[Batch]:
-    """Yields empty batches until the transactions that `find` returns at first, as process and id, have ended."""
-    waiting, started = find(), time.monotonic()
-    while waiting:
-        time.sleep(0.1)
-        if time.monotonic() - started > _WARN_SECONDS:
-            context.warn(f"delayed by a long transaction of the PostgreSQL process {min(waiting)[0]}")
-        yield Batch()
-        waiting &= find()
+def await_transactions(find: Callable[[], set[tuple[int, str]]]) -> None:
+    """Waits until the transactions that `find` returns at first, as process and id, have ended."""
+    left = sorted(find())
+    while left:
+        wait_while(lambda: left[0] in find(), f"an open transaction of the PostgreSQL process {left[0][0]} to end")
+        left[:] = sorted(find().intersection(left))
 
 
 @dataclass(kw_only=True)
@@ -73,6 +72,12 @@ class DatabaseConnector(Connector):
 
     url: str = field(repr=False)
     password: str | None = field(default=None, repr=False)
+
+    def identity(self) -> dict[str, Any]:
+        found = super().identity()
+        if self.url.startswith(_SQLITE):
+            return found | {"url": Path(self.url.removeprefix(_SQLITE)).resolve()}
+        return found | {"url": _address(self.url)}
 
     def _connect(self, *, create: bool = False) -> Database:
         if self.url.startswith(_SQLITE):
@@ -83,14 +88,28 @@ class DatabaseConnector(Connector):
         path = Path(self.url.removeprefix(_SQLITE))
         return self.url.startswith(_SQLITE) and path.parent.is_dir() and not path.exists()
 
-    def is_transient(self, error: Exception) -> bool:
+    def is_temporary(self, error: Exception) -> bool:
         if isinstance(error, sqlite3.OperationalError):
             return any(word in str(error) for word in ("is locked", "disk"))
         if hasattr(error, "pgcode"):
             # No code: the connection failed. The others: connection, read-only after a failover, deadlock, resources,
             # in use, lock timeout, shutdown.
             return error.pgcode is None or error.pgcode.startswith(("08", "25006", "40", "53", "55006", "55P03", "57"))
-        return super().is_transient(error)
+        return super().is_temporary(error)
+
+
+def _address(url: str) -> list[str | None]:
+    """Returns the parts of a PostgreSQL URL that select the data, with the defaults that libpq takes."""
+    login, place = r"(?:(?P<user>[^:/]*)[^/]*@)?", r"(?P<host>[^/?]*?)(?::(?P<port>\d+))?(?:/(?P<dbname>[^?]*))?"
+    if not (found := re.fullmatch(rf"\w+://{login}{place}(?:\?(?P<query>.*))?", url)):
+        return []
+    variables = {"host": "PGHOST", "port": "PGPORT", "dbname": "PGDATABASE", "user": "PGUSER", "service": "PGSERVICE"}
+    parts = {name: os.environ.get(variable, "") for name, variable in variables.items()}
+    parts |= {name: unquote(text) for name, text in found.groupdict().items() if text}
+    parts |= parse_qsl(found["query"] or "")
+    host = (parts.get("hostaddr") or parts["host"]).lower().replace("localhost", "127.0.0.1")
+    schemas = re.findall(r"search_path=\S+", parts.get("options", ""))
+    return [host, parts["port"] or "5432", parts["dbname"] or parts["user"], parts["service"], *schemas]
 
 
 class Database(ABC):
@@ -156,7 +175,8 @@ class Sqlite(Database):
         self.execute("pragma fullfsync = on")
 
     def execute(self, sql: str, *parameters: Any) -> Any:
-        return self.connection.execute(sql.replace(MARK, "?"), parameters)
+        with waiting("the SQLite database, which another connection may have locked", self.connection.interrupt):
+            return self.connection.execute(sql.replace(MARK, "?"), parameters)
 
     def begin(self) -> None:
         self.execute("begin immediate")
@@ -212,8 +232,8 @@ class Postgres(Database):
         # libpq would quote parts of a malformed password in its error, for example as the name of the host.
         if not re.fullmatch(r"postgres(ql)?://([^@/?]*@)?[^@]*", url):
             raise ConfigError(
-                "`url` must be `postgresql://user@host:port/database` or, except for changes, `sqlite:///path`\n"
-                "hint: put a password with special characters into the setting `password`"
+                "`url` must be `postgresql://user@host:port/database` or, except for changes, `sqlite:///path`",
+                hint="put a password with special characters into the setting `password`",
             )
         driver = self.driver = require("psycopg2", "connect")
         try:
@@ -224,14 +244,17 @@ class Postgres(Database):
             settings["password"] = password
         if replication:
             settings["connection_factory"] = require("psycopg2.extras", "connect").LogicalReplicationConnection
-        self.connection = driver.connect(**settings)
+        with waiting("a connection to PostgreSQL"):
+            self.connection = driver.connect(**settings)
+        self._answer = f"the PostgreSQL process {self.connection.info.backend_pid}, which a lock may be blocking"
         if not replication:
             self.connection.autocommit = True
         self.execute(_SESSION)
 
     def execute(self, sql: str, *parameters: Any) -> Any:
         cursor = self.connection.cursor()
-        cursor.execute(sql.replace("%", "%%").replace(MARK, "%s") if parameters else sql, parameters or None)
+        with waiting(self._answer, self.connection.cancel):
+            cursor.execute(sql.replace("%", "%%").replace(MARK, "%s") if parameters else sql, parameters or None)
         return cursor
 
     def value(self, sql: str, *parameters: Any) -> Any:

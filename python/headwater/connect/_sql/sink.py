@@ -124,7 +124,7 @@ class SqlSink(DatabaseConnector, Sink):
         state = loads(self._state)
         if state["columns"] and (state["table"] != self.table or not database.columns(self.table)):
             raise PipelineError(
-                f"the stored offsets are of another table, or of an earlier `{self.table}`\n{START_AGAIN}"
+                f"the stored offsets are of another table, or of an earlier `{self.table}`", hint=START_AGAIN
             )
         return dict(state["position"])
 
@@ -138,9 +138,9 @@ class SqlSink(DatabaseConnector, Sink):
         value = record.value
         if value and value[0] == 0 and self.value_format == "json":
             problem = "the value is not JSON, and seems to start with a schema id"
-            if self.dead_letter is not None:
+            if self.dead_letters is not None:
                 raise BadRecordError(problem)
-            # Without the advice to set `dead_letter`, which would divert the whole topic.
+            # Without the advice to set `dead_letters`, which would divert the whole topic.
             raise PipelineError(
                 f'{place(record)}: {problem}\nhint: set `value_format` to "avro", "protobuf" or "json-schema"'
             )
@@ -261,7 +261,7 @@ class _Table:
         self._database, self._name, self._key = database, quote_table(name), key
         self._existing = {database.fold(column): kind for column, kind in database.columns(name).items()}
         if written and not self._existing:
-            raise PipelineError(f"the table `{name}` was dropped\n{START_AGAIN}")
+            raise PipelineError(f"the table `{name}` was dropped", hint=START_AGAIN)
         self.types = {
             name: self._existing[database.fold(name)]
             for name in (*key, *written)

@@ -70,9 +70,9 @@ class SqlSource(DatabaseConnector, Source):
         if not (columns := database.columns(self.table)):
             raise ConfigError(f"the table `{self.table}` does not exist")
         if not (key := self.key or database.primary_key(self.table)):
-            raise ConfigError(f"`{self.table}` has no primary key\nhint: set `key` to the columns that identify a row")
+            raise ConfigError(f"`{self.table}` has no primary key", hint="set `key` to the columns that identify a row")
         if missing := [name for name in (self.increasing, *key) if name not in columns]:
-            raise ConfigError(f"`{self.table}` has no column `{missing[0]}`\nhint: it has {', '.join(columns)}")
+            raise ConfigError(f"`{self.table}` has no column `{missing[0]}`", hint=f"it has {', '.join(columns)}")
         return [self.increasing, *key]
 
     def read(self, context: Context) -> Generator[Batch, None, None]:
@@ -80,12 +80,12 @@ class SqlSource(DatabaseConnector, Source):
             order, column = self._order(database), quote(self.increasing)
             position = context.position.get("rows", {"of": [self.table, *order]})
             if position["of"] != [self.table, *order]:
-                raise PipelineError(f"`table`, `increasing` or `key` has changed since the last run\n{START_AGAIN}")
+                raise PipelineError("`table`, `increasing` or `key` has changed since the last run", hint=START_AGAIN)
             while True:
                 if database.first(self.table, order, f"where {column} is null"):
                     context.warn(f"rows whose `{self.increasing}` is null are not read")
                 if newest := database.first(self.table, order, f"where {column} is not null order by {column} desc"):
-                    yield from await_transactions(database.open_transactions, context)
+                    await_transactions(database.open_transactions)
                     position = yield from self._read_to(database, order, position, newest[0], context)
                 yield Batch(caught_up=True)
 

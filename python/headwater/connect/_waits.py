@@ -1,0 +1,128 @@
+"""Reports what a pipeline is waiting for, and interrupts the wait when the pipeline stops.
+
+A thread that is blocked in a database driver can do neither. So it marks each blocking call with `waiting`, and a
+second thread watches the marks.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TypeVar
+
+from headwater._runtime.worker import SILENT_SECONDS_MAX, Stopped
+
+log = logging.getLogger("headwater.connect")
+
+_WATCH_SECONDS = 0.25
+_POLL_SECONDS = 0.05
+T = TypeVar("T")
+
+
+@dataclass
+class _Wait:
+    what: str
+    cancel: Callable[[], object] | None
+    since: float
+    is_cancelled: bool = False
+
+
+class Waits:
+    """The waits of one thread, the outermost first."""
+
+    def __init__(self, name: str, stopping: threading.Event, redact: Callable[[str], str] = str) -> None:
+        self._name, self.stopping, self._redact = name, stopping, redact
+        self.open: list[_Wait] = []
+
+    def attach(self) -> None:
+        """Collects the waits of the calling thread from now on."""
+        _current.set(self)
+
+    def _long(self) -> list[_Wait]:
+        return [wait for wait in list(self.open) if time.monotonic() - wait.since >= SILENT_SECONDS_MAX]
+
+    def describe(self) -> str | None:
+        """Returns what the thread has been waiting for unusually long, or None."""
+        return next((self._redact(wait.what) for wait in self._long()), None)
+
+    def watch(self, ended: threading.Event) -> None:
+        """Logs long waits until `ended` is set, and cancels them once `stopping` is set."""
+        what = None
+        while not ended.wait(_WATCH_SECONDS):
+            logged, what = what, self.describe()
+            if what not in (None, logged):
+                log.warning("%s: waiting for %s", self._name, what)
+            if self.stopping.is_set():
+                self.cancel()
+
+    def cancel(self) -> None:
+        for wait in self._long():
+            if wait.cancel:
+                wait.is_cancelled = True
+                # The call may have ended just now, and closed its connection.
+                with suppress(Exception):
+                    wait.cancel()
+
+
+_current: ContextVar[Waits] = ContextVar("waits")
+
+
+def _waits() -> Waits:
+    return _current.get(None) or Waits("", threading.Event())
+
+
+@contextmanager
+def waiting(what: str, cancel: Callable[[], object] | None = None) -> Iterator[None]:
+    """Marks a call that may block. `cancel` is called from another thread, and makes the call fail."""
+    waits, wait = _waits(), _Wait(what, cancel, time.monotonic())
+    waits.open.append(wait)
+    try:
+        yield
+    except Exception:
+        if wait.is_cancelled:
+            raise Stopped from None
+        raise
+    finally:
+        waits.open.pop()
+
+
+def sleep(seconds: float) -> None:
+    """Sleeps, but ends the attempt if the pipeline stops."""
+    if _waits().stopping.wait(seconds):
+        raise Stopped
+
+
+def wait_while(is_blocked: Callable[[], object], what: str) -> None:
+    with waiting(what):
+        while is_blocked():
+            sleep(_POLL_SECONDS)
+
+
+def watched(name: str, action: Callable[[], T]) -> T:
+    """Runs `action` in another thread, so that the calling one can report its waits and receive Ctrl-C."""
+    waits, ended = Waits(name, threading.Event()), threading.Event()
+    results: list[T] = []
+    errors: list[BaseException] = []
+
+    def run() -> None:
+        waits.attach()
+        try:
+            results.append(action())
+        except BaseException as error:
+            errors.append(error)
+        ended.set()
+
+    threading.Thread(target=run, name=f"headwater-{name}", daemon=True).start()
+    try:
+        waits.watch(ended)
+    finally:
+        waits.stopping.set()
+        waits.cancel()
+    if errors:
+        raise errors[0]
+    return results[0]
