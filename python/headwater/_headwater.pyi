@@ -1007,6 +1007,9 @@ class InferredSchema:
     def records(self) -> int:
         """The number of records that it was inferred from; 0 for a schema that was given."""
     @property
+    def record_types(self) -> list[str]:
+        """The full names of up to 64 record types, sorted. With more than one, a scan has the column `__type`."""
+    @property
     def bad_records(self) -> int:
         """The number of these whose value is not a valid JSON object; tombstones are not counted."""
     def __arrow_c_schema__(self) -> object: ...
@@ -1065,7 +1068,11 @@ def scan(
             UTC), or the text that `headwater export --start` accepts. `end` is exclusive. Times select exactly the
             records whose timestamp lies in the range, also if timestamps are out of order. A tuple `(offsets, time)`
             applies both.
-        partitions: the partitions to read, in this order; default: all.
+        partitions: the partitions to read, in this order; default: all. Five more exist only on request: `__key` and
+            `__value` (binary, the bytes of the record), `__tombstone` (bool, whether the value is null), and with a
+            `value_format` also `__schema_id` (int32; null without an id, and for a GUID) and `__type` (string, the full
+            name of the Avro record, Protobuf message or Kafka Connect schema, or the title of the JSON Schema). If
+            inference finds several record types, `__type` follows the fields by default.
         on_data_loss: what to do if an offset in `start` or `end` was deleted, or lies after the end of its partition,
             as it does after the topic was recreated. "warn" reads the records that exist. An offset for all partitions
             may lie after the end of the shorter ones.

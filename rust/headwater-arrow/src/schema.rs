@@ -119,6 +119,29 @@ pub(crate) enum Slot {
     Error(Part),
     /// The bytes of a key or value that has errors.
     Raw(Part),
+    /// Whether the value is null.
+    Tombstone,
+    /// The id of the value's schema.
+    SchemaId,
+    /// The full name of the value's record type.
+    Type,
+}
+
+const TYPE: &str = "__type";
+
+/// The columns that a table has only if they are selected by name.
+pub(crate) static OPTIONAL_COLUMNS: [(&str, Slot, DataType); 5] = [
+    ("__key", Slot::Record(Column::Key), DataType::Binary),
+    ("__value", Slot::Record(Column::Value), DataType::Binary),
+    ("__tombstone", Slot::Tombstone, DataType::Boolean),
+    ("__schema_id", Slot::SchemaId, DataType::Int32),
+    (TYPE, Slot::Type, DataType::Utf8),
+];
+
+/// Returns the optional column with this name.
+pub(crate) fn optional_column(name: &str) -> Option<(Slot, Field)> {
+    let (_, slot, data_type) = OPTIONAL_COLUMNS.iter().find(|(known, ..)| *known == name)?;
+    Some((slot.clone(), Field::new(name, data_type.clone(), *slot != Slot::Tombstone)))
 }
 
 /// The selected columns, in order.
@@ -197,7 +220,8 @@ impl Projection {
             (Column::Value, _, Some(typed)) => decoded_slots(Part::Value, typed),
             _ => vec![(Slot::Record(column), column.field(layout))],
         };
-        let in_place = slots_of(Column::Value);
+        let mut in_place = slots_of(Column::Value);
+        in_place.retain(|(slot, _)| *slot != Slot::Type || !names.is_some_and(|names| names.contains(&TYPE)));
         let all = Projection::all(layout).with_slots(Column::ALL.into_iter().flat_map(slots_of));
         let all = Projection { key: key.map(Arc::new), typed: values.map(Arc::new), ..all };
         let Some(names) = names else { return Ok(all) };
@@ -210,7 +234,9 @@ impl Projection {
 
     /// Returns the column with this name, or the nested field with this path, such as `address.city`.
     fn find(&self, name: &str) -> Option<(Slot, Field)> {
-        let (path, field) = find_nested(self.schema.fields(), name)?;
+        let Some((path, field)) = find_nested(self.schema.fields(), name) else {
+            return optional_column(name);
+        };
         let mut slot = self.slots[path[0]].clone();
         if let Slot::Field(_, _, nested) = &mut slot {
             nested.extend(&path[1..]);
@@ -237,9 +263,12 @@ impl Projection {
             if !seen.insert(name) {
                 return Err(ProjectionError::Twice { name: name.to_owned() });
             }
+            if matches!(found.0, Slot::SchemaId | Slot::Type) && self.typed.is_none() {
+                return Err(ProjectionError::NeedsFormat { name: name.to_owned() });
+            }
             chosen.push(found);
         }
-        Ok(self.with_slots(chosen))
+        Ok(self.with_slots(chosen).laid_out(self.layout))
     }
 
     /// Removes the fields that no column contains, unless only their errors are selected.
@@ -249,7 +278,15 @@ impl Projection {
         let has_errors =
             self.slots.iter().any(|slot| matches!(slot, Slot::Error(Part::Value) | Slot::Raw(Part::Value)));
         if !self.slots.iter().any(shown) {
-            return if has_errors { self } else { Projection { typed: None, ..self } };
+            if has_errors {
+                return self;
+            }
+            // Without fields, a bad value is no reason to fail.
+            let typed = self.names_schemas().then(|| {
+                let (fields, bad_rows) = (Fields::empty(), BadRows::Column);
+                Arc::new(TypedValues { fields, bad_rows, guard: None, ..TypedValues::clone(typed) })
+            });
+            return Projection { typed, ..self };
         }
         let (mut slots, mut used) = (self.slots.to_vec(), indexmap::IndexSet::new());
         for slot in &mut slots {
@@ -279,7 +316,7 @@ impl Projection {
     /// Returns the same columns in another layout.
     fn laid_out(&self, layout: BytesLayout) -> Projection {
         let slots = self.slots.iter().zip(self.schema.fields()).map(|(slot, field)| match slot {
-            Slot::Record(column) => (slot.clone(), column.field(layout)),
+            Slot::Record(column) => (slot.clone(), column.field(layout).with_name(field.name())),
             _ => (slot.clone(), field.as_ref().clone()),
         });
         Projection { layout, ..self.with_slots(slots) }
@@ -325,6 +362,11 @@ impl Projection {
         self.slots.contains(&Slot::Record(column))
     }
 
+    /// Returns whether `__schema_id` or `__type` is selected.
+    pub(crate) fn names_schemas(&self) -> bool {
+        self.slots.iter().any(|slot| matches!(slot, Slot::SchemaId | Slot::Type))
+    }
+
     /// Returns how to decode the keys or values, if a column needs it.
     pub(crate) fn typed(&self, part: Part) -> Option<&TypedValues> {
         if part == Part::Key { self.key.as_deref() } else { self.typed.as_deref() }
@@ -352,6 +394,7 @@ fn decoded_slots(part: Part, typed: &TypedValues) -> Vec<(Slot, Field)> {
         let field = Field::clone(field).with_name(name).with_data_type(output_type(field.data_type()));
         slots.push((Slot::Field(part, index, Vec::new()), field));
     }
+    slots.extend(optional_column(TYPE).filter(|_| typed.has_several_types));
     if typed.bad_rows == BadRows::Column {
         slots.push((Slot::Error(part), Field::new(error, DataType::Utf8, true)));
         slots.push((Slot::Raw(part), Field::new(raw, DataType::Binary, true)));
@@ -381,6 +424,12 @@ pub enum ProjectionError {
         name: String,
         /// The available names.
         expected: String,
+    },
+    /// The column exists only if the values are decoded.
+    #[error("column `{name}` needs decoded values; use `value_format=\"auto\"`")]
+    NeedsFormat {
+        /// Its name.
+        name: String,
     },
     /// The column is selected more than once.
     #[error("column `{name}` is named twice")]

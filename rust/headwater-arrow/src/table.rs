@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::schema::optional_column;
 use crate::typed::{Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW};
 use crate::{BadRows, BytesLayout, Column, Coverage, Inferred, Projection, ProjectionError, ValueSchema};
 
@@ -65,6 +66,9 @@ impl TableOptions {
         {
             return Some(Part::Key);
         }
+        if optional_column(name).is_some() {
+            return None;
+        }
         Column::from_name(name).is_none_or(|column| column == Column::Value).then_some(Part::Value)
     }
 
@@ -97,7 +101,10 @@ impl TableOptions {
             }
         }
         let typed = |schema| TypedValues::new(&schema, bad_rows, self.decoding.clone());
-        Projection::decoded(names.as_deref(), key.map(typed), values.map(typed), BytesLayout::Binary)
+        let seen = if let Some(FieldSource::Inferred(before)) = &self.fields { before } else { inferred };
+        let has_several_types = seen.record_types.len() > 1;
+        let values = values.map(|schema| TypedValues { has_several_types, ..typed(schema) });
+        Projection::decoded(names.as_deref(), key.map(typed), values, BytesLayout::Binary)
     }
 
     /// Returns what the user must know about a table with inferred fields, as sentences.

@@ -7,7 +7,9 @@ mod headers;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray;
-use arrow_array::{ArrayRef, Int64Array, RecordBatch, RecordBatchOptions, TimestampMillisecondArray};
+use arrow_array::{
+    ArrayRef, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions, TimestampMillisecondArray,
+};
 use arrow_buffer::Buffer;
 use arrow_schema::ArrowError;
 use binary::BinaryColumn;
@@ -57,16 +59,18 @@ impl Columns {
         let layout = projection.layout();
         let is_selected = |column| projection.contains(column);
         let parts = [Part::Key, Part::Value];
-        let [typed_key, typed] = parts.map(|part| Some(ValueDecoder::new(projection.typed(part)?, part)));
+        let [typed_key, typed] = parts
+            .map(|part| Some(ValueDecoder::new(projection.typed(part)?, part, projection.names_schemas())));
         let has_ids = parts
             .iter()
             .filter_map(|part| projection.typed(*part))
             .any(|typed| typed.decoding.uses_registry());
+        let needs_values = typed.is_some() || projection.slots().contains(&Slot::Tombstone);
         Columns {
             rows: 0,
             bytes: 0,
             key: (is_selected(Column::Key) || typed_key.is_some()).then(|| BinaryColumn::new(layout)),
-            value: (is_selected(Column::Value) || typed.is_some()).then(|| BinaryColumn::new(layout)),
+            value: (is_selected(Column::Value) || needs_values).then(|| BinaryColumn::new(layout)),
             offsets: (is_selected(Column::Offset) || typed.is_some() || typed_key.is_some()).then(Vec::new),
             typed,
             typed_key,
@@ -206,6 +210,13 @@ impl Columns {
                 }
                 Slot::Error(part) => decoded(part)?.errors.clone(),
                 Slot::Raw(part) => decoded(part)?.raw.clone(),
+                Slot::Tombstone => {
+                    let values = all.value.as_ref().ok_or_else(absent)?;
+                    let flags: Vec<bool> = (start..start + rows).map(|row| values.is_null(row)).collect();
+                    Arc::new(BooleanArray::from(flags))
+                }
+                Slot::SchemaId => decoded(&Part::Value)?.schemas.clone().ok_or_else(absent)?.0,
+                Slot::Type => decoded(&Part::Value)?.schemas.clone().ok_or_else(absent)?.1,
             };
             arrays.push(cast_column(array, field.data_type())?);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow_array::builder::{BinaryBuilder, StringBuilder};
+use arrow_array::builder::{ArrayBuilder, BinaryBuilder, Int32Builder, StringBuilder};
 use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, BinaryArray, BinaryViewArray, ListArray};
 use arrow_schema::ArrowError;
@@ -31,6 +31,8 @@ pub(crate) struct Decoded {
     pub(crate) errors: ArrayRef,
     /// The value of each row that has errors.
     pub(crate) raw: ArrayRef,
+    /// The columns `__schema_id` and `__type`, if one of them is selected.
+    pub(crate) schemas: Option<(ArrayRef, ArrayRef)>,
 }
 
 /// Decodes values of one schema.
@@ -43,6 +45,7 @@ pub(crate) struct ValueDecoder {
     /// The last writer, and those of its fields that the guard rejects.
     misfits: Option<(Arc<Writer>, Misfits)>,
     comparison: Comparison,
+    names_schemas: bool,
 }
 
 type Misfits = Vec<(usize, String)>;
@@ -65,7 +68,7 @@ impl Values for BinaryViewArray {
 }
 
 impl ValueDecoder {
-    pub(crate) fn new(typed: &TypedValues, part: Part) -> ValueDecoder {
+    pub(crate) fn new(typed: &TypedValues, part: Part, names_schemas: bool) -> ValueDecoder {
         let reader = Reader::new(&typed.decoding, part, true);
         ValueDecoder {
             typed: typed.clone(),
@@ -74,6 +77,7 @@ impl ValueDecoder {
             reader,
             misfits: None,
             comparison: Comparison::default(),
+            names_schemas: names_schemas && part == Part::Value,
         }
     }
 
@@ -88,6 +92,7 @@ impl ValueDecoder {
             width: self.typed.fields.iter().map(width).sum(),
             errors: StringBuilder::with_capacity(values.len(), 0),
             raw: BinaryBuilder::with_capacity(values.len(), 0),
+            schemas: self.names_schemas.then(Default::default),
             values: match values.as_binary_opt::<i32>() {
                 Some(values) => values,
                 None => values.as_binary_view(),
@@ -105,8 +110,15 @@ impl ValueDecoder {
         value: &[u8],
         header: Option<&[u8]>,
         state: &mut RowState,
+        types: Option<&mut StringBuilder>,
     ) -> Result<(), String> {
-        match self.reader.read(value, header)? {
+        let found = self.reader.read(value, header)?;
+        if let (Some(types), (content, Some(writer))) = (types, &found) {
+            let name = writer.record_type(content);
+            state.add_bytes(name.map_or(0, str::len))?;
+            types.append_option(name);
+        }
+        match found {
             (Content::Json(text), _) => {
                 let (mut json, rows) = (Json::new(&text), columns.rows());
                 let read = columns
@@ -148,6 +160,8 @@ pub(crate) struct RowsInProgress<'a> {
     width: usize,
     errors: StringBuilder,
     raw: BinaryBuilder,
+    /// The schema ids and the record types.
+    schemas: Option<(Int32Builder, StringBuilder)>,
     state: RowState,
 }
 
@@ -158,6 +172,16 @@ impl RowsInProgress<'_> {
 
     /// Adds the value with this index, and returns the size of its row. In [`BadRows::Fail`] mode, a bad value fails.
     pub(crate) fn add(&mut self, index: usize) -> Result<usize, Undecodable> {
+        let size = self.add_value(index)?;
+        if let Some((ids, types)) = &mut self.schemas {
+            ids.append_nulls(self.errors.len() - ids.len());
+            types.append_nulls(self.errors.len() - types.len());
+        }
+        Ok(size)
+    }
+
+    #[inline]
+    fn add_value(&mut self, index: usize) -> Result<usize, Undecodable> {
         let RowsInProgress { decoder, columns, state, .. } = self;
         let Some(value) = self.values.get(index) else {
             columns.null();
@@ -168,7 +192,11 @@ impl RowsInProgress<'_> {
         let header = self.headers.and_then(|headers| schema_header(headers, index, decoder.part));
         decoder.reader.prepare(value, header).map_err(Undecodable::Registry)?;
         state.begin(value.len());
-        let reason = match decoder.read(columns, value, header, state) {
+        let types = self.schemas.as_mut().map(|(ids, types)| {
+            ids.append_option(decoder.reader.schema_number(value, header));
+            types
+        });
+        let reason = match decoder.read(columns, value, header, state, types) {
             Ok(()) => (!state.problems.is_empty()).then(|| state.problems.to_string()),
             Err(reason) => {
                 columns.null();
@@ -187,7 +215,15 @@ impl RowsInProgress<'_> {
 
     pub(crate) fn finish(mut self) -> Result<Decoded, ArrowError> {
         let columns = self.decoder.row.insert(self.columns).finish()?;
-        Ok(Decoded { columns, errors: Arc::new(self.errors.finish()), raw: Arc::new(self.raw.finish()) })
+        let schemas = self
+            .schemas
+            .map(|(mut ids, mut types)| (Arc::new(ids.finish()) as _, Arc::new(types.finish()) as _));
+        Ok(Decoded {
+            columns,
+            schemas,
+            errors: Arc::new(self.errors.finish()),
+            raw: Arc::new(self.raw.finish()),
+        })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Infers a value schema from records. [`super::shape`] has the rules for the types.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
@@ -21,6 +22,8 @@ use crate::{
 
 /// The maximum number of fields, including nested ones: more indicate objects that are used as maps.
 pub(super) const FIELDS_MAX: usize = 4096;
+/// The maximum number of names in [`Inferred::record_types`].
+const RECORD_TYPES_MAX: usize = 64;
 /// Maximum size of the values that are examined between two checks of the interrupt.
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -38,6 +41,9 @@ pub struct Inferred {
     /// What the warning about bad records adds about the first one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) first_bad: String,
+    /// The full names of the values' record types, up to a limit.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub record_types: BTreeSet<String>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -208,6 +214,12 @@ impl Inferred {
     }
 
     fn declare(&mut self, part: Part, writer: &Writer) -> Result<(), InferError> {
+        // The branches of a union need no `__type`, because each has its own column.
+        if let (Part::Value, [name]) = (part, &writer.record_types[..])
+            && self.record_types.len() < RECORD_TYPES_MAX
+        {
+            self.record_types.extend(name.clone());
+        }
         self.merge(part, writer.fields.clone().ok_or(InferError::TooMany)?)
     }
 
@@ -231,6 +243,8 @@ impl Inferred {
     pub(crate) fn add_fields(&mut self, other: &Inferred) {
         self.fields.merge(other.fields.clone());
         self.key.merge(other.key.clone());
+        let room = RECORD_TYPES_MAX.saturating_sub(self.record_types.len());
+        self.record_types.extend(other.record_types.iter().take(room).cloned());
     }
 
     /// Returns the schema, which has no fields if no value had any.

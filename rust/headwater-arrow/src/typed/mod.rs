@@ -61,10 +61,18 @@ pub(crate) struct TypedValues {
     pub(crate) bad_rows: BadRows,
     pub(crate) guard: Option<Guard>,
     pub(crate) decoding: Decoding,
+    /// Whether the default columns include `__type`.
+    pub(crate) has_several_types: bool,
 }
 
 impl TypedValues {
     pub(crate) fn new(schema: &ValueSchema, bad_rows: BadRows, decoding: Decoding) -> TypedValues {
-        TypedValues { fields: schema.fields().clone(), bad_rows, guard: schema.guard.clone(), decoding }
+        TypedValues {
+            fields: schema.fields().clone(),
+            bad_rows,
+            guard: schema.guard.clone(),
+            decoding,
+            has_several_types: false,
+        }
     }
 }

@@ -9,6 +9,7 @@ use arrow_schema::{DataType, Field, Fields};
 
 use crate::Column;
 use crate::retype::map_types;
+use crate::schema::OPTIONAL_COLUMNS;
 
 /// The column with the errors of each value.
 pub(crate) const VALUE_ERROR: &str = "value_error";
@@ -21,7 +22,8 @@ pub(crate) const KEY_RAW: &str = "key_raw";
 /// Returns one column name per field: the field's own name, with the prefix `value_` if a record column or an earlier
 /// field has the same name.
 pub(crate) fn output_names(fields: &Fields) -> Vec<String> {
-    let record = Column::ALL.iter().map(|column| column.name());
+    let record =
+        Column::ALL.iter().map(|column| column.name()).chain(OPTIONAL_COLUMNS.iter().map(|(name, ..)| *name));
     unique_names(
         fields,
         record.chain([VALUE_ERROR, VALUE_RAW, KEY_ERROR, KEY_RAW]).map(str::to_owned).collect(),

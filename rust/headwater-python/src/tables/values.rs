@@ -232,6 +232,12 @@ impl InferredSchema {
         self.inferred.as_ref().map_or(0, |inferred| inferred.bad)
     }
 
+    /// The full names of the record types.
+    #[getter]
+    fn record_types(&self) -> Vec<&String> {
+        self.inferred.iter().flat_map(|inferred| &inferred.record_types).collect()
+    }
+
     /// The names of the fields.
     #[getter]
     fn names(&self) -> Vec<&str> {

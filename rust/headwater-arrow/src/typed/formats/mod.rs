@@ -19,6 +19,7 @@ mod model;
 mod options;
 mod protobuf;
 mod reader;
+mod record_type;
 mod schemas;
 mod text;
 mod writer;

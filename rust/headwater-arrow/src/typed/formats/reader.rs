@@ -121,6 +121,11 @@ impl Reader {
         Ok(if both_fit && self.had_frame.ok_or(id)? { frame } else { None })
     }
 
+    /// Returns the schema id of a record, unless it has none or a GUID.
+    pub(crate) fn schema_number(&self, bytes: &[u8], header: Option<&[u8]>) -> Option<i32> {
+        if let Ok(Some((SchemaId::Number(id), _))) = self.frame(bytes, header) { Some(id) } else { None }
+    }
+
     /// Returns the id that must be looked up before the record is read.
     #[inline]
     pub(super) fn missing(&self, bytes: &[u8], header: Option<&[u8]>) -> Option<SchemaId> {

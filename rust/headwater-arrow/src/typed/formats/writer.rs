@@ -7,6 +7,7 @@ use headwater_schema::Schema;
 use headwater_schema::prost_reflect::MessageDescriptor;
 
 use super::model::{Model, Progress};
+use super::record_type::{self, RecordTypes};
 use super::{Datum, Names, Part, avro, connect, debezium, json_schema, protobuf};
 use crate::typed::json::Json;
 use crate::typed::shape::{Objects, Shape};
@@ -55,6 +56,7 @@ enum Codec {
 pub(crate) struct Writer {
     /// The fields of its rows; `None` if there are too many.
     pub(crate) fields: Option<Objects>,
+    pub(crate) record_types: RecordTypes,
     /// Names the schema in messages.
     label: String,
     codec: Codec,
@@ -71,6 +73,7 @@ impl Writer {
         label: String,
         output: Output,
     ) -> Result<Writer, String> {
+        let record_types = record_type::of_schema(schema, message.as_ref());
         let (codec, model) = match schema {
             Schema::Avro(schema) => (Codec::Avro, avro::model(schema)),
             Schema::Protobuf(_) => {
@@ -83,23 +86,32 @@ impl Writer {
                     Codec::Json,
                     Some(json_schema::shape(schema)),
                     Model::default(),
+                    record_types,
                     label,
                     output,
                 );
             }
         };
-        Writer::new(codec, model.shape(), model, label, output)
+        Writer::new(codec, model.shape(), model, record_types, label, output)
     }
 
     pub(super) fn of_connect(schema: &[u8], output: Output) -> Result<Writer, String> {
         let model = connect::model(schema).ok_or("the field `schema` is not a schema of Kafka Connect")?;
-        Writer::new(Codec::Connect, model.shape(), model, "its Kafka Connect schema".to_owned(), output)
+        Writer::new(
+            Codec::Connect,
+            model.shape(),
+            model,
+            record_type::of_connect(schema),
+            "its Kafka Connect schema".to_owned(),
+            output,
+        )
     }
 
     fn new(
         codec: Codec,
         mut shape: Option<Shape>,
         model: Model,
+        record_types: RecordTypes,
         label: String,
         output: Output,
     ) -> Result<Writer, String> {
@@ -117,7 +129,7 @@ impl Writer {
                 shape.map(|shape| vec![(name, shape)].into())
             }
         };
-        Ok(Writer { fields, label, codec, model, output, names })
+        Ok(Writer { fields, record_types, label, codec, model, output, names })
     }
 
     pub(super) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Content<'a>, String> {
