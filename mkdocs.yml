@@ -170,6 +170,7 @@ nav:
       - Protocol versions: reference/protocol.md
       - Metrics: reference/metrics.md
       - Platforms: reference/platforms.md
+      - Damage and backups: reference/recovery.md
   - Explanations:
       - explanations/index.md
       - Durability: explanations/durability.md
