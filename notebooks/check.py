@@ -317,7 +317,7 @@ def apache_kafka(directory: Path) -> Iterator[str | None]:
     with free_port_pair() as port:
         environment = os.environ | {"KAFKA_DATA": str(directory), "KAFKA_PORT": str(port), "KAFKA_QUICK": "1"}
         try:
-            # Its output goes to a file: the broker would inherit a pipe and keep it open.
+            # The script's output goes to a file: the broker would inherit a pipe and keep it open.
             with (directory.parent / "kafka.out").open("w+") as out:
                 if subprocess.run([str(script), "start"], env=environment, stdout=out, check=False).returncode:
                     raise Broken("Apache Kafka did not start; `make kafka-jars` downloads its JARs")

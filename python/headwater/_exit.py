@@ -30,7 +30,7 @@ close_at_exit: weakref.WeakSet[_Closeable] = weakref.WeakSet()
 
 
 def watch() -> None:
-    """Prepares the end of this process. Every new producer calls this."""
+    """Installs the hooks that deliver records when this process ends. Every new producer calls this."""
     if not hasattr(os._exit, "delivers_records"):
         _wrap_os_exit()
     if getattr(_child_process(), "daemon", False):
@@ -44,13 +44,13 @@ def _child_process() -> Any:
 
 
 def _wrap_os_exit() -> None:
-    # Python has no hook for `os._exit`, and each library that forks has its own, or none.
+    # Replace `os._exit`, because Python has no hook for it, and the libraries that fork have no common one.
     exit_now: Callable[[int], NoReturn] = os._exit
 
     @functools.wraps(exit_now)
     def deliver_and_exit(status: int) -> NoReturn:
         try:
-            # Any other status is a program that wants to stop at once, and says that it has failed.
+            # A status other than 0 asks for an immediate exit, except in a child of multiprocessing.
             if status == 0 or _child_process():
                 _deliver()
         finally:
@@ -69,7 +69,7 @@ def _deliver() -> None:
 
 
 class _AfterAllHandlers:
-    """Runs when `atexit` releases its handlers, after the last one. Any of them may still send records."""
+    """Delivers records when `atexit` drops this object. That is after all handlers, which may still send records."""
 
     def __del__(self) -> None:
         _deliver()

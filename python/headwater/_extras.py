@@ -23,7 +23,7 @@ def require(module: str, extra: str) -> Any:
 
 
 def _libraries(extra: str) -> str:
-    """Returns the requirements of an extra as arguments for pip. `headwater[extra]` would be looked up on PyPI."""
+    """Returns the libraries of an extra as arguments for pip, which would look up `headwater[extra]` on PyPI."""
     # Imported here, because it is slow to import and only needed for an error.
     from importlib import metadata
 

@@ -279,7 +279,7 @@ def size(count: int) -> str:
 
 # The picture of a `Cluster`
 
-# Translucent or of medium brightness, for light and dark pages. Words repeat what the colors say.
+# These colors are readable on light and dark pages. Each state is also shown as text.
 _GREEN, _BLUE, _AMBER, _RED, _GRAY = "46,160,67", "56,139,253", "219,143,0", "229,72,77", "128,128,128"
 _STATES = {
     "running": ("●", _GREEN),

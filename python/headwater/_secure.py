@@ -14,7 +14,7 @@ _MECHANISM = "SCRAM-SHA-512"
 
 
 class Secrets:
-    """A directory with a certificate authority and passwords, which are kept, and a new certificate for `host`."""
+    """Creates or reuses the certificate authority and passwords in a directory; issues a certificate for `host`."""
 
     def __init__(self, directory: Path, host: str) -> None:
         self._directory = Path(directory).absolute()

@@ -76,7 +76,7 @@ class Topic:
         """
         _at_least_zero(n)
         last = [self._last(partition, n) for partition in self.partitions]
-        # Merged backwards, the higher partition must come first, so that the lower one is first in the result.
+        # The merge runs backwards. Reverse the partitions too, so that the lower one ends up first on a tie.
         backwards = heapq.merge(*(found[::-1] for found in reversed(last)), key=_TIMESTAMP, reverse=True)
         return Records(list(backwards)[:n][::-1])
 
@@ -216,7 +216,7 @@ class Topics(Mapping[str, Topic]):
             return list(self._names) == list(other)
         return super().__eq__(other)
 
-    # Equal to lists, which are not hashable.
+    # Not hashable, because it compares equal to a list.
     __hash__ = None  # type: ignore[assignment]
 
     def __repr__(self) -> str:

@@ -196,7 +196,7 @@ class Cluster:
 
     def _id(self, node: int) -> int:
         count = len(self._nodes.addresses)
-        # NumPy's integers are welcome.
+        # Checking for `__index__` also accepts NumPy's integers.
         if not hasattr(node, "__index__") or node not in range(count):
             raise MisuseError(f"node expects an id from 0 to {count - 1}, got {node!r}")
         return operator.index(node)
@@ -242,7 +242,7 @@ class Cluster:
 
 
 def _open(count: int, directory: Path | None, config: dict[str, Any], secure: bool) -> Nodes:
-    """Returns the nodes that this process runs in a directory, or new ones."""
+    """Returns the `Nodes` that this process already runs in a directory, or creates them."""
     if directory is None:
         return Nodes(count, None, config, secure)
     if running := _by_directory.get(directory):

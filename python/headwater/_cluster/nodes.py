@@ -149,7 +149,7 @@ class Nodes:
                 text=True,
                 # The nodes must find this package, even if the program has changed `sys.path` to import it.
                 env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sys.path))},
-                # Ctrl-C, and the interrupt of a notebook, go to the whole process group.
+                # Shield the nodes from Ctrl-C and notebook interrupts, which signal the whole process group.
                 start_new_session=True,
             )
 
@@ -210,7 +210,7 @@ class Nodes:
                 if states[node] == "down":
                     raise self._start_error(node, reports[node]["exit_code"])
             waiting = [node for node in nodes if states[node] == "starting"]
-            # Three nodes vote, or one in a smaller cluster. Without a quorum, a node only gets as far as listening.
+            # If the quorum may be lost, only wait until the nodes listen. Three or more nodes tolerate one failure.
             if sum(state not in ("running", "starting") for state in states) > (1 if len(states) >= 3 else 0):
                 waiting = [node for node in waiting if not _is_listening(self._ports[node].clients)]
             if not waiting:
@@ -303,7 +303,7 @@ def _choose_ports(directory: Path, count: int) -> list[Ports]:
     if len(known) > count:
         raise MisuseError(f"{directory} holds a cluster of {len(known)} nodes, which cannot shrink to {count}")
     taken = set(itertools.chain(*known))
-    # Not the global generator: programs with the same seed would choose the same ports.
+    # Avoid the global generator, or programs that set the same seed would choose the same ports.
     free = (port for port in random.Random().sample(_PORTS, len(_PORTS)) if port not in taken and _is_free(port))
     try:
         return known + [Ports(next(free), next(free), next(free)) for _ in range(count - len(known))]
@@ -328,8 +328,8 @@ def _port_in_use(reason: str) -> ConnectionFailedError:
 
 
 def _check_settings(settings: dict[str, Any]) -> None:
-    """Raises the `ConfigError` of `Broker`. A server would only log a warning about a misspelled setting."""
-    # `Broker` checks its settings first, and then fails on this directory.
+    """Raises `ConfigError` for invalid settings. The nodes themselves would only warn about a misspelled one."""
+    # No broker starts: `Broker` validates the settings first, and then fails because the path is not a directory.
     with contextlib.suppress(StorageError, ConnectionFailedError):
         Broker(os.devnull, config=settings)
 

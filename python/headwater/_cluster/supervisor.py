@@ -54,7 +54,7 @@ class Node:
 
 @dataclass(eq=False)
 class Link:
-    """A connection through the relay of `target`. A link that is cut loses all data, and does not pass on its end."""
+    """A connection through the relay of `target`. While it is cut, neither data nor a close gets through."""
 
     target: Node
     source_port: int
@@ -112,7 +112,7 @@ class Supervisor:
             if node.is_paused:
                 # The kernel reports a stop only once, so a second wait would never end.
                 return
-            # The signal is asynchronous: the node could still answer a request.
+            # Wait until the process has stopped. The signal is asynchronous, so it could still answer a request.
             _, status = os.waitpid(node.process.pid, os.WUNTRACED)
             node.is_paused = os.WIFSTOPPED(status)
             if not node.is_paused:
@@ -134,13 +134,13 @@ class Supervisor:
 
     def _reconnect(self, node: Node) -> None:
         node.is_isolated = False
-        # These links have lost data. If another node is still isolated, its next connections are cut again.
+        # Reset the cut links, because they have lost data. New links of a node that is still isolated are cut again.
         for link in self.links:
             if link.is_cut:
                 link.reset()
 
     def _read_output(self, node: Node) -> None:
-        """A node prints one line when it serves, and its output ends when it exits."""
+        """Updates the state of a node from its output: a line means that it serves, the end that it has exited."""
         assert node.process is not None
         assert node.process.stdout is not None
         if os.read(node.process.stdout.fileno(), _CHUNK_BYTES):
@@ -153,7 +153,7 @@ class Supervisor:
             return
         assert node.relay is not None
         assert node.process.stdout is not None
-        # The others fence a node at once if its address refuses connections.
+        # Close the relay too: the other nodes fence this one at once if its address refuses connections.
         node.relay.close()
         node.process.kill()
         node.exit_code = node.process.wait()
@@ -186,7 +186,8 @@ class Supervisor:
         """Cuts the links to and from the isolated nodes."""
         if not isolated:
             return
-        # All nodes have the same IP address, and TLS hides what they say. But the kernel knows who owns a socket.
+        # Find the source of each link by the process that owns its socket. All nodes have the same IP address,
+        # and TLS hides the node id in their messages.
         sockets = _sockets_by_ports()
         owners = {name: node for node in self.nodes if node.process for name in _open_files(node.process.pid)}
         for link in links:
@@ -194,7 +195,8 @@ class Supervisor:
             if link.target in isolated or source in isolated:
                 link.is_cut = True
             elif source is None:
-                # The kernel's list is no snapshot and can miss a socket, which might be that of an isolated node.
+                # Reset a link with an unknown source, which may be an isolated node. The kernel's list of sockets
+                # can miss one if it changes while it is read.
                 link.is_cut = True
                 link.reset()
 
@@ -242,7 +244,7 @@ async def _main(plan: dict[str, Any]) -> None:
     supervisor = Supervisor([Node(**node) for node in plan["nodes"]])
     serving = asyncio.create_task(supervisor.serve())
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, serving.cancel)
-    # The end of the input is not enough: a forked child of Python keeps the pipe open.
+    # Also check that the parent is alive. After its death, a forked child of it can keep the input open.
     while not serving.done() and os.getppid() == plan["parent"]:
         await asyncio.wait([serving], timeout=_PARENT_CHECK_SECONDS)
     serving.cancel()

@@ -22,7 +22,7 @@ class Commits:
     def __init__(self, consumer: Consumer) -> None:
         self._consumer = consumer
         # The consumer joins its group in the background, but the program only learns of that in a poll.
-        # Not a bool: the callback that sets it must not refer to the consumer, which would never be collected then.
+        # An `Event`, so that the callback that sets it needs no reference that would keep the consumer alive.
         self.assignment_polled = threading.Event()
         # Created by the first commit. Even importing the class fails once the main thread has ended.
         self._worker: concurrent.futures.Executor | None = None
@@ -30,7 +30,7 @@ class Commits:
         self._completed: deque[tuple[Callback, Offsets, Any]] = deque()
 
     def wait(self, timeout_ms: float) -> None:
-        """Waits for the background commits, which would overwrite a later commit."""
+        """Waits for the background commits, so that they cannot overwrite a later commit."""
         if not self._newest.wait(seconds(timeout_ms)):
             raise KafkaTimeoutError("earlier commits are still running in the background")
 
@@ -45,7 +45,7 @@ class Commits:
         if not offsets:
             return
         if as_member and (not had_assignment or self._consumer.membership is None):
-            # The broker would accept the commit and overwrite the offsets of the group's members.
+            # Fail here, because the broker would accept the commit and overwrite the offsets of the group's members.
             raise CommitFailedError("the consumer is not a member of its group: it has not polled yet, or was removed")
         try:
             self._consumer.commit({at: to_committed(offsets[at]) for at in offsets}, timeout=seconds(timeout_ms))
@@ -72,7 +72,7 @@ class Commits:
             self._worker = self._worker or concurrent.futures.ThreadPoolExecutor(1, "headwater-commits")
             self._worker.submit(run)
         except RuntimeError:
-            # Executors reject work once the main thread has ended, although other threads and exit handlers go on.
+            # Commit on this thread instead. Executors reject work once the main thread has ended.
             self._newest.wait()
             run()
         self._newest = future

@@ -50,7 +50,7 @@ class KafkaConsumer(RecordClient):
         self._listener = ListenerCalls()
         self._topics: set[str] | None = None
         self._pattern: re.Pattern[str] | None = None
-        # Only for a pattern without a group: nothing else looks for new topics that match.
+        # When to look for new topics that match the pattern. With a group, Headwater's consumer does this itself.
         self._next_topic_lookup = math.inf
         self._consumed = 0
         if topics:
@@ -79,7 +79,7 @@ class KafkaConsumer(RecordClient):
             self._subscribe(topics=sorted(self._topics))
         elif self.config["group_id"] is not None:
             flags = "(?i)" if self._pattern.flags & re.IGNORECASE else ""
-            # Headwater's patterns match whole names.
+            # Append `.*`: kafka-python matches the start of a name, and Headwater the whole name.
             self._subscribe(pattern=f"{flags}(?:{self._pattern.pattern}).*")
         else:
             self._look_for_topics(self._pattern, is_new=True)

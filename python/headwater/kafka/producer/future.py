@@ -86,7 +86,7 @@ class Deliveries:
                 future.success(RecordMetadata(*partition, partition, at.offset, at.timestamp, None, *sizes))
                 return
             self.failed += 1
-            # The records of a batch share their error.
+            # Log each error once, although all records of its batch report it.
             if error is not self._logged and not future._is_watched() and not isinstance(error, TransactionError):
                 self._logged = error
                 log.warning("records for %s-%d were not delivered: %s", at.topic, at.partition, error)

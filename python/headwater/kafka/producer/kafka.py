@@ -210,7 +210,7 @@ class KafkaProducer(RecordClient):
             raise errors.CommitFailedError(str(error)) from error.__cause__
         finally:
             if is_end:
-                # Every record has a result by now; its future gets it before this returns.
+                # Every record is delivered or has failed by now. Wait until the futures have these results.
                 self.flush()
 
     def _count(self) -> dict[str, dict[str, float]]:
@@ -244,7 +244,7 @@ def _fetch_partitions(producer: Producer, admin: Admin, config: dict[str, Any], 
     limit = config["max_block_ms"] / 1000
     deadline = time.monotonic() + limit
     try:
-        # Not through the producer, whose request would create the topic.
+        # Wait for the topic with the admin client, because a request of the producer would create it.
         while not config["allow_auto_create_topics"] and topic not in admin.list_topics(internal=True):
             if (left := deadline - time.monotonic()) <= 0:
                 raise errors.UnknownTopicOrPartitionError(topic)
