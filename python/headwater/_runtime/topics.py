@@ -12,11 +12,13 @@ _POLL_SECONDS = 0.02
 Batch = TypeVar("Batch")
 
 
-def ensure_topic(admin: Admin, topic: str, partitions: int | None, config: Mapping[str, Any] | None) -> None:
+def ensure_topic(
+    admin: Admin, topic: str, partitions: int | None, config: Mapping[str, Any] | None, *, replicas: int | None = None
+) -> None:
     """Creates a topic unless it exists, in which case the permission to create topics is not needed."""
     try:
         if topic not in admin.list_topics(internal=True):
-            admin.create_topic(topic, partitions=partitions, config=config)
+            admin.create_topic(topic, partitions=partitions, replication_factor=replicas, config=config)
     except BrokerError as error:
         if error.code != "TOPIC_ALREADY_EXISTS":
             raise
