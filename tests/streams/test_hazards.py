@@ -51,7 +51,7 @@ def test_a_result_that_its_topic_rejects(
     assert read(broker, "out", EVENTS)["k"].to_list() == ["b", "c"]
     assert len(read(broker, "copy", EVENTS)) == 3
     (letter,) = pl.DataFrame(headwater.scan("dead", broker)).to_dicts()
-    assert {"key": "offset", "value": b"1"} in letter["headers"]
+    assert {"key": "headwater.offset", "value": b"1"} in letter["headers"]
     assert bool(letter["value"]) == keeps_value
 
 
@@ -103,7 +103,7 @@ def test_a_table_is_read_while_the_stream_is_silent(broker: Broker, monkeypatch:
     job = streams.Job("job", broker)
     job.stream("two", EVENTS).join_table(job.table("one", EVENTS, key="k")).to("out")
     add(broker, 1, "ab")
-    with job.start(), Producer(broker) as producer:
+    with job, Producer(broker) as producer:
         assert job.catch_up().state_rows == 2
         producer.send("one", None, key="a").result()
         until(lambda: job.progress.state_rows == 1)
@@ -128,9 +128,10 @@ def test_state_is_not_read_up_to_the_middle_of_a_commit(broker: Broker) -> None:
         with owner.transaction():
             owner.send("job-changelog", **first).result()
             restoration = Restoration(admin, job._settings, make_plan(admin, job._nodes), [0])
+            assert not restoration.poll(print)
             owner.send("job-changelog", **second)
         with closing(restoration):
-            until(restoration.poll)
+            until(lambda: restoration.poll(print))
     assert restoration.tasks[0].stores["agg-1"].rows()["v"].to_list() == [5, 5]
 
 
@@ -142,9 +143,9 @@ def test_a_partition_that_keeps_windows_open_is_named(
     job.stream("two", EVENTS, time="t").key_by("k").window("1s").agg(n=streams.count()).to("out")
     send(broker, "two", events(("a", 0, 0), ("a", 5000, 0)), partition="v")
     if in_background:
-        monkeypatch.setattr("headwater.streams._runner.worker._WAITING_WARNING_MS", 0)
-        with job.start():
-            until(lambda: caplog.text)
+        monkeypatch.setattr("headwater.streams._runner.instance._WAITING_WARNING_MS", 0)
+        with job:
+            until(lambda: "windows stay open" in caplog.text)
     else:
         job.catch_up()
     assert job.progress.waiting_for == ("two-1",)
@@ -158,7 +159,7 @@ def test_catching_up_follows_rows_through_an_output_topic(broker: Broker) -> Non
     job = streams.Job("job", broker)
     job.stream("one", EVENTS, key="k").key_by("k").to("middle")
     result = job.stream("middle", EVENTS, key="k").agg(v=streams.sum("v"))
-    with job.start():
+    with job:
         add(broker, 1)
         assert job.catch_up().read == 2
     assert result.state().rows() == [("a", 1)]

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 import random
 import threading
-import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import date, timedelta
 from decimal import Decimal
 from pathlib import Path
@@ -78,7 +78,9 @@ def test_state_moves_between_instances(broker: Broker) -> None:
     assert sorted(read(broker, "out", "v long")["v"]) == [1] * 6 + [11] * 6 + [111] * 6
 
 
-def test_a_paused_instance_writes_nothing_after_it_was_replaced(broker: Broker) -> None:
+@contextmanager
+def stuck_instance(broker: Broker, **options: Any) -> Iterator[streams.Job]:
+    """Starts an instance of `totals` that hangs in a batch with the value 1, until the end of the block."""
     paused, resume = threading.Event(), threading.Event()
 
     def pause(batch: pl.DataFrame) -> pl.DataFrame:
@@ -87,17 +89,22 @@ def test_a_paused_instance_writes_nothing_after_it_was_replaced(broker: Broker) 
             resume.wait()
         return batch
 
-    old = streams.Job("job", broker)
-    old.stream("one", EVENTS, key="k").map_batches(pause).agg(v=streams.sum("v")).to("out")
+    job = streams.Job("job", broker, **options)
+    job.stream("one", EVENTS, key="k").map_batches(pause).agg(v=streams.sum("v")).to("out")
     add(broker, 1)
-    with old.start(), Admin(broker) as admin:
-        try:
-            until(paused.is_set)
-            admin.remove_group_members("job", admin.describe_group("job").members[0].member_id)
-            add(broker, 10)
-            totals(broker)[0].catch_up()
-        finally:
-            resume.set()
+    job.start()
+    try:
+        until(paused.is_set)
+        yield job
+    finally:
+        resume.set()
+
+
+def test_a_paused_instance_writes_nothing_after_it_was_replaced(broker: Broker) -> None:
+    with stuck_instance(broker, batch_timeout="3s") as old:
+        add(broker, 10)
+        totals(broker)[0].catch_up()
+    with old:
         add(broker, 100)
         old.catch_up()
     assert read(broker, "out", "v long")["v"].to_list() == [11, 111]
@@ -115,9 +122,9 @@ def test_restoring_waits_for_an_open_transaction(broker: Broker, outcome: str, t
         previous.begin_transaction()
         previous.send("job-changelog", value.replace(b'"v":1', b'"v":5'), key=key).result()
         add(broker, 10)
-        with job.start():
-            until(lambda: job.progress.status != "joining")
-            time.sleep(0.5)
+        with job:
+            until(lambda: "open transaction" in job.progress.blocked_by)
+            assert "`job-changelog-0`" in job.progress.blocked_by
             assert job.progress.status == "restoring"
             getattr(previous, f"{outcome}_transaction")()
             job.catch_up()
@@ -127,7 +134,7 @@ def test_restoring_waits_for_an_open_transaction(broker: Broker, outcome: str, t
 def test_a_compacted_changelog_and_expired_offsets(broker: Broker) -> None:
     # https://github.com/faust-streaming/faust/issues/176, https://github.com/quixio/quix-streams/issues/1017
     job, result = totals(broker)
-    with job.start():
+    with job:
         eager = {"segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 0, "min.compaction.lag.ms": 0}
         Admin(broker).alter_config("job-changelog", eager)
         for _ in range(5):
@@ -143,7 +150,7 @@ def test_a_compacted_changelog_and_expired_offsets(broker: Broker) -> None:
 def test_a_commit_writes_only_what_changed(broker: Broker) -> None:
     job, _ = totals(broker)
     add(broker, 1, range(5000))
-    with job.start():
+    with job:
         assert job.catch_up().state_rows == 5000
         before = len(changelog(broker))
         add(broker, 1, [7])
@@ -184,7 +191,7 @@ def test_a_table_is_read_first_and_follows_updates_and_deletions(broker: Broker)
     send(broker, "one", rows)
     with Producer(broker) as producer:
         producer.produce_many("two", ['{"name":"x"}', '{"name":"y"}'], ["1", '{"id":2}'])
-    with job.start():
+    with job:
         job.catch_up()
         with Producer(broker) as producer:
             producer.produce_many("two", ['{"name":"z"}', None, "{}"], ["1", '{"id":2}', "3"])
@@ -217,7 +224,7 @@ def test_idle_partitions_close_windows_but_a_backlog_is_not_idle(broker: Broker)
     job = streams.Job("job", broker, idle="50ms", batch_size=1)
     job.stream("two", EVENTS, time="t").key_by("k").window("1s").agg(n=streams.count()).to("out")
     send(broker, "two", events(*(("a", 100 * n, 0) for n in range(20))), partition="v")
-    with job.start():
+    with job:
         until(lambda: job.progress.written == 2)
     send(broker, "two", events(("a", 0, 1)), partition="v")
     assert job.catch_up().late == 1
@@ -230,6 +237,7 @@ def test_idle_partitions_close_windows_but_a_backlog_is_not_idle(broker: Broker)
         ("a", b"\xff{", "JSON"),
         ("a", b'{"v":1}', "`t` is null"),
         ("a", b'{"t":99999999999999,"v":1}', "`future`"),
+        ("a", b'{ "other": [], "t": -99999999999999999}', "years 1 to 9999"),
         (b"\xff", b'{"t":0,"v":1}', "key is missing"),
         ("a", b'{"k":"b","t":0,"v":1}', "not its `k`"),
         ("a", b'{"k":"a","t":0,"v":0}', "ZeroDivisionError"),
@@ -253,7 +261,7 @@ def test_a_bad_record_stops_the_job_or_is_set_aside(broker: Broker, key: Any, va
     assert read(broker, "out", "v long").rows() == [(5,)]
     (letter,) = pl.DataFrame(headwater.scan("dead", broker)).to_dicts()
     assert letter["value"] == value
-    assert {"key": "offset", "value": b"2"} in letter["headers"]
+    assert {"key": "headwater.offset", "value": b"2"} in letter["headers"]
 
 
 def test_the_memory_limit_loses_nothing(broker: Broker) -> None:
@@ -268,6 +276,7 @@ def test_a_changed_job_is_rejected_until_it_is_reset(broker: Broker) -> None:
     totals(broker)[0].catch_up()
     job = streams.Job("job", broker)
     result = job.stream("one", EVENTS, key="k").agg(v=streams.max("v"))
+    result.to("out")
     with pytest.raises(streams.StateError, match=r"(?s)sum\(v\).*max\(v\).*reset"):
         job.catch_up()
     job.reset()
@@ -291,7 +300,7 @@ def test_changes_of_topics_are_reported(broker: Broker) -> None:
     with pytest.raises(streams.StateError, match="recreated"):
         job.catch_up()
     admin.create_partitions("one", 2)
-    with pytest.raises(streams.StateError, match="the input has 2"):
+    with pytest.raises(streams.StateError, match=r"stored: .*1 partitions\n  now: .*2 partitions"):
         job.catch_up()
 
 
@@ -304,10 +313,10 @@ def test_a_deleted_changelog_is_reported(broker: Broker) -> None:
 
 
 def test_a_job_without_state_follows_new_partitions(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("headwater.streams._runner.worker._MAINTENANCE_SECONDS", 0.2)
+    monkeypatch.setattr("headwater.streams._runner.instance._MAINTENANCE_SECONDS", 0.2)
     job = streams.Job("job", broker)
     job.stream("one", EVENTS).to("out")
-    with job.start():
+    with job:
         Admin(broker).create_partitions("one", 2)
         send(broker, "one", events(("a", 0, 0), ("b", 0, 1)), key="k", partition="v")
         until(lambda: job.progress.written == 2)
@@ -317,7 +326,7 @@ def test_a_job_without_state_follows_new_partitions(broker: Broker, monkeypatch:
 def test_catching_up_includes_new_partitions(broker: Broker) -> None:
     job = streams.Job("job", broker)
     job.stream("one", EVENTS).to("out")
-    with job.start():
+    with job:
         Admin(broker).create_partitions("one", 2)
         add(broker, 1, "abcdef")
         assert job.catch_up().written == 6
@@ -337,7 +346,7 @@ def test_a_recreated_table_loses_its_old_rows(broker: Broker) -> None:
     job = streams.Job("job", broker)
     job.stream("two", EVENTS, key="k").join_table(job.table("one", "v long", key="k")).to("out")
     add(broker, 1, "ab")
-    with job.start():
+    with job:
         job.catch_up()
         Admin(broker).delete_topics("one")
         create(broker, one=1)
@@ -390,8 +399,7 @@ def test_a_table_of_database_changes(broker: Broker) -> None:
         producer.produce("one", change("c", "after", 3), key='{"schema":{"type":"struct"},"payload":{"id":3}}')
         # Debezium can be set to write no tombstones.
         producer.produce_many("one", [change("c", "after", 4), change("d", "before", 4)], ["4", "4"])
-    with pytest.raises(MisuseError, match="add `__op string`"):
-        streams.Job("job", broker).table("one", "name string", key="id", envelope="debezium")
+    assert streams.Job("job", broker).table("one", "name string", key="id", envelope="debezium").state().shape == (2, 2)
     table = streams.Job("job", broker).table("one", "id long, name string, __op string", key="id", envelope="debezium")
     assert table.state().select("id", "name").rows() == [(1, "x"), (3, "x")]
 

@@ -20,7 +20,7 @@ def test_fields_that_are_always_null(
     send(broker, "one", pl.DataFrame({"price": 1, "rare": [None, 1], "to": [{"city": "Oslo"}] * 2}))
     job = streams.Job("job", broker, batch_size=2 if ending == "none" else 1)
     job.stream("one", "prize long, rare long, to struct<city: string, citty: string>").to("out")
-    with job.start():
+    with job:
         until(lambda: job.progress.read == 2)
         if ending == "catch_up":
             job.catch_up()

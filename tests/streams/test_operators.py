@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import ast
 import random
 from collections import defaultdict
 from collections.abc import Callable
 from datetime import datetime, timezone
+from decimal import Decimal
+from pathlib import Path
 from xml.etree import ElementTree
 
 import polars as pl
 import pytest
 from headwater import MisuseError, streams
+from headwater.streams._operators.rows import describe_columns, identity
 from stream_jobs import EVENTS, assert_same_rows, events
 
 any_batches = pytest.mark.parametrize("batch_size", [5, 1000])
@@ -102,8 +106,30 @@ def test_deduplication(batch_size: int) -> None:
     assert sorted(unique.test(data)["t"]) == [0, 1, 500, 900]
 
 
+@pytest.mark.parametrize("batch_size", [1, 100])
+@pytest.mark.parametrize("first", [0, 5000, 9999])
+def test_a_dropped_copy_extends_the_time(batch_size: int, first: int) -> None:
+    rows = events(*(("a", first + t, 0) for t in (0, 9000, 18_000, 28_000, 38_001)))
+    assert keyed(batch_size=batch_size).deduplicate(within=10).test(rows).equals(rows[[0, 4]])
+
+
+@any_batches
+def test_deduplication_of_disordered_rows(batch_size: int) -> None:
+    rows = with_clock("slow")
+    kept = [
+        row[:3] for n, row in enumerate(rows) if not any(k == row[0] and row[3] - c <= 9 for k, _, _, c in rows[:n])
+    ]
+    assert both(batch_size)[0].key_by("k").deduplicate(within="9ms").test(DATA).rows() == kept
+
+
 @pytest.mark.parametrize(
-    "values", [[0.0, -0.0], [[float("nan")], [float("inf")]], [{"a": [b"\xff"]}, {"a": [b""]}, {"a": None}, None]]
+    "values",
+    [
+        [0.0, -0.0],
+        [float("nan"), -float("nan"), None],
+        [[float("nan")], [float("inf")]],
+        [{"a": [b"\xff"]}, {"a": [b""]}, {"a": None}, None],
+    ],
 )
 def test_deduplication_compares_like_polars(values: list) -> None:
     column = pl.Series(values * 2)
@@ -171,6 +197,10 @@ def test_expressions_of_one_row_are_accepted(expression: pl.Expr) -> None:
     [
         (lambda s: s.filter(v > v.mean()), "size of a batch"),
         (lambda s: s.with_columns(v.cum_sum().over("k")), "size of a batch"),
+        (lambda s: s.select(pl.exclude("t", "v").str.head(1).shift()), "size of a batch"),
+        (lambda s: s.select(pl.when(v == 7919).then(v.max())), "size of a batch"),
+        (lambda s: s.select(v.forward_fill()), "size of a batch"),
+        (lambda s: s.select(pl.len()), "size of a batch"),
         (lambda s: s.select(v.shift()), "size of a batch"),
         (lambda s: s.select(v.drop_nulls()), "size of a batch"),
         (lambda s: s.with_columns(pl.col("k").str.head(1)).agg(n=streams.count()), "key_by"),
@@ -178,7 +208,7 @@ def test_expressions_of_one_row_are_accepted(expression: pl.Expr) -> None:
         (lambda s: s.agg(n=v.sum()), "streams.sum"),
         (lambda s: s.agg(n=streams.sum("k")), "of the type String"),
         (lambda s: s.agg(n=streams.sum("w")), "unknown column `w`"),
-        (lambda s: s.window(60), "timedelta"),
+        (lambda s: s.window("soon"), "timedelta"),
         (lambda s: s.window("1m", every="2m"), "in no window"),
         (lambda s: s.join(s.key_by("v"), within="1s"), "same types"),
         (lambda s: s.merge(keyed()), "different jobs"),
@@ -196,3 +226,27 @@ def test_the_picture_shows_every_step() -> None:
     job.stream("in", EVENTS).map_batches(lambda batch: batch).key_by("k").window("1h").agg(n=streams.count()).to("out")
     labels = [text.text for text in ElementTree.fromstring(job.graph()).findall("{*}text")]
     assert labels == ["in", "<lambda>", "key by k", "window 1h", "out"]
+
+
+def test_the_text_in_stored_state_is_fixed() -> None:
+    time = datetime(1970, 1, 2, tzinfo=timezone.utc)
+    rows = pl.DataFrame([{"a": 2.0, "b": time, "c": {"d": ["é\n"], "e": True}, "f": Decimal("1.50"), "g": b"\xff"}])
+    assert describe_columns(rows.schema) == (
+        "`a` float64, `b` timestamp(us, UTC), `c` struct<`d` list<string>, `e` boolean>, `f` decimal(38, 2), `g` binary"
+    )
+    assert rows.select(identity(rows.schema, rows.columns)).item() == (
+        '{"0":4611686018427387904,"1":86400000000,"2":{"d":["é\\n"],"e":true},"3":"1.50","4":"ff"}'
+    )
+
+
+def test_operators_use_neither_the_cluster_nor_the_wall_clock() -> None:
+    imported = set()
+    for path in Path(streams.__file__).with_name("_operators").glob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.Import | ast.ImportFrom):
+                imported |= {f"{getattr(node, 'module', '')}.{each.name}".lstrip(".") for each in node.names}
+    pure = ("headwater.errors.", "headwater.streams._errors.", "headwater.streams._operators.")
+    others = {
+        name for name in imported if name.startswith(("headwater", "time", "datetime")) and not name.startswith(pure)
+    }
+    assert others == {"headwater._headwater.murmur2"}

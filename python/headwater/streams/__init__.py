@@ -16,7 +16,7 @@ _require("polars", "streams")
 from headwater.streams._errors import RecordError, StateError
 from headwater.streams._job import Job
 from headwater.streams._operators.aggregates import Aggregate, count, first, last, max, mean, min, sum
-from headwater.streams._runner.worker import Progress
+from headwater.streams._runner.progress import Progress
 from headwater.streams._stream import Stream, Table, Windows
 
 __all__ = [

@@ -1,10 +1,14 @@
-"""The errors that stop a job."""
+"""The errors that stop a job, and the logger for its warnings."""
 
 from __future__ import annotations
 
+import logging
+
 from headwater.errors import HeadwaterError
 
-RESET_HINT = "hint: call `job.reset()` to delete the state and read the input again, or give the job a new name"
+log = logging.getLogger("headwater.streams")
+
+RESET_HINT = "call `job.reset()` to delete the state and read the input again, or give the job a new name"
 
 
 class RecordError(HeadwaterError):

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 import polars as pl
 
+from headwater.streams._errors import log
 from headwater.streams._operators.inputs import TOMBSTONE, Source, TableSource
 from headwater.streams._operators.node import REASON, Node
 from headwater.streams._operators.transforms import Sink
-from headwater.streams._runner.topics import log
 
 # How long after the first record an optional field has to show a value.
 _SAMPLE_SECONDS = 10
@@ -34,6 +34,17 @@ def warn_of_second_output(job: str, sink: Sink, nodes: Iterable[Node]) -> None:
             return
 
 
+def warn_of_key_without_window(job: str, sink: Sink, key: Sequence[str]) -> None:
+    """Warns if the user's key is the same for all windows of a group."""
+    if sink.is_windowed and key and set(key) <= set(sink.key) - {"window_start", "window_end"}:
+        log.warning(
+            "job %s: the key of `%s` lacks the window, so compaction and upserts keep only one window of each key; "
+            "omit `key` to keep them all",
+            job,
+            sink.topic,
+        )
+
+
 class Sample:
     """Watches the first records of a source for misspelled fields and for event times in seconds."""
 
@@ -49,7 +60,7 @@ class Sample:
         """Takes note of decoded records."""
         if self._count and not self._null_fields:
             return
-        records = records.filter(~pl.col(TOMBSTONE), pl.col(REASON).is_null())
+        records = records.filter(~pl.col(TOMBSTONE), ~self._source.is_operation("d", "t"), pl.col(REASON).is_null())
         if len(records) and not self._count:
             self._ends_at = time.monotonic() + _SAMPLE_SECONDS
             self._warn_of_seconds(records)

@@ -8,14 +8,16 @@ from typing import TYPE_CHECKING, Any, Literal
 
 import polars as pl
 
+from headwater._durations import Duration, milliseconds
 from headwater.errors import MisuseError
 from headwater.streams import _testing
-from headwater.streams._mistakes import warn_of_second_output
+from headwater.streams._errors import log
+from headwater.streams._mistakes import warn_of_key_without_window, warn_of_second_output
 from headwater.streams._operators.aggregates import Aggregate
 from headwater.streams._operators.inputs import Repartition, TableSource
 from headwater.streams._operators.joins import TableJoin, WindowJoin
 from headwater.streams._operators.node import Node, Output
-from headwater.streams._operators.rows import HIDDEN, Duration, milliseconds, record_key, require_columns
+from headwater.streams._operators.rows import HIDDEN, record_key, require_columns
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.transforms import (
     BatchFunction,
@@ -27,6 +29,7 @@ from headwater.streams._operators.transforms import (
 )
 from headwater.streams._operators.windows import COPIES_MAX, Aggregation, Deduplication, Window
 from headwater.streams._runner.changelog import Restoration
+from headwater.streams._runner.progress import Wait
 from headwater.streams._runner.reader import TableReader
 from headwater.streams._runner.topics import make_plan
 
@@ -39,7 +42,7 @@ _Columns = str | pl.Expr | Sequence[str | pl.Expr]
 class Stream:
     """Rows with typed columns, from `Job.stream`. Methods return a new stream, and a stream can be used several times.
 
-    Expressions must work row by row. Durations are a `timedelta`, or text like `500ms`, `10s`, `1h30m` or `7d`. Invalid
+    Expressions must work row by row. Durations are seconds, a `timedelta`, or text like `500ms` or `1h30m`. Invalid
     arguments raise a `MisuseError` or an error of Polars at once, not when the job runs.
     """
 
@@ -104,7 +107,7 @@ class Stream:
         """Combines streams with the same columns. The result has a key if they all have the same one."""
         for other in others:
             if dict(other.schema) != dict(self.schema):
-                raise MisuseError(f"cannot merge {self} and {other}\nhint: give them the same columns with `select`")
+                raise MisuseError(f"cannot merge {self} and {other}", hint="give them the same columns with `select`")
         key = self.key if all(other.key == self.key for other in others) else ()
         return Stream(self._job, Node("merge", [self._node, *(other._node for other in others)], self.schema, key))
 
@@ -115,7 +118,7 @@ class Stream:
         self._require_events("key_by")
         for each in key:
             if self.schema[each].is_nested() or self.schema[each] in (pl.Binary, pl.Duration):
-                raise MisuseError(f"the key `{each}` cannot have the type {self.schema[each]}\nhint: make it a string")
+                raise MisuseError(f"the key `{each}` cannot have the type {self.schema[each]}", hint="make it a string")
         name = self._job._next_name("repartition")
         return Stream(self._job, Repartition(name, f"{self._job.name}-{name}", self._node, key))
 
@@ -123,7 +126,8 @@ class Stream:
         """Keeps only the first to arrive of the rows with the same key and the same values in `columns`.
 
         Args:
-            within: the most event time that passes between two copies; None remembers all rows forever.
+            within: how far the clock of the partition may move between two copies. A dropped copy extends the time, so
+                copies at 0, 9 and 18 s give one row with "10s". None remembers all rows forever.
         """
         self._require_key("deduplicate")
         require_columns(self.schema, columns)
@@ -185,7 +189,7 @@ class Stream:
             suffix: added to the names of columns of `other` that this stream has too.
         """
         if not isinstance(other, Stream):
-            raise MisuseError("`join` expects a stream\nhint: use `join_table` for a table")
+            raise MisuseError("`join` expects a stream", hint="use `join_table` for a table")
         self._require_key("join")
         other._require_key("join")
         earlier, later = within if isinstance(within, tuple) else (within, within)
@@ -208,7 +212,7 @@ class Stream:
             suffix: added to the names of columns of the table that this stream has too.
         """
         if not isinstance(table, Table):
-            raise MisuseError("`join_table` expects the result of `job.table`\nhint: use `join` for a stream")
+            raise MisuseError("`join_table` expects the result of `job.table`", hint="use `join` for a stream")
         columns = (on,) if on else table._node.key
         require_columns(self.schema, columns)
         return Stream(self._job, TableJoin(self._node, table._node, columns, how, suffix))
@@ -219,23 +223,25 @@ class Stream:
         Each call adds an output. The job warns if it already writes rows of the same input to this topic.
 
         Args:
-            key: one column, written as text, or several, written as JSON; default: the key that the row has.
-            timestamp: the column with the record's timestamp; default: now, so that retention spares old events.
+            key: one column, written as text, or several, written as JSON; default: the key that the row has. For the
+                result of a window, that is a JSON object with its key columns, `window_start` and `window_end`.
+            timestamp: the column with the record's timestamp; default: now, because retention deletes by this time.
         """
         names = [key] if isinstance(key, str) else list(key or ())
         require_columns(self.schema, [*names, timestamp] if timestamp else names)
         if (topic, names) in self._outputs:
-            raise MisuseError(f"this stream would write each row to `{topic}` twice\nhint: call `to` only once")
-        columns = {"key": record_key(names)} if names else {}
+            raise MisuseError(f"this stream would write each row to `{topic}` twice", hint="call `to` only once")
+        columns = {"key": record_key(self.schema, names)} if names else {}
         if timestamp:
             if self.schema[timestamp] not in (pl.Datetime, pl.Int64):
                 raise MisuseError(
-                    f"the timestamp `{timestamp}` has the type {self.schema[timestamp]}\nhint: cast it to `Datetime`"
+                    f"the timestamp `{timestamp}` has the type {self.schema[timestamp]}", hint="cast it to `Datetime`"
                 )
             columns["timestamp"] = pl.col(timestamp)
         sink = Sink(self._node, topic, columns)
         self._job._add(sink)
         warn_of_second_output(self._job.name, sink, self._job._nodes)
+        warn_of_key_without_window(self._job.name, sink, names)
         self._outputs.append((topic, names))
 
     def state(self) -> pl.DataFrame:
@@ -250,9 +256,9 @@ class Stream:
         with settings.clients.admin() as admin:
             if settings.changelog not in admin.list_topics():
                 return node.state({name: Store(schema) for name, schema in node.stores.items()})
-            plan = make_plan(admin, self._job._nodes)
+            plan, wait = make_plan(admin, self._job._nodes), Wait(settings.name)
             with closing(Restoration(admin, settings, plan, range(plan.count))) as restoration:
-                while not restoration.poll():
+                while not restoration.poll(wait.note):
                     pass
         states = (node.state(task.stores) for task in restoration.tasks.values())
         return pl.concat(states).sort(self.key, maintain_order=True)
@@ -261,8 +267,8 @@ class Stream:
         """Returns the rows of this stream for some input. Needs no broker, and starts with an empty state.
 
         Args:
-            data: the rows of the input topic in their order, or a DataFrame for each topic. If the event time is the
-                record's timestamp, it is taken from the column `timestamp`.
+            data: the rows of the input topic in their order, or a DataFrame for each topic. The column `timestamp`
+                stands for the record's timestamp.
             close_windows: also return the results of the windows that are open at the end.
         """
         return _testing.run(self._node, self._job._settings, data, close_windows=close_windows)
@@ -289,13 +295,14 @@ class Stream:
         if self._node.is_updates:
             raise MisuseError(
                 f"`{method}` cannot follow an aggregation that emits updates, because it would take each for a new "
-                'event\nhint: use a window with `emit="final"`, or start from the original stream'
+                "event",
+                hint='use a window with `emit="final"`, or start from the original stream',
             )
 
     def _require_key(self, method: str) -> None:
         self._require_events(method)
         if not self.key:
-            raise MisuseError(f"`{method}` needs a stream with a key\nhint: call `key_by` first")
+            raise MisuseError(f"`{method}` needs a stream with a key", hint="call `key_by` first")
 
 
 class Windows:
@@ -321,9 +328,12 @@ class Table:
 
     def state(self) -> pl.DataFrame:
         """Reads the topic, and returns its current rows in the order of their keys."""
+        output, wait = Output(self._settings.dead_letters), Wait(self._settings.name)
         with self._settings.clients.admin() as admin:
             reader = TableReader(self._settings, self._node, admin)
-        with reader.consumer:
-            for _ in reader.catch_up(Output(self._settings.dead_letters)):
-                pass
+            with reader.consumer:
+                for obstacle in reader.load(admin, output):
+                    wait.note(obstacle)
+        for warning in sorted(output.warnings):
+            log.warning("job %s: %s", self._settings.name, warning)
         return reader.store.rows()[self._node.schema.names()].sort(self._node.key)

@@ -8,8 +8,8 @@ from itertools import zip_longest
 import polars as pl
 
 from headwater.errors import MisuseError
-from headwater.streams._operators.inputs import TOMBSTONE, Source
-from headwater.streams._operators.node import RAW, REASON, Node, Output
+from headwater.streams._operators.inputs import OPERATION, TOMBSTONE, Source
+from headwater.streams._operators.node import REASON, Node, Output
 from headwater.streams._operators.rows import KEY, TIME, record_key, require_columns
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.task import Plan, Task
@@ -23,12 +23,12 @@ def run(
     topics = [each.topic for each in node.lineage() if isinstance(each, Source)]
     frames = data if isinstance(data, Mapping) else {topics[0]: data}
     if missing := set(topics) - set(frames):
-        raise MisuseError(f"no data for the topic `{min(missing)}`\nhint: pass a dict with a DataFrame for each topic")
+        raise MisuseError(f"no data for the topic `{min(missing)}`", hint="pass a dict with a DataFrame for each topic")
     plan = Plan(node.lineage(), dict.fromkeys(topics, 1))
     task, results = Task(plan, 0), [node.empty]
     tables = {table.name: Store(table.store_schema) for table in plan.tables}
     for table in plan.tables:
-        tables[table.name].replay(table.changes(_records(table, frames, plan), Output(settings.dead_letters)))
+        table.apply(_records(table, frames, plan), tables[table.name], Output(settings.dead_letters), 1)
 
     def step(records: dict[Node, pl.DataFrame]) -> None:
         output = Output(settings.dead_letters)
@@ -50,14 +50,15 @@ def _records(source: Source, frames: Mapping[str, pl.DataFrame], plan: Plan) -> 
     rows = pl.DataFrame(frames[source.topic])
     needs_timestamp = source in plan.peers and not source.time_column
     require_columns(rows.schema, [*source.schema, *(["timestamp"] if needs_timestamp else [])])
-    has_timestamp = "timestamp" in rows and not source.time_column
+    has_timestamp = "timestamp" in rows and not (source.time_column and "timestamp" in source.schema)
+    if source.has_changes and OPERATION not in rows:
+        rows = rows.with_columns(pl.lit("c").alias(OPERATION))
     return rows.select(
-        *(pl.col(name).cast(dtype) for name, dtype in source.fields.items()),
-        record_key(source.key) if source.key else pl.lit(None, pl.Binary).alias(KEY),
-        (pl.col("timestamp") if has_timestamp else pl.lit(0, pl.Int64)).alias(TIME),
+        *(pl.col(name).cast(source.fields.get(name, pl.String)) for name in source.decoded_columns),
+        record_key(rows.schema, source.key) if source.key else pl.lit(None, pl.Binary).alias(KEY),
+        (pl.col("timestamp") if has_timestamp else pl.lit(None if source.time_column else 0, pl.Int64)).alias(TIME),
         pl.lit(0, pl.Int32).alias("@@partition"),
         pl.int_range(pl.len()).alias("@@offset"),
         pl.lit(None, pl.String).alias(REASON),
-        pl.lit(None, pl.Binary).alias(RAW),
         pl.lit(False).alias(TOMBSTONE),
     )

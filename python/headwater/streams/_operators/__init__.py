@@ -1,1 +1,1 @@
-"""The operators of a job and the task that runs them. Nothing in this package talks to the cluster."""
+"""The operators of a job and the task that runs them. Nothing here uses the cluster or the wall clock."""

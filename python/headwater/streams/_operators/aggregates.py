@@ -64,7 +64,7 @@ def recipe(aggregate: Aggregate, name: str, schema: pl.Schema) -> Recipe:
 
 
 def _sum(value: pl.Expr, own: pl.Expr, dtype: pl.DataType) -> Recipe:
-    """Sums of integers and decimals wrap around silently, so each has a cast that fails instead."""
+    """Returns a sum with a cast that fails on overflow, because Polars lets integers and decimals wrap around."""
     if isinstance(dtype, pl.Decimal):
         widest = pl.Decimal(38, dtype.scale)
         fits = own.cast(pl.Float64).sum().cast(widest).is_not_null()

@@ -26,8 +26,8 @@ class _Join(Node):
             a == b or (a.is_integer() and b.is_integer()) for a, b in zip(ours, theirs, strict=True)
         ):
             raise MisuseError(
-                f"cannot join {list(on)} of the types {ours} with {list(right.key)} of the types {theirs}\n"
-                "hint: give the keys the same types in the schemas, or cast one with `with_columns`"
+                f"cannot join {list(on)} of the types {ours} with {list(right.key)} of the types {theirs}",
+                hint="give the keys the same types in the schemas, or cast one with `with_columns`",
             )
         self._on, self._how = on, how
         self._right_columns = [
@@ -37,8 +37,9 @@ class _Join(Node):
         ]
         added = right.empty.select(self._right_columns).schema
         if twice := [name for name in added if name in left.schema]:
-            raise MisuseError(f"the join would have two columns `{twice[0]}`\nhint: pass another `suffix`")
+            raise MisuseError(f"the join would have two columns `{twice[0]}`", hint="pass another `suffix`")
         super().__init__(f"{how} join", [left, right], pl.Schema({**left.schema, **added}), left.key)
+        self.is_windowed = left.is_windowed
 
 
 class TableJoin(_Join):

@@ -10,17 +10,19 @@ import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams._errors import RecordError, StateError
-from headwater.streams._operators.rows import HIDDEN, KEY, ORIGIN, PREFIX, START, empty
+from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, HIDDEN, KEY, ORIGIN, PREFIX, START, TIME, empty
 from headwater.streams._operators.store import Store
 
-REASON, RAW = "@@reason", "@@raw"
+# Why a row is bad, and the bytes of its record's value and key.
+REASON, RAW, RAW_KEY = "@@reason", "@@raw", "@@raw key"
+_HEADERS = {"error": REASON, "topic": "@@topic", "partition": "@@partition", "offset": "@@offset"}
 
 
 def record_error(rows: pl.DataFrame, hint: str) -> RecordError:
     """Returns the error for the first of these rows, which have a `REASON`."""
     topic, partition, offset, reason = rows.select(*ORIGIN, REASON).row(0)
     where = f"topic `{topic}`, partition {partition}, offset {offset}" if topic else "an aggregated row"
-    error = RecordError(f"{where}: {reason}\nhint: {hint}")
+    error = RecordError(f"{where}: {reason}", hint=hint)
     error.topic, error.partition, error.offset = topic, partition, offset
     return error
 
@@ -32,6 +34,9 @@ class Output:
     dead_letters: str | None = None
     records: list[tuple[str, pl.DataFrame]] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
+    late_rows: list[pl.DataFrame] = field(default_factory=list)
+    # An instance logs each of these only once.
+    warnings: set[str] = field(default_factory=set)
 
     def write(self, topic: str, rows: pl.DataFrame, **columns: pl.Expr) -> None:
         """Writes the visible columns as JSON, unless `columns` has another value."""
@@ -41,8 +46,10 @@ class Output:
     def late(self, rows: pl.DataFrame, topic: str | None) -> None:
         """Reports late rows."""
         self.counts["late"] += len(rows)
-        if topic and len(rows):
-            self.write(topic, rows)
+        if len(rows):
+            self.late_rows.append(rows.select(TIME, CLOCK, CLOCK_OFFSET, *ORIGIN))
+            if topic:
+                self.write(topic, rows)
 
     def reject(self, rows: pl.DataFrame, cause: BaseException | None = None) -> None:
         """Writes rows with a `REASON` to the dead-letter topic, or raises an error for the first."""
@@ -50,12 +57,13 @@ class Output:
             hint = "correct the job's schema or code, or set such records aside with `Job(..., dead_letters=TOPIC)`"
             raise record_error(rows, hint) from cause
         headers = [
-            pl.struct(key=pl.lit(name.removeprefix(PREFIX)), value=pl.col(name).cast(pl.String))
-            for name in (REASON, *ORIGIN)
+            pl.struct(key=pl.lit(f"headwater.{name}"), value=pl.col(column).cast(pl.String))
+            for name, column in _HEADERS.items()
         ]
-        value = {"value": pl.col(RAW)} if RAW in rows else {}
-        self.write(self.dead_letters, rows, headers=pl.concat_list(headers), **value)
+        original = {"key": pl.col(RAW_KEY), "value": pl.col(RAW)} if RAW in rows else {}
+        self.write(self.dead_letters, rows, headers=pl.concat_list(headers), **original)
         self.counts["bad"] += len(rows)
+        self.warnings.add(f"bad records go to `{self.dead_letters}`; `job.progress.bad` counts them")
 
 
 @dataclass
@@ -65,15 +73,17 @@ class Step:
     output: Output
     stores: Mapping[str, Store]
     state_bytes_max: int
-    # Holds for all inputs of the operator, after this batch.
+    partition: int
+    partition_counts: Mapping[Node, int]
+    # The lowest watermark of the operator's inputs, after this batch.
     watermark: int = START
 
     def require_memory(self, size_bytes: int, what: str, remedy: str) -> None:
         """Stops an operator that multiplies rows. The check of the whole state after the step would be too late."""
         if size_bytes > self.state_bytes_max:
             raise StateError(
-                f"{size_bytes:,} bytes are needed for {what}, but `state_bytes_max` is {self.state_bytes_max:,}\n"
-                f"hint: raise the limit, or {remedy}"
+                f"{size_bytes:,} bytes are needed for {what}, but `state_bytes_max` is {self.state_bytes_max:,}",
+                hint=f"raise the limit, or {remedy}",
             )
 
 
@@ -83,6 +93,7 @@ class Node:
     Attributes:
         key: the columns by which the rows are partitioned, if known.
         is_updates: whether a row replaces the previous one of its key.
+        is_windowed: whether the rows are results of windows, whose record keys include the window.
         name: identifies its topic or state. Operators without either have none, so a job can gain and lose them.
         definition: what its stored data depends on.
         stores: the schema of each store.
@@ -99,6 +110,7 @@ class Node:
             raise MisuseError(f"the column name `{reserved[0]}` is reserved")
         self.label, self.parents, self.schema, self.key = label, parents, schema, key
         self.is_updates: bool = any(parent.is_updates for parent in parents)
+        self.is_windowed: bool = bool(parents) and all(parent.is_windowed for parent in parents)
         self.empty = empty(schema)
         self.stores: dict[str, pl.Schema] = {}
         self.topics: list[str | None] = []

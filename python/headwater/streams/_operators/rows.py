@@ -3,13 +3,14 @@
 A row's *clock* is the highest event time of its input partition up to that row. Operators decide by the clock alone
 whether a row is late, so the decision depends neither on batches nor on other partitions. A *watermark* promises that
 no later row has a lower clock. Operators use it to emit and to forget what can no longer change.
+`CLOCK_OFFSET` is the offset of the record that set the clock, so that a warning about late rows can name it.
+Watermarks follow the rows through repartition topics.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Sequence
-from datetime import timedelta
+import json
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import polars as pl
@@ -17,40 +18,69 @@ import polars as pl
 from headwater._headwater import murmur2
 from headwater.errors import MisuseError
 
-Duration = str | timedelta
-
 # Starts the name of every internal column. A single `@` is common in JSON, as in `@id`.
 PREFIX = "@@"
-TIME, CLOCK, KEY = "@@time", "@@clock", "@@key"
+TIME, CLOCK, CLOCK_OFFSET, KEY = "@@time", "@@clock", "@@clock offset", "@@key"
 ORIGIN = ("@@topic", "@@partition", "@@offset")
 HIDDEN = pl.Schema(
-    zip((TIME, CLOCK, KEY, *ORIGIN), (pl.Int64, pl.Int64, pl.Binary, pl.String, pl.Int32, pl.Int64), strict=True)
+    zip(
+        (TIME, CLOCK, CLOCK_OFFSET, KEY, *ORIGIN),
+        (pl.Int64, pl.Int64, pl.Int64, pl.Binary, pl.String, pl.Int32, pl.Int64),
+        strict=True,
+    )
 )
 # Before and after all times in milliseconds, with room to add durations.
 START, END = -(2**62), 2**62
 
-_UNIT_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-_DURATION_PART = r"(\d+)(ms|s|m|h|d)"
+_TYPE_NAMES: dict[Any, str] = {
+    **{getattr(pl, f"Int{bits}"): f"int{bits}" for bits in (8, 16, 32, 64, 128)},
+    **{getattr(pl, f"UInt{bits}"): f"uint{bits}" for bits in (8, 16, 32, 64, 128)},
+    **{getattr(pl, f"Float{bits}"): f"float{bits}" for bits in (16, 32, 64)},
+    pl.Binary: "binary",
+    pl.Boolean: "boolean",
+    pl.Categorical: "category",
+    pl.Date: "date",
+    pl.Null: "null",
+    pl.String: "string",
+    pl.Time: "time",
+}
 
 
-def milliseconds(name: str, duration: Duration, least: int = 0) -> int:
-    """Converts the argument `name`."""
-    if isinstance(duration, timedelta):
-        result = duration // timedelta(milliseconds=1)
-    elif isinstance(duration, str) and re.fullmatch(f"({_DURATION_PART})+", duration):
-        result = sum(int(count) * _UNIT_MS[unit] for count, unit in re.findall(_DURATION_PART, duration))
-    else:
-        raise MisuseError(f"`{name}` expects a timedelta or text like `500ms`, `10s`, `1h30m`, `7d`, got {duration!r}")
-    if result < least:
-        raise MisuseError(f"`{name}` must be at least {least} ms, got {duration!r}")
-    return result
+def describe_columns(schema: Mapping[str, Any]) -> str:
+    """Returns columns with our own names of their types. Jobs store this text, so it must not change with Polars."""
+    return ", ".join(f"`{name}` {_type_name(dtype)}" for name, dtype in schema.items())
+
+
+def _type_name(dtype: Any) -> str:
+    match dtype:
+        case pl.Struct():
+            name = f"struct<{describe_columns(dtype.to_schema())}>"
+        case pl.List():
+            name = f"list<{_type_name(dtype.inner)}>"
+        case pl.Array():
+            name = f"array<{_type_name(dtype.inner)}, {dtype.size}>"
+        case pl.Map():
+            name = f"map<{_type_name(dtype.key)}, {_type_name(dtype.value)}>"
+        case pl.Datetime():
+            name = f"timestamp({dtype.time_unit}, {dtype.time_zone or 'local'})"
+        case pl.Duration():
+            name = f"duration({dtype.time_unit})"
+        case pl.Decimal():
+            name = f"decimal({dtype.precision}, {dtype.scale})"
+        case pl.Enum():
+            name = f"enum{json.dumps(dtype.categories.to_list())}"
+        case _ if dtype.base_type() in _TYPE_NAMES:
+            name = _TYPE_NAMES[dtype.base_type()]
+        case _:
+            raise MisuseError(f"a job cannot store the type {dtype}", hint="cast the column, or drop it with `select`")
+    return name
 
 
 def require_columns(schema: pl.Schema, names: Iterable[str]) -> None:
     """Raises a `MisuseError` unless `schema` has all these columns."""
     for name in names:
         if not isinstance(name, str):
-            raise MisuseError(f"expected the name of a column, got `{name}`\nhint: compute it with `with_columns`")
+            raise MisuseError(f"expected the name of a column, got `{name}`", hint="compute it with `with_columns`")
         if name not in schema:
             raise MisuseError(f"unknown column `{name}`; the columns are {', '.join(schema)}")
 
@@ -74,12 +104,12 @@ def storable(dtype: Any) -> Any:
 
 
 def unsigned_zero(number: pl.Expr) -> pl.Expr:
-    """Turns -0.0, which rounding gives, into 0.0. They are equal, but their texts differ."""
+    """Turns -0.0, which rounding gives, into 0.0. They are equal, but their encodings differ."""
     return pl.when(number == 0).then(number.abs()).otherwise(number)
 
 
 def _encodable(value: pl.Expr, dtype: Any) -> pl.Expr:
-    """Polars' JSON has no bytes, and turns NaN and infinity into null."""
+    """Encodes bytes as hex, which JSON lacks, and floats as their bits, which have only one spelling."""
     if isinstance(dtype, pl.Struct):
         fields = (_encodable(value.struct.field(each.name), each.dtype).alias(each.name) for each in dtype.fields)
         return pl.when(value.is_not_null()).then(pl.struct(fields))
@@ -87,7 +117,10 @@ def _encodable(value: pl.Expr, dtype: Any) -> pl.Expr:
         return value.list.eval(_encodable(pl.element(), dtype.inner))
     if dtype == pl.Binary:
         return value.bin.encode("hex")
-    return unsigned_zero(value).cast(pl.String) if dtype.is_float() else value
+    if dtype.is_float():
+        # Many bit patterns mean NaN.
+        return unsigned_zero(value.cast(pl.Float64)).fill_nan(float("nan")).reinterpret(dtype=pl.Int64)
+    return value
 
 
 def identity(schema: pl.Schema, columns: Sequence[str], *more: pl.Expr) -> pl.Expr:
@@ -97,17 +130,26 @@ def identity(schema: pl.Schema, columns: Sequence[str], *more: pl.Expr) -> pl.Ex
     return pl.struct(part.alias(str(number)) for number, part in enumerate(parts)).struct.json_encode()
 
 
-def record_key(columns: Sequence[str]) -> pl.Expr:
+def _key_part(name: str, dtype: Any) -> pl.Expr:
+    if not isinstance(dtype, pl.Datetime):
+        return pl.col(name)
+    return pl.col(name).cast(pl.Datetime(dtype.time_unit)).dt.to_string("%FT%T%.fZ" if dtype.time_zone else "%FT%T%.f")
+
+
+def record_key(schema: pl.Schema, columns: Sequence[str]) -> pl.Expr:
     """Returns the key of an output record: the text of one column, or a JSON object of several."""
-    text = pl.col(columns[0]).cast(pl.String) if len(columns) == 1 else pl.struct(columns).struct.json_encode()
+    parts = [_key_part(name, schema[name]) for name in columns]
+    text = parts[0].cast(pl.String) if len(parts) == 1 else pl.struct(parts).struct.json_encode()
     return text.cast(pl.Binary).alias(KEY)
 
 
 def partitions_of(rows: pl.DataFrame, key: Sequence[str], count: int) -> pl.Series:
-    """Returns the partition of each row's key. For one column, it is the one that Kafka's Java producer chooses."""
+    """Returns the partition of each row's key. Text and integers go where Kafka's Java producer puts their text."""
     if count == 1:
         return pl.zeros(len(rows), pl.Int32, eager=True)
-    encoded = record_key(key) if len(key) == 1 else identity(rows.schema, key).cast(pl.Binary)
+    dtype = rows.schema[key[0]]
+    is_text = len(key) == 1 and (dtype.is_integer() or storable(dtype) == pl.String)
+    encoded = record_key(rows.schema, key) if is_text else identity(rows.schema, key).cast(pl.Binary)
     keys = rows.select(encoded.fill_null(b"")).to_series()
     distinct = keys.unique()
     chosen = [(murmur2(each) & 0x7FFF_FFFF) % count for each in distinct.to_list()]

@@ -72,7 +72,7 @@ class Store:
         return pl.concat([self._empty, *(run.rows[run.positions(hashes)] for run in self._runs)])
 
     def take(self, rows: pl.DataFrame) -> pl.DataFrame:
-        """Removes and returns the stored versions of `rows`. This is not a change: `add` their new versions."""
+        """Removes and returns the stored versions of `rows`. `changes` omits the removal, so `add` new versions."""
         hashes, ids = rows[self._index].hash().unique().sort(), rows[ID].implode()
         taken = [self._empty]
         for run in self._runs:
@@ -87,7 +87,7 @@ class Store:
             self._push(self._added[-1])
 
     def expire(self, watermark: int) -> pl.DataFrame:
-        """Removes and returns the rows whose time has come."""
+        """Removes and returns the rows that expire at or before `watermark`."""
         expired = []
         for run in self._runs:
             if run.until_min <= watermark:
@@ -110,10 +110,14 @@ class Store:
         return added, expired
 
     def replay(self, records: pl.DataFrame) -> None:
-        """Applies records of a compacted topic, which are not changes. A null in `UNTIL` deletes the row."""
+        """Applies records of a compacted topic, which `changes` omits. A null in `UNTIL` deletes the row."""
         records = records.unique(ID, keep="last")
         self.take(records)
         self._push(records.drop_nulls(UNTIL)[self.schema.names()])
+
+    def clear(self) -> None:
+        """Removes all rows of a table."""
+        self._runs = []
 
     def _push(self, rows: pl.DataFrame) -> None:
         while self._runs and self._runs[-1].count <= max(_RUN_GROWTH * len(rows), _RUN_ROWS_MIN):

@@ -9,12 +9,14 @@ from dataclasses import dataclass, field
 import polars as pl
 
 from headwater.errors import MisuseError
+from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._operators.inputs import Repartition, Source, TableSource
 from headwater.streams._operators.node import Node, Output, Step
-from headwater.streams._operators.rows import CLOCK, END, KEY, START, TIME
+from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, KEY, START, TIME, describe_columns
 from headwater.streams._operators.store import Store
+from headwater.streams._operators.transforms import Sink
 
-_FORMAT = "2"
+_FORMAT = "3"
 
 
 class Plan:
@@ -33,11 +35,13 @@ class Plan:
         self.tables = [node for node in nodes if isinstance(node, TableSource)]
         self.sources = [node for node in nodes if isinstance(node, Source) and node not in self.tables]
         self.repartitions = [node for node in nodes if isinstance(node, Repartition)]
+        self.sinks = [node for node in nodes if isinstance(node, Sink)]
         self.inputs: list[Source | Repartition] = sorted([*self.sources, *self.repartitions], key=nodes.index)
         self.count = max((partitions[node.topic] for node in self.sources), default=1)
         self.partitions: dict[Node, int] = {
             node: partitions.get(node.topic, self.count) for node in (*self.inputs, *self.tables)
         }
+        self.partitions |= {node: partitions.get(node.topic, self.count) for node in self.sinks if node.is_windowed}
         self.stores = {name: schema for node in nodes for name, schema in node.stores.items()}
         self.keyed = {each for node in nodes if node.stores for each in node.inputs() if self.partitions[each] > 1}
         for node in nodes:
@@ -58,10 +62,20 @@ class Plan:
             for each in node.lineage()
             if each.name and each not in self.tables
         }
+        if self.stores or self.repartitions:
+            self.definition["tasks"] = f"{self.count} partitions"
+
+    def require_definition(self, stored: Mapping[str, str]) -> None:
+        """Raises a `StateError` unless this graph can continue the state of a job with the `stored` definition."""
+        for name in {**stored, **self.definition}:
+            before, now = stored.get(name, "absent"), self.definition.get(name, "absent")
+            if before != now:
+                message = f"the job no longer fits its state: `{name}` has changed\n  stored: {before}\n  now: {now}"
+                raise StateError(message, hint=RESET_HINT)
 
     def _describe(self, node: Node) -> str:
         parts = [node.definition, *(each.name for parent in node.parents for each in parent.inputs())]
-        parts += [str(dict(schema)) for schema in node.stores.values()]
+        parts += [describe_columns(schema) for schema in node.stores.values()]
         if node in self.partitions:
             parts.append(f"{self.partitions[node]} partitions")
         return "; ".join(parts)
@@ -72,8 +86,8 @@ class Plan:
             counts = ", ".join(f"`{each.label}` has {self.partitions[each]}" for each in inputs)
             fewer = " and ".join(f"`{each.label}`" for each in inputs if self.partitions[each] < self.count)
             raise MisuseError(
-                f"the topics of `{node.label}` are not partitioned alike: {counts} partitions\n"
-                f"hint: call `key_by` on the stream of {fewer}"
+                f"the topics of `{node.label}` are not partitioned alike: {counts} partitions",
+                hint=f"call `key_by` on the stream of {fewer}",
             )
 
 
@@ -83,6 +97,7 @@ class Checkpoint:
 
     Attributes:
         clocks: the clock of each source, and the watermark last sent to each repartition topic.
+        clock_offsets: the offset of the record that set the clock of each source; None if no record did.
         received: the watermark that each task has sent through a repartition topic.
         newest: the highest event time of each source that this task has heard of, in any partition.
     """
@@ -90,6 +105,7 @@ class Checkpoint:
     offsets: dict[str, int] = field(default_factory=dict)
     topic_ids: dict[str, str] = field(default_factory=dict)
     clocks: dict[str, int] = field(default_factory=dict)
+    clock_offsets: dict[str, int | None] = field(default_factory=dict)
     received: dict[str, list[int]] = field(default_factory=dict)
     newest: dict[str, int] = field(default_factory=dict)
 
@@ -106,7 +122,7 @@ class Task:
         self.has_closed_windows = False
 
     def clock(self, node: Node) -> int:
-        """Returns the clock of an input. A partition that does not exist holds nothing back."""
+        """Returns the clock of an input. It is `END` if the input lacks this partition, so that windows can close."""
         return self.checkpoint.clocks.get(node.name, START) if node in self.inputs else END
 
     def newest(self, source: Source) -> int:
@@ -118,7 +134,7 @@ class Task:
         clock = self.newest(source) + beyond_newest_ms
         if self.newest(source) == START or clock <= self.clock(source):
             return False
-        self.checkpoint.clocks[source.name] = clock
+        self.checkpoint.clocks[source.name], self.checkpoint.clock_offsets[source.name] = clock, None
         return True
 
     def close_windows(self) -> None:
@@ -131,7 +147,7 @@ class Task:
         self, records: Mapping[Node, pl.DataFrame], tables: Mapping[str, Store], output: Output, state_bytes_max: int
     ) -> dict[Node, pl.DataFrame]:
         """Processes records of any of the inputs. Returns the rows that have left each node."""
-        step = Step(output, {**self.stores, **tables}, state_bytes_max)
+        step = Step(output, {**self.stores, **tables}, state_bytes_max, self.partition, self.plan.partitions)
         rows: dict[Node, pl.DataFrame] = {}
         watermarks: dict[Node, int] = {}
         for node in self.plan.nodes:
@@ -150,11 +166,13 @@ class Task:
         return rows
 
     def _read(self, source: Source, records: pl.DataFrame, output: Output) -> pl.DataFrame:
-        rows = source.rows(records, output, clock=self.clock(source), is_timed=source in self.plan.timed)
+        offset = self.checkpoint.clock_offsets.get(source.name)
+        rows = source.rows(records, output, self.clock(source), offset, is_timed=source in self.plan.timed)
         if len(rows):
             if source in self.plan.keyed:
                 source.require_default_partitioner(rows, self.plan.partitions[source])
             self.checkpoint.clocks[source.name] = rows[CLOCK][-1]
+            self.checkpoint.clock_offsets[source.name] = rows[CLOCK_OFFSET][-1]
             self._hear({source.name: rows.select(pl.max(TIME)).item()})
         return rows
 

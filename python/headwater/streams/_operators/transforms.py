@@ -3,35 +3,50 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 
 import polars as pl
 
 from headwater.errors import MisuseError
 from headwater.streams._operators.node import REASON, Node, Step
-from headwater.streams._operators.rows import HIDDEN
+from headwater.streams._operators.rows import HIDDEN, partitions_of
 
 BatchFunction = Callable[[pl.DataFrame], pl.DataFrame]
 ROW = "_row"
 _REASON_CHARACTERS_MAX = 2000
 
 
-def require_row_wise(schema: pl.Schema, expressions: Iterable[pl.Expr | str]) -> None:
-    """Rejects expressions whose result would depend on where a batch ends.
+def _is_row_wise(schema: pl.Schema, expression: pl.Expr | str) -> bool:
+    """Runs the expression followed by a filter or a limit, and watches how many rows the expression gets.
 
-    The optimizer moves a filter before exactly those expressions that work row by row. `Expr.meta` cannot tell, because
-    it does not know the schema.
+    Polars moves both before an expression only if that works row by row. Comparing results for sample rows would miss
+    expressions that need special values, and `Expr.meta` does not know the schema.
     """
-    rows = pl.DataFrame(schema={**schema, "@@probe": pl.Boolean()}).clear(2).lazy()
+    heights = []
+
+    def watch(rows: pl.DataFrame) -> pl.DataFrame:
+        heights.append(len(rows))
+        return rows.clear()
+
+    nulls = pl.DataFrame(schema=schema).clear(2).lazy().map_batches(watch, predicate_pushdown=True, slice_pushdown=True)
+    # A struct needs a field even if a selector matches no column.
+    result = nulls.with_columns(pl.struct(expression, pl.lit(0).alias("@@field")).alias("@@result"))
+    for query in (result.filter(pl.first().is_not_null()), result.head(1)):
+        with suppress(pl.exceptions.PolarsError):
+            query.collect(engine="in-memory")
+    if not heights:
+        # Raises Polars' own error for an invalid expression.
+        pl.DataFrame(schema=schema).select(expression)
+    return heights == [0, 1]
+
+
+def require_row_wise(schema: pl.Schema, expressions: Iterable[pl.Expr | str]) -> None:
+    """Rejects expressions whose result would depend on where a batch ends."""
     for expression in expressions:
-        try:
-            plan = rows.with_columns(pl.struct(expression).alias("@@result")).filter("@@probe").explain()
-        except pl.exceptions.PolarsError:
-            # A selector has matched the extra column, or the mistake shows again with the empty batch.
-            continue
-        if plan.lstrip().startswith("FILTER"):
+        if not _is_row_wise(schema, expression):
             raise MisuseError(
-                f"`{expression}` may read other rows, so its result would depend on the size of a batch\n"
-                "hint: use `agg` for aggregations, or `map_batches`, which allows any expression"
+                f"`{expression}` may read other rows, so its result would depend on the size of a batch",
+                hint="use `agg` for aggregations, or `map_batches`, which allows any expression",
             )
 
 
@@ -53,7 +68,7 @@ def on_numbered(function: BatchFunction, key: Sequence[str], schema: pl.Schema |
         if schema is not None:
             result = result.select(pl.col(name).cast(dtype) for name, dtype in schema.items())
         if any(name in result and not result[name].equals(originals[name]) for name in key):
-            raise MisuseError("the function changed the key\nhint: put the new key in a new column and call `key_by`")
+            raise MisuseError("the function changed the key", hint="put the new key in a new column and call `key_by`")
         return result.hstack(originals[HIDDEN.names()])
 
     return apply
@@ -72,7 +87,7 @@ class Transform(Node):
         failed: list[pl.DataFrame] = []
         result = self._apply(step, batches[0], failed)
         if failed:
-            # Sending each row separately could outlast the transaction, at every attempt.
+            # Reject the rows together. Sending them one by one could take longer than a transaction may.
             step.output.reject(pl.concat(failed, rechunk=True))
         return result
 
@@ -97,20 +112,30 @@ class Transform(Node):
         if result.schema != self.empty.schema:
             raise MisuseError(
                 f"`{self.label}` returned {dict(result.drop(*HIDDEN).schema)}, but {dict(self.schema)} for an empty "
-                "batch\nhint: state the types with `map_batches(function, schema=...)`"
+                "batch",
+                hint="state the types with `map_batches(function, schema=...)`",
             )
         return result
 
 
 class Sink(Node):
-    """Writes rows to a topic."""
+    """Writes rows to a topic.
+
+    Results of windows are partitioned without their window. Otherwise the results of all tasks would mix in each
+    partition, out of order, and be late for a job that reads them.
+    """
 
     def __init__(self, parent: Node, topic: str, columns: dict[str, pl.Expr]) -> None:
         super().__init__(topic, [parent], parent.schema, parent.key)
-        self.topics = [topic]
+        self.topic, self.topics = topic, [topic]
         self._columns = columns
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
-        step.output.write(self.label, batches[0], **self._columns)
+        columns = dict(self._columns)
+        if self.is_windowed and "key" not in columns:
+            count = step.partition_counts[self]
+            chosen = partitions_of(batches[0], self.key, count) if self.key else step.partition % count
+            columns["partition"] = pl.lit(chosen)
+        step.output.write(self.topic, batches[0], **columns)
         step.output.counts["written"] += len(batches[0])
         return self.empty

@@ -10,10 +10,10 @@ import polars as pl
 from headwater.streams._errors import StateError
 from headwater.streams._operators.aggregates import Aggregate, recipe
 from headwater.streams._operators.node import Node, Step
-from headwater.streams._operators.rows import CLOCK, END, HIDDEN, ORIGIN, TIME, identity, record_key
+from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, END, HIDDEN, ORIGIN, TIME, identity, record_key
 from headwater.streams._operators.store import ID, UNTIL, Store
 
-_START = "@@start"
+_START, _FIRST, _LAST, _ARRIVAL = "@@start", "@@first", "@@last", "@@arrival"
 # Hopping windows copy a row once for each of its windows.
 COPIES_MAX = 1_000_000
 
@@ -49,7 +49,8 @@ class Aggregation(Node):
         super().__init__(window.label if window else "agg", [parent], stored.select(self._results).schema, parent.key)
         self.name, self.stores = name, {name: stored.schema}
         self.definition = f"{dict(aggregates)} by {self.key} in {window or 'no window'}"
-        self.is_updates = not (window and window.is_final)
+        self.is_updates, self.is_windowed = not (window and window.is_final), window is not None
+        self._record_key = record_key(self.schema, [*self.key, *bounds])
         if window:
             self.span_ms, self.delay_ms, self.topics = window.size_ms + window.grace_ms, window.grace_ms, [window.late]
 
@@ -63,8 +64,8 @@ class Aggregation(Node):
                     partials = self._merge(pl.concat([stored, partials]), pl.col(ID, UNTIL).first())
             except pl.exceptions.InvalidOperationError as error:
                 raise StateError(
-                    f"cannot compute `{self.name}`: {str(error).splitlines()[0]}\n"
-                    "hint: if a sum overflows, cast its column to a wider decimal or a float, and reset the job"
+                    f"cannot compute `{self.name}`: {str(error).splitlines()[0]}",
+                    hint="if a sum overflows, cast its column to a wider decimal or a float, and reset the job",
                 ) from error
             store.add(partials)
             if window and window.every_ms < window.size_ms:
@@ -79,8 +80,9 @@ class Aggregation(Node):
         elif window:
             results = results.sort(_START, maintain_order=True)
         time = pl.col(_START) + (window.size_ms - 1) if window else pl.lit(None, pl.Int64)
-        origin = (pl.lit(None, HIDDEN[name]).alias(name) for name in ORIGIN)
-        return results.select(*self._results, time.alias(TIME), time.alias(CLOCK), record_key(self.key), *origin)
+        absent = (pl.lit(None, HIDDEN[name]).alias(name) for name in (CLOCK_OFFSET, *ORIGIN))
+        results = results.select(*self._results, time.alias(TIME), time.alias(CLOCK), *absent)
+        return results.with_columns(self._record_key)[self.empty.columns]
 
     def state(self, stores: Mapping[str, Store]) -> pl.DataFrame:
         return stores[self.name].rows().sort(self._groups).select(self._results)
@@ -108,40 +110,55 @@ class Aggregation(Node):
 
 
 class Deduplication(Node):
-    """Remembers the first copy of a row in each period of `within_ms`, and compares it with the adjacent periods.
+    """Drops a row if the clock of an earlier copy, kept or dropped, is at most `within_ms` away from its own.
 
-    Remembering only the last copy would drop rows of a partition that is read behind the others.
+    The state has the lowest and the highest clock of the copies in each period of `within_ms`. Copies in one period are
+    always close enough, and the closest copy in an adjacent period is one of those two. Remembering only the last copy
+    would not work for a partition that is read behind the others.
     """
 
     def __init__(self, name: str, parent: Node, columns: Sequence[str], within_ms: int | None) -> None:
         super().__init__("deduplicate", [parent], parent.schema, parent.key)
         self._columns = [*dict.fromkeys([*parent.key, *columns])]
         self.name, self.span_ms = name, within_ms or 0
-        self.stores = {name: self._identified(parent.empty).select(*self._columns, CLOCK, ID, UNTIL).schema}
+        self.stores = {name: self._periods(self._identified(parent.empty)).schema}
         self.definition = f"within {within_ms} ms"
 
     def process(self, step: Step, batches: Sequence[pl.DataFrame]) -> pl.DataFrame:
         store, (rows,) = step.stores[self.name], batches
         if len(rows):
-            rows = self._identified(rows).unique(ID, keep="first", maintain_order=True)
-            rows = rows.join(store.find(rows[ID]), on=ID, how="anti", maintain_order="left")
-            passed = self._without_neighbours(rows, store) if self.span_ms else rows
-            store.add(rows)
-            rows = passed[self.empty.columns]
+            copies = self._identified(rows).with_row_index(_ARRIVAL, 1)
+            kept = copies.unique(ID, keep="first", maintain_order=True)
+            kept = kept.join(store.find(kept[ID]).select(ID), on=ID, how="anti", maintain_order="left")
+            if self.span_ms:
+                kept = self._without_neighbours(kept, copies, store)
+                store.add(self._periods(pl.concat([store.take(copies), copies], how="diagonal")))
+                # If the clock has jumped ahead, these rows may be dropped although their event times are far apart.
+                behind = copies.filter(pl.col(TIME) + self.span_ms < pl.col(CLOCK))
+                step.output.late(behind.join(kept, on=_ARRIVAL, how="anti"), None)
+            else:
+                store.add(self._periods(kept))
+            rows = kept[self.empty.columns]
         store.expire(step.watermark)
         return rows
 
     def _identified(self, rows: pl.DataFrame, shift: int = 0) -> pl.DataFrame:
         period = [pl.col(CLOCK) // self.span_ms + shift] if self.span_ms else []
-        until = pl.col(CLOCK) + (self.span_ms + 1) if self.span_ms else pl.lit(END + 1)
-        return rows.with_columns(identity(self.schema, self._columns, *period).alias(ID), until.alias(UNTIL))
+        bounds = (pl.col(CLOCK).alias(name) for name in (_FIRST, _LAST))
+        return rows.with_columns(identity(self.schema, self._columns, *period).alias(ID), *bounds)
 
-    def _without_neighbours(self, rows: pl.DataFrame, store: Store) -> pl.DataFrame:
-        rows = rows.with_row_index("@@arrival", 1)
-        probes = pl.concat(self._identified(rows, shift).select(ID, CLOCK, "@@arrival") for shift in (-1, 1))
-        stored = store.find(probes[ID]).select(ID, CLOCK, pl.lit(0, pl.get_index_type()).alias("@@arrival"))
-        copies = probes.join(pl.concat([stored, rows[probes.columns]]), on=ID).filter(
-            pl.col("@@arrival_right") < pl.col("@@arrival"),
-            (pl.col(CLOCK) - pl.col(f"{CLOCK}_right")).abs() <= self.span_ms,
+    def _periods(self, copies: pl.DataFrame) -> pl.DataFrame:
+        """Returns the rows to store."""
+        if not self.span_ms:
+            return copies.select(ID, *self._columns, pl.lit(END + 1).alias(UNTIL))
+        periods = copies.group_by(ID).agg(pl.col(self._columns).first(), pl.min(_FIRST), pl.max(_LAST))
+        return periods.with_columns((pl.col(_LAST) + (self.span_ms + 1)).alias(UNTIL))
+
+    def _without_neighbours(self, rows: pl.DataFrame, copies: pl.DataFrame, store: Store) -> pl.DataFrame:
+        probes = pl.concat(self._identified(rows, shift).select(ID, CLOCK, _ARRIVAL) for shift in (-1, 1))
+        stored = store.find(probes[ID]).select(ID, _FIRST, _LAST, pl.lit(0, pl.get_index_type()).alias(_ARRIVAL))
+        dropped = probes.join(pl.concat([stored, copies[stored.columns]]), on=ID).filter(
+            pl.col(f"{_ARRIVAL}_right") < pl.col(_ARRIVAL),
+            pl.col(CLOCK).is_between(pl.col(_FIRST) - self.span_ms, pl.col(_LAST) + self.span_ms),
         )
-        return rows.join(copies, on="@@arrival", how="anti", maintain_order="left")
+        return rows.join(dropped, on=_ARRIVAL, how="anti", maintain_order="left")

@@ -7,18 +7,20 @@ rest. Offsets are part of the checkpoint because those of a group expire, and th
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
-from typing import Literal
+from functools import partial
 
 import polars as pl
 
 from headwater._headwater import Admin
+from headwater._runtime.topics import read_to_end
 from headwater.streams._errors import RESET_HINT, StateError
 from headwater.streams._operators.rows import storable
 from headwater.streams._operators.store import BUCKET, ID
 from headwater.streams._operators.task import Checkpoint, Plan, Task
-from headwater.streams._runner.topics import Settings, offsets
+from headwater.streams._runner.progress import Obstacle
+from headwater.streams._runner.topics import Settings, describe_read
 
 
 def _value_type(schema: pl.Schema) -> pl.Struct:
@@ -43,59 +45,46 @@ def changes(task: Task) -> Iterator[pl.DataFrame]:
 
 
 class Restoration:
-    """Reads the state of some tasks, a batch at a time, so that the instance can take part in rebalances meanwhile.
-
-    It waits until the last stable offset has reached the current end of the log, because an open transaction of the
-    previous owner may still commit. It then reads up to that offset: the end of the log can be inside a transaction.
-    """
+    """Reads the state of tasks a batch at a time, so that the instance can take part in rebalances meanwhile."""
 
     def __init__(self, admin: Admin, settings: Settings, plan: Plan, partitions: Sequence[int]) -> None:
         self._admin, self._topic, self._plan = admin, settings.changelog, plan
-        self._ends = offsets(admin, self._topic, partitions)
-        self._unstable = set(partitions)
         self.tasks = {partition: Task(plan, partition) for partition in partitions}
         stores = {name: storable(_value_type(schema)) for name, schema in plan.stores.items()}
-        self._schema = pl.Schema({"note": pl.String(), **stores})
         self._consumer = settings.consumer()
         self._consumer.assign((self._topic, partition) for partition in partitions)
-
-    def poll(self) -> bool:
-        """Applies a batch, and returns whether all tasks are complete."""
-        batch = self._consumer.poll_arrow(
-            timeout=0.02,
+        poll = partial(
+            self._consumer.poll_arrow,
             columns=["key", "partition", "offset", "value"],
             value_format="json",
-            value_schema=self._schema,
+            value_schema=pl.Schema({"note": pl.String(), **stores}),
             bad_rows="column",
         )
-        # After the poll, so that the batch has no record beyond an end that may still move.
-        self._find_stable_ends()
+        self._batches = read_to_end(admin, self._consumer, poll)
+
+    def poll(self, note_wait: Callable[[Obstacle], None]) -> bool:
+        """Applies a batch, and returns whether all tasks are complete."""
+        if (found := next(self._batches, None)) is None:
+            return True
+        batch, ends = found
+        note_wait("" if len(batch) else partial(describe_read, self._admin, self._topic, ends))
         if len(batch):
             records = pl.DataFrame(batch).cast({"key": pl.String})
             for (partition,), part in records.partition_by("partition", as_dict=True).items():
-                self._apply(self.tasks[partition], part.filter(pl.col("offset") < self._ends[partition]))
-        positions = {each.partition: position.offset for each, position in self._consumer.positions().items()}
-        return not self._unstable and all(positions.get(partition, 0) >= end for partition, end in self._ends.items())
+                self._apply(self.tasks[partition], part.filter(pl.col("offset") < ends[partition]))
+        return False
 
     def close(self) -> None:
         self._consumer.close()
 
-    def _find_stable_ends(self) -> None:
-        if self._unstable:
-            latest: dict[tuple[str, int], Literal["latest"]] = {(self._topic, p): "latest" for p in self._unstable}
-            for each, stable in self._admin.find_offsets(latest, isolation_level="read_committed").items():
-                if stable and stable.offset >= self._ends[each.partition]:
-                    self._ends[each.partition] = stable.offset
-                    self._unstable.remove(each.partition)
-
     def _apply(self, task: Task, records: pl.DataFrame) -> None:
         notes = dict(records.select("key", "note").drop_nulls().iter_rows())
         if "definition" in notes:
-            self._require_definition(json.loads(notes["definition"]))
+            self._plan.require_definition(json.loads(notes["definition"]))
             task.has_stored_definition = True
         if len(records) and (not task.has_stored_definition or records["value_error"].is_not_null().any()):
             raise StateError(
-                f"partition {task.partition} of `{self._topic}` is incomplete or has foreign records\n{RESET_HINT}"
+                f"partition {task.partition} of `{self._topic}` is incomplete or has foreign records", hint=RESET_HINT
             )
         if "checkpoint" in notes:
             task.checkpoint = Checkpoint(**json.loads(notes["checkpoint"]))
@@ -106,12 +95,3 @@ class Restoration:
             if BUCKET in store.schema:
                 rows = rows.with_columns(pl.col(ID).str.replace("#[^#]*$", "").alias(BUCKET))
             store.replay(rows.unnest(name))
-
-    def _require_definition(self, stored: dict[str, str]) -> None:
-        current = self._plan.definition
-        for name in stored | current:
-            if stored.get(name) != current.get(name):
-                raise StateError(
-                    f"the job no longer fits its state in `{self._topic}`: `{name}` has changed\n"
-                    f"  stored: {stored.get(name, 'absent')}\n  now: {current.get(name, 'absent')}\n{RESET_HINT}"
-                )

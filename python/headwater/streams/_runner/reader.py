@@ -4,31 +4,50 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
+from datetime import timedelta
+from functools import partial
 
 import polars as pl
 
-from headwater._headwater import Admin, scan
-from headwater.errors import AuthorizationError, MisuseError, OffsetError
-from headwater.streams._errors import RESET_HINT, StateError
+from headwater._headwater import Admin
+from headwater._runtime.topics import read_to_end
+from headwater.errors import AuthorizationError, HeadwaterError, OffsetError
+from headwater.streams._errors import RESET_HINT, StateError, log
 from headwater.streams._mistakes import Sample
-from headwater.streams._operators.inputs import RECORD_COLUMNS, TOMBSTONE, Repartition, Source, TableSource
-from headwater.streams._operators.node import RAW, REASON, Output
-from headwater.streams._operators.rows import KEY
-from headwater.streams._operators.store import ID, Store
-from headwater.streams._operators.task import Task
-from headwater.streams._runner.topics import Settings, log, offsets
+from headwater.streams._operators.inputs import TOMBSTONE, Repartition, Source, TableSource
+from headwater.streams._operators.node import RAW, RAW_KEY, REASON, Output
+from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, KEY, TIME
+from headwater.streams._operators.store import Store
+from headwater.streams._operators.task import Plan, Task
+from headwater.streams._runner.definition import Start
+from headwater.streams._runner.progress import Obstacle
+from headwater.streams._runner.topics import Settings, describe_read, offsets
+
+_LOOKUP_SECONDS = 10
+_TYPE = "__type"
 
 
 class Reader:
     """Reads some partitions of one input."""
 
-    def __init__(self, settings: Settings, node: Source | Repartition, *, on_gap: str = "none") -> None:
+    def __init__(
+        self, settings: Settings, node: Source | Repartition, *, on_gap: str = "none", is_sampled: bool = True
+    ) -> None:
         self.node, self._settings = node, settings
         self.consumer = settings.consumer(auto_offset_reset=on_gap)
         self._paused: set[int] = set()
-        self._sample = Sample(settings.name, node) if isinstance(node, Source) else None
+        # The columns to ask the client for, besides the value, and their names in the job.
+        self._columns = {"key": KEY, "partition": "@@partition", "offset": "@@offset", "timestamp": TIME}
+        if isinstance(node, Source):
+            self._columns["__tombstone"] = TOMBSTONE
+            if settings.dead_letters:
+                self._columns |= {"__key": RAW_KEY, "__value": RAW}
+            if _TYPE in node.fields:
+                self._columns[_TYPE] = "@@type"
+        self._sample = Sample(settings.name, node) if is_sampled and isinstance(node, Source) else None
 
-    def assign(self, admin: Admin, tasks: Iterable[Task]) -> None:
+    def assign(self, admin: Admin, tasks: Iterable[Task], start: Start | None) -> None:
         """Continues at the checkpoints of these tasks, after checking that the topic still has those offsets."""
         name, topic = self.node.name, self.node.topic
         checkpoints = {task.partition: task.checkpoint for task in tasks if self.node in task.inputs}
@@ -37,13 +56,23 @@ class Reader:
         self.pause(set())
         self.consumer.assign((topic, partition) for partition in checkpoints)
         for partition, checkpoint in checkpoints.items():
+            if start and str(partition) in start["offsets"]:
+                checkpoint.offsets.setdefault(name, start["offsets"][str(partition)])
+                checkpoint.topic_ids.setdefault(name, start["topic_id"])
             offset = checkpoint.offsets.setdefault(name, starts[partition])
             if checkpoint.topic_ids.setdefault(name, topic_id) != topic_id or offset > ends[partition]:
-                raise StateError(f"the topic `{topic}` was recreated or truncated after the job read it\n{RESET_HINT}")
+                raise StateError(
+                    f"the topic `{topic}` was recreated or truncated after the job read it", hint=RESET_HINT
+                )
             if offset < starts[partition]:
                 lost = f"offsets {offset} to {starts[partition] - 1} of `{topic}-{partition}` were deleted unread"
                 if self._settings.on_data_loss == "fail":
-                    raise OffsetError(f'{lost}\nhint: `Job(..., on_data_loss="warn")` continues', fatal=True)
+                    raise OffsetError(
+                        lost,
+                        fatal=True,
+                        hint='pass `on_data_loss="warn"` to `Job` to continue',
+                        arguments={"on_data_loss": "warn"},
+                    )
                 log.warning("job %s: %s", self._settings.name, lost)
             self.consumer.seek((topic, partition), max(offset, starts[partition]))
 
@@ -57,9 +86,6 @@ class Reader:
     def positions(self) -> dict[int, int]:
         return {each.partition: position.offset for each, position in self.consumer.positions().items()}
 
-    def lag(self, partition: int) -> int | None:
-        return self.consumer.lag((self.node.topic, partition))
-
     def warn_of_null_fields(self) -> None:
         if self._sample:
             self._sample.report()
@@ -72,47 +98,27 @@ class Reader:
             return {}
         node = self.node
         options = {"max_records": self._settings.batch_size, **node.decoding} if isinstance(node, Source) else {}
-        batch = self.consumer.poll_arrow(timeout=timeout, columns=[*RECORD_COLUMNS, "value"], **options)
+        batch = self.consumer.poll_arrow(timeout=timeout, columns=[*self._columns, "value"], **options)
         if not len(batch):
             return {}
-        records = pl.DataFrame(batch)
+        records = pl.DataFrame(batch).rename(self._columns)
         if isinstance(node, Source):
-            key_errors = ["@@key reason", "@@key raw"] if node.decoding.get("key_format") else []
-            records.columns = [*RECORD_COLUMNS.values(), *node.fields, REASON, RAW, *key_errors]
-            if key_errors:
-                key = pl.coalesce(pl.col(KEY).cast(pl.Binary), "@@key raw")
-                reason = pl.coalesce(REASON, "invalid key: " + pl.col("@@key reason"))
-                records = records.with_columns(key, reason).drop(key_errors)
-            records = self._mark_tombstones(records, node)
-        else:
-            records = records.rename(RECORD_COLUMNS)
+            records = self._named(records, node)
         if self._sample:
             self._sample.add(records)
         return {partition: part for (partition,), part in records.partition_by("@@partition", as_dict=True).items()}
 
-    def _mark_tombstones(self, records: pl.DataFrame, source: Source) -> pl.DataFrame:
-        """A tombstone and a value whose fields are all null decode alike, so this reads such records again as bytes."""
-        records = records.with_columns(pl.all_horizontal(pl.col(*source.fields, REASON).is_null()).alias(TOMBSTONE))
-        if not records[TOMBSTONE].any():
-            return records
-        doubtful = records.filter(TOMBSTONE).group_by("@@partition")
-        start, end = (dict(doubtful.agg(bound).iter_rows()) for bound in (pl.min("@@offset"), pl.max("@@offset") + 1))
-        raw = scan(
-            source.topic,
-            self._settings.target,
-            partitions=list(start),
-            start=start,
-            end=end,
-            columns=["partition", "offset", "value"],
-            isolation_level="read_uncommitted",
-            config=self._settings.clients.connection,
-        )
-        try:
-            values = pl.DataFrame(raw).drop_nulls("value").rename(RECORD_COLUMNS, strict=False)
-        except Exception as error:
-            raise raw._failure() or error from None
-        place = pl.struct("@@partition", "@@offset")
-        return records.with_columns(pl.col(TOMBSTONE) & ~place.is_in(values.select(place).to_series().implode()))
+    def _named(self, records: pl.DataFrame, source: Source) -> pl.DataFrame:
+        """Gives the columns the names that `Source` expects. The client renames fields such as `key` and `offset`."""
+        key_errors = ["@@key reason", "@@bad key"] if source.decoding.get("key_format") else []
+        records.columns = [*self._columns.values(), *source.decoded_columns, REASON, "@@bad value", *key_errors]
+        if key_errors:
+            reason = pl.coalesce(REASON, "invalid key: " + pl.col("@@key reason"))
+            records = records.with_columns(pl.col(KEY).cast(pl.Binary), reason)
+        if _TYPE in source.fields:
+            # A real field of this name wins, as in the output of another job.
+            records = records.with_columns(pl.coalesce(_TYPE, "@@type"))
+        return records
 
 
 class TableReader(Reader):
@@ -138,30 +144,63 @@ class TableReader(Reader):
         self.consumer.close()
         return TableReader(self._settings, self._table, admin)
 
-    def catch_up(self, output: Output) -> Iterator[None]:
+    def load(self, admin: Admin, output: Output) -> Iterator[Obstacle]:
+        """Reads the whole topic. Waits for open transactions, because one may hold the snapshot of a database."""
+        for batches, ends in read_to_end(admin, self.consumer, self.poll):
+            self._apply(batches, output)
+            yield "" if batches else partial(describe_read, admin, self._table.topic, ends)
+        self.warn_of_null_fields()
+
+    def catch_up(self, output: Output) -> Iterator[Obstacle]:
         """Applies everything that is committed now. Yields after each batch."""
         ends = self.consumer.end_offsets(self.consumer.assignment())
         while any(self.consumer.position(partition) < end for partition, end in ends.items()):
-            if batches := self.poll(timeout=0.02):
-                changes = self._table.changes(pl.concat(batches.values()), output)
-                if self._count > 1:
-                    self._require_one_partition_per_key(changes)
-                self.store.replay(changes)
-            yield
+            self._apply(self.poll(timeout=0.02), output)
+            yield f"the new records of the table `{self._table.topic}`"
         self.warn_of_null_fields()
 
-    def _require_one_partition_per_key(self, changes: pl.DataFrame) -> None:
-        """Partitions have no common order, so a key in two of them has no latest value."""
-        columns = [*self._table.key, "@@partition"]
-        places = pl.concat([self.store.find(changes[ID])[columns], changes[columns]]).unique()
-        if len(moved := places.filter(pl.col(self._table.key).is_duplicated())):
-            key, partitions = moved.group_by(self._table.key).all().row(0)
-            raise MisuseError(
-                f"the key {key!r} is in the partitions {sorted(partitions)} of `{self._table.topic}`: the topic has "
-                "grown, or its producers use different partitioners\n"
-                "hint: write the current rows to a new topic, and use that as the table"
-            )
+    def _apply(self, batches: dict[int, pl.DataFrame], output: Output) -> None:
+        if batches:
+            self._table.apply(pl.concat(batches.values()), self.store, output, self._count)
 
     def _describe(self, admin: Admin) -> tuple[str, int]:
         topic = admin.describe_topic(self._table.topic)
         return topic.topic_id, len(topic.partitions)
+
+
+def explain_lateness(settings: Settings, plan: Plan, output: Output) -> str:
+    """Returns a warning that names the record that made the most rows of a step late."""
+    causes = pl.concat(output.late_rows).group_by("@@topic", "@@partition", CLOCK_OFFSET)
+    worst = causes.agg(pl.len(), (pl.col(CLOCK) - pl.col(TIME)).min()).top_k(1, by=["len", CLOCK])
+    topic, partition, offset, count, ahead_ms = worst.row(0)
+    if offset is None:
+        cause, hint = "`idle` or `close_windows`", "use a longer `idle`, and close windows only after the last input"
+    else:
+        cause = f"the record at offset {offset}{_keys_of(settings, plan, topic, partition, offset)}"
+        hint = "if the time of that record is wrong, see `future` of `job.stream`; otherwise raise `grace` or `within`"
+    return (
+        f"{'1 row is' if count == 1 else f'{count:,} rows are'} late, because {cause} moved the clock of "
+        f"`{topic}-{partition}` ahead by {timedelta(milliseconds=ahead_ms)} or more; `job.progress.late` counts all "
+        f"late rows\nhint: {hint}"
+    )
+
+
+def _keys_of(settings: Settings, plan: Plan, topic: str, partition: int, offset: int) -> str:
+    """Describes a record by its key and by the fields that the job groups by. Returns "" if it cannot be read.
+
+    This fetches the record again, because another instance or an earlier run may have read it.
+    """
+    source = next(node for node in plan.sources if node.topic == topic)
+    keys = {name for node in plan.repartitions for name in node.key}
+    fields = [name for name in source.fields if name in keys]
+    reader = Reader(replace(settings, batch_size=1), source, is_sampled=False)
+    with suppress(HeadwaterError, pl.exceptions.PolarsError), reader.consumer:
+        reader.consumer.assign([(topic, partition)])
+        reader.consumer.seek((topic, partition), offset)
+        for records in reader.poll(_LOOKUP_SECONDS).values():
+            record = records.select(KEY, "@@offset", pl.col(fields).cast(pl.String, strict=False)).row(0, named=True)
+            values = {"key": record[KEY] and record[KEY].decode(errors="replace")} | {n: record[n] for n in fields}
+            known = [f"{name} {value[-100:]!r}" for name, value in values.items() if value is not None]
+            if known and record["@@offset"] == offset:
+                return f" ({', '.join(known)})"
+    return ""

@@ -1,15 +1,15 @@
 """The runtime of the tasks of one instance: restore, read, compute, and commit in one transaction.
 
 Between two steps, everything in memory is committed, so a task can be handed over by forgetting it. After any failure
-the whole session is discarded, and the next one starts from the changelog.
+the whole session is discarded, and the next one starts from the changelog. The group accepts a
+transaction only from the current owner of its tasks.
 """
 
 from __future__ import annotations
 
-import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 
 import polars as pl
@@ -17,15 +17,16 @@ import polars as pl
 from headwater._headwater import Admin
 from headwater._types import GroupMetadata, OffsetAndMetadata
 from headwater.errors import HeadwaterError
-from headwater.streams._errors import StateError
-from headwater.streams._operators.inputs import Source
+from headwater.streams._errors import StateError, log
+from headwater.streams._operators.inputs import Repartition, Source
 from headwater.streams._operators.node import Node, Output
 from headwater.streams._operators.store import Store
 from headwater.streams._operators.task import Plan, Task
-from headwater.streams._operators.transforms import Sink
 from headwater.streams._runner.changelog import Restoration, changes
+from headwater.streams._runner.definition import Start
+from headwater.streams._runner.progress import Obstacle
 from headwater.streams._runner.reader import Reader, TableReader
-from headwater.streams._runner.topics import Settings, log, offsets
+from headwater.streams._runner.topics import Settings, offsets
 from headwater.streams._runner.writer import Writer
 
 # The metadata of a committed offset that tells other instances that its task has closed its windows.
@@ -40,8 +41,10 @@ _TABLE_READ_SECONDS = 5
 class Session:
     """The tasks of an instance and their clients."""
 
-    def __init__(self, settings: Settings, plan: Plan, admin: Admin, instance: str, stop: threading.Event) -> None:
-        self._settings, self._plan, self._admin, self._stop = settings, plan, admin, stop
+    def __init__(
+        self, settings: Settings, plan: Plan, admin: Admin, instance: str, starts: Mapping[str, Start]
+    ) -> None:
+        self._settings, self._plan, self._admin, self._starts = settings, plan, admin, starts
         self.tasks: dict[int, Task] = {}
         self._restoration: Restoration | None = None
         self._is_assigned = False
@@ -55,7 +58,10 @@ class Session:
         self._readers: dict[Node, Reader] = {node: Reader(settings, node) for node in plan.inputs}
         self._tables = [TableReader(settings, table, admin) for table in plan.tables]
         self._tables_read_at = time.monotonic()
-        self._writer = Writer(settings, instance, {node.label for node in plan.nodes if isinstance(node, Sink)})
+        # The output of the next transaction. Loading a table can add dead letters to it.
+        self._output = Output(settings.dead_letters)
+        self._loading = (obstacle for table in self._tables for obstacle in table.load(admin, self._output))
+        self._writer = Writer(settings, instance, {sink.topic for sink in plan.sinks})
 
     def close(self) -> None:
         self.warn_of_null_fields()
@@ -72,27 +78,34 @@ class Session:
         if self._restoration and partitions & self._restoration.tasks.keys():
             self._end_restoration()
 
-    def restore(self, partitions: set[int]) -> bool:
-        """Continues to restore these tasks. Returns whether all are ready for `step`."""
+    def restore(self, partitions: set[int], note_wait: Callable[[Obstacle], None]) -> bool:
+        """Continues to restore these tasks and to load the tables. Returns whether all are ready for `step`."""
         if missing := partitions - self.tasks.keys():
             if self._restoration is None:
                 # Ends the transaction that the previous session of this instance may have left open.
                 self._writer.producer.init_transactions()
                 self._restoration = Restoration(self._admin, self._settings, self._plan, sorted(missing))
-            if self._restoration.poll():
+            if self._restoration.poll(note_wait):
                 self.tasks |= self._restoration.tasks
                 self._end_restoration()
                 self._is_assigned = False
             self._require_memory()
             return False
+        if (obstacle := next(self._loading, None)) is not None:
+            note_wait(obstacle)
+            self._require_memory()
+            return False
         if not self._is_assigned:
             for reader in self._readers.values():
-                reader.assign(self._admin, self.tasks.values())
+                reader.assign(self._admin, self.tasks.values(), self._starts.get(reader.node.topic))
             self._is_assigned, self._due, self._active_at, self._newest_since = True, set(self.tasks), {}, {}
         return True
 
-    def step(self, member: GroupMetadata, *, close_windows: bool) -> Counter[str] | None:
-        """Processes and commits what has arrived. Returns the counts; None if nothing was committed."""
+    def step(
+        self, member: GroupMetadata, note_wait: Callable[[Obstacle], None], *, close_windows: bool
+    ) -> Output | None:
+        """Processes and commits what has arrived. Returns None if there was nothing to commit."""
+        began_at = time.monotonic()
         self._align()
         self._advance_idle()
         records = self._poll()
@@ -102,15 +115,14 @@ class Session:
                 self._due.add(task.partition)
         if not self._due and time.monotonic() < self._tables_read_at + _TABLE_READ_SECONDS:
             return None
-        output = Output(self._settings.dead_letters)
+        output, self._output = self._output, Output(self._settings.dead_letters)
         self._tables = [table.current(self._admin) for table in self._tables]
         for table in self._tables:
-            for _ in table.catch_up(output):
+            for obstacle in table.catch_up(output):
+                note_wait(obstacle)
                 self._require_memory()
-                if self._stop.is_set():
-                    return None
         self._tables_read_at = time.monotonic()
-        if output.records:
+        if output.records or output.warnings:
             self._due |= self.tasks.keys()
         if not self._due:
             return None
@@ -120,15 +132,21 @@ class Session:
             task.step(records[task.partition], tables, output, self._settings.state_bytes_max)
             output.records += [(self._settings.changelog, changed) for changed in changes(task)]
         self._require_memory()
+        if (seconds := time.monotonic() - began_at) > self._settings.batch_timeout_ms / 1000:
+            message = "job %s: a batch took %.0f s and must be repeated; raise `batch_timeout` or lower `batch_size`"
+            log.warning(message, self._settings.name, seconds)
         self._commit(output, tasks, member)
-        return output.counts
+        return output
 
     def warn_of_null_fields(self) -> None:
         for reader in self._readers.values():
             reader.warn_of_null_fields()
 
+    def lag_of(self, node: Source | Repartition, partition: int) -> int:
+        return self._readers[node].consumer.lag((node.topic, partition)) or 0
+
     def lag(self) -> int:
-        return sum(self._readers[node].lag(p) or 0 for p in self.tasks for node in self._plan.sources)
+        return sum(self.lag_of(node, p) for p in self.tasks for node in self._plan.sources)
 
     def waiting_for(self) -> tuple[str, ...]:
         """Returns the partitions that are read to their end, but at least a window behind the others in event time."""
@@ -137,7 +155,7 @@ class Session:
             f"{source.topic}-{partition}"
             for source in self._plan.peers
             for partition, task in sorted(self.tasks.items())
-            if task.clock(source) + distance_ms <= task.newest(source) and not self._readers[source].lag(partition)
+            if task.clock(source) + distance_ms <= task.newest(source) and not self.lag_of(source, partition)
         )
 
     def stores(self) -> Iterator[tuple[str, Store]]:
@@ -194,12 +212,13 @@ class Session:
             self._readers[source].pause(ahead)
 
     def _has_backlog(self, source: Source, partition: int) -> bool:
-        return (self._readers[source].lag(partition) or 0) > self._settings.batch_size // self._plan.count
+        return self.lag_of(source, partition) > self._settings.batch_size // self._plan.count
 
     def _advance_idle(self) -> None:
         """Moves the clocks of idle partitions.
 
-        A flag that excludes them from watermarks would outlive a killed owner, and turn its backlog into late records.
+        We do not mark a partition as idle. The mark would stay after a crash, and windows would close before the
+        waiting records are read.
         """
         now, idle_ms = time.monotonic(), self._settings.idle_ms
         if now < self._idle_checked_at + _IDLE_CHECK_SECONDS or self._has_warned:
@@ -224,10 +243,10 @@ class Session:
                 self._newest_since[place] = task.newest(source), now
             if source in task.inputs and now - self._active_at.setdefault(place, now) >= least_ms / 1000:
                 silent.append(partition)
-        # Only the leader can tell silence from a backlog, an outage or an open transaction.
+        # Ask for the end offsets, because a backlog, an outage or an open transaction also looks like silence.
         ends = offsets(self._admin, source.topic, silent) if silent else {}
         if time.monotonic() - now > _OUTAGE_SECONDS:
-            # Producers need time to deliver what they have buffered meanwhile.
+            # After an outage, start the wait again, so that producers can deliver what they have buffered.
             self._active_at.clear()
             return
         for partition, end in ends.items():
@@ -241,6 +260,6 @@ class Session:
         if sizes.total() > self._settings.state_bytes_max:
             raise StateError(
                 f"the state needs {sizes.total():,} bytes, most of them in `{sizes.most_common(1)[0][0]}`, but "
-                f"`state_bytes_max` is {self._settings.state_bytes_max:,}\n"
-                "hint: raise the limit, start more instances, or set `idle` if a silent partition keeps windows open"
+                f"`state_bytes_max` is {self._settings.state_bytes_max:,}",
+                hint="raise the limit, start more instances, or set `idle` if a silent partition keeps windows open",
             )

@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-import logging
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any
+from functools import cached_property
+from typing import Any, Literal
 
 from headwater._headwater import Admin, Consumer
 from headwater._runtime.clients import Clients, Target
+from headwater._runtime.topics import ensure_topic
 from headwater.errors import BrokerError, MisuseError
-from headwater.streams._errors import RESET_HINT, StateError
+from headwater.streams._errors import RESET_HINT, StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.node import Node
 from headwater.streams._operators.task import Plan
-
-log = logging.getLogger("headwater.streams")
+from headwater.streams._operators.transforms import Sink
 
 RECORD_BYTES_MAX = 8 << 20
 _FETCH_BYTES_MAX = 4 << 20
@@ -25,6 +25,7 @@ _FETCH_BYTES_MAX = 4 << 20
 _SNAPSHOT_MS = 60_000
 # Small segments, because neither compaction nor the deletion of records frees the active one.
 _INTERNAL = {"segment.bytes": 32 << 20, "max.message.bytes": RECORD_BYTES_MAX}
+_KEPT = {"cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1}
 
 
 @dataclass(frozen=True)
@@ -37,14 +38,16 @@ class Settings:
     dead_letters: str | None
     idle_ms: int | None
     timeout_ms: int
+    batch_timeout_ms: int
     batch_size: int
     state_bytes_max: int
     on_data_loss: str
+    on_topic_change: str
 
     @property
     def target(self) -> Target:
         if self.cluster is None:
-            raise MisuseError(f"the job `{self.name}` has no cluster\nhint: pass a broker or an address to `Job`")
+            raise MisuseError(f"the job `{self.name}` has no cluster", hint="pass a broker or an address to `Job`")
         return self.cluster
 
     @property
@@ -57,13 +60,17 @@ class Settings:
         return f"{self.name}-task-assignment"
 
     @property
+    def definition(self) -> str:
+        return f"{self.name}-definition"
+
+    @cached_property
     def clients(self) -> Clients:
         return Clients(self.target, self.config)
 
     def consumer(self, **more: Any) -> Consumer:
         """Returns a consumer of committed records."""
-        # A new assignment waits for the fetch that is under way.
-        own = {"max_partition_fetch_bytes": _FETCH_BYTES_MAX, "fetch_max_wait_ms": 100}
+        # Keep fetches short, because a new assignment must wait for the current one.
+        own = {"max_partition_fetch_bytes": _FETCH_BYTES_MAX, "fetch_max_wait_ms": 100, "auto_offset_reset": "earliest"}
         return self.clients.consumer(**own | more)
 
 
@@ -82,48 +89,69 @@ def offsets(admin: Admin, topic: str, partitions: Sequence[int], at: Any = "late
     return {each.partition: offset or 0 for each, offset in found.items()}
 
 
+def describe_read(admin: Admin, topic: str, ends: Mapping[int, int]) -> str:
+    """Returns what keeps a consumer of committed records from reaching these offsets."""
+    latest: dict[tuple[str, int], Literal["latest"]] = {(topic, partition): "latest" for partition in ends}
+    for (_, partition), stable in sorted(admin.find_offsets(latest, isolation_level="read_committed").items()):
+        if stable and stable.offset < ends[partition]:
+            return f"the open transaction at offset {stable.offset} of `{topic}-{partition}` to end or time out"
+    return f"records of `{topic}`"
+
+
 def make_plan(admin: Admin, nodes: Sequence[Node]) -> Plan:
-    """Looks up the input topics."""
+    """Looks up the partition counts of the inputs, and of the outputs that exist."""
     topics = {node.topic for node in nodes if isinstance(node, Source)}
-    if missing := topics - set(admin.list_topics()):
-        raise MisuseError(f"the topic `{min(missing)}` does not exist\nhint: create it before you start the job")
+    existing = set(admin.list_topics())
+    if missing := topics - existing:
+        raise MisuseError(f"the topic `{min(missing)}` does not exist", hint="create it before you start the job")
+    topics |= existing & {node.topic for node in nodes if isinstance(node, Sink)}
     return Plan(nodes, {topic: len(admin.describe_topic(topic).partitions) for topic in topics})
 
 
-def create_topics(admin: Admin, settings: Settings, plan: Plan) -> None:
-    """Creates the internal topics and the missing output topics. Other instances may do so at the same time."""
-    has_run = any(admin.list_group_offsets(settings.name).values())
-    existing = set(admin.list_topics())
-    if has_run and settings.changelog not in existing:
+def _replicas(admin: Admin, plan: Plan) -> int:
+    return max(len(admin.describe_topic(node.topic).partitions[0].replicas) for node in plan.sources)
+
+
+def _has_run(admin: Admin, settings: Settings) -> bool:
+    return any(admin.list_group_offsets(settings.name).values())
+
+
+def create_definition_topic(admin: Admin, settings: Settings, plan: Plan) -> None:
+    """Creates the first topic of a job, unless another program uses the job's name for its group."""
+    if _has_run(admin, settings) and settings.changelog not in admin.list_topics():
         raise StateError(
             f"the group `{settings.name}` has offsets, but the topic `{settings.changelog}` does not exist: it was "
-            f"deleted, or the group belongs to another program\n{RESET_HINT}"
+            f"deleted, or the group belongs to another program",
+            hint=RESET_HINT,
         )
+    ensure_topic(admin, settings.definition, 1, _KEPT, replicas=_replicas(admin, plan))
+
+
+def create_topics(admin: Admin, settings: Settings, plan: Plan) -> None:
+    """Creates the other internal topics and the missing outputs. Other instances may do so at the same time."""
+    has_run, existing = _has_run(admin, settings), set(admin.list_topics())
     outputs = [settings.tasks, *(topic for node in plan.nodes for topic in node.topics)]
     configs: dict[str, dict[str, Any]] = {topic: {} for topic in outputs if topic}
     for node in plan.repartitions:
-        configs[node.topic] = {**_INTERNAL, "cleanup.policy": "delete", "retention.ms": -1, "retention.bytes": -1}
+        configs[node.topic] = {**_INTERNAL, **_KEPT}
     configs[settings.changelog] = {**_INTERNAL, "cleanup.policy": "compact", "min.compaction.lag.ms": _SNAPSHOT_MS}
     if settings.dead_letters:
         configs[settings.dead_letters] = {"max.message.bytes": RECORD_BYTES_MAX}
-    replicas = max(len(admin.describe_topic(node.topic).partitions[0].replicas) for node in plan.sources)
     for topic in sorted(configs.keys() - existing):
-        with _ignoring("TOPIC_ALREADY_EXISTS"):
-            admin.create_topic(topic, partitions=plan.count, replication_factor=replicas, config=configs[topic])
-    if settings.changelog in existing:
-        _check_changelog(admin, settings.changelog, plan)
+        if has_run and any(sink.topic == topic for sink in plan.sinks):
+            log.warning("job %s: the new topic `%s` lacks earlier results; see `job.reset()`", settings.name, topic)
+        ensure_topic(admin, topic, plan.count, configs[topic], replicas=_replicas(admin, plan))
+    if (
+        settings.changelog in existing
+        and admin.describe_config(settings.changelog)["cleanup.policy"].value != "compact"
+    ):
+        raise StateError(
+            f"the topic `{settings.changelog}` would lose state", hint="set its `cleanup.policy` to `compact`"
+        )
     for topic in sorted(existing & {settings.changelog, settings.tasks}):
         if len(admin.describe_topic(topic).partitions) < plan.count:
             with _ignoring("INVALID_PARTITIONS"):
                 admin.create_partitions(topic, plan.count)
-
-
-def _check_changelog(admin: Admin, topic: str, plan: Plan) -> None:
-    if admin.describe_config(topic)["cleanup.policy"].value != "compact":
-        raise StateError(f"the topic `{topic}` would lose state\nhint: set its `cleanup.policy` to `compact`")
-    count = len(admin.describe_topic(topic).partitions)
-    if count != plan.count and (plan.stores or plan.repartitions):
-        raise StateError(f"the state has {count} partitions, but the input has {plan.count}\n{RESET_HINT}")
 
 
 def delete_state(settings: Settings) -> None:
@@ -136,9 +164,9 @@ def delete_state(settings: Settings) -> None:
             if error.code != "NON_EMPTY_GROUP":
                 raise
             raise MisuseError(
-                f"the job `{settings.name}` is running\nhint: stop all instances; a killed one counts until `timeout`"
+                f"the job `{settings.name}` is running", hint="stop all instances; a killed one counts until `timeout`"
             ) from None
-        internal = re.compile(rf"{re.escape(settings.name)}-(repartition-\d+|task-assignment|changelog)")
-        # The changelog goes last: its topic ids reveal a reset that was interrupted.
+        internal = re.compile(rf"{re.escape(settings.name)}-(repartition-\d+|task-assignment|definition|changelog)")
+        # Delete the changelog last. If this is interrupted, its stored topic ids make the next run stop.
         for topic in sorted(filter(internal.fullmatch, admin.list_topics()), reverse=True):
             admin.delete_topics(topic)

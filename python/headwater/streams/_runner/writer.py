@@ -15,12 +15,12 @@ import polars as pl
 from headwater._types import GroupMetadata, OffsetAndMetadata
 from headwater.errors import HeadwaterError, MisuseError
 from headwater.streams._errors import StateError
-from headwater.streams._operators.node import RAW, REASON, Output, record_error
-from headwater.streams._operators.rows import KEY, ORIGIN
+from headwater.streams._operators.node import RAW, RAW_KEY, REASON, Output, record_error
+from headwater.streams._operators.rows import ORIGIN
 from headwater.streams._runner.topics import RECORD_BYTES_MAX, Settings
 
 _RECORD_ERRORS = ("MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP")
-# For each topic and task in one step. Finding a record takes several transactions.
+# The limit for each topic and task in one step. It is low because finding a record takes several transactions.
 _REJECTED_RECORDS_MAX = 100
 
 Positions = Mapping[tuple[str, int], OffsetAndMetadata]
@@ -77,7 +77,7 @@ class Writer:
             return records
         rejected = records[list(reasons)].with_columns(pl.Series(REASON, list(reasons.values())))
         if is_internal:
-            raise StateError(f"{rejected[REASON][0]}\nhint: drop large values before `key_by`, `agg` and `join`")
+            raise StateError(rejected[REASON][0], hint="drop large values before `key_by`, `agg` and `join`")
         if len(reasons) > _REJECTED_RECORDS_MAX:
             limit = _REJECTED_RECORDS_MAX
             hint = f"the topic rejects more than {limit} records of one batch; change its settings, or filter them out"
@@ -85,10 +85,10 @@ class Writer:
         if topic == output.dead_letters and "headers" in records:
             if rejected["value"].dtype == pl.Null:
                 raise record_error(rejected, "raise `max.message.bytes` of the dead-letter topic")
-            # The headers still lead to the original record.
+            # Write the dead letter without its key and value. Its headers say where the original is.
             output.records.append((topic, rejected.select(*ORIGIN, "headers", key=pl.lit(b""), value=None)))
         else:
-            output.reject(rejected.rename({"key": KEY, "value": RAW}))
+            output.reject(rejected.rename({"key": RAW_KEY, "value": RAW}))
             if topic in self._results:
                 output.counts["written"] -= len(rejected)
         return records.filter(~pl.int_range(pl.len()).is_in(list(reasons)))

@@ -1,0 +1,94 @@
+"""Ties the name of a job to its topics, its operators and its start positions.
+
+An instance compares itself with the topic `NAME-definition` before it joins the group. The changelog cannot do this,
+because an instance without tasks never reads it. Each record has a version, and the first record of a version wins, so
+instances that start at the same time agree.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
+from typing import TypedDict
+
+from headwater._headwater import Admin
+from headwater._runtime.topics import read_to_end
+from headwater.streams._errors import StateError, log
+from headwater.streams._operators.inputs import Source
+from headwater.streams._operators.task import Plan
+from headwater.streams._runner.topics import Settings
+
+
+class Start(TypedDict):
+    """The argument `start` of a stream as text, and the offsets that it meant in the first run, by partition."""
+
+    argument: str
+    topic_id: str
+    offsets: dict[str, int]
+
+
+@dataclass(frozen=True)
+class _Definition:
+    version: int
+    inputs: list[str]
+    outputs: list[str]
+    operators: dict[str, str]
+    starts: dict[str, Start]
+
+    @property
+    def route(self) -> str:
+        inputs, outputs = (", ".join(f"`{topic}`" for topic in each) for each in (self.inputs, self.outputs))
+        return f"reads {inputs} and writes {outputs or 'no topic'}"
+
+
+def claim_name(admin: Admin, settings: Settings, plan: Plan) -> dict[str, Start]:
+    """Stores the definition in the first run, and checks it in later ones. Returns the start of each stream's topic."""
+    inputs = sorted({node.topic for node in (*plan.sources, *plan.tables)})
+    ours = _Definition(1, inputs, sorted({node.topic for node in plan.sinks}), plan.definition, {})
+    while True:
+        if stored := _read(admin, settings):
+            _check(settings, plan, stored, ours)
+            if stored.route == ours.route and all(node.topic in stored.starts for node in plan.sources):
+                return stored.starts
+            ours = replace(ours, version=stored.version + 1, starts=stored.starts)
+        new = {node.topic: _resolve(admin, settings, node) for node in plan.sources if node.topic not in ours.starts}
+        with settings.clients.producer() as producer:
+            value = json.dumps(asdict(replace(ours, starts=ours.starts | new)))
+            producer.send(settings.definition, value, partition=0).result()
+
+
+def _check(settings: Settings, plan: Plan, stored: _Definition, ours: _Definition) -> None:
+    difference = f"the name `{settings.name}` belongs to a job that {stored.route}, but this one {ours.route}"
+    if stored.route != ours.route and settings.on_topic_change == "fail":
+        raise StateError(
+            difference,
+            hint="give this job another name. If it is a new version of that job, call `job.reset()` to read the input "
+            'again, or pass `on_topic_change="warn"` to continue with new records',
+            arguments={"on_topic_change": "warn"},
+        )
+    plan.require_definition(stored.operators)
+    if stored.route != ours.route:
+        log.warning("job %s: %s; the change only applies to new records", settings.name, difference)
+    for node in plan.sources:
+        if (start := stored.starts.get(node.topic)) and start["argument"] != str(node.start):
+            message = "job %s: ignoring the new `start` of `%s`, because the job has run before; see `job.reset()`"
+            log.warning(message, settings.name, node.topic)
+
+
+def _resolve(admin: Admin, settings: Settings, source: Source) -> Start:
+    return Start(argument=str(source.start), topic_id=admin.describe_topic(source.topic).topic_id, offsets={})
+
+
+def _read(admin: Admin, settings: Settings) -> _Definition | None:
+    current = None
+    with settings.consumer() as consumer:
+        consumer.assign([(settings.definition, 0)])
+        for records, _ in read_to_end(admin, consumer, consumer.poll):
+            for record in records:
+                # Skips the records of other programs.
+                with suppress(ValueError, TypeError):
+                    found = _Definition(**json.loads(record.value or b""))
+                    if found.version > (current.version if current else 0):
+                        current = found
+    return current
