@@ -163,6 +163,7 @@ nav:
           - Errors: reference/python/errors.md
       - Command line: reference/cli.md
       - REST API: reference/rest.md
+      - Stream processing: reference/streams.md
       - Configuration: configuration.md
       - Security settings: reference/security.md
       - Authorization: reference/authorization.md
