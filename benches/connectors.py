@@ -39,7 +39,9 @@ def ours(role: str, folder: Path, bootstrap: str, database: Database) -> Iterato
     (folder / "pipelines.toml").write_text(f"""
         source = {{type="postgres-source", url="{database.url}", tables=["orders"], topic_prefix="ours"}}
         sink = {{type="sql-sink", url="{database.url}", topic="ours.public.orders", table="copy", mode="upsert"}}""")
-    with subprocess.Popen([*HEADWATER, "connect", "run", folder / "pipelines.toml", role, "-b", bootstrap]) as process:
+    with subprocess.Popen(
+        [*HEADWATER, "connect", "run", folder / "pipelines.toml", role, "-f", "-b", bootstrap]
+    ) as process:
         try:
             yield process
         finally:

@@ -13,21 +13,29 @@ from contextlib import contextmanager
 from headwater.errors import ConfigError, HeadwaterError, MisuseError
 
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
+_FLAGS = {"config": "client-config", "target": "bootstrap"}
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
 def run(module: str, arguments: str) -> int:
-    """Calls `main` of `module` with the JSON `arguments`, prints errors like the tool, and returns the exit code."""
+    """Calls `main` of `module` with the JSON `arguments` that are not null, and returns the exit code."""
     for number in _SIGNALS:
         signal.signal(number, signal.default_int_handler)
     warnings.showwarning = lambda message, *_, **__: print(f"warning: {message}", file=sys.stderr)
+    given = {name: value for name, value in json.loads(arguments).items() if value is not None}
     try:
-        return int(importlib.import_module(module).main(json.loads(arguments)))
+        return int(importlib.import_module(module).main(**given))
     except KeyboardInterrupt:
         return INTERRUPTED
     except (HeadwaterError, OSError, ImportError) as error:
-        print(f"error: {error}", file=sys.stderr)
+        print(f"error: {error.describe(as_flag) if isinstance(error, HeadwaterError) else error}", file=sys.stderr)
         return USAGE if isinstance(error, ConfigError | MisuseError) else FAILED
+
+
+def as_flag(name: str, value: str | None) -> str:
+    """Spells a Python argument as an option of the command line."""
+    flag = "--" + _FLAGS.get(name, name).replace("_", "-")
+    return flag if value is None else f"{flag} {value}"
 
 
 @contextmanager

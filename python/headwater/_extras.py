@@ -17,8 +17,8 @@ def require(module: str, extra: str) -> Any:
     except ModuleNotFoundError as error:
         missing = (error.name or module).partition(".")[0]
         raise MissingLibraryError(
-            f"this feature needs the package `{missing}`, which is part of the extra `{extra}`\n"
-            f"hint: pip install {_libraries(extra) or missing}"
+            f"this feature needs the package `{missing}`, which is part of the extra `{extra}`",
+            hint=f"pip install {_libraries(extra) or missing}",
         ) from error
 
 

@@ -8,6 +8,7 @@ from typing import Any, Literal, Protocol, TypeAlias, TypeVar, final
 from typing_extensions import Self
 
 from headwater._console import ConsoleLink
+from headwater._durations import Duration
 from headwater._topic import Topics
 from headwater._types import (
     Acl,
@@ -24,7 +25,10 @@ from headwater._types import (
     Groups,
     OffsetAndMetadata,
     OffsetAndTimestamp,
+    Offsets,
+    Position,
     Records,
+    Target,
     TopicDescription,
     TopicPartition,
 )
@@ -48,13 +52,16 @@ __all__ = [
     "connection_settings",
     "deliver_at_exit",
     "deliver_on_sigterm",
+    "duration_seconds",
     "error_codes",
     "exchange_paths",
     "infer_schema",
     "murmur2",
+    "offsets_at",
     "partition_bounds",
     "prepare_secrets",
     "read_records",
+    "replica_end_offset",
     "run_cli",
     "scan",
     "write_client_file",
@@ -68,13 +75,8 @@ _Partition = TopicPartition | tuple[str, int]
 # Keys of a `Mapping` are invariant: `Mapping[_Partition, int]` would reject a `dict[TopicPartition, int]`.
 _PartitionKey = TypeVar("_PartitionKey", bound=_Partition)
 _Listener = Callable[[list[TopicPartition]], object]
-_OffsetSpec: TypeAlias = (
-    Literal["earliest", "latest", "max_timestamp", "earliest_local", "latest_tiered"] | datetime | int
-)
-_Offsets: TypeAlias = int | str | Mapping[Any, int | OffsetAndMetadata]
-_Bound: TypeAlias = _Offsets | date | tuple[_Offsets | None, date | str | None]
+_OffsetSpec: TypeAlias = str | date
 _Isolation: TypeAlias = Literal["read_committed", "read_uncommitted"]
-_Target: TypeAlias = "Broker | str | Sequence[str]"
 
 class _ArrowSchema(Protocol):
     def __arrow_c_schema__(self) -> object: ...
@@ -82,7 +84,7 @@ class _ArrowSchema(Protocol):
 _Format: TypeAlias = Literal["json", "avro", "protobuf", "json-schema", "auto"]
 _Envelope: TypeAlias = Literal["connect", "debezium"]
 _Definition: TypeAlias = str | PathLike[str] | dict[str, Any]
-_Registry: TypeAlias = str | dict[str, Any]
+_Registry: TypeAlias = str | Mapping[str, Any]
 _ValueSchema: TypeAlias = "str | _ArrowSchema | Mapping[str, str | _ArrowSchema]"
 
 class _ArrowStream(Protocol):
@@ -226,8 +228,11 @@ class Producer:
     Args:
         target: a `Broker`, or the address of any Kafka-compatible cluster: `"host:port,host:port"`.
         key_serializer, value_serializer: functions that convert your objects to bytes.
-        config: Kafka's producer settings with underscores, such as `linger_ms=20` or `compression_type="zstd"`.
+        config: Kafka's producer settings by name, with dots or underscores.
             This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
+        settings: the same as keywords, such as `linger_ms=20` or `compression_type="zstd"`. They override `config`.
+
+    Each `timeout` is a number of seconds, text such as `"30s"`, or a `timedelta`.
 
     `acks` defines when a record counts as delivered: with `"all"` when every in-sync replica has stored it durably,
     with `1` when the leader has, with `0` as soon as it is sent, so lost records go unnoticed. With `"all"` consumers
@@ -242,11 +247,12 @@ class Producer:
     """
     def __new__(
         cls,
-        target: _Target,
+        target: Target,
         *,
         key_serializer: Callable[[Any], bytes] | None = None,
         value_serializer: Callable[[Any], bytes] | None = None,
-        **config: Any,
+        config: Mapping[str, Any] | None = None,
+        **settings: Any,
     ) -> Self: ...
     def produce(
         self,
@@ -351,15 +357,15 @@ class Producer:
                 after it were not. The same applies to every other error, including Ctrl-C.
             TimedOutError: `buffer_memory` was full for longer than `max_block_ms`.
         """
-    def poll(self, timeout: float | None = 0.0) -> int:
-        """Runs pending delivery callbacks, waiting up to `timeout` seconds for the first; returns how many ran."""
-    def flush(self, timeout: float | None = None) -> None:
+    def poll(self, timeout: Duration | None = 0.0) -> int:
+        """Runs pending delivery callbacks, waiting up to `timeout` for the first; returns how many ran."""
+    def flush(self, timeout: Duration | None = None) -> None:
         """Waits until every record is delivered or has failed, and its callback has returned.
 
         Inside a callback, it does not wait for callbacks on other threads.
 
         Raises:
-            TimedOutError: some records are still in flight, or their callbacks still run, after `timeout` seconds.
+            TimedOutError: some records are still in flight, or their callbacks still run, after `timeout`.
             BrokerError: records without a callback failed; the message says how many and why.
         """
     def transaction(self) -> AbstractContextManager[Producer]:
@@ -383,7 +389,7 @@ class Producer:
             BrokerError: if `fatal` is set, another producer has taken over the `transactional_id`.
             TimedOutError: the commit took too long; call `commit_transaction()` to continue it.
         """
-    def init_transactions(self, timeout: float | None = None) -> None:
+    def init_transactions(self, timeout: Duration | None = None) -> None:
         """Takes over the `transactional_id` from an earlier producer and aborts the transaction it left open.
 
         `transaction()` calls this when needed. Call it first in programs that also consume: the open transaction of a
@@ -399,7 +405,7 @@ class Producer:
         self,
         offsets: Mapping[_PartitionKey, int | OffsetAndMetadata],
         consumer: Consumer | GroupMetadata,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Commits offsets of a consumer's group together with the transaction.
 
@@ -407,7 +413,7 @@ class Producer:
             offsets: usually `consumer.positions()`, the offsets after all records returned so far.
             consumer: a consumer with `enable_auto_commit=False`, or its `group_metadata` if it runs in another process.
         """
-    def commit_transaction(self, timeout: float | None = None) -> None:
+    def commit_transaction(self, timeout: Duration | None = None) -> None:
         """Flushes and commits the transaction.
 
         Exceptions of delivery callbacks go to `sys.unraisablehook`, so an exception always means that the commit
@@ -416,9 +422,9 @@ class Producer:
         Raises:
             TransactionError: a part of the transaction failed; call `abort_transaction()`.
         """
-    def abort_transaction(self, timeout: float | None = None) -> None:
+    def abort_transaction(self, timeout: Duration | None = None) -> None:
         """Aborts the transaction. Records that were not sent yet fail with a `TransactionError`."""
-    def close(self, timeout: float | None = 120.0) -> None:
+    def close(self, timeout: Duration | None = 120.0) -> None:
         """Flushes and closes the producer. Further calls do nothing.
 
         Raises:
@@ -464,7 +470,7 @@ class RecordMetadata:
 @final
 class Delivery:
     """The pending delivery of one record; `await` it or call `result`."""
-    def result(self, timeout: float | None = None) -> RecordMetadata:
+    def result(self, timeout: Duration | None = None) -> RecordMetadata:
         """Waits for the delivery and returns the record's metadata, or raises the error if it failed."""
     def done(self) -> bool:
         """Whether the record is delivered or has failed."""
@@ -537,8 +543,11 @@ class Consumer:
         group: the consumer group. With a group, Kafka's defaults apply: start at the latest offset, auto-commit every
             5 s. Without a group, all partitions are read from the beginning and nothing is committed.
         key_deserializer, value_deserializer: functions that convert bytes to your objects.
-        config: Kafka's consumer settings with underscores, such as `auto_offset_reset="earliest"`.
+        config: Kafka's consumer settings by name, with dots or underscores.
             This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
+        settings: the same as keywords, such as `auto_offset_reset="earliest"`. They override `config`.
+
+    Each `timeout` is a number of seconds, text such as `"30s"`, or a `timedelta`.
 
     Topics that do not exist are not created, unless `allow_auto_create_topics` is set. The consumer reads them as soon
     as they exist.
@@ -548,13 +557,14 @@ class Consumer:
     """
     def __new__(
         cls,
-        target: _Target,
+        target: Target,
         topics: str | Sequence[str] | None = None,
         *,
         group: str | None = None,
         key_deserializer: Callable[[bytes], Any] | None = None,
         value_deserializer: Callable[[bytes], Any] | None = None,
-        **config: Any,
+        config: Mapping[str, Any] | None = None,
+        **settings: Any,
     ) -> Self: ...
     def subscribe(
         self,
@@ -578,10 +588,10 @@ class Consumer:
         """The currently assigned partitions, sorted."""
     def subscription(self) -> list[str]:
         """The subscribed topics, sorted."""
-    def poll(self, *, max_records: int = 500, timeout: float | None = None) -> Records:
+    def poll(self, *, max_records: int = 500, timeout: Duration | None = None) -> Records:
         """Returns up to `max_records` records, immediately if some are available.
 
-        Otherwise waits up to `timeout` seconds for the first one (None: forever) and then returns an empty list. Warns
+        Otherwise waits up to `timeout` for the first one (None: forever) and then returns an empty list. Warns
         if there are no records because no broker is reachable or a topic does not exist.
 
         If a deserializer raises, the records before that one are returned first. The next call raises the exception,
@@ -591,7 +601,7 @@ class Consumer:
         self,
         *,
         max_records: int | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         columns: Sequence[str] | None = None,
         value_format: _Format | None = None,
         value_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
@@ -616,17 +626,17 @@ class Consumer:
         """
     def __iter__(self) -> Iterator[Record]: ...
     def __next__(self) -> Record: ...
-    def _read_ahead(self, max_records: int, timeout: float | None, convert: Callable[[Record], object]) -> bool:
+    def _read_ahead(self, max_records: int, timeout: Duration | None, convert: Callable[[Record], object]) -> bool:
         """Refills the buffer of `_take_ahead` with `convert(record)`, if it is empty. Failures work as in `poll`.
 
         Returns whether the buffer has records.
         """
     def _take_ahead(self) -> Any:
         """Returns the next converted record that was read ahead; None if there is none."""
-    def position(self, partition: _Partition, *, timeout: float | None = None) -> int:
+    def position(self, partition: _Partition, *, timeout: Duration | None = None) -> int:
         """Returns the offset of the next record that `poll` will return; waits until it is known.
 
-        In this and the other offset methods, `timeout` (in seconds) overrides `default_api_timeout_ms`.
+        In this and the other offset methods, `timeout` overrides `default_api_timeout_ms`.
 
         Raises:
             TimedOutError: the position is still unknown after the timeout.
@@ -646,23 +656,23 @@ class Consumer:
     def paused(self) -> list[TopicPartition]:
         """The paused partitions, sorted."""
     def commit(
-        self, offsets: Mapping[_PartitionKey, int | OffsetAndMetadata] | None = None, *, timeout: float | None = None
+        self, offsets: Mapping[_PartitionKey, int | OffsetAndMetadata] | None = None, *, timeout: Duration | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata]:
         """Commits these offsets, by default those after the last returned records. Returns the committed offsets."""
     def committed(
-        self, partitions: Iterable[_Partition], *, timeout: float | None = None
+        self, partitions: Iterable[_Partition], *, timeout: Duration | None = None
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """The committed offsets of the group; None for partitions without one."""
     def offsets_for_times(
-        self, times: Mapping[_PartitionKey, int | datetime], *, timeout: float | None = None
+        self, times: Mapping[_PartitionKey, int | datetime], *, timeout: Duration | None = None
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
         """For each partition, the first record at or after a time (a datetime, or ms); None if there is none."""
     def beginning_offsets(
-        self, partitions: Iterable[_Partition], *, timeout: float | None = None
+        self, partitions: Iterable[_Partition], *, timeout: Duration | None = None
     ) -> dict[TopicPartition, int]:
         """The first retained offset of each partition."""
     def end_offsets(
-        self, partitions: Iterable[_Partition], *, timeout: float | None = None
+        self, partitions: Iterable[_Partition], *, timeout: Duration | None = None
     ) -> dict[TopicPartition, int]:
         """The offset after the last visible record of each partition."""
     def lag(self, partition: _Partition) -> int | None:
@@ -680,7 +690,7 @@ class Consumer:
     @property
     def group_metadata(self) -> GroupMetadata:
         """For `send_offsets_to_transaction` of a producer in another process; valid until the next rebalance."""
-    def close(self, timeout: float | None = 30.0) -> None:
+    def close(self, timeout: Duration | None = 30.0) -> None:
         """Commits if auto-commit is on, leaves the group and closes the consumer. Further calls do nothing.
 
         A consumer that is garbage-collected without this call leaves the group as well, but commits nothing.
@@ -699,10 +709,13 @@ class Admin:
 
     Args:
         target: a `Broker`, or the address of any Kafka-compatible cluster.
-        config: Kafka's admin settings with underscores, such as `request_timeout_ms=5000`.
+        config: Kafka's admin settings by name, with dots or underscores.
             This includes those for TLS and SASL, and `config_file`, the path of a `client.properties` file.
+        settings: the same as keywords, such as `request_timeout_ms=5000`. They override `config`.
+
+    Each `timeout` is a number of seconds, text such as `"30s"`, or a `timedelta`.
     """
-    def __new__(cls, target: _Target, **config: Any) -> Self: ...
+    def __new__(cls, target: Target, *, config: Mapping[str, Any] | None = None, **settings: Any) -> Self: ...
     def create_topic(
         self,
         name: str,
@@ -831,14 +844,15 @@ class Admin:
 
         Args:
             at: "earliest" or "latest" for the ends of the partition, "max_timestamp" for the record with the largest
-                timestamp, or a datetime with a time zone (or milliseconds) for the first record from that time on.
+                timestamp, or a time for the first record from then on: a datetime with a time zone, a date, or text
+                such as "2013-07-01T10:15Z" or "@MILLISECONDS". A number is rejected, because it looks like an offset.
         """
     def find_offsets(
         self,
         specs: Mapping[_PartitionKey, _OffsetSpec],
         *,
         isolation_level: Literal["read_uncommitted", "read_committed"] = "read_uncommitted",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> dict[TopicPartition, OffsetAndTimestamp | None]:
         """Like `list_offsets`, with a separate `at` per partition; also returns timestamps and leader epochs."""
     def create_acls(self, acls: Acl | Iterable[Acl]) -> None:
@@ -911,8 +925,8 @@ class Admin:
         overwrite: bool = False,
         widen_earlier: bool = False,
         partitions: Sequence[int] | None = None,
-        start: _Bound | None = None,
-        end: _Bound | None = None,
+        start: Position | None = None,
+        end: Position | None = None,
         on_data_loss: Literal["fail", "warn"] = "fail",
         isolation_level: _Isolation | None = None,
         progress: bool | Callable[[int, int], object] = True,
@@ -965,8 +979,10 @@ class Scan:
     Its first use fixes the records. Reading it again returns the same ones; create a new scan to see newer records.
     """
     @property
-    def end_offsets(self) -> dict[int, int]:
+    def end_offsets(self) -> Offsets:
         """The offset at which each partition ends. A scan with `start=end_offsets` continues where this one stops.
+
+        To continue in another process, store `end_offsets.text`, which includes the id of the topic.
 
         If `end` is a time, this is the first record that the time leaves out. A scan from there misses nothing, but it
         returns again the late records that follow that one.
@@ -1030,10 +1046,10 @@ class ArrowBatch:
 
 def scan(
     topic: str,
-    target: _Target | PathLike[str],
+    target: Target | PathLike[str],
     *,
-    start: _Bound | None = None,
-    end: _Bound | None = None,
+    start: Position | None = None,
+    end: Position | None = None,
     partitions: Sequence[int] | None = None,
     on_data_loss: Literal["fail", "warn"] = "fail",
     isolation_level: _Isolation | None = None,
@@ -1064,18 +1080,19 @@ def scan(
     Args:
         target: a `Broker` or the data directory of a stopped broker as a `Path` (both are read directly from disk), or
             the address of any Kafka-compatible cluster.
-        start, end: an offset for all partitions, `{partition: offset}`, a datetime with a time zone, a date (midnight
-            UTC), or the text that `headwater export --start` accepts. `end` is exclusive. Times select exactly the
-            records whose timestamp lies in the range, also if timestamps are out of order. A tuple `(offsets, time)`
-            applies both.
+        start, end: "earliest", "latest", an offset for all partitions, -5 for five offsets before the end of each,
+            `{partition: offset}`, a datetime with a time zone, a date (midnight UTC), or one of them as text, such as
+            "0:17,1:4", "2013-07-01T10:15Z" or "@MILLISECONDS". A number is never a time. `end` is exclusive. Times
+            select exactly the records whose timestamp lies in the range, also if timestamps are out of order. A tuple
+            `(offsets, time)` applies both.
         partitions: the partitions to read, in this order; default: all. Five more exist only on request: `__key` and
             `__value` (binary, the bytes of the record), `__tombstone` (bool, whether the value is null), and with a
             `value_format` also `__schema_id` (int32; null without an id, and for a GUID) and `__type` (string, the full
             name of the Avro record, Protobuf message or Kafka Connect schema, or the title of the JSON Schema). If
             inference finds several record types, `__type` follows the fields by default.
-        on_data_loss: what to do if an offset in `start` or `end` was deleted, or lies after the end of its partition,
-            as it does after the topic was recreated. "warn" reads the records that exist. An offset for all partitions
-            may lie after the end of the shorter ones.
+        on_data_loss: what to do if an offset in `start` or `end` was deleted, lies after the end of its partition, or
+            belongs to a topic that was recreated since. "warn" reads the records that exist. An offset for all
+            partitions may lie after the end of the shorter ones.
         isolation_level: "read_uncommitted" includes records of open and aborted transactions; default:
             "read_committed", unless `config` sets it.
         columns: the columns to return, in this order; default: all.
@@ -1104,7 +1121,7 @@ def scan(
             finds bad values, otherwise "fail". A record without a value (a tombstone) is a row of nulls, not an error.
         sample: infer the schema from only this many records, partition by partition, which saves reading the records
             twice. A later value that would have changed the schema is bad.
-        config: consumer settings by their Kafka names, with dots or underscores. They apply to clusters.
+        config: consumer settings by their Kafka names, with dots or underscores. Those of producers are skipped.
             This includes those for TLS and SASL, and `config_file`, of which only the settings of connections apply.
         lake: a table or an export of this topic, as `to` of `headwater.lake.Exporter`. The scan reads its rows, in no
             particular order, and then the records that it lacks. It uses the formats that the table has stored, and
@@ -1133,14 +1150,14 @@ def scan(
 
 def infer_schema(
     topic: str,
-    target: _Target | PathLike[str],
+    target: Target | PathLike[str],
     *,
     value_format: _Format = "json",
     envelope: _Envelope | None = None,
     schema_registry: _Registry | None = None,
     sample: int | None = None,
-    start: _Bound | None = None,
-    end: _Bound | None = None,
+    start: Position | None = None,
+    end: Position | None = None,
     partitions: Sequence[int] | None = None,
     isolation_level: _Isolation | None = None,
     config: Mapping[str, Any] | None = None,
@@ -1161,18 +1178,36 @@ def infer_schema(
     """
 
 def partition_bounds(
-    topic: str, target: _Target | PathLike[str], config: Mapping[str, Any] | None
+    topic: str, target: Target | PathLike[str], config: Mapping[str, Any] | None
 ) -> list[tuple[int, int, int]]:
     """Returns number, first offset and end offset of each partition. Internal, for `headwater._topic`."""
 
 def read_records(
     topic: str,
-    target: _Target | PathLike[str],
+    target: Target | PathLike[str],
     ranges: Mapping[int, tuple[int, int]],
     limit: int,
     config: Mapping[str, Any] | None,
 ) -> dict[int, list[Record]]:
     """Returns the first `limit` records of each range of offsets. Internal, for `headwater._topic`."""
+
+def offsets_at(
+    topic: str,
+    target: Target | PathLike[str],
+    start: Position | None,
+    *,
+    partitions: Sequence[int] | None = None,
+    on_data_loss: Literal["fail", "warn"] = "fail",
+    isolation_level: _Isolation | None = None,
+    config: Mapping[str, Any] | None = None,
+) -> Offsets:
+    """Returns the first offset that a scan with these arguments reads in each partition. Internal."""
+
+def replica_end_offset(folder: PathLike[str]) -> int | None:
+    """Returns the end of the log in a replica's folder, or None if it has none. Internal, for `Cluster.status`."""
+
+def duration_seconds(name: str, duration: Duration) -> float:
+    """Converts the argument `name` to seconds. Internal, for `headwater._durations`."""
 
 def error_codes() -> list[tuple[int, str, bool, str]]:
     """Returns number, name, whether it is retriable and meaning of each error code. Internal, for `headwater.kafka`."""
@@ -1191,7 +1226,7 @@ class TableFile:
     def finish(self) -> int:
         """Writes the footer, syncs the file, and returns its size in bytes."""
 
-def connection_settings(target: Broker | str | Sequence[str], **config: Any) -> list[tuple[str, str]]:
+def connection_settings(target: Target, **config: Any) -> list[tuple[str, str]]:
     """Returns the connection settings in the file that a client with these arguments would read. Internal."""
 
 def exchange_paths(one: str | PathLike[str], other: str | PathLike[str]) -> None:

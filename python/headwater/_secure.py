@@ -57,5 +57,5 @@ def client_settings(secrets: Secrets | None, user: str | None, password: str | N
     if secrets is not None:
         return secrets.login(user, password)
     if user is not None or password is not None:
-        raise MisuseError("this broker has no users; create it with secure=True")
+        raise MisuseError("this broker has no users", hint="create it with secure=True")
     return {}

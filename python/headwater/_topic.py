@@ -12,19 +12,18 @@ import operator
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from difflib import get_close_matches
 from os import PathLike
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from headwater import _html
-from headwater._headwater import Admin, Broker, Record, Scan, partition_bounds, read_records, scan
-from headwater._types import PartitionOffsets, Records, Settings, TopicDescription
+from headwater._headwater import Record, Scan, partition_bounds, read_records, scan
+from headwater._runtime.clients import Clients
+from headwater._types import PartitionOffsets, Records, Settings, Target, TopicDescription
 from headwater.errors import MissingLibraryError, MisuseError
 
 if TYPE_CHECKING:
     import pandas
     import polars
     import pyarrow
-
-_Target: TypeAlias = Broker | str | Sequence[str] | PathLike[str]
 
 _TIMESTAMP = operator.attrgetter("timestamp")
 
@@ -41,7 +40,7 @@ class Topic:
         config: settings of the connections, such as those for TLS and SASL, or `config_file`.
     """
 
-    def __init__(self, name: str, target: _Target, *, config: Mapping[str, Any] | None = None) -> None:
+    def __init__(self, name: str, target: Target | PathLike[str], *, config: Mapping[str, Any] | None = None) -> None:
         self.name = name
         self.target = target
         self._config = dict(config or {})
@@ -140,17 +139,19 @@ class Topic:
 
     def describe(self) -> TopicDescription:
         """Returns the leaders and replicas of the partitions. Needs a running broker."""
-        with Admin(self._running("describe"), **self._config) as admin:
+        with Clients(self._running("describe"), self._config).admin() as admin:
             return admin.describe_topic(self.name)
 
     def config(self) -> Settings:
         """Returns all settings of the topic. Needs a running broker."""
-        with Admin(self._running("config"), **self._config) as admin:
+        with Clients(self._running("config"), self._config).admin() as admin:
             return Settings(admin.describe_config(self.name))
 
-    def _running(self, call: str) -> Broker | str | Sequence[str]:
+    def _running(self, call: str) -> Target:
         if isinstance(self.target, PathLike):
-            raise MisuseError(f"{call}() needs a running broker, got the directory {self.target}; start a Broker on it")
+            raise MisuseError(
+                f"{call}() needs a running broker, got the directory {self.target}", hint="start a Broker on it"
+            )
         return self.target
 
     def __eq__(self, other: object) -> bool:
@@ -179,14 +180,14 @@ class Topics(Mapping[str, Topic]):
 
     def __init__(
         self,
-        target: Broker | str | Sequence[str],
+        target: Target,
         names: Sequence[str] | None = None,
         *,
         config: Mapping[str, Any] | None = None,
     ) -> None:
         self._config = dict(config or {})
         if names is None:
-            with Admin(target, **self._config) as admin:
+            with Clients(target, self._config).admin() as admin:
                 names = admin.list_topics()
         self._names = tuple(names)
         self._target = target
@@ -267,6 +268,6 @@ def _library(call: str, *names: str) -> Any:
             importlib.import_module(name)
         except ImportError as error:
             needed = " and ".join(names)
-            message = f"Topic.{call}() needs {needed}, but {name} cannot be imported; pip install {' '.join(names)}"
-            raise MissingLibraryError(message) from error
+            message = f"Topic.{call}() needs {needed}, but {name} cannot be imported"
+            raise MissingLibraryError(message, hint=f"pip install {' '.join(names)}") from error
     return importlib.import_module(names[0])

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import date
+from typing import Any, NamedTuple, TypeAlias
 
-if TYPE_CHECKING:
-    from headwater._headwater import Record
+from headwater._headwater import Broker, Record
 
 __all__ = [
     "Acl",
@@ -27,11 +27,14 @@ __all__ = [
     "Node",
     "OffsetAndMetadata",
     "OffsetAndTimestamp",
+    "Offsets",
     "PartitionDescription",
     "PartitionLag",
     "PartitionOffsets",
+    "Position",
     "Records",
     "Settings",
+    "Target",
     "TopicDescription",
     "TopicPartition",
 ]
@@ -53,6 +56,35 @@ class OffsetAndMetadata(NamedTuple):
     offset: int
     metadata: str = ""
     leader_epoch: int | None = None
+
+
+class Offsets(dict[int, int]):
+    """Offsets by partition, for continuing with `start=`. They know their topic, so a recreated one is noticed.
+
+    Attributes:
+        topic_id: the id of the topic, or None if the cluster has no topic ids.
+    """
+
+    def __init__(
+        self, offsets: Mapping[int, int] | Iterable[tuple[int, int]] = (), topic_id: str | None = None
+    ) -> None:
+        super().__init__(offsets)
+        self.topic_id = topic_id
+
+    @property
+    def text(self) -> str:
+        """The form to store, such as `0:17,1:4@TOPIC_ID`. `start` accepts it, also on the command line and in REST."""
+        pairs = ",".join(f"{partition}:{offset}" for partition, offset in sorted(self.items())) or "{}"
+        return f"{pairs}@{self.topic_id}" if self.topic_id else pairs
+
+    def copy(self) -> Offsets:
+        """Returns a copy with the same `topic_id`."""
+        return Offsets(self, self.topic_id)
+
+
+Target: TypeAlias = Broker | str | Sequence[str]
+_OffsetPosition: TypeAlias = int | str | Mapping[Any, int | OffsetAndMetadata]
+Position: TypeAlias = _OffsetPosition | date | tuple[_OffsetPosition | None, date | str | None]
 
 
 class OffsetAndTimestamp(NamedTuple):

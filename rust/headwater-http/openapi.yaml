@@ -50,7 +50,8 @@ paths:
         - $ref: "#/components/parameters/search"
         - $ref: "#/components/parameters/search_in"
         - $ref: "#/components/parameters/decode"
-        - $ref: "#/components/parameters/isolation"
+        - $ref: "#/components/parameters/bad_rows"
+        - $ref: "#/components/parameters/isolation_level"
       responses:
         "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -78,7 +79,8 @@ paths:
                 search: {type: [string, "null"], maxLength: 1000}
                 search_in: {enum: [all, key, value, headers]}
                 decode: {type: boolean}
-                isolation: {enum: [read_committed, read_uncommitted]}
+                bad_rows: {enum: [fail, column, null]}
+                isolation_level: {enum: [read_committed, read_uncommitted]}
       responses:
         "200": {description: A page., content: {application/json: {schema: {$ref: "#/components/schemas/Page"}}}}
         default: {$ref: "#/components/responses/Error"}
@@ -96,11 +98,12 @@ paths:
         - $ref: "#/components/parameters/partitions"
         - $ref: "#/components/parameters/start"
         - {name: limit, in: query, description: Ends after this many records., schema: {type: integer, minimum: 1}}
-        - {name: seconds, in: query, description: Ends after this time., schema: {type: integer, minimum: 0, maximum: 600, default: 600}}
+        - {name: duration, in: query, description: "Ends after this time, at most `10m`. A number is seconds.", schema: {type: string, default: 10m}}
         - $ref: "#/components/parameters/search"
         - $ref: "#/components/parameters/search_in"
         - $ref: "#/components/parameters/decode"
-        - $ref: "#/components/parameters/isolation"
+        - $ref: "#/components/parameters/bad_rows"
+        - $ref: "#/components/parameters/isolation_level"
       responses:
         "200": {description: Events., content: {text/event-stream: {}}}
         default: {$ref: "#/components/responses/Error"}
@@ -125,7 +128,8 @@ paths:
         - {name: envelope, in: query, description: Reads the row inside each value., schema: {enum: [connect, debezium]}}
         - {name: value_schema, in: query, description: "Turns the fields of JSON values into columns: `infer`, or a schema like `id BIGINT, name STRING`.", schema: {type: string}}
         - {name: encoding, in: query, description: "How CSV and JSON Lines show keys, values and headers. `utf8` fails at bytes that are not text.", schema: {enum: [utf8, base64], default: utf8}}
-        - $ref: "#/components/parameters/isolation"
+        - $ref: "#/components/parameters/bad_rows"
+        - $ref: "#/components/parameters/isolation_level"
       responses:
         "200":
           description: The table.
@@ -452,7 +456,7 @@ paths:
       operationId: doctor
       summary: Find problems and their remedies
       description: The same as `headwater doctor --json` on the machine of the HTTP server.
-      parameters: [{name: observe, in: query, description: Seconds to watch groups for rebalances., schema: {type: integer, minimum: 0, maximum: 30, default: 5}}]
+      parameters: [{name: observe, in: query, description: "How long to watch groups for rebalances, at most `30s`. A number is seconds.", schema: {type: string, default: 5s}}]
       responses:
         "200":
           description: Causes come before their effects.
@@ -930,13 +934,20 @@ components:
     start:
       name: start
       in: query
-      description: "`earliest`, `latest`, an offset, offsets by partition like `0:17,1:4`, a time like `2026-07-01T12:00:00Z`, or `@MILLISECONDS`."
+      description: "`earliest`, `latest`, an offset, `-5` for five before the end, offsets by partition like `0:17,1:4`, the `next` of a page, a time like `2026-07-01T12:00:00Z`, or `@MILLISECONDS`."
       schema: {type: string}
     end: {name: end, in: query, description: "Like `start`, but exclusive.", schema: {type: string}}
     search: {name: search, in: query, description: "Only records that contain this text, in upper or lower case.", schema: {type: string, maxLength: 1000}}
     decode: {name: decode, in: query, description: "Adds `decoded` to records that have a schema, and searches it too.", schema: {type: boolean, default: false}}
     search_in: {name: search_in, in: query, description: Where to search., schema: {enum: [all, key, value, headers], default: all}}
-    isolation: {name: isolation, in: query, description: Whether to hide open and aborted transactions., schema: {enum: [read_committed, read_uncommitted], default: read_committed}}
+    bad_rows:
+      name: bad_rows
+      in: query
+      description: >-
+        What to do with a key or value that cannot be decoded. `column` keeps the record with the reason, in `decoded.error`
+        or in the column `value_error` of a table. It is the default with `decode`, and if inference finds bad values.
+      schema: {enum: [fail, column]}
+    isolation_level: {name: isolation_level, in: query, description: Whether to hide open and aborted transactions., schema: {enum: [read_committed, read_uncommitted], default: read_committed}}
     schema_subject: {name: subject, in: path, required: true, schema: {type: string}, example: "orders-value"}
     schema_version: {name: version, in: path, required: true, schema: {type: string}, example: "latest"}
     schema_id: {name: id, in: path, required: true, schema: {type: string}, example: "1"}
@@ -1008,7 +1019,7 @@ components:
       required: [records, next, complete, scanned, topic_id, warnings]
       properties:
         records: {type: array, items: {$ref: "#/components/schemas/Record"}}
-        next: {type: string, description: "Offsets by partition. The `start` of the next page, or its `end` with `order=newest`."}
+        next: {type: string, description: "Offsets by partition, `@`, and the id of the topic. The `start` of the next page, or its `end` with `order=newest`."}
         complete: {type: boolean, description: Whether no records are left in the range. A page can be empty and incomplete.}
         topic_id: {type: string, description: "Changes when the topic is deleted and created again, which makes earlier offsets meaningless."}
         scanned: {type: integer, description: How many records were examined.}

@@ -18,7 +18,7 @@ __all__ = ["DataLossError", "MissingWheelError", "OptionError", "SourceError", "
 
 #: The hints in errors of `headwater` speak of its Python API. These are their equivalents in Spark.
 _HINTS = {
-    'bad_rows="column" keeps': "the option badRows=column keeps",
+    '`bad_rows="column"` keeps': "the option badRows=column keeps",
     "specify a value schema": "set the option valueSchema",
     " or headwater.Broker(listen=…)": "",
     "Admin.list_topics() lists the topics, Admin.create_topic() creates one": (
@@ -28,7 +28,7 @@ _HINTS = {
         "set the column partition to null to choose one automatically"
     ),
     "max_request_size of the Producer": "the option kafka.max.request.size",
-    'on_data_loss="warn"': "failOnDataLoss=false",
+    '`on_data_loss="warn"`': "failOnDataLoss=false",
     "seek() past it, or run": "run",
 }
 

@@ -128,7 +128,7 @@ def test_the_command(tmp_path, monkeypatch):
         assert (failed.returncode, b"No such file" in failed.stdout, list(broker.topics)) == (1, True, [])
         (tmp_path / "logs").mkdir()
         (tmp_path / "logs" / "app").write_text("a\nb\n")
-        with subprocess.Popen([*server.HEADWATER, "connect", "run", file]) as process:
+        with subprocess.Popen([*server.HEADWATER, "connect", "run", file, "--follow"]) as process:
             try:
                 until(lambda: any(each.records for each in connect.status(broker).values()))
             finally:
@@ -138,7 +138,7 @@ def test_the_command(tmp_path, monkeypatch):
         assert (status["connector"], status["state"], status["records"]) == ("Mine", "stopped", 2)
         server.headwater("connect", "reset", str(file), "log")
         assert connect.status(broker) == {}
-        assert server.headwater_json("connect", "run", str(file), "--until-caught-up")[0]["records"] == 2
+        assert server.headwater_json("connect", "run", str(file))[0]["records"] == 2
 
 
 def test_a_failed_pipeline_that_has_left_the_file_can_be_cleared(tmp_path, monkeypatch):

@@ -82,7 +82,7 @@ def test_a_user_does_what_acls_allow_while_a_node_is_down(cluster: Secured) -> N
     cluster.run("acl allow alice read write topic flights")
     cluster.nodes[0].kill()
     cluster.run(f"produce flights -F {alice}", stdin="a\nb\nc\n")
-    assert sorted(cluster.run(f"consume flights --from beginning -n 3 -F {alice}").split()) == [b"a", b"b", b"c"]
+    assert sorted(cluster.run(f"consume flights -n 3 -F {alice}").split()) == [b"a", b"b", b"c"]
     denied = servers.headwater("topic", "delete", "flights", "-F", str(alice), check=False)
     assert b"AUTHORIZATION_FAILED" in denied.stderr
 

@@ -97,11 +97,11 @@ def test_offset_lookups(target: Target, topic: str) -> None:
     with headwater.Producer(target) as producer:
         producer.produce_many(topic, ["v"] * 10, partition=0, timestamps=range(1_000, 1_010))
     moment = datetime.fromtimestamp(1.004, timezone.utc)
-    assert admin.list_offsets([first, second], at=1_004) == {first: 4, second: None}
+    assert admin.list_offsets([first, second], at="@1004") == {first: 4, second: None}
     assert admin.list_offsets([first], at=moment) == {first: 4}
     assert admin.list_offsets([first], at="max_timestamp") == {first: 9}
     assert admin.list_offsets([first]) == {first: 10}
-    specs: Any = {first: moment, second: "latest", third: 0}
+    specs: Any = {first: moment, second: "latest", third: "@0"}
     found = {first: (4, 1_004, 0), second: (0, -1, 0), third: None}
     assert admin.find_offsets(specs) == found
     assert admin.find_offsets(specs, isolation_level="read_committed", timeout=30) == found
@@ -111,7 +111,7 @@ def test_offset_lookups(target: Target, topic: str) -> None:
 @pytest.mark.parametrize(
     ("wrong", "expected"),
     [
-        (-1, "milliseconds ≥ 0"),
+        (-1, "or a time, got -1"),
         (True, "got True"),
         ("newest", '"max_timestamp"'),
         (None, "got None"),
@@ -147,7 +147,7 @@ def test_remove_group_members(target: Target, topic: str) -> None:
             assert time.monotonic() < deadline
             consumer.poll(timeout=0.1)
         with pytest.raises(
-            headwater.BrokerError, match=r"1 of 2 failed; the first error: .*static member other"
+            headwater.BrokerError, match=r"1 of 2 failed, the first error: .*static member other"
         ) as error:
             admin.remove_group_members(group, instances=["static", "other"])
         assert error.value.code == "UNKNOWN_MEMBER_ID"

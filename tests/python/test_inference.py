@@ -69,7 +69,7 @@ def test_a_sample_only_guards_the_selected_fields(broker: headwater.Broker, topi
     fill(broker, topic, [{"id": 1, "name": "a"}, {"id": 2.0, "name": 7, "new": 1, "none": None}])
     table = broker.topics[topic].to_arrow
     assert table(value_format="json", sample=1, columns=["id"])["id"].to_pylist() == [1, 2]
-    with pytest.raises(headwater.CorruptRecordError, match="field `name`: expected string, got 7; bad_rows"):
+    with pytest.raises(headwater.CorruptRecordError, match="field `name`: expected string, got 7\nhint: `bad_rows"):
         table(value_format="json", sample=1, columns=["name"])
 
 

@@ -50,7 +50,8 @@ def expect(case: Case, broker: headwater.Broker, *expected: str) -> BaseExceptio
     message = str(caught.value)
     for part in expected:
         assert part in message, message
-    assert "\n" not in message, "the message must be one sentence on one line"
+    assert "\n" not in message.replace("\nhint: ", "", 1), "the message and the hint have one line each"
+    assert "; " not in getattr(caught.value, "message", ""), "advice belongs into the hint"
     assert "Some(" not in message, "the message exposes Rust internals"
     assert 'Topic("' not in message, "the message exposes Rust internals"
     return caught.value
@@ -319,10 +320,10 @@ CASES: dict[str, tuple[Case, list[str]]] = {
         ["/nowhere/at/all does not exist", "data directory of a broker"],
     ),
     # Calls
-    "negative timeout": (lambda b: headwater.Producer(b).flush(timeout=-1), ["timeout expects seconds"]),
+    "negative timeout": (lambda b: headwater.Producer(b).flush(timeout=-1), ["`timeout` expects seconds"]),
     "unknown offset spec": (
         lambda b: headwater.Admin(b).list_offsets([("orders", 0)], at="newest"),  # type: ignore[arg-type]
-        ["at expects", '"latest"', '"newest"'],
+        ["`at` expects", '"latest"', "'newest'"],
     ),
 }
 

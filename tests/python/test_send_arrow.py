@@ -360,7 +360,7 @@ def test_rows_name_their_topics(target: Target, broker: headwater.Broker, topic:
 @pytest.mark.parametrize(
     ("columns", "message"),
     [
-        ({"key": "kye"}, r"key: there is no column `kye`; the data has `k`, `v`, `h`, `p`, `t`"),
+        ({"key": "kye"}, r"key: there is no column `kye`\nhint: the data has `k`, `v`, `h`, `p`, `t`"),
         ({"value": "x"}, r"value: there is no column `x`"),
         ({"key": "p"}, r"key: column `p` has type Int32, expected a string or binary type"),
         ({"headers": "k"}, r"headers: column `k` has type Binary, expected list<struct<key: string, value: binary>>"),
@@ -380,9 +380,11 @@ def test_wrong_tables(broker: headwater.Broker, topic: str) -> None:
         send(broker, topic, twice, key="k")
     with pytest.raises(headwater.MisuseError, match="value: the data has more than one column `k`"):
         send(broker, topic, twice)
-    with pytest.raises(headwater.MisuseError, match="no column is left for the value; the data only has `k`"):
+    with pytest.raises(headwater.MisuseError, match="no column is left for the value\nhint: the data only has `k`"):
         send(broker, topic, pa.table({"k": ["a"]}), key="k")
-    with pytest.raises(headwater.MisuseError, match="topic is None, and the data has no column `topic`; it has `k`"):
+    with pytest.raises(
+        headwater.MisuseError, match="topic is None, and the data has no column `topic`\nhint: it has `k`"
+    ):
         send(broker, None, pa.table({"k": ["a"]}))
     with pytest.raises(headwater.MisuseError, match="topic: column `topic` has type Binary, expected a string type"):
         send(broker, None, pa.table({"topic": [b"a"]}))

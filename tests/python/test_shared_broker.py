@@ -51,7 +51,7 @@ def test_stop_applies_to_all_users(tmp_path: Path) -> None:
 @pytest.mark.parametrize("other", [{"listen": None}, {"config": {"num.partitions": 2}}])
 def test_other_arguments_are_rejected(tmp_path: Path, other: dict[str, object]) -> None:
     with headwater.Broker(tmp_path) as first:
-        with pytest.raises(headwater.StorageError, match=r"another listen or config; call stop\(\)"):
+        with pytest.raises(headwater.StorageError, match=r"another listen or config\nhint: call stop\(\)"):
             headwater.Broker(tmp_path, **other)  # type: ignore[arg-type]
         assert is_running(first)
 

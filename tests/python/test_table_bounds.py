@@ -128,9 +128,10 @@ def test_offsets_after_the_end_are_reported(broker: headwater.Broker, topic: str
     [
         ({"start": 2, "end": 1}, "the start is after the end"),
         ({"start": MARCH_1 + DAY, "end": MARCH_1}, "the start is after the end"),
-        ({"start": -1}, "cannot be negative"),
-        ({"start": True}, "start expects an offset"),
-        ({"end": "soon"}, "invalid end 'soon': expected an offset"),
+        ({"start": {0: -1}}, "cannot be negative"),
+        ({"start": -1, "end": -2}, "after the end"),
+        ({"start": True}, "`start` expects an offset"),
+        ({"end": "soon"}, "`end` cannot be 'soon': expected an offset"),
         ({"start": (1, 2)}, "only offsets and a time can be combined"),
         ({"start": {("other", 0): 0}}, "start expects partitions of"),
     ],

@@ -280,6 +280,6 @@ def test_integers_with_nulls_stay_exact(target: Target, topic: str) -> None:
 def test_bad_values_raise_our_exception(target: Target, topic: str, convert: Callable[..., object]) -> None:
     with headwater.Producer(target) as producer:
         producer.produce_many(topic, ['{"id":1}', "oops"], partition=0)
-    with pytest.raises(headwater.CorruptRecordError, match=r'at offset 1 is bad.*bad_rows="column"') as error:
+    with pytest.raises(headwater.CorruptRecordError, match=r'at offset 1 is bad.*\nhint: `bad_rows="column"') as error:
         convert(headwater.Topic(topic, target), value_format="json", value_schema="id long")
     assert error.value.code == "CORRUPT_MESSAGE"

@@ -362,7 +362,7 @@ def test_only_selected_fields_are_decoded(broker: headwater.Broker, target: Targ
         pa.table(headwater.scan(topic, target, columns=["a"], **options))
     errors = pa.table(headwater.scan(topic, target, columns=["value_error"], bad_rows="column", **options))
     assert [bool(error) for error in errors.column("value_error").to_pylist()] == [True, True, True]
-    with pytest.raises(headwater.MisuseError, match=r"unknown column `c`; available columns: key, a, b, topic"):
+    with pytest.raises(headwater.MisuseError, match=r"unknown column `c`\nhint: available columns: key, a, b, topic"):
         headwater.scan(topic, target, columns=["c"], **options)
 
 
@@ -496,20 +496,20 @@ def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> Non
         headwater.scan(flights, broker, config={"isolation.levle": "read_committed"})
     with pytest.raises(headwater.MisuseError, match="a scan does not use a group"):
         headwater.scan(flights, broker, config={"group_id": "g"})
-    with pytest.raises(headwater.MisuseError, match="config expects a mapping"):
+    with pytest.raises(headwater.MisuseError, match="`config` expects a mapping"):
         headwater.scan(flights, broker, config=3)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"value_schema": "a long"}, 'value_schema needs value_format="json"'),
-        ({"bad_rows": "column"}, 'bad_rows needs value_format="json"'),
+        ({"value_schema": "a long"}, '`value_schema` needs `value_format="json"`'),
+        ({"bad_rows": "column"}, '`bad_rows` needs `value_format="json"`'),
         (
             {"value_format": "xml"},
-            'value_format expects "json", "avro", "protobuf", "json-schema" or "auto", got "xml"',
+            '`value_format` expects "json", "avro", "protobuf", "json-schema" or "auto", got "xml"',
         ),
-        ({"value_format": "json", "bad_rows": "skip"}, 'bad_rows expects "fail" or "column", got "skip"'),
+        ({"value_format": "json", "bad_rows": "skip"}, '`bad_rows` expects "fail" or "column", got "skip"'),
         ({"value_format": "json", "sample": 0}, "sample expects a number of records ≥ 1"),
         ({"value_format": "json", "value_schema": ""}, "the value schema has no fields"),
         ({"value_format": "json", "value_schema": "a"}, "expected a type name at the end"),

@@ -21,8 +21,8 @@ CONFIGURATION = """
 [parameters]
 "path.topic" = "orders"
 "path.group" = "billing"
-"query.seconds" = 0
-"query.observe" = 0
+"query.duration" = "0s"
+"query.observe" = "0s"
 
 [[operations]]
 include-operation-id = ["deleteTopic", "deleteGroup", "addPartitions"]

@@ -301,6 +301,6 @@ def test_an_open_transaction(rest: Rest, address: str) -> None:
         [transaction] = rest.get("transactions")["transactions"]
         assert (transaction["id"], transaction["partitions"]) == ("open", [{"topic": topic, "partition": 0}])
         page = rest.get(f"topics/{topic}/records")
-        assert (page["records"], page["next"]) == ([], "0:0")
+        assert (page["records"], page["next"]) == ([], f"0:0@{page['topic_id']}")
         assert "open transaction" in page["warnings"][0]
-        assert rest.values(topic, isolation="read_uncommitted") == ["a"]
+        assert rest.values(topic, isolation_level="read_uncommitted") == ["a"]

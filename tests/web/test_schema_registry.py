@@ -231,6 +231,8 @@ def test_command_line(broker, tmp_path):
     # An unset shell variable must not change the whole registry.
     run("compatibility", "", "--set", "none", status=2)
     run("mode", "", "--set", "readonly", status=2)
+    run("mode", ":.:", "--set", "readonly", status=2)
+    run("delete", "s", "--version", "", status=2)
     assert run("mode") == "mode: READWRITE\n"
 
 

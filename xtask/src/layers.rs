@@ -1,5 +1,5 @@
 //! `cargo xtask layers`: checks that each crate imports only from lower layers, and that only one crate imports each
-//! heavy dependency. Also checks that the broker's top-level modules form no import cycle.
+//! heavy dependency. Also checks that the top-level modules of the broker and of the CLI form no import cycle.
 //!
 //! Development dependencies are exempt. ARCHITECTURE.md explains the layers.
 
@@ -38,7 +38,7 @@ const DEVELOPMENT: [&str; 2] = ["headwater-bench", "xtask"];
 const OWNERS: [(&str, &[&str]); 10] = [
     ("protox", &["headwater-schema"]),
     ("axum", &["headwater-http"]),
-    ("hyper", &["headwater-http"]),
+    ("hyper", &["headwater-http", "headwater-security"]),
     ("openraft", &["headwater-controller"]),
     ("pyo3", &["headwater-python"]),
     ("arrow", &["headwater-arrow"]),
@@ -65,9 +65,11 @@ pub fn run(root: &Path) -> Result<(), String> {
         serde_json::from_slice(&output.stdout).map_err(|e| format!("cargo metadata: {e}"))?;
     let imports = imports(&metadata);
     let mut findings: Vec<String> = imports.iter().filter_map(|(from, to)| violation(from, to)).collect();
-    findings.extend(module_cycles::check(&root.join("rust/headwater-broker/src"))?);
+    for sources in ["rust/headwater-broker/src", "rust/headwater-cli/src"] {
+        findings.extend(module_cycles::check(&root.join(sources))?);
+    }
     if findings.is_empty() {
-        println!("all {} imports respect the layers, and the broker's modules form no cycle", imports.len());
+        println!("all {} imports respect the layers, and the modules form no cycle", imports.len());
         return Ok(());
     }
     Err(findings.join("\n"))

@@ -17,6 +17,7 @@ from headwater import _html
 from headwater._cluster.nodes import Nodes
 from headwater._cluster.status import POLL_SECONDS, ClusterStatus, NodeStatus, read_status
 from headwater._console import ConsoleLink
+from headwater._durations import Duration, seconds
 from headwater._secure import client_settings
 from headwater.errors import ClosedError, MisuseError, StorageError, TimedOutError
 
@@ -81,7 +82,7 @@ class Cluster:
     def bootstrap_servers(self) -> str:
         """The addresses of all nodes, for clients in this process and in others."""
         if self._nodes.is_closed:
-            raise ClosedError("the cluster is stopped; create a new Cluster on the same directory")
+            raise ClosedError("the cluster is stopped", hint="create a new Cluster on the same directory")
         return ",".join(self._nodes.addresses)
 
     def client_settings(self, user: str | None = None, password: str | None = None) -> dict[str, Any]:
@@ -124,14 +125,15 @@ class Cluster:
         """
         return read_status(self.nodes, self._nodes.order, topics, self.client_settings(), with_offsets=True)
 
-    def leader(self, topic: str, partition: int = 0, *, timeout: float = 60) -> int:
+    def leader(self, topic: str, partition: int = 0, *, timeout: Duration = 60) -> int:
         """Returns the id of a partition's leader. After a failure, waits until a running node leads it.
 
         Raises:
             BrokerError: the topic does not exist.
             MisuseError: the topic has no such partition.
-            TimedOutError: no running node became the leader within `timeout` seconds.
+            TimedOutError: no running node became the leader within `timeout`.
         """
+        timeout = seconds("timeout", timeout)
         deadline = time.monotonic() + timeout
         while True:
             status = read_status(self.nodes, self._nodes.order, [topic], self.client_settings(), with_offsets=False)
@@ -140,8 +142,8 @@ class Cluster:
                 return leader
             if time.monotonic() > deadline:
                 raise TimedOutError(
-                    f"no running node leads {topic}-{partition} after {timeout:g} s; an election needs an in-sync "
-                    f"replica and a majority of the metadata quorum, in {self!r}"
+                    f"no running node leads {topic}-{partition} after {timeout:g} s",
+                    hint=f"an election needs an in-sync replica and a majority of the metadata quorum, in {self!r}",
                 )
             time.sleep(POLL_SECONDS)
 
@@ -185,8 +187,8 @@ class Cluster:
         """
         if sys.platform != "linux":
             raise MisuseError(
-                "isolate() only works on Linux, where `/proc` shows which node has opened a connection; "
-                f"use pause({node}) or kill({node}) to make the node unreachable"
+                "isolate() only works on Linux, where `/proc` shows which node has opened a connection",
+                hint=f"use pause({node}) or kill({node}) to make the node unreachable",
             )
         self._nodes.send("isolate", [self._live_id(node, "isolate")])
 
@@ -203,7 +205,7 @@ class Cluster:
 
     def _live_id(self, node: int, action: str) -> int:
         if self.nodes[self._id(node)].state == "down":
-            raise MisuseError(f"cannot {action} node {node}, which is down; call restart({node}) first")
+            raise MisuseError(f"cannot {action} node {node}, which is down", hint=f"call restart({node}) first")
         return self._id(node)
 
     def stop(self) -> None:
@@ -252,8 +254,8 @@ def _open(count: int, directory: Path | None, config: dict[str, Any], secure: bo
             return running
         else:
             raise StorageError(
-                f"this process already runs a cluster with other arguments in {directory}; "
-                "call stop() on that Cluster, or use another directory",
+                f"this process already runs a cluster with other arguments in {directory}",
+                hint="call stop() on that Cluster, or use another directory",
                 retriable=True,
             )
     nodes = _by_directory[directory] = Nodes(count, directory, config, secure)

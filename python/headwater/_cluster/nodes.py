@@ -91,14 +91,16 @@ class Nodes:
         except BaseException as error:
             self.close()
             if isinstance(error, OSError) and not isinstance(error, HeadwaterError):
-                raise StorageError(f"{error}; data expects a directory that can be created and written") from error
+                raise StorageError(
+                    str(error), hint="data expects a directory that can be created and written"
+                ) from error
             raise
         _exit.close_at_exit.add(self)
 
     def _prepare(self, count: int, directory: Path | None, config: Mapping[str, Any], secure: bool) -> None:
         for name in _OWN_SETTINGS:
             if name in config:
-                raise ConfigError(f"a Cluster chooses `{name}` itself; pass secure=True for TLS and SASL")
+                raise ConfigError(f"a Cluster chooses `{name}` itself", hint="pass secure=True for TLS and SASL")
         if directory is None:
             directory = Path(tempfile.mkdtemp(prefix="headwater-cluster-"))
             self._resources.callback(shutil.rmtree, directory, ignore_errors=True)
@@ -168,10 +170,10 @@ class Nodes:
     def send(self, command: str, nodes: Iterable[int] = ()) -> list[dict[str, Any]]:
         """Has the supervisor apply a command to some nodes, and returns its report about all of them."""
         if self._owner != os.getpid():
-            raise ClosedError("the Cluster was created before a fork; only its own process can control it")
+            raise ClosedError("the Cluster was created before a fork", hint="only its own process can control it")
         with self._mutex:
             if self._supervisor is None:
-                raise ClosedError("the cluster is stopped; create a new Cluster on the same directory")
+                raise ClosedError("the cluster is stopped", hint="create a new Cluster on the same directory")
             assert self._supervisor.stdin is not None
             assert self._supervisor.stdout is not None
             number = next(self._numbers)
@@ -188,7 +190,8 @@ class Nodes:
                 self.order = sorted(self.order, key=lambda node: reports[node]["state"] != "running")
                 return list(reports)
         raise ClosedError(
-            f"the processes of the cluster have ended, see {self.directory / 'supervisor.log'}; create a new Cluster"
+            f"the processes of the cluster have ended, see {self.directory / 'supervisor.log'}",
+            hint="create a new Cluster",
         )
 
     def status(self) -> list[NodeStatus]:
@@ -273,8 +276,8 @@ def _lock(directory: Path, resources: contextlib.ExitStack) -> os.stat_result:
         fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except (BlockingIOError, PermissionError):
         file.seek(0)
-        message = f"{directory} is locked by process {file.read()}; stop that process, or use another directory"
-        raise StorageError(message, retriable=True) from None
+        message = f"{directory} is locked by process {file.read()}"
+        raise StorageError(message, retriable=True, hint="stop that process, or use another directory") from None
     file.truncate(0)
     file.write(str(os.getpid()))
     file.flush()
@@ -324,7 +327,7 @@ def _is_listening(port: int) -> bool:
 
 
 def _port_in_use(reason: str) -> ConnectionFailedError:
-    return ConnectionFailedError(f"{reason}; a node keeps its ports, so stop the program that uses this one")
+    return ConnectionFailedError(reason, hint="a node keeps its ports, so stop the program that uses this one")
 
 
 def _check_settings(settings: dict[str, Any]) -> None:

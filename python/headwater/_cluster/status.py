@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import struct
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 from headwater import _html
-from headwater._headwater import Admin
+from headwater._headwater import Admin, replica_end_offset
 from headwater._types import TopicDescription, TopicPartition
 from headwater.errors import ConnectionFailedError, HeadwaterError, MisuseError, TimedOutError
 
@@ -22,10 +20,6 @@ _WATERMARK_SECONDS_MAX = 1
 _NEW_TOPIC_SECONDS_MAX = 2
 # After this time, no further node is asked the same question.
 _ROUND_SECONDS_MAX = 2
-# The start of a record batch: its base offset, the length of what follows, and the last offset minus the base offset.
-_BATCH = struct.Struct(">qi11xi")
-_BATCH_PREFIX_BYTES = 12
-_INDEX_ENTRY = struct.Struct(">II")
 
 
 class NodeStatus(NamedTuple):
@@ -147,7 +141,11 @@ def read_status(
                 replicas,
                 sorted(isr),
                 watermarks.get(TopicPartition(topic.name, number)),
-                {node: _end_offset(nodes[node].data / f"{topic.name}-{number}") for node in replicas if with_offsets},
+                {
+                    node: replica_end_offset(nodes[node].data / f"{topic.name}-{number}")
+                    for node in replicas
+                    if with_offsets
+                },
             )
             for topic in described
             for number, leader, _, replicas, isr in topic.partitions
@@ -184,35 +182,3 @@ def _high_watermarks(
                 found = admin.find_offsets(dict.fromkeys(led, "latest"), timeout=_WATERMARK_SECONDS_MAX)
                 watermarks |= {partition: end.offset for partition, end in found.items() if end}
     return watermarks
-
-
-def _end_offset(folder: Path) -> int | None:
-    """Returns the end of a replica's log. No request could ask a node that is paused or down."""
-    try:
-        segment = max(folder.glob("*.log"))
-        with segment.open("rb") as file:
-            size = os.fstat(file.fileno()).st_size
-            # The last entries of the index can point beyond the batches, after a crash or during a truncation.
-            for start in [*reversed(_indexed_positions(segment)), 0]:
-                position, end = start, None
-                while len(header := os.pread(file.fileno(), _BATCH.size, position)) == _BATCH.size:
-                    base_offset, length, last_delta = _BATCH.unpack(header)
-                    position += _BATCH_PREFIX_BYTES + length
-                    # The segment can end with zeros, or with a part of a batch.
-                    if length <= 0 or position > size:
-                        break
-                    end = int(base_offset + last_delta + 1)
-                if end is not None:
-                    return end
-        return int(segment.stem)
-    except (OSError, ValueError):
-        return None
-
-
-def _indexed_positions(segment: Path) -> list[int]:
-    try:
-        index = segment.with_suffix(".index").read_bytes()
-    except FileNotFoundError:
-        return []
-    whole = index[: len(index) - len(index) % _INDEX_ENTRY.size]
-    return [position for _, position in _INDEX_ENTRY.iter_unpack(whole) if position]

@@ -7,13 +7,14 @@ may also contain settings that only affect speed, and each client takes those th
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Mapping
+from typing import Any
 
-from headwater._headwater import Admin, Broker, Consumer, Producer, connection_settings
+from headwater._headwater import Admin, Consumer, Producer, connection_settings
+from headwater._types import Target
 from headwater.errors import ConfigError
 
-Target: TypeAlias = Broker | str | Sequence[str]
+__all__ = ["Clients", "Target"]
 
 _PRODUCER_TUNING = ("batch_size", "compression_type", "linger_ms")
 _CONSUMER_TUNING = ("client_rack", "fetch_max_wait_ms", "fetch_min_bytes", "max_partition_fetch_bytes")
@@ -35,7 +36,11 @@ class Clients:
             admin = Admin(self.target, **self.connection)
         except ConfigError as error:
             tuning = ", ".join(_PRODUCER_TUNING + _CONSUMER_TUNING)
-            raise ConfigError(error.message, hint=f"`config` takes connection settings, and {tuning}") from None
+            hint = error.hint
+            if error.message.startswith("unknown setting"):
+                suggestion = f"{hint} " if hint and hint.endswith("?") else ""
+                hint = f"{suggestion}`config` takes connection settings, and {tuning}"
+            raise ConfigError(error.message, hint=hint, arguments={"config": None}) from None
         self._is_checked = True
         return admin
 

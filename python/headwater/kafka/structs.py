@@ -110,4 +110,4 @@ def to_committed(position: OffsetAndMetadata) -> _types.OffsetAndMetadata:
 def to_lookup(partition: TopicPartition, spec: Any) -> Any:
     """Converts an `OffsetSpec`, its number, or a time in milliseconds for Headwater's admin client."""
     expect_type(int, f"an OffsetSpec or a time in milliseconds for {partition}", spec)
-    return OffsetSpec(spec).name.lower() if spec < 0 else int(spec)
+    return OffsetSpec(spec).name.lower() if spec < 0 else f"@{int(spec)}"

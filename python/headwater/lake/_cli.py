@@ -16,9 +16,9 @@ from headwater.lake._progress import Progress
 
 # The Python arguments that messages name.
 ARGUMENT = re.compile(
-    r"\b(on_data_loss|bad_rows|partition_by|commit_interval|commit_records|schema_registry"
+    r"`?\b(on_data_loss|bad_rows|partition_by|commit_interval|commit_records|schema_registry"
     r"|(?:key|value)_(?:schema|format))\b"
-    r'(?:="([\w-]+)")?'
+    r'(?:="([\w-]+)")?`?'
 )
 
 
@@ -51,12 +51,12 @@ def _exporter(arguments: dict[str, Any]) -> Exporter:
     connection = arguments["connection"]
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | connection["config"]
-    target = Path(arguments["data"]) if arguments["data"] else connection["target"]
+    target = Path(arguments["data"]) if "data" in arguments else connection["target"]
     progress = _CommitLines() if arguments["follow"] and not sys.stderr.isatty() else not arguments["quiet"]
     return Exporter(arguments["topic"], target, arguments["to"], config=config, progress=progress, **options)
 
 
-def main(arguments: dict[str, Any]) -> int:
+def main(**arguments: Any) -> int:
     logger.addHandler(_Notes())
     logger.setLevel(logging.WARNING if arguments["quiet"] else logging.INFO)
     is_interrupted = False

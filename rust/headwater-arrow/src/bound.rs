@@ -1,11 +1,13 @@
-//! The two ends of a scan, and their text form, which the command line and Python share.
+//! The positions `start` and `end`, and their text form, which Python, the command line and REST share.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::str::FromStr;
 
-use jiff::SignedDuration;
-use jiff::civil::{DateTime, Time};
-use jiff::fmt::temporal::Pieces;
+use headwater_record::Uuid;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::parse_time;
 
 /// One end of a scan: a limit on the offsets, on the timestamps, or on both. The default has no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,11 +16,17 @@ pub struct ScanBound {
     pub offsets: Option<OffsetBound>,
     /// The limit on the timestamps, in ms. It applies to each record, because timestamps can be out of order.
     pub time_ms: Option<i64>,
+    /// The id of the topic that the offsets belong to, if it is known.
+    pub topic_id: Option<Uuid>,
 }
 
 /// A limit on offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OffsetBound {
+    /// The first retained offset of each partition.
+    Earliest,
+    /// This many offsets before the end of each partition, or its first offset. Zero is `latest`.
+    BeforeEnd(u64),
     /// The same offset in every partition.
     All(i64),
     /// An offset for each of these partitions; the others have no limit.
@@ -30,7 +38,8 @@ pub enum OffsetBound {
 pub enum BoundError {
     /// The text has none of the known forms.
     #[error(
-        "expected an offset, offsets by partition like 0:17,1:4, a time like 2013-07-01T00:00:00Z, or @MILLISECONDS"
+        "expected an offset, earliest, latest, -COUNT, offsets by partition like 0:17,1:4, \
+         a time like 2013-07-01T00:00:00Z, or @MILLISECONDS"
     )]
     Syntax,
     /// An offset or a partition is negative.
@@ -42,15 +51,30 @@ pub enum BoundError {
 }
 
 impl ScanBound {
-    /// Creates a bound at this offset in every partition.
-    ///
-    /// # Errors
-    /// [`BoundError::Negative`].
-    pub fn offset(offset: i64) -> Result<ScanBound, BoundError> {
-        if offset < 0 {
-            return Err(BoundError::Negative);
+    /// The first retained record.
+    pub const EARLIEST: ScanBound = ScanBound::at(OffsetBound::Earliest);
+    /// After the last visible record.
+    pub const LATEST: ScanBound = ScanBound::at(OffsetBound::BeforeEnd(0));
+
+    const fn at(offsets: OffsetBound) -> ScanBound {
+        ScanBound { offsets: Some(offsets), time_ms: None, topic_id: None }
+    }
+
+    /// Creates a bound at this offset in every partition. A negative one counts from the end.
+    pub fn offset(offset: i64) -> ScanBound {
+        ScanBound::at(if offset < 0 {
+            OffsetBound::BeforeEnd(offset.unsigned_abs())
+        } else {
+            OffsetBound::All(offset)
+        })
+    }
+
+    /// Creates the bound at which a reader continues. `topic_id` is zero if it is unknown.
+    pub fn continuing(offsets: BTreeMap<i32, i64>, topic_id: Uuid) -> ScanBound {
+        ScanBound {
+            topic_id: (!topic_id.is_zero()).then_some(topic_id),
+            ..ScanBound::at(OffsetBound::Each(offsets))
         }
-        Ok(ScanBound { offsets: Some(OffsetBound::All(offset)), time_ms: None })
     }
 
     /// Creates a bound with an offset for each of these partitions.
@@ -61,12 +85,12 @@ impl ScanBound {
         if offsets.iter().any(|(partition, offset)| *partition < 0 || *offset < 0) {
             return Err(BoundError::Negative);
         }
-        Ok(ScanBound { offsets: Some(OffsetBound::Each(offsets)), time_ms: None })
+        Ok(ScanBound::at(OffsetBound::Each(offsets)))
     }
 
     /// Creates a bound at this time, in ms since 1970.
     pub fn time(time_ms: i64) -> ScanBound {
-        ScanBound { offsets: None, time_ms: Some(time_ms) }
+        ScanBound { time_ms: Some(time_ms), ..ScanBound::default() }
     }
 
     /// Returns the bound at which both this one and `other` apply.
@@ -77,27 +101,66 @@ impl ScanBound {
         if self.offsets.is_some() && other.offsets.is_some() || self.time_ms.and(other.time_ms).is_some() {
             return Err(BoundError::Twice);
         }
-        Ok(ScanBound { offsets: self.offsets.or(other.offsets), time_ms: self.time_ms.or(other.time_ms) })
+        Ok(ScanBound {
+            offsets: self.offsets.or(other.offsets),
+            time_ms: self.time_ms.or(other.time_ms),
+            topic_id: self.topic_id.or(other.topic_id),
+        })
     }
 
-    /// Returns the limit on the offsets of `partition`.
-    pub(crate) fn offset_of(&self, partition: i32) -> Option<i64> {
+    /// Returns whether the offsets belong to another topic than the one with this id, which is zero if unknown.
+    pub fn is_of_other_topic(&self, topic_id: Uuid) -> bool {
+        !topic_id.is_zero() && self.topic_id.is_some_and(|own| own != topic_id)
+    }
+
+    /// Returns the limit on the offsets in the form that is parsed.
+    pub fn offsets_text(&self) -> Option<String> {
+        let offsets = match self.offsets.as_ref()? {
+            OffsetBound::Earliest => "earliest".to_owned(),
+            OffsetBound::BeforeEnd(0) => "latest".to_owned(),
+            OffsetBound::BeforeEnd(count) => format!("-{count}"),
+            OffsetBound::All(offset) => offset.to_string(),
+            OffsetBound::Each(offsets) if offsets.is_empty() => "{}".to_owned(),
+            OffsetBound::Each(offsets) => {
+                Vec::from_iter(offsets.iter().map(|(partition, offset)| format!("{partition}:{offset}")))
+                    .join(",")
+            }
+        };
+        Some(offsets + &self.topic_id.map(|id| format!("@{id}")).unwrap_or_default())
+    }
+
+    /// Returns the limit on the offsets of a partition that holds the offsets `visible`.
+    pub fn offset_in(&self, partition: i32, visible: &Range<i64>) -> Option<i64> {
+        match self.offsets.as_ref()? {
+            OffsetBound::Earliest => Some(visible.start),
+            OffsetBound::BeforeEnd(count) => {
+                Some(visible.end.saturating_sub_unsigned(*count).max(visible.start))
+            }
+            _ => self.offset_of(partition),
+        }
+    }
+
+    /// Returns the offset of `partition` if it is given as a number. Only such an offset can be missing.
+    pub fn offset_of(&self, partition: i32) -> Option<i64> {
         match self.offsets.as_ref()? {
             OffsetBound::All(offset) => Some(*offset),
             OffsetBound::Each(offsets) => offsets.get(&partition).copied(),
+            OffsetBound::Earliest | OffsetBound::BeforeEnd(_) => None,
         }
+    }
+
+    /// Returns the offsets if they are given by partition.
+    pub fn by_partition(&self) -> Option<&BTreeMap<i32, i64>> {
+        if let Some(OffsetBound::Each(offsets)) = &self.offsets { Some(offsets) } else { None }
     }
 
     /// Returns the partitions that the bound names.
-    pub(crate) fn partitions(&self) -> Vec<i32> {
-        match &self.offsets {
-            Some(OffsetBound::Each(offsets)) => offsets.keys().copied().collect(),
-            _ => Vec::new(),
-        }
+    pub fn partitions(&self) -> Vec<i32> {
+        self.by_partition().into_iter().flat_map(BTreeMap::keys).copied().collect()
     }
 
     /// Returns whether one offset applies to all partitions.
-    pub(crate) fn is_shared(&self) -> bool {
+    pub fn is_shared(&self) -> bool {
         matches!(self.offsets, Some(OffsetBound::All(_)))
     }
 }
@@ -105,18 +168,37 @@ impl ScanBound {
 impl FromStr for ScanBound {
     type Err = BoundError;
 
-    /// Parses `17`, `0:17,1:4`, `{"0": 17, "1": 4}`, or a time as [`parse_time`] does.
+    /// Parses `earliest`, `latest`, `17`, `-5`, `0:17,1:4`, `{"0": 17, "1": 4}`, or a time as [`parse_time`] does.
+    /// Offsets by partition may end with `@TOPIC_ID`.
     fn from_str(text: &str) -> Result<ScanBound, BoundError> {
         let text = text.trim();
-        if let Ok(offset) = text.parse() {
-            return ScanBound::offset(offset);
+        match (text, text.parse()) {
+            ("earliest", _) => return Ok(ScanBound::EARLIEST),
+            ("latest" | "-0", _) => return Ok(ScanBound::LATEST),
+            (_, Ok(offset)) => return Ok(ScanBound::offset(offset)),
+            _ => {}
         }
-        if let Some(offsets) = serde_json::from_str(text).ok().or_else(|| parse_offsets(text)) {
-            return ScanBound::offsets(offsets);
+        let (pairs, id) = text.split_once('@').map_or((text, None), |(pairs, id)| (pairs, Some(id)));
+        if let Some(offsets) = serde_json::from_str(pairs).ok().or_else(|| parse_offsets(pairs)) {
+            let topic_id = id.map(str::parse).transpose().map_err(|_| BoundError::Syntax)?;
+            return Ok(ScanBound { topic_id, ..ScanBound::offsets(offsets)? });
         }
         // Rounded up: the records of the millisecond in which the bound lies are older than the bound.
         let time_ms = parse_time(text).map(|time| -(-time.as_nanos()).div_euclid(1_000_000));
         time_ms.and_then(|time_ms| time_ms.try_into().ok()).map(ScanBound::time).ok_or(BoundError::Syntax)
+    }
+}
+
+impl<'de> Deserialize<'de> for ScanBound {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<ScanBound, D::Error> {
+        String::deserialize(from)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+/// Writes the pair of offsets and time that Python's `start` and `end` accept.
+impl Serialize for ScanBound {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        (self.offsets_text(), self.time_ms.map(|time_ms| format!("@{time_ms}"))).serialize(to)
     }
 }
 
@@ -131,20 +213,6 @@ fn parse_offsets(text: &str) -> Option<BTreeMap<i32, i64>> {
     Some(offsets)
 }
 
-/// Parses `@MILLISECONDS`, a date, or a date with a time and an optional UTC offset (default `Z`). Returns the time
-/// since 1970.
-pub fn parse_time(text: &str) -> Option<SignedDuration> {
-    const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
-    if let Some(ms) = text.strip_prefix('@') {
-        return ms.parse().ok().map(SignedDuration::from_millis);
-    }
-    // Not `jiff::Timestamp`, which ends before the last day of 9999.
-    let pieces = Pieces::parse(text).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
-    let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
-    let offset_seconds = pieces.to_numeric_offset().map_or(0, |offset| offset.seconds());
-    Some(local.duration_since(EPOCH) - SignedDuration::from_secs(offset_seconds.into()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -152,17 +220,20 @@ mod tests {
     #[test]
     fn bounds_are_offsets_or_times() {
         let each = ScanBound::offsets(BTreeMap::from([(0, 17), (1, 4)]));
-        assert_eq!("17".parse(), ScanBound::offset(17));
+        assert_eq!("17".parse(), Ok(ScanBound::offset(17)));
+        for text in ["earliest", "latest", "-5", "17", "{}", "0:17,1:4", "0:17@AAAAAAAAAAAAAAAAAAAAAQ"] {
+            assert_eq!(text.parse::<ScanBound>().unwrap().offsets_text().unwrap(), text);
+        }
         assert_eq!("0:17, 1:4".parse(), each);
         assert_eq!(r#"{"0": 17, "1": 4}"#.parse(), each);
         assert_eq!("@17".parse(), Ok(ScanBound::time(17)));
         assert_eq!("1970-01-02".parse(), Ok(ScanBound::time(86_400_000)));
         assert_eq!("1970-01-01T00:00:00.0001".parse(), Ok(ScanBound::time(1)));
         assert_eq!("1969-12-31T23:59:59.9985Z".parse(), Ok(ScanBound::time(-1)));
-        for negative in ["-1", "0:-1", "-1:0"] {
+        for negative in ["0:-1", "-1:0"] {
             assert_eq!(negative.parse::<ScanBound>(), Err(BoundError::Negative), "{negative}");
         }
-        for invalid in ["", "later", "0:1,0:2", "0:1,", "1.5"] {
+        for invalid in ["", "later", "0:1,0:2", "0:1,", "1.5", "--1", "0:1@", "0:1@short"] {
             assert_eq!(invalid.parse::<ScanBound>(), Err(BoundError::Syntax), "{invalid}");
         }
     }

@@ -123,7 +123,7 @@ pub enum ScanError {
         source: SourceError,
     },
     /// The bounds name offsets that the topic does not hold: change them, or accept the loss.
-    #[error("{}", listed(gaps, "; "))]
+    #[error("{}", listed(gaps, ", "))]
     DataLoss {
         /// One gap for each affected partition.
         gaps: Vec<Gap>,

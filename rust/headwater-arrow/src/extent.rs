@@ -16,8 +16,9 @@ use std::sync::Arc;
 
 use headwater_record::Uuid;
 
+use crate::OffsetBound::BeforeEnd;
 use crate::source::{Bounds, PartitionSource};
-use crate::{OnDataLoss, ScanError, ScanPlan, SourceError};
+use crate::{OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError};
 
 /// Maximum number of partitions that one message describes.
 const LISTED_MAX: usize = 4;
@@ -50,31 +51,27 @@ pub struct PartitionExtent {
     pub end_offset: i64,
 }
 
-/// An offset in the bounds of a scan that its partition does not hold.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Gap {
-    topic: Arc<str>,
-    partition: i32,
-    offset: i64,
-    bounds: Bounds,
-}
+/// Describes offsets in the bounds of a scan that the topic does not hold.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Gap(String);
 
-impl fmt::Display for Gap {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Gap { topic, partition, offset, bounds: Bounds { start, high_watermark, .. } } = self;
-        write!(formatter, "{topic}-{partition}: ")?;
-        if offset >= start {
-            let cause = if *offset < TIME_LIKE_MIN { "the topic may have been recreated" } else { TIME_HINT };
-            write!(formatter, "there is no offset {offset}, the partition ends at {high_watermark} ({cause})")
-        } else if offset + 1 == *start {
-            write!(formatter, "offset {offset} was deleted, the partition starts at {start}")
+impl Gap {
+    fn at(topic: &str, partition: i32, offset: i64, Bounds { start, high_watermark, .. }: Bounds) -> Gap {
+        let problem = if offset >= start {
+            let cause = if offset < TIME_LIKE_MIN { "the topic may have been recreated" } else { TIME_HINT };
+            format!("there is no offset {offset}, the partition ends at {high_watermark} ({cause})")
+        } else if offset + 1 == start {
+            format!("offset {offset} was deleted, the partition starts at {start}")
         } else {
-            write!(
-                formatter,
-                "offsets {offset} to {} were deleted, the partition starts at {start}",
-                start - 1
-            )
-        }
+            format!("offsets {offset} to {} were deleted, the partition starts at {start}", start - 1)
+        };
+        Gap(format!("{topic}-{partition}: {problem}"))
+    }
+
+    /// Creates the gap for offsets that carry another topic id.
+    pub fn of_other_topic(topic: &str) -> Gap {
+        Gap(format!("topic {topic} was recreated, or the offsets belong to another topic"))
     }
 }
 
@@ -93,6 +90,11 @@ impl Extent {
     /// # Errors
     /// [`ScanError`], in particular [`ScanError::DataLoss`].
     pub fn of(plan: &ScanPlan, sources: &mut [Box<dyn PartitionSource>]) -> Result<Extent, ScanError> {
+        let topic = sources.first().map(|source| source.topic().clone()).unwrap_or_default();
+        let topic_id = sources.first().map_or(Uuid::ZERO, |source| source.topic_id());
+        if plan.start.is_of_other_topic(topic_id) || plan.end.is_of_other_topic(topic_id) {
+            return Extent::without_foreign_offsets(plan.clone(), sources, &topic, topic_id);
+        }
         let chosen = choose(plan, sources)?;
         check_order(plan, chosen.iter().map(|index| sources[*index].partition()))?;
         chosen.iter().for_each(|index| sources[*index].expect_bounds());
@@ -118,9 +120,27 @@ impl Extent {
             let extent = apply_times(plan, source, offsets);
             partitions.push(extent.map_err(|error| ScanError::source(source, error))?);
         }
-        let topic = sources.first().map(|source| source.topic().clone()).unwrap_or_default();
-        let topic_id = sources.first().map_or(Uuid::ZERO, |source| source.topic_id());
         Ok(Extent { topic, topic_id, partitions, warnings: planner.finish()? })
+    }
+
+    fn without_foreign_offsets(
+        mut plan: ScanPlan,
+        sources: &mut [Box<dyn PartitionSource>],
+        topic: &str,
+        topic_id: Uuid,
+    ) -> Result<Extent, ScanError> {
+        let gap = Gap::of_other_topic(topic);
+        if plan.on_data_loss == OnDataLoss::Fail {
+            return Err(ScanError::DataLoss { gaps: vec![gap] });
+        }
+        for bound in [&mut plan.start, &mut plan.end] {
+            if bound.is_of_other_topic(topic_id) {
+                (bound.offsets, bound.topic_id) = (None, None);
+            }
+        }
+        let mut extent = Extent::of(&plan, sources)?;
+        extent.warnings.push(format!("{gap}; reading without these offsets"));
+        Ok(extent)
     }
 
     /// Returns where a next scan starts, by partition.
@@ -155,7 +175,8 @@ fn check_order(plan: &ScanPlan, partitions: impl Iterator<Item = i32>) -> Result
     let ScanPlan { start, end, .. } = plan;
     let offsets = partitions.filter_map(|partition| start.offset_of(partition).zip(end.offset_of(partition)));
     let is_reversed = offsets.chain(start.time_ms.zip(end.time_ms)).any(|(start, end)| start > end);
-    if is_reversed { Err(ScanError::Reversed) } else { Ok(()) }
+    let counts_are_reversed = matches!((&start.offsets, &end.offsets), (Some(BeforeEnd(start)), Some(BeforeEnd(end))) if start < end);
+    if is_reversed || counts_are_reversed { Err(ScanError::Reversed) } else { Ok(()) }
 }
 
 /// Compares the offsets of a plan with the partitions, and collects the differences.
@@ -175,7 +196,7 @@ impl Planner<'_> {
     fn offsets(&mut self, source: &dyn PartitionSource, bounds: Bounds) -> Range<i64> {
         let ScanPlan { start, end, .. } = self.plan;
         let (topic, partition) = (source.topic(), source.partition());
-        let (mut first, last) = (start.offset_of(partition), end.offset_of(partition));
+        let (first, last) = (start.offset_of(partition), end.offset_of(partition));
         let start_max = if start.is_shared() { self.last } else { bounds.high_watermark };
         let end_max = if end.is_shared() { i64::MAX } else { bounds.high_watermark };
         // An empty range of deleted offsets loses nothing.
@@ -183,14 +204,16 @@ impl Planner<'_> {
         let missing_start = first.filter(|offset| !(start_min..=start_max).contains(offset));
         let missing_end = last.filter(|offset| !(start_min..=end_max).contains(offset));
         if let Some(offset) = missing_start.or(missing_end) {
-            self.gaps.push(Gap { topic: topic.clone(), partition, offset, bounds });
+            self.gaps.push(Gap::at(topic, partition, offset, bounds));
         }
-        if first.is_none() && start.offsets.is_some() && bounds.start > 0 {
-            self.unnamed.push(Gap { topic: topic.clone(), partition, offset: 0, bounds });
+        if first.is_none() && start.by_partition().is_some() && bounds.start > 0 {
+            self.unnamed.push(Gap::at(topic, partition, 0, bounds));
         }
-        if missing_start.is_some() || self.is_recreated {
-            first = None;
-        }
+        let visible = bounds.start..bounds.end;
+        let first =
+            start.offset_in(partition, &visible).filter(|_| missing_start.is_none() && !self.is_recreated);
+        // `latest` is the default end, so it also warns of an open transaction.
+        let last = end.offset_in(partition, &visible).filter(|_| *end != ScanBound::LATEST);
         let first = first.unwrap_or(bounds.start).min(bounds.high_watermark);
         let last = last.unwrap_or(i64::MAX).min(bounds.high_watermark);
         if last > bounds.end.max(first) {

@@ -37,9 +37,10 @@ mod schema;
 pub mod send;
 pub mod source;
 mod table;
+mod times;
 mod typed;
 
-pub use bound::{BoundError, OffsetBound, ScanBound, parse_time};
+pub use bound::{BoundError, OffsetBound, ScanBound};
 pub use decode::{BatchLimits, Decoder, Filled, RawRange, decode_fetched};
 pub use download::{BytesAsText, Download, DownloadError, FileFormat};
 pub use error::{DecodeError, FilePosition, ScanError, SourceError};
@@ -55,6 +56,7 @@ pub use requested_types::{as_requested, cast_batch};
 pub use scan::Scan;
 pub use schema::{BytesLayout, Column, Projection, ProjectionError};
 pub use table::{FieldSource, TableOptions};
+pub use times::{parse_duration, parse_time};
 pub use typed::{
     BadRows, Coverage, DdlError, Decoding, Definition, Encoding, Envelope, Format, InferError, Inferred,
     Part, Schemas, TextDecoder, ValueSchema, ValueSchemaError,

@@ -6,13 +6,22 @@ use std::sync::Arc;
 use crate::{BatchLimits, BytesLayout, Extent, Interrupt, Projection, ScanBound, Uninterrupted};
 
 /// What to do if the bounds of a scan name offsets that the topic does not hold.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum OnDataLoss {
     /// Fail before reading anything.
     #[default]
     Fail,
     /// Read the records that exist, and add a warning to the [`Extent`].
     Warn,
+}
+
+impl std::str::FromStr for OnDataLoss {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        serde_json::from_value(name.into()).map_err(|_| format!(r#"expects "fail" or "warn", got {name:?}"#))
+    }
 }
 
 /// A scan: which records, as which columns, in batches of which size. Cheap to clone.
@@ -65,7 +74,7 @@ impl ScanPlan {
     }
 
     /// Returns the timestamps of the records to read, in ms.
-    pub(crate) fn times(&self) -> RangeInclusive<i64> {
+    pub fn times(&self) -> RangeInclusive<i64> {
         let last = self.end.time_ms.map_or(i64::MAX, |end| end.saturating_sub(1));
         self.start.time_ms.unwrap_or(i64::MIN)..=last
     }

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::io;
 
-use headwater_client::{ClientError, ConfigError, ErrorCode, ProduceError};
+use headwater_client::admin::ItemResults;
+use headwater_client::{ClientError, ConfigError, ErrorCode, Explanation, ProduceError};
 
 /// Exit code for success.
 pub(crate) const EXIT_SUCCESS: i32 = 0;
@@ -88,6 +89,7 @@ impl Failure {
 
 /// Writes `error: …` and `hint: …` to stderr.
 pub(crate) fn print_error(message: &str, hint: Option<&str>) {
+    let Explanation { message, hint } = Explanation::new(message, hint);
     print_to_stderr(&format!("error: {}", message.trim_end_matches('.')));
     if let Some(hint) = hint {
         print_to_stderr(&format!("hint: {hint}"));
@@ -97,20 +99,6 @@ pub(crate) fn print_error(message: &str, hint: Option<&str>) {
 /// Writes one line to stderr. Errors are ignored: there is no other place to report them.
 pub(crate) fn print_to_stderr(line: &str) {
     drop(io::Write::write_fmt(&mut io::stderr().lock(), format_args!("{line}\n")));
-}
-
-impl From<crate::HttpError> for Failure {
-    fn from(error: crate::HttpError) -> Self {
-        match error {
-            crate::HttpError::Listen(..) => {
-                Self::new(error).hint("choose another address with `--http HOST:PORT`")
-            }
-            crate::HttpError::Start(headwater_http::StartError::Insecure { .. }) => Self::usage(error).hint(
-                "listen on 127.0.0.1, set up TLS and logins, or accept the risk with `--http-insecure`",
-            ),
-            _ => Self::usage(error),
-        }
-    }
 }
 
 impl From<ClientError> for Failure {
@@ -175,6 +163,43 @@ fn hint(error: &ClientError) -> Option<&'static str> {
         ClientError::OffsetOutOfRange { .. } => "`headwater topic describe` shows the first and last offsets",
         _ => return None,
     })
+}
+
+/// Reports what was deleted. Items that fail with `ignored_code` did not exist, which is not an error.
+pub(crate) fn report_deleted(
+    kind: &str,
+    outcomes: ItemResults<String, ()>,
+    ignored_code: Option<ErrorCode>,
+) -> Result<(), Failure> {
+    let outcomes = outcomes.into_iter().map(|(name, outcome)| match outcome {
+        Ok(()) => {
+            print_to_stderr(&format!("deleted {kind} `{name}`"));
+            Ok(())
+        }
+        Err(error) if ignored_code.is_some() && error.code() == ignored_code => {
+            print_to_stderr(&format!("{kind} `{name}` does not exist"));
+            Ok(())
+        }
+        Err(error) => Err(error.into()),
+    });
+    all_or_failure(outcomes.collect()).map(drop)
+}
+
+/// Returns all values, or the last failure after printing the earlier ones to stderr.
+pub(crate) fn all_or_failure<T>(outcomes: Vec<Result<T, Failure>>) -> Result<Vec<T>, Failure> {
+    let mut good = Vec::with_capacity(outcomes.len());
+    let mut failed = None;
+    for outcome in outcomes {
+        match outcome {
+            Ok(value) => good.push(value),
+            Err(failure) => {
+                if let Some(earlier) = failed.replace(failure) {
+                    earlier.print();
+                }
+            }
+        }
+    }
+    failed.map_or(Ok(good), Err)
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ use headwater_env::net::{self, TcpListener};
 use headwater_http::{Backend, Config, Login, Node, Server, StartError};
 use headwater_security::{ListenerSettings, SecurityProtocol};
 
+use crate::failure::Failure;
+
 /// The port of Confluent's REST Proxy.
 const FIRST_PORT: u16 = 8082;
 const FIRST_KAFKA_PORT: u16 = 9092;
@@ -48,6 +50,18 @@ pub enum HttpError {
     /// See the inner error.
     #[error(transparent)]
     Start(#[from] StartError),
+}
+
+impl From<HttpError> for Failure {
+    fn from(error: HttpError) -> Self {
+        match error {
+            HttpError::Listen(..) => Self::new(error).hint("choose another address with `--http HOST:PORT`"),
+            HttpError::Start(StartError::Insecure { .. }) => Self::usage(error).hint(
+                "listen on 127.0.0.1, set up TLS and logins, or accept the risk with `--http-insecure`",
+            ),
+            _ => Self::usage(error),
+        }
+    }
 }
 
 fn invalid(error: impl ToString) -> HttpError {

@@ -1,7 +1,7 @@
 //! The `headwater` command: arguments in, tables and records out.
 //!
 //! ```text
-//!  run(arguments) ─ arguments.rs (clap) ─ session.rs (runtime, signals) ─ commands/<name>.rs
+//!  run(arguments) ─ arguments.rs (clap) ─ dispatch.rs ─ session.rs (runtime, signals) ─ commands/<name>.rs
 //!                                                       │
 //!           stdin ─ input.rs ─► records ─► client       └─ failure.rs ─► `error: …`, `hint: …`, exit code
 //!           client ─► record_text/ ─► output.rs ─► stdout
@@ -14,13 +14,15 @@
 //! Deliberately absent: the actual work. Commands call the client, the broker, the log and the exporter.
 
 mod arguments;
+mod client_flags;
 mod commands;
-mod connect;
+mod dispatch;
 mod escape;
 mod failure;
 mod http;
 mod input;
 mod logging;
+mod options;
 mod output;
 mod python;
 mod record_text;
@@ -59,7 +61,7 @@ pub fn run(arguments: Vec<OsString>) -> i32 {
 pub fn run_or_hand_over(arguments: Vec<OsString>) -> Outcome {
     let arguments = std::iter::once(OsString::from("headwater")).chain(arguments);
     match arguments::Arguments::try_parse_from(arguments) {
-        Ok(arguments) => session::run(arguments),
+        Ok(arguments) => dispatch::run(arguments),
         Err(error) => {
             // clap reports help and version as errors with code 0. Ignore a closed stdout.
             drop(error.print());

@@ -1,7 +1,11 @@
 //! Commands that are implemented in the Python package.
 //!
 //! clap parses their arguments and prints their help, like those of all other commands. The wheel then calls
-//! `main(arguments)` of a Python module. No runtime or signal handler is started, so Python handles signals itself.
+//! `main(**arguments)` of a Python module. No runtime or signal handler is started, so Python handles signals itself.
+
+use std::time::Duration;
+
+use serde::{Serialize, Serializer};
 
 use crate::failure::Failure;
 
@@ -20,14 +24,18 @@ pub struct PythonCommand {
     name: &'static str,
     /// The module whose `main` runs the command.
     pub module: &'static str,
-    /// The argument of `main`, as JSON.
+    /// The keyword arguments of `main`, as JSON.
     pub arguments: String,
 }
 
 impl PythonCommand {
-    /// `name` is the command as the user types it.
-    pub(crate) fn new(name: &'static str, module: &'static str, arguments: &serde_json::Value) -> Self {
-        Self { name, module, arguments: arguments.to_string() }
+    /// `name` is the command as the user types it. `arguments` is its clap struct, with the names that Python uses.
+    pub(crate) fn new(
+        name: &'static str,
+        module: &'static str,
+        arguments: &impl Serialize,
+    ) -> Result<Self, Failure> {
+        Ok(Self { name, module, arguments: serde_json::to_string(arguments).map_err(Failure::usage)? })
     }
 
     /// Returns the failure of a program that has no Python.
@@ -38,4 +46,9 @@ impl PythonCommand {
         ))
         .hint("use the `headwater` command of the Python wheel, which `pip install .` installs from a clone")
     }
+}
+
+/// Writes a duration as Python takes it.
+pub(crate) fn seconds<S: Serializer>(duration: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
+    duration.map(|duration| duration.as_secs_f64()).serialize(to)
 }

@@ -1,4 +1,4 @@
-//! One run of the command: runtime, logging, signals and shutdown.
+//! One run of the command: runtime, signals and shutdown.
 //!
 //! ```text
 //!  first SIGINT or SIGTERM ─► `interrupt`: streaming commands finish the work they have started, others are cancelled
@@ -17,12 +17,8 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use crate::arguments::{Arguments, Command};
-use crate::commands::{Prepared, PreparedCommand};
-use crate::failure::{EXIT_SUCCESS, Failure};
-use crate::logging::log_to_stderr;
+use crate::failure::Failure;
 use crate::output::Output;
-use crate::python::Outcome;
 
 /// How long shutdown waits for blocking threads. A thread that reads a terminal never ends by itself.
 const SHUTDOWN_WAIT: Duration = Duration::from_millis(200);
@@ -59,26 +55,13 @@ impl Session {
     }
 }
 
-/// Runs one command to its end, unless Python must run it.
-pub(crate) fn run(arguments: Arguments) -> Outcome {
-    log_to_stderr(&log_filter(&arguments));
-    let ended = match PreparedCommand::prepare(arguments.command) {
-        Ok(Prepared::Python(command)) => return Outcome::Python(command),
-        Ok(Prepared::Rust(work)) => run_prepared(*work),
-        Err(failure) => Err(failure),
-    };
-    Outcome::Exit(match ended {
-        Ok(()) => EXIT_SUCCESS,
-        Err(failure) => {
-            failure.print();
-            failure.exit_code()
-        }
-    })
-}
-
-fn run_prepared(work: PreparedCommand) -> Result<(), Failure> {
+/// Runs `work` on a new runtime with this many `threads`, by default one per CPU.
+pub(crate) fn run(
+    threads: Option<usize>,
+    work: impl AsyncFnOnce(&Session) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let mut builder = Builder::new_multi_thread();
-    if let Some(threads) = work.worker_threads() {
+    if let Some(threads) = threads {
         builder.worker_threads(threads);
     }
     let runtime = builder
@@ -98,7 +81,7 @@ fn run_prepared(work: PreparedCommand) -> Result<(), Failure> {
         tokio::select! {
             biased;
             () = force.cancelled() => Err(Failure::Interrupted),
-            outcome = work.run(&session) => outcome,
+            outcome = work(&session) => outcome,
         }
     });
     runtime.shutdown_timeout(SHUTDOWN_WAIT);
@@ -125,13 +108,4 @@ fn listen_to_signals(session: &Session, force: CancellationToken) -> Result<(), 
     // Ends with the runtime.
     drop(session.env.spawn("cli-signals", listening));
     Ok(())
-}
-
-fn log_filter(arguments: &Arguments) -> String {
-    let filter = arguments.log.as_deref().unwrap_or(match arguments.command {
-        Command::Start(_) => "info",
-        _ => "warn",
-    });
-    // openraft logs errors for elections and for nodes that have stopped cleanly. The broker reports its failures.
-    if filter.contains("openraft") { filter.to_owned() } else { format!("{filter},openraft=off") }
 }

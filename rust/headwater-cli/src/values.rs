@@ -1,26 +1,20 @@
 //! Options that decode keys and values, and turn them into typed columns.
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use headwater_arrow::{
     BadRows, Decoding, Definition, Encoding, FieldSource, Format, Schemas, TableOptions, ValueSchema,
 };
 use headwater_env::Disk;
 use headwater_registry::Registry;
+use serde::{Serialize, Serializer};
 use tokio::runtime::Handle;
 
-use crate::arguments::key_value;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::Failure;
+use crate::options::key_value;
 use crate::session::Session;
 
-/// What to do with values that do not match the schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum BadRowsMode {
-    Fail,
-    Column,
-}
-
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Args, Serialize)]
 #[command(next_help_heading = "Typed values")]
 #[command(group = clap::ArgGroup::new("decoded").multiple(true))]
 pub(crate) struct FormatFlags {
@@ -40,12 +34,35 @@ pub(crate) struct FormatFlags {
     /// `connect` reads the payload of Kafka Connect's JSON; `debezium` reads the row of a change event and adds `__op`
     #[arg(long, value_name = "KIND", group = "decoded", value_parser = ["connect", "debezium"], hide_possible_values = true)]
     envelope: Option<String>,
+    #[command(flatten)]
+    schema_registry: RegistryFlags,
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RegistryFlags {
     /// Another schema registry: `https://[USER:PASSWORD@]HOST` [default: that of the cluster]
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
-    /// Setting for that registry, such as `ssl.ca.location=ca.pem`; may be repeated
+    /// Setting for that registry, such as `ssl.ca.location=ca.pem` or `basic.auth.user.info=USER:PASSWORD`;
+    /// may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value, requires = "schema_registry")]
     schema_registry_config: Vec<(String, String)>,
+}
+
+impl RegistryFlags {
+    /// Returns the given registry, if any.
+    pub(crate) fn open(&self, session: &Session) -> Result<Option<Registry>, Failure> {
+        let open = |url| Registry::at_url(&session.env, url, &self.schema_registry_config);
+        self.schema_registry.as_deref().map(open).transpose().map_err(Failure::usage)
+    }
+}
+
+/// Writes the Python argument `schema_registry`.
+impl Serialize for RegistryFlags {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let Some(url) = self.schema_registry.clone() else { return to.serialize_none() };
+        to.collect_map(self.schema_registry_config.iter().cloned().chain([("url".to_owned(), url)]))
+    }
 }
 
 impl FormatFlags {
@@ -53,7 +70,7 @@ impl FormatFlags {
     pub(crate) fn table(
         &self,
         session: &Session,
-        connect: Option<&Connect>,
+        client: Option<&ClientFlags>,
     ) -> Result<TableOptions, Failure> {
         let envelope = self.envelope.as_deref().map(str::parse).transpose().map_err(Failure::usage)?;
         let (value, fields) =
@@ -64,15 +81,13 @@ impl FormatFlags {
             .then(|| fields.map_or(FieldSource::Records { sample: None }, FieldSource::Chosen));
         let mut decoding =
             Decoding { value: value.unwrap_or_default(), key, key_type, envelope, registry: None };
-        let registry = match (decoding.uses_registry(), &self.schema_registry, connect) {
+        let registry = match (decoding.uses_registry(), self.schema_registry.open(session)?, client) {
             (false, Some(_), _) => {
                 return Err(Failure::usage("`--schema-registry` needs a format with schemas")
                     .hint("add `--value-format auto`"));
             }
-            (true, Some(url), _) => Some(
-                Registry::at_url(&session.env, url, &self.schema_registry_config).map_err(Failure::usage)?,
-            ),
-            (true, None, Some(connect)) => Some(Registry::in_cluster(connect.side_admin(session)?)),
+            (true, Some(registry), _) => Some(registry),
+            (true, None, Some(client)) => Some(Registry::in_cluster(client.side_admin(session)?)),
             _ => None,
         };
         decoding.registry = registry.map(|registry| Schemas::new(registry, Handle::current()));
@@ -94,16 +109,17 @@ fn encoding(
     Ok((Some(Encoding { format, definition }), fields.transpose().map_err(Failure::usage)?))
 }
 
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Args, Serialize)]
 #[command(next_help_heading = "Typed values")]
 pub(crate) struct ValueFlags {
     #[command(flatten)]
+    #[serde(flatten)]
     formats: FormatFlags,
     /// What to do with a value that does not fit the schema: `fail`, or `column` to set its bad fields to null and keep
     /// it in the column `value_raw`, with the reason in `value_error` [default: `column` if inference finds such
     /// values, otherwise `fail`]
-    #[arg(long, value_name = "HOW", hide_possible_values = true, requires = "decoded")]
-    bad_rows: Option<BadRowsMode>,
+    #[arg(long, value_name = "HOW", requires = "decoded")]
+    bad_rows: Option<BadRows>,
     /// Infer the fields from only this many records; a later value that does not fit is bad [default: all records]
     #[arg(
         long,
@@ -116,40 +132,19 @@ pub(crate) struct ValueFlags {
 }
 
 impl ValueFlags {
-    /// Returns the keyword arguments of `headwater.scan`.
-    pub(crate) fn for_python(&self) -> serde_json::Value {
-        let formats = &self.formats;
-        let registry: Option<serde_json::Value> = formats.schema_registry.clone().map(|url| {
-            formats.schema_registry_config.iter().cloned().chain([("url".to_owned(), url)]).collect()
-        });
-        serde_json::json!({
-            "value_format": formats.value_format.map(Format::name),
-            "value_schema": formats.value_schema,
-            "key_format": formats.key_format.map(Format::name),
-            "key_schema": formats.key_schema,
-            "envelope": formats.envelope,
-            "schema_registry": registry,
-            "bad_rows": self.bad_rows.map(|mode| if mode == BadRowsMode::Fail { "fail" } else { "column" }),
-            "sample": self.sample,
-        })
-    }
-
     /// Returns the options of a table with these `columns`, or with all if there are none.
     pub(crate) fn table(
         &self,
         columns: &[String],
         session: &Session,
-        connect: Option<&Connect>,
+        client: Option<&ClientFlags>,
     ) -> Result<TableOptions, Failure> {
-        let mut table = self.formats.table(session, connect)?;
+        let mut table = self.formats.table(session, client)?;
         if let Some(FieldSource::Records { sample }) = &mut table.fields {
             *sample = self.sample.map(|count| count as usize);
         }
         table.columns = (!columns.is_empty()).then(|| columns.to_vec());
-        table.bad_rows = self.bad_rows.map(|mode| match mode {
-            BadRowsMode::Fail => BadRows::Fail,
-            BadRowsMode::Column => BadRows::Column,
-        });
+        table.bad_rows = self.bad_rows;
         Ok(table)
     }
 }

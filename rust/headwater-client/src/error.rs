@@ -11,6 +11,7 @@ use headwater_protocol::ErrorCode;
 
 use crate::client::UNKNOWN_TOPIC_RETRY_MAX;
 use crate::config::ConfigError;
+use crate::wording::Explanation;
 
 /// A failed request, delivery, fetch or commit.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -136,7 +137,9 @@ pub enum ClientError {
 
 fn detail(code: &ErrorCode, message: &Option<String>) -> String {
     let text = message.as_deref().filter(|text| !text.is_empty()).unwrap_or(code.message());
-    format!(" ({text})")
+    // The broker's advice goes after the parentheses, where it counts as the hint.
+    let Explanation { message, hint } = Explanation::new(text, None);
+    format!(" ({message}){}", hint.map(|hint| format!("; {hint}")).unwrap_or_default())
 }
 
 impl ClientError {

@@ -55,4 +55,4 @@ pub use producer::{
     BatchReport, DeliveryHandle, DeliveryQueue, DeliverySink, ProduceRecord, Producer, RecordHeader,
     RecordMetadata, ReportedRecord, TopicHandle,
 };
-pub use wording::counted;
+pub use wording::{Explanation, counted};

@@ -6,7 +6,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use headwater_client::admin::ItemResults;
-use headwater_client::{ClientError, ErrorCode};
+use headwater_client::{ClientError, ErrorCode, Explanation};
 use serde::{Serialize, Serializer};
 
 /// How many warnings an answer lists.
@@ -23,7 +23,10 @@ pub(crate) struct Error {
     pub(crate) error_code: u32,
     pub(crate) code: &'static str,
     pub(crate) message: String,
-    hint: &'static str,
+    hint: String,
+    /// Whether the hint came with the message. It is then more specific than one for a whole kind of errors.
+    #[serde(skip)]
+    has_own_hint: bool,
 }
 
 fn number<S: Serializer>(status: &StatusCode, serializer: S) -> Result<S::Ok, S::Error> {
@@ -39,17 +42,14 @@ impl Error {
             (_, StatusCode::FORBIDDEN) => 40301,
             _ => status.as_u16().into(),
         };
-        Self {
-            status,
-            error_code,
-            code,
-            message: message.to_string(),
-            hint: "`/openapi.yaml` describes all calls",
-        }
+        let Explanation { message, hint } = Explanation::new(&message.to_string(), None);
+        let has_own_hint = hint.is_some();
+        let hint = hint.unwrap_or_else(|| "`/openapi.yaml` describes all calls".into());
+        Self { status, error_code, code, message, hint, has_own_hint }
     }
 
     pub(crate) fn hint(self, hint: &'static str) -> Self {
-        Self { hint, ..self }
+        if self.has_own_hint { self } else { Self { hint: hint.into(), ..self } }
     }
 
     pub(crate) fn invalid(message: impl Display) -> Self {

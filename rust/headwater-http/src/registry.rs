@@ -89,8 +89,9 @@ impl From<headwater_registry::Error> for Error {
             500.. => ("REGISTRY_UNAVAILABLE", "try again; `headwater doctor` finds what has failed"),
             _ => ("INVALID_REQUEST", "correct the request as the message says"),
         };
-        let mut error = Self::new(status, code, cause.message).hint(hint);
-        error.error_code = cause.code;
+        let mut error = Self::new(status, code, "").hint(hint);
+        // The message stays whole, because Confluent's clients show no other field.
+        (error.error_code, error.message) = (cause.code, cause.message);
         error
     }
 }

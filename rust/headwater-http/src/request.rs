@@ -77,6 +77,17 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
+/// Parses the parameter `name`, which must not be longer than `max`.
+pub(crate) fn read_duration(name: &str, text: Option<String>, max: Duration) -> Result<Option<Duration>> {
+    match text.as_deref().map(headwater_arrow::parse_duration).transpose() {
+        Err(expects) => Err(Error::invalid(format!("`{name}` {expects}"))),
+        Ok(Some(duration)) if duration > max => {
+            Err(Error::invalid(format!("`{name}` must be at most {max:?}")))
+        }
+        Ok(duration) => Ok(duration),
+    }
+}
+
 /// A complete body. It counts against the server's memory for bodies until it is dropped.
 pub(crate) struct Body {
     bytes: Vec<u8>,

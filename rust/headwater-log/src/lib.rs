@@ -28,6 +28,7 @@ mod checkpoint;
 mod config;
 mod context;
 mod descriptors;
+mod end_offset;
 mod epoch_cache;
 mod error;
 mod flusher;
@@ -49,6 +50,7 @@ mod types;
 pub mod verify;
 
 pub use config::{CleanupPolicy, LogConfig, LogIdentity, OpenHints};
+pub use end_offset::read_end_offset;
 pub use error::{
     AppendError, Damage, DeleteRecordsError, DirectoryFailure, OpenError, ReadError, StorageError,
 };

@@ -1,8 +1,11 @@
 //! Converts errors of the Rust crates to the exceptions defined in `headwater.errors`.
 
+use std::str::FromStr;
+
 use headwater_client::{ClientError, ConfigError, ProduceError};
 use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
+use pyo3::types::IntoPyDict;
 
 use crate::hints;
 
@@ -46,7 +49,7 @@ impl ExceptionClass {
         if error.is_authorization() { Self::Authorization } else { Self::Broker }
     }
 
-    /// Creates an exception of this class.
+    /// Creates an exception of this class. `message` may end with a hint, as `Explanation` describes.
     pub(crate) fn error(
         self,
         py: Python<'_>,
@@ -55,14 +58,12 @@ impl ExceptionClass {
         retriable: bool,
         fatal: bool,
     ) -> PyErr {
-        let made = py
-            .import("headwater.errors")
-            .and_then(|module| module.getattr(self.name()))
-            .and_then(|class| class.call1((message, code, retriable, fatal)));
-        match made {
-            Ok(exception) => PyErr::from_value(exception),
-            Err(error) => error,
-        }
+        let class = py.import("headwater.errors").and_then(|module| module.getattr(self.name()));
+        let made = class.and_then(|class| {
+            let keywords = [("arguments", hints::arguments(message))].into_py_dict(py)?;
+            class.call((hints::with_hint(message, None), code, retriable, fatal), Some(&keywords))
+        });
+        made.map_or_else(|error| error, PyErr::from_value)
     }
 }
 
@@ -76,6 +77,18 @@ pub(crate) fn error_codes() -> Vec<(i16, &'static str, bool, &'static str)> {
 /// Creates a `MisuseError`; `message` says what was expected.
 pub(crate) fn misuse(py: Python<'_>, message: &str) -> PyErr {
     ExceptionClass::Misuse.error(py, message, None, false, false)
+}
+
+/// Creates the `MisuseError` for the argument `name`. `problem` continues the sentence that starts with the name.
+pub(crate) fn invalid_argument(py: Python<'_>, name: &str, problem: &str) -> PyErr {
+    let error = misuse(py, &format!("`{name}` {problem}"));
+    let added = error.value(py).getattr("arguments").and_then(|all| all.call_method1("setdefault", (name,)));
+    added.err().unwrap_or(error)
+}
+
+/// Parses the argument `name`, which is one of a few words.
+pub(crate) fn choice<T: FromStr<Err = String>>(py: Python<'_>, name: &str, given: &str) -> PyResult<T> {
+    given.parse().map_err(|expects: String| invalid_argument(py, name, &expects))
 }
 
 /// Adds text before and after the message of an error. Exceptions of other libraries get it as a note.
@@ -92,8 +105,9 @@ pub(crate) fn in_context(py: Python<'_>, error: PyErr, before: &str, after: &str
         }
         let (code, retriable, fatal) =
             (value.getattr("code")?, value.getattr("retriable")?, value.getattr("fatal")?);
-        let message = format!("{before}: {}{after}", value.str()?);
-        value.get_type().call1((message, code, retriable, fatal)).map(Some)
+        let message = format!("{before}: {}{after}", value.getattr("message")?);
+        let keywords = [("hint", value.getattr("hint")?), ("arguments", value.getattr("arguments")?)];
+        value.get_type().call((message, code, retriable, fatal), Some(&keywords.into_py_dict(py)?)).map(Some)
     };
     match ours(&error) {
         Ok(Some(worded)) => PyErr::from_value(worded),

@@ -1,17 +1,40 @@
-//! Hints at the end of error messages: what to do about the error, in terms of the Python API.
+//! The hints of exceptions: what to do about the error, in terms of the Python API.
 //!
 //! The client crate is independent of Python; its own messages only name Kafka's settings.
 
-use headwater_client::ClientError;
+use std::collections::BTreeMap;
+
+use headwater_client::{ClientError, Explanation};
 use headwater_env::descriptors;
 use headwater_protocol::ErrorCode;
 use pyo3::prelude::*;
 
 use crate::broker::embedded;
 
-/// Appends a hint to a message.
+/// The arguments that other interfaces spell differently. Short names such as `start` are missing, because a message
+/// may also quote a column of that name.
+const ARGUMENTS: [&str; 8] = [
+    "bad_rows",
+    "isolation_level",
+    "key_format",
+    "key_schema",
+    "on_data_loss",
+    "schema_registry",
+    "value_format",
+    "value_schema",
+];
+
+/// Returns the text of an exception: the message, and the hint on a second line.
 pub(crate) fn with_hint(message: &str, hint: Option<&str>) -> String {
-    hint.map_or_else(|| message.to_owned(), |hint| format!("{message}; {hint}"))
+    Explanation::new(message, hint).to_string()
+}
+
+/// Returns the arguments that `text` mentions in backticks, each with its suggested value.
+pub(crate) fn arguments(text: &str) -> BTreeMap<&str, Option<&str>> {
+    let mentions = text.split('`').skip(1).step_by(2);
+    let names = mentions.clone().filter(|name| ARGUMENTS.contains(name)).map(|name| (name, None));
+    let suggestions = mentions.filter_map(|mention| mention.strip_suffix('"')?.split_once("=\""));
+    names.chain(suggestions.map(|(name, value)| (name, Some(value)))).collect()
 }
 
 /// Returns a "did you mean" suggestion for an unknown `name`, or an empty string if no known name is similar.
@@ -110,10 +133,10 @@ fn of_code(code: ErrorCode) -> Option<&'static str> {
 
 /// The hint for a value that does not fit its schema.
 pub(crate) const BAD_VALUE: &str =
-    "bad_rows=\"column\" keeps such a value in the column value_raw, with the reason in value_error";
+    "`bad_rows=\"column\"` keeps such a value in the column value_raw, with the reason in value_error";
 
 /// The hint for bounds that name offsets which the topic does not hold.
-pub(crate) const DATA_LOSS: &str = "on_data_loss=\"warn\" reads the records that exist";
+pub(crate) const DATA_LOSS: &str = "`on_data_loss=\"warn\"` reads the records that exist";
 
 /// The hint for an unknown topic.
 pub(crate) const UNKNOWN_TOPIC: &str =

@@ -49,6 +49,8 @@ mod _headwater {
     #[pymodule_export]
     use super::convert::client_settings::connection_settings;
     #[pymodule_export]
+    use super::convert::duration::duration_seconds;
+    #[pymodule_export]
     use super::errors::error_codes;
     #[pymodule_export]
     use super::producer::delivery::{Delivery, DeliveryNotifier, RecordMetadata};
@@ -57,9 +59,11 @@ mod _headwater {
     #[pymodule_export]
     use super::producer::{Producer, murmur2};
     #[pymodule_export]
-    use super::tables::inspect::{partition_bounds, read_records};
+    use super::tables::inspect::{partition_bounds, read_records, replica_end_offset};
     #[pymodule_export]
     use super::tables::scan::{Scan, infer_schema, scan};
+    #[pymodule_export]
+    use super::tables::selection::offsets_at;
     #[pymodule_export]
     use super::tables::table_file::{TableFile, exchange_paths};
     #[pymodule_export]

@@ -38,14 +38,3 @@ where
 pub(crate) fn without_gil<T: Send>(py: Python<'_>, work: impl FnOnce() -> T + Send) -> T {
     py.detach(work)
 }
-
-/// Reads a timeout in seconds; `None` means no limit.
-pub(crate) fn seconds(py: Python<'_>, timeout: Option<f64>) -> PyResult<Option<Duration>> {
-    timeout
-        .map(|seconds| {
-            Duration::try_from_secs_f64(seconds).map_err(|_| {
-                crate::errors::misuse(py, &format!("timeout expects seconds ≥ 0 or None, got {seconds}"))
-            })
-        })
-        .transpose()
-}

@@ -11,8 +11,10 @@
 //! Deliberately absent: contexts, exporters, associations, and the execution of rules.
 
 mod api;
+mod calls;
 mod error;
 mod imports;
+mod names;
 mod records;
 mod remote;
 mod request;
@@ -22,18 +24,18 @@ mod topic;
 use std::fmt;
 use std::sync::Arc;
 
+pub use calls::{Candidate, Listed, Registered, Reply, Settings, Text, Verdict};
 pub use error::Error;
 use error::{Code, Result};
 use headwater_client::Admin;
 use headwater_env::Env;
-pub use headwater_schema::parse_json;
-use headwater_schema::{Format, Schema};
+use headwater_schema::Schema;
+pub use headwater_schema::{Format, parse_json};
 use imports::Imports;
-use records::Content;
+pub use names::{SchemaId, Subject, VersionId};
 use remote::Remote;
 pub use request::Request;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 use state::State;
 pub use topic::Cache;
 use topic::Topic;
@@ -49,24 +51,6 @@ pub const LEVELS: [&str; 7] =
 pub const POLICIES: [&str; 2] = ["STRICT", "LENIENT"];
 /// The modes.
 pub const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
-
-/// How a record names its schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum SchemaId {
-    /// The id in one registry.
-    Number(i32),
-    /// A hash of the schema.
-    Guid([u8; 16]),
-}
-
-impl fmt::Display for SchemaId {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Number(id) => id.fmt(formatter),
-            Self::Guid(bytes) => records::guid_text(*bytes).fmt(formatter),
-        }
-    }
-}
 
 /// Access to one registry. Cheap to clone. Each call returns current data, so callers cache what they need often.
 #[derive(Clone)]
@@ -144,46 +128,8 @@ impl Registry {
         Self(Arc::new(state))
     }
 
-    /// Makes any call of the API, and returns its answer.
+    /// Passes on any call of the API, for the HTTP server. Other callers use the typed methods.
     pub async fn call(&self, request: Request) -> Result<Value> {
         self.0.answer(request).await
     }
-
-    /// Returns the schema that a record names.
-    pub async fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
-        let kind = if matches!(id, SchemaId::Number(_)) { "ids" } else { "guids" };
-        self.resolve(&self.call(Request::new("GET", &["schemas", kind, &id.to_string()])).await?).await
-    }
-
-    /// Returns the id and the schema of the newest version of `subject`.
-    pub async fn latest(&self, subject: &str) -> Result<(i32, Arc<Schema>)> {
-        let answer = self.call(Request::new("GET", &["subjects", subject, "versions", "latest"])).await?;
-        Ok((expected(&answer["id"])?, self.resolve(&answer).await?))
-    }
-
-    /// Returns the id of a schema, after adding it to `subject` if it is new there.
-    pub async fn register(&self, subject: &str, format: Format, text: &str) -> Result<i32> {
-        let body = json!(Content { schema: text.into(), schema_type: format, ..Content::default() });
-        expected(
-            &self.call(Request::new("POST", &["subjects", subject, "versions"]).with_body(body)).await?["id"],
-        )
-    }
-
-    async fn resolve(&self, answer: &Value) -> Result<Arc<Schema>> {
-        let mut imports = Imports::of(expected(answer)?);
-        while let Some(reference) = imports.missing() {
-            let request = Request::new(
-                "GET",
-                &["subjects", &reference.subject, "versions", &reference.version.to_string()],
-            );
-            let found = self.call(request.with_flag("deleted", true)).await;
-            imports.add(reference, found.and_then(|answer| expected(&answer)))?;
-        }
-        self.0.compile(imports).await.map(Arc::new)
-    }
-}
-
-fn expected<T: DeserializeOwned>(answer: &Value) -> Result<T> {
-    T::deserialize(answer)
-        .or_else(|error| Code::Store.fail(format_args!("invalid answer from the schema registry: {error}")))
 }

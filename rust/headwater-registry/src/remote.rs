@@ -21,8 +21,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSES_MS: [u64; 3] = [0, 200, 1000];
 
 pub(crate) struct Remote {
-    /// Each URL with the headers of its requests.
-    servers: Vec<(Api, String)>,
+    env: Env,
+    servers: Vec<Api>,
     /// The server to ask first.
     preferred: AtomicUsize,
 }
@@ -30,18 +30,18 @@ pub(crate) struct Remote {
 impl Remote {
     pub(crate) fn new(env: &Env, urls: &str, settings: &[(String, String)]) -> Result<Self> {
         let (mut tls, mut login) = (SecuritySettings::default(), None);
-        let mut headers = format!("Accept: {MEDIA_TYPE}, application/json\r\nContent-Type: {MEDIA_TYPE}\r\n");
+        let mut headers =
+            vec![("accept", format!("{MEDIA_TYPE}, application/json")), ("content-type", MEDIA_TYPE.into())];
         for (name, value) in settings {
+            let name = &name.replace('_', ".");
             match &**name {
                 _ if name.starts_with("bearer.") && value.contains(char::is_control) => {
                     return Code::BadRequest.fail(format_args!("`{name}` contains a control character"));
                 }
                 "basic.auth.user.info" => login = Some(basic(value)),
                 "bearer.auth.token" => login = Some(format!("Bearer {value}")),
-                "bearer.auth.logical.cluster" => headers += &format!("Target-Sr-Cluster: {value}\r\n"),
-                "bearer.auth.identity.pool.id" => {
-                    headers += &format!("Confluent-Identity-Pool-Id: {value}\r\n")
-                }
+                "bearer.auth.logical.cluster" => headers.push(("target-sr-cluster", value.clone())),
+                "bearer.auth.identity.pool.id" => headers.push(("confluent-identity-pool-id", value.clone())),
                 "basic.auth.credentials.source" if value == "USER_INFO" || value == "URL" => {}
                 "bearer.auth.credentials.source" if value == "STATIC_TOKEN" => {}
                 _ if tls.set(name, value) => {}
@@ -59,11 +59,16 @@ impl Remote {
                 Some((user, rest)) => (Some(basic(&decoded(user))), rest),
                 None => (login.clone(), rest),
             };
-            let api = Api::new(env, &format!("{scheme}://{rest}"), &tls)
-                .map_err(|error| Code::BadRequest.error(format_args!("schema registry: {error}")))?;
-            Ok((api, login.map_or(headers.clone(), |login| format!("{headers}Authorization: {login}\r\n"))))
+            let headers =
+                headers.iter().cloned().chain(login.map(|login| ("authorization", login))).collect();
+            Api::new(env, &format!("{scheme}://{rest}"), &tls, headers)
+                .map_err(|error| Code::BadRequest.error(format_args!("schema registry: {error}")))
         });
-        Ok(Self { servers: servers.collect::<Result<_>>()?, preferred: AtomicUsize::new(0) })
+        Ok(Self {
+            env: env.clone(),
+            servers: servers.collect::<Result<_>>()?,
+            preferred: AtomicUsize::new(0),
+        })
     }
 
     pub(crate) async fn call(&self, request: &Request) -> Result<Value> {
@@ -74,7 +79,7 @@ impl Remote {
         let (attempts, mut attempt) = (if is_repeatable { count * PAUSES_MS.len() } else { 1 }, 0);
         loop {
             let index = (first + attempt) % count;
-            let outcome = send(&self.servers[index], request).await;
+            let outcome = send(&self.env, &self.servers[index], request).await;
             attempt += 1;
             if attempt == attempts
                 || !outcome.as_ref().is_err_and(|error| matches!(error.status(), 429 | 500..))
@@ -87,13 +92,13 @@ impl Remote {
     }
 }
 
-async fn send((api, headers): &(Api, String), request: &Request) -> Result<Value> {
+async fn send(env: &Env, api: &Api, request: &Request) -> Result<Value> {
     let name = format!("the schema registry at {}", api.authority());
     let body = if request.body.is_null() { String::new() } else { request.body.to_string() };
     let Response { status, body } =
-        timeout(REQUEST_TIMEOUT, api.send(&request.method, &request.target(), headers, &body))
+        timeout(REQUEST_TIMEOUT, api.send(env, &request.method, &request.target(), body))
             .await
-            .unwrap_or_else(|_| Err(format!("no answer in {REQUEST_TIMEOUT:?}")))
+            .unwrap_or_else(|_| Err(std::io::Error::other(format!("no answer in {REQUEST_TIMEOUT:?}"))))
             .map_err(|why| Code::Store.error(format_args!("cannot reach {name}: {why}")))?;
     let answer = parse_json(&body).unwrap_or_default();
     let message = match (status, answer["message"].as_str()) {

@@ -19,11 +19,11 @@ pub struct Request {
 
 impl Request {
     /// Creates a request without parameters and body.
-    pub fn new(method: &str, path: &[&str]) -> Self {
+    pub(crate) fn new(method: &str, path: &[&str]) -> Self {
         Self { method: method.into(), path: path.iter().map(|&one| one.into()).collect(), ..Self::default() }
     }
 
-    /// Like [`new`](Self::new), with the path of a URL.
+    /// Creates a request for the path of a URL.
     pub fn at(method: &str, path: &str) -> Self {
         Self {
             method: method.into(),
@@ -34,14 +34,14 @@ impl Request {
 
     /// Adds the parameter `name=true` if `is_set`.
     #[must_use]
-    pub fn with_flag(mut self, name: &str, is_set: bool) -> Self {
+    pub(crate) fn with_flag(mut self, name: &str, is_set: bool) -> Self {
         self.query.extend(is_set.then(|| (name.into(), "true".into())));
         self
     }
 
     /// Sets the body.
     #[must_use]
-    pub fn with_body(self, body: Value) -> Self {
+    pub(crate) fn with_body(self, body: Value) -> Self {
         Self { body, ..self }
     }
 

@@ -16,13 +16,11 @@ pub fn key_store(bytes: &[u8]) {
     drop(Store::decode(bytes, Passwords { store: Password::new("store", None), key }));
 }
 
-/// Decodes `bytes` as each text of a login: `sasl.jaas.config`, a URL, an HTTP response and the messages of SCRAM.
+/// Decodes `bytes` as each text of a login: `sasl.jaas.config`, a URL, a token response and the messages of SCRAM.
 pub fn login(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     drop((jaas::parse(&text), Url::parse(&text)));
-    if let Ok(Some(response)) = Response::parse(bytes, true) {
-        drop(response.token(1));
-    }
+    drop(Response { status: 200, body: bytes.to_vec() }.token(1));
     let (challenge, outcome) = text.split_once('\n').unwrap_or((&text, ""));
     let (started, _) = scram::Started::new(scram::ScramMechanism::Sha256, "user", "secret", "nonce");
     if let Ok((proved, _)) = started.prove(challenge.as_bytes()) {

@@ -7,11 +7,12 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use headwater_client::IsolationLevel;
 use headwater_env::{DiskFile, FileMap};
 use headwater_log::{Isolation as LogIsolation, Log, ReadError, Slice, StorageError};
 use headwater_record::Uuid;
 
-use super::{Bounds, Isolation, PartitionSource, RawBatches};
+use super::{Bounds, PartitionSource, RawBatches};
 use crate::{BytesLayout, FilePosition, Interrupt, SourceError};
 
 impl From<ReadError> for SourceError {
@@ -25,12 +26,10 @@ impl From<ReadError> for SourceError {
     }
 }
 
-impl Isolation {
-    pub(super) fn of_log(self) -> LogIsolation {
-        match self {
-            Isolation::ReadUncommitted => LogIsolation::HighWatermark,
-            Isolation::ReadCommitted => LogIsolation::LastStable,
-        }
+pub(super) fn log_isolation(level: IsolationLevel) -> LogIsolation {
+    match level {
+        IsolationLevel::ReadUncommitted => LogIsolation::HighWatermark,
+        IsolationLevel::ReadCommitted => LogIsolation::LastStable,
     }
 }
 
@@ -100,7 +99,7 @@ pub struct LogSource {
     topic: Arc<str>,
     partition: i32,
     log: Log,
-    isolation: Isolation,
+    isolation: IsolationLevel,
     reader: SegmentReader,
 }
 
@@ -110,7 +109,7 @@ impl LogSource {
         topic: impl Into<Arc<str>>,
         partition: i32,
         log: Log,
-        isolation: Isolation,
+        isolation: IsolationLevel,
         layout: BytesLayout,
     ) -> LogSource {
         LogSource { topic: topic.into(), partition, log, isolation, reader: SegmentReader::new(layout) }
@@ -143,15 +142,15 @@ impl PartitionSource for LogSource {
     }
 
     fn read(&mut self, offset: i64, bytes_max: usize, _: &dyn Interrupt) -> Result<RawBatches, SourceError> {
-        let slice = self.log.read(offset, bytes_max as u64, true, self.isolation.of_log())?;
+        let slice = self.log.read(offset, bytes_max as u64, true, log_isolation(self.isolation))?;
         self.reader.read(slice)
     }
 }
 
-pub(super) fn bounds_of(progress: headwater_log::Progress, isolation: Isolation) -> Bounds {
+pub(super) fn bounds_of(progress: headwater_log::Progress, isolation: IsolationLevel) -> Bounds {
     let end = match isolation {
-        Isolation::ReadUncommitted => progress.high_watermark,
-        Isolation::ReadCommitted => progress.last_stable,
+        IsolationLevel::ReadUncommitted => progress.high_watermark,
+        IsolationLevel::ReadCommitted => progress.last_stable,
     };
     let start = progress.log_start;
     Bounds { start, end: end.max(start), high_watermark: progress.high_watermark.max(start) }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 pub use cluster::{ClusterSources, SCAN_SETTINGS};
-use headwater_client::{FetchedPartition, IsolationLevel};
+use headwater_client::FetchedPartition;
 pub use headwater_record::AbortedTransaction;
 use headwater_record::Uuid;
 pub use log::{LogSource, SegmentReader};
@@ -24,25 +24,6 @@ pub type Sources = Vec<Box<dyn PartitionSource>>;
 
 /// Opens the sources of a topic for another pass. It is only called after those of the previous pass are dropped.
 pub type OpenSources<'a> = &'a dyn Fn() -> Result<Sources, ScanError>;
-
-/// Which transactional records are visible.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Isolation {
-    /// All records up to the high watermark: the default of Kafka's consumers.
-    ReadUncommitted,
-    /// Only records of committed transactions, up to the last stable offset: the default of tables.
-    #[default]
-    ReadCommitted,
-}
-
-impl From<IsolationLevel> for Isolation {
-    fn from(level: IsolationLevel) -> Isolation {
-        match level {
-            IsolationLevel::ReadUncommitted => Isolation::ReadUncommitted,
-            IsolationLevel::ReadCommitted => Isolation::ReadCommitted,
-        }
-    }
-}
 
 /// The range of offsets that can be read in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

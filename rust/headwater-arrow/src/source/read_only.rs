@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use headwater_client::IsolationLevel;
 use headwater_env::Env;
 use headwater_log::{FoundLog, OpenDirError, ReadOnlyDir, ReadOnlyLog};
 use headwater_record::{TopicPartition, Uuid};
 
-use super::log::{SegmentReader, bounds_of};
-use super::{Bounds, Isolation, PartitionSource, RawBatches, Sources};
+use super::log::{SegmentReader, bounds_of, log_isolation};
+use super::{Bounds, PartitionSource, RawBatches, Sources};
 use crate::{BytesLayout, Interrupt, SourceError};
 
 /// The topics of a stopped broker. The directory stays locked as long as this, or a source created from it, exists.
@@ -64,7 +65,7 @@ impl ReadOnlySources {
     pub fn of_topic(
         &self,
         topic: &str,
-        isolation: Isolation,
+        isolation: IsolationLevel,
         layout: BytesLayout,
     ) -> Result<Sources, StoppedDirError> {
         let mut partitions = self.directory.partitions()?;
@@ -95,7 +96,7 @@ struct ReadOnlySource {
     topic_id: Uuid,
     partition: TopicPartition,
     log: Option<ReadOnlyLog>,
-    isolation: Isolation,
+    isolation: IsolationLevel,
     reader: SegmentReader,
 }
 
@@ -135,7 +136,7 @@ impl PartitionSource for ReadOnlySource {
     }
 
     fn read(&mut self, offset: i64, bytes_max: usize, _: &dyn Interrupt) -> Result<RawBatches, SourceError> {
-        let isolation = self.isolation.of_log();
+        let isolation = log_isolation(self.isolation);
         let slice = self.log()?.read(offset, bytes_max as u64, true, isolation)?;
         self.reader.read(slice)
     }

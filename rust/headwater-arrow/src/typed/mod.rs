@@ -43,7 +43,8 @@ pub use schema::{ValueSchema, ValueSchemaError};
 pub(crate) use shape::{Guard, Objects, Shape};
 
 /// How to handle a value that is not a JSON object, or has fields that do not match their types.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum BadRows {
     /// The scan fails with an error that contains topic, partition and offset.
     #[default]
@@ -51,6 +52,15 @@ pub enum BadRows {
     /// Fields that do not match are null, or all fields if the value is not a JSON object. The column `value_error`
     /// contains the reason, and `value_raw` the bytes of the value; both are null for valid rows.
     Column,
+}
+
+impl std::str::FromStr for BadRows {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        serde_json::from_value(name.into())
+            .map_err(|_| format!(r#"expects "fail" or "column", got {name:?}"#))
+    }
 }
 
 /// The fields of the values to decode, or the one field of the keys.

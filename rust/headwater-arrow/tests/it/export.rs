@@ -109,8 +109,8 @@ fn chosen_columns_and_ranges() {
     let (disk, folder) = (Disk::REAL, tempfile::tempdir().unwrap());
     let target = folder.path().join("t");
     let plan = ScanPlan {
-        start: ScanBound::offset(10).unwrap(),
-        end: ScanBound::offset(12).unwrap(),
+        start: ScanBound::offset(10),
+        end: ScanBound::offset(12),
         partitions: Some(vec![1]),
         ..ScanPlan::default()
     };

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use arrow_array::RecordBatch;
-use headwater_arrow::source::{Isolation, LogSource, PartitionSource, ReadOnlySources, StoppedDirError};
+use headwater_arrow::source::{LogSource, PartitionSource, ReadOnlySources, StoppedDirError};
 use headwater_arrow::*;
+use headwater_client::IsolationLevel;
 use headwater_env::{Env, OpenMode};
 use headwater_log::{Log, LogConfig, LogIdentity, OpenHints, Origin};
 use headwater_record::control::EndTransactionMarker;
@@ -49,7 +50,7 @@ fn rows(plan: ScanPlan, sources: Vec<Box<dyn PartitionSource>>) -> Vec<Row> {
 }
 
 fn own(log: &Log, layout: BytesLayout) -> Vec<Box<dyn PartitionSource>> {
-    vec![Box::new(LogSource::new("t", 0, log.clone(), Isolation::ReadUncommitted, layout))]
+    vec![Box::new(LogSource::new("t", 0, log.clone(), IsolationLevel::ReadUncommitted, layout))]
 }
 
 #[test]
@@ -59,8 +60,7 @@ fn a_log_is_read_across_segments() {
     assert!(log.segment_count() > 3);
     for layout in [BytesLayout::Binary, BytesLayout::View] {
         assert_eq!(rows(plan(layout), own(&log, layout)), expected);
-        let part =
-            ScanPlan { start: ScanBound::offset(15).unwrap(), end: ScanBound::time(2000), ..plan(layout) };
+        let part = ScanPlan { start: ScanBound::offset(15), end: ScanBound::time(2000), ..plan(layout) };
         assert_eq!(rows(part, own(&log, layout)), expected[15..200]);
     }
 }
@@ -111,8 +111,8 @@ fn only_read_committed_hides_aborted_transactions() {
             .map(|row| row.offset.unwrap())
             .collect::<Vec<_>>()
     };
-    assert_eq!(read(Isolation::ReadUncommitted), [0, 2]);
-    assert_eq!(read(Isolation::ReadCommitted), [2]);
+    assert_eq!(read(IsolationLevel::ReadUncommitted), [0, 2]);
+    assert_eq!(read(IsolationLevel::ReadCommitted), [2]);
 }
 
 #[test]
@@ -122,13 +122,13 @@ fn a_stopped_brokers_directory_is_read_under_its_lock() {
     log.close().unwrap();
     let stopped = ReadOnlySources::open(Env::real(), folder.path()).unwrap();
     assert_eq!(stopped.topics().unwrap().iter().map(|topic| &**topic).collect::<Vec<_>>(), ["t"]);
-    let unknown = stopped.of_topic("u", Isolation::default(), BytesLayout::Binary);
+    let unknown = stopped.of_topic("u", IsolationLevel::default(), BytesLayout::Binary);
     assert!(matches!(unknown, Err(StoppedDirError::UnknownTopic { .. })));
     for layout in [BytesLayout::Binary, BytesLayout::View] {
-        let sources = stopped.of_topic("t", Isolation::default(), layout).unwrap();
+        let sources = stopped.of_topic("t", IsolationLevel::default(), layout).unwrap();
         assert_eq!(rows(plan(layout), sources), expected);
     }
-    let sources = stopped.of_topic("t", Isolation::default(), BytesLayout::Binary).unwrap();
+    let sources = stopped.of_topic("t", IsolationLevel::default(), BytesLayout::Binary).unwrap();
     drop(stopped);
     let second = ReadOnlySources::open(Env::real(), folder.path());
     assert!(

@@ -7,9 +7,9 @@ use headwater_client::Admin;
 use headwater_client::admin::{ConfigChange, ConfigEntry, ConfigResource};
 use serde::Serialize;
 
-use crate::arguments::{examples, key_value};
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::{examples, key_value};
 use crate::session::Session;
 use crate::table::{self, Table, counted};
 
@@ -49,7 +49,7 @@ struct Alter {
     #[command(flatten)]
     changes: Changes,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Debug, Args)]
@@ -105,7 +105,7 @@ struct Describe {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -130,7 +130,7 @@ impl Config {
 
 impl Alter {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let brokers = self.broker.map_or("all brokers".to_owned(), |id| format!("broker {id}"));
         self.changes.apply(&admin, ConfigResource::Broker(self.broker), &brokers).await
     }
@@ -138,7 +138,7 @@ impl Alter {
 
 impl Describe {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.reading_admin(session).await?;
+        let admin = self.client.reading_admin(session).await?;
         let resource = match &self.topic {
             Some(topic) => ConfigResource::Topic(topic.clone()),
             None => ConfigResource::Broker(self.broker),

@@ -1,10 +1,11 @@
 //! `headwater connect …`, which the Python package carries out.
 
 use clap::{Args, Subcommand};
-use serde_json::json;
+use serde::Serialize;
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
+use crate::failure::Failure;
+use crate::options::examples;
 use crate::python::PythonCommand;
 
 /// Move data between topics and databases, files, MQTT and lake tables
@@ -22,19 +23,21 @@ pub(crate) struct Pipelines {
     action: Action,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Debug, Subcommand, Serialize)]
+#[serde(tag = "action", rename_all = "snake_case")]
 enum Action {
-    /// Run pipelines until Ctrl-C, and take them over from any other runner
+    /// Move the data that exists now, and take the pipelines over from any other runner
     #[command(after_help = examples!(
         "headwater connect run pipelines.toml",
-        "headwater connect run pipelines.toml orders --until-caught-up",
+        "headwater connect run pipelines.toml orders --follow",
     ))]
     Run {
-        /// Stop after moving the data that exists now
-        #[arg(long)]
-        until_caught_up: bool,
+        /// Keep moving new data until Ctrl-C
+        #[arg(short, long)]
+        follow: bool,
 
         #[command(flatten)]
+        #[serde(flatten)]
         selection: Selection,
     },
 
@@ -54,7 +57,7 @@ enum Action {
     Reset(Selection),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Args, Serialize)]
 struct Selection {
     /// A TOML file with one table per pipeline
     file: String,
@@ -64,35 +67,23 @@ struct Selection {
     names: Vec<String>,
 
     #[command(flatten)]
+    #[serde(flatten)]
     options: Options,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Args, Serialize)]
 struct Options {
     /// Print JSON
     #[arg(long)]
     json: bool,
 
     #[command(flatten)]
-    connect: Connect,
+    #[serde(flatten)]
+    client: ClientFlags,
 }
 
 impl Pipelines {
-    pub(crate) fn for_python(&self) -> PythonCommand {
-        let (action, selection, options) = match &self.action {
-            Action::Run { selection, .. } => ("run", Some(selection), &selection.options),
-            Action::Check(selection) => ("check", Some(selection), &selection.options),
-            Action::Reset(selection) => ("reset", Some(selection), &selection.options),
-            Action::Status(options) => ("status", None, options),
-        };
-        let arguments = json!({
-            "action": action,
-            "file": selection.map(|selection| &selection.file),
-            "names": selection.map(|selection| &selection.names),
-            "until_caught_up": matches!(self.action, Action::Run { until_caught_up: true, .. }),
-            "json": options.json,
-            "connection": options.connect.for_python(),
-        });
-        PythonCommand::new("headwater connect", "headwater.connect._cli", &arguments)
+    pub(crate) fn for_python(&self) -> Result<PythonCommand, Failure> {
+        PythonCommand::new("headwater connect", "headwater.connect._cli", &self.action)
     }
 }

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use clap::Args;
 use headwater_client::AdminConfig;
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::{Failure, print_to_stderr};
 use crate::http::HttpOptions;
+use crate::options::examples;
 use crate::session::Session;
 
 /// Serve the web console, the REST API and metrics for any cluster
@@ -34,21 +34,20 @@ pub(crate) struct Console {
     #[command(flatten)]
     http: HttpOptions,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Console {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
         headwater_env::descriptors::raise_limit();
-        let cluster =
-            (self.connect.servers()?, AdminConfig::from_pairs(self.connect.admin_settings())?.client);
-        let admin = (!self.login).then(|| self.connect.unchecked_admin(session)).transpose()?;
+        let cluster = (self.client.servers()?, AdminConfig::from_pairs(self.client.admin_settings())?.client);
+        let admin = (!self.login).then(|| self.client.unchecked_admin(session)).transpose()?;
         let server =
             self.http.serve_cluster(&session.env, cluster, self.login, self.certificate.as_deref()).await?;
         session.print(format!("console and REST API at {}\n", server.link())).await?;
         if let Some(admin) = admin
             && let Err(Failure::Failed { message, .. }) =
-                session.unless_interrupted(self.connect.check_reachable(session, admin.client())).await
+                session.unless_interrupted(self.client.check_reachable(session, admin.client())).await
         {
             print_to_stderr(&format!("warning: {message}"));
         }

@@ -4,12 +4,13 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
+use headwater_arrow::parse_duration;
 use headwater_doctor::{Options, Report, Severity, examine};
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::escape::printable;
 use crate::failure::{DEGRADED, Failure, UNAVAILABLE, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, counted};
 
@@ -27,33 +28,33 @@ const FINDINGS_MAX: usize = 30;
 #[command(after_help = examples!(
     "headwater doctor",
     "headwater doctor --bootstrap kafka.example:9093 -F client.properties",
-    "headwater doctor --observe 600",
+    "headwater doctor --observe 10m",
     "headwater doctor --json | jq '.findings[].kind'",
 ))]
 pub(crate) struct Doctor {
     /// How long to observe groups with members for rebalances; 0 skips this check
-    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
-    observe: u32,
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    observe: Duration,
     /// Report transactions that have been open for this long
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
-    transaction_age: u32,
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    transaction_age: Duration,
     /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Doctor {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.unchecked_admin(session)?;
+        let admin = self.client.unchecked_admin(session)?;
         if std::io::stderr().is_terminal() {
-            let (servers, seconds) = (self.connect.bootstrap(), self.observe);
-            print_to_stderr(&format!("checking {servers}; groups with members are observed for {seconds} s"));
+            let (servers, observe) = (self.client.bootstrap(), self.observe);
+            print_to_stderr(&format!("checking {servers}; groups with members are observed for {observe:?}"));
         }
         let options = Options {
-            observe: Duration::from_secs(self.observe.into()),
-            transaction_age: Duration::from_secs(self.transaction_age.into()),
+            observe: self.observe,
+            transaction_age: self.transaction_age,
             now_ms: session.env.wall_ms(),
         };
         let report = examine(&admin, &options).await;

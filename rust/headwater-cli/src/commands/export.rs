@@ -10,23 +10,21 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::{Args, ValueEnum};
-use headwater_arrow::source::{
-    ClusterSources, Isolation, ReadOnlySources, SCAN_SETTINGS, Sources, StoppedDirError,
-};
+use clap::Args;
+use headwater_arrow::source::{ClusterSources, ReadOnlySources, SCAN_SETTINGS, Sources, StoppedDirError};
 use headwater_arrow::{
     BytesLayout, CancelFlag, Coverage, DecodeError, ExportError, ExportOptions, ExportProgress, ExportReport,
     Interruption, OnDataLoss, ScanBound, ScanError, ScanPlan, Schemas, SourceError, export,
 };
-use headwater_client::{Bootstrap, ClientError, Consumer, ConsumerConfig};
+use headwater_client::{Bootstrap, ClientError, Consumer, ConsumerConfig, IsolationLevel};
 use headwater_env::{Disk, Env};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 use tokio::runtime::Handle;
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, counted};
 use crate::values::ValueFlags;
@@ -86,15 +84,15 @@ pub(crate) struct Export {
     /// Where to start: an offset, offsets by partition (`0:17,1:4`, or the `end_offsets` of `--json`), a date and time
     /// (UTC by default), or `@MILLISECONDS`; give it twice for both offsets and a time [default: the first retained
     /// record]
-    #[arg(long, value_name = "WHERE")]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
     start: Vec<ScanBound>,
     /// Where to stop (exclusive), in the same forms [default: after the last record]
-    #[arg(long, value_name = "WHERE")]
+    #[arg(long, value_name = "WHERE", allow_negative_numbers = true)]
     end: Vec<ScanBound>,
     /// What to do if `--start` or `--end` names offsets that the topic does not hold: `fail`, or `warn` and export the
     /// records that exist
     #[arg(long, value_name = "HOW", default_value = "fail", hide_possible_values = true)]
-    on_data_loss: DataLossMode,
+    on_data_loss: OnDataLoss,
     /// `read_committed`, or `read_uncommitted` to include records of open and aborted transactions [default:
     /// read_committed]
     #[arg(long, value_name = "LEVEL", value_parser = ["read_committed", "read_uncommitted"], hide_possible_values = true)]
@@ -116,13 +114,7 @@ pub(crate) struct Export {
     #[command(flatten)]
     values: ValueFlags,
     #[command(flatten)]
-    connect: Connect,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum DataLossMode {
-    Fail,
-    Warn,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -148,8 +140,7 @@ struct PartitionRow {
 
 impl Export {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let table =
-            self.values.table(&self.columns, session, self.data.is_none().then_some(&self.connect))?;
+        let table = self.values.table(&self.columns, session, self.data.is_none().then_some(&self.client))?;
         table.known().map_err(Failure::usage)?;
         let cancel = CancelFlag::new();
         let job = Job {
@@ -184,12 +175,12 @@ impl Export {
     async fn origin(&self, session: &Session) -> Result<Origin, Failure> {
         let isolation = self.isolation_level.as_deref().map(|level| ("isolation.level", level));
         let settings: Vec<_> = SCAN_SETTINGS.into_iter().chain(isolation).collect();
-        let config = self.connect.consumer_config(&settings)?;
+        let config = self.client.consumer_config(&settings)?;
         if let Some(data) = &self.data {
-            return Ok(Origin::Directory(data.clone(), config.isolation_level.into()));
+            return Ok(Origin::Directory(data.clone(), config.isolation_level));
         }
-        let cluster = Cluster { env: session.env.clone(), servers: self.connect.servers()?, config };
-        self.connect.check_reachable(session, cluster.consumer()?.client()).await?;
+        let cluster = Cluster { env: session.env.clone(), servers: self.client.servers()?, config };
+        self.client.check_reachable(session, cluster.consumer()?.client()).await?;
         Ok(Origin::Cluster(Box::new(cluster)))
     }
 
@@ -202,10 +193,7 @@ impl Export {
             start: combined("--start", &self.start)?,
             end: combined("--end", &self.end)?,
             partitions: (!self.partitions.is_empty()).then(|| self.partitions.clone()),
-            on_data_loss: match self.on_data_loss {
-                DataLossMode::Fail => OnDataLoss::Fail,
-                DataLossMode::Warn => OnDataLoss::Warn,
-            },
+            on_data_loss: self.on_data_loss,
             interrupt: Arc::new(cancel.clone()),
             ..ScanPlan::default()
         })
@@ -275,7 +263,7 @@ impl From<&ExportReport> for Report {
 
 /// Where the records come from.
 enum Origin {
-    Directory(PathBuf, Isolation),
+    Directory(PathBuf, IsolationLevel),
     Cluster(Box<Cluster>),
 }
 
@@ -352,7 +340,7 @@ impl Job {
         }
     }
 
-    fn directory_sources(&self, directory: &Path, isolation: Isolation) -> Result<Sources, Failure> {
+    fn directory_sources(&self, directory: &Path, isolation: IsolationLevel) -> Result<Sources, Failure> {
         let sources = ReadOnlySources::open(self.env.clone(), directory)
             .and_then(|sources| sources.of_topic(&self.topic, isolation, BytesLayout::Binary));
         sources.map_err(|error| {

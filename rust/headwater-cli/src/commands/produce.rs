@@ -18,11 +18,11 @@ use headwater_client::{
 use headwater_env::sync::Mutex;
 use headwater_record::{Compression, RecordHeader};
 
-use crate::arguments::{examples, key_value};
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::escape::Unescaped;
 use crate::failure::{Failure, larger_record, print_to_stderr};
 use crate::input::{Input, Lines};
+use crate::options::{examples, key_value};
 use crate::record_text::{JsonRecord, LineFormat, OwnedHeader, json_line_bytes_max};
 use crate::session::Session;
 use crate::table::counted;
@@ -81,7 +81,7 @@ pub(crate) struct Produce {
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 fn header(text: &str) -> Result<OwnedHeader, String> {
@@ -140,13 +140,13 @@ impl Produce {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let compression = self.compression.map(|codec| codec.to_string());
         let compression = compression.as_deref().map(|codec| ("compression.type", codec));
-        let config = self.connect.producer_config(compression.as_slice())?;
+        let config = self.client.producer_config(compression.as_slice())?;
         let record_bytes_max = config.max_request_size;
         let length_max = if self.json { json_line_bytes_max(record_bytes_max) } else { record_bytes_max };
         let tally = Arc::new(Tally::default());
         let sink: Arc<dyn DeliverySink> = Arc::clone(&tally) as _;
-        let producer = Producer::with_sink(session.env.clone(), self.connect.servers()?, config, sink)?;
-        session.unless_interrupted(self.connect.check_reachable(session, producer.client())).await?;
+        let producer = Producer::with_sink(session.env.clone(), self.client.servers()?, config, sink)?;
+        session.unless_interrupted(self.client.check_reachable(session, producer.client())).await?;
 
         let bytes = |argument: &Option<Unescaped>| argument.clone().map(|Unescaped(bytes)| bytes);
         let format = LineFormat { key_separator: bytes(&self.key_separator), null: bytes(&self.null) };

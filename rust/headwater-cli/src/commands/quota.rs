@@ -7,10 +7,10 @@ use headwater_client::Admin;
 use headwater_client::admin::{QuotaChanges, QuotaEntity, Quotas};
 use serde::Serialize;
 
-use crate::arguments::{examples, parse_rate};
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::escape::printable;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::{examples, parse_rate};
 use crate::session::Session;
 use crate::table::{self, Table};
 
@@ -78,7 +78,7 @@ struct Set {
     #[arg(required = true, value_name = "WORD")]
     words: Vec<String>,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Set {
@@ -86,7 +86,7 @@ impl Set {
         let (entity, rest) = required_entity(&self.words)?;
         let quotas = limits(rest)?;
         let changes = quotas.iter().map(|(key, limit)| (key.clone(), Some(*limit))).collect();
-        alter(&self.connect.admin(session).await?, &entity, changes).await?;
+        alter(&self.client.admin(session).await?, &entity, changes).await?;
         report("set", &entity, &quotas);
         if let Some((kind, _)) = entity.0.iter().find(|(_, name)| name.as_deref() == Some("default")) {
             print_to_stderr(&format!(
@@ -108,7 +108,7 @@ struct List {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -123,7 +123,7 @@ impl List {
         if let Some(word) = rest.first() {
             return Err(Failure::usage(format!("expected `user`, `client-id` or `ip`, got `{word}`")));
         }
-        let found = self.connect.reading_admin(session).await?.describe_client_quotas(&filter).await?;
+        let found = self.client.reading_admin(session).await?.describe_client_quotas(&filter).await?;
         if self.json {
             let rows: Vec<Row> =
                 found.iter().map(|(entity, quotas)| Row { entity: &entity.0, quotas }).collect();
@@ -150,14 +150,14 @@ struct Remove {
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Remove {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let (entity, rest) = required_entity(&self.words)?;
         let keys = rest.iter().map(|word| Ok(kind(word)?.0)).collect::<Result<Vec<_>, Failure>>()?;
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let mut quotas = admin.describe_client_quotas(&entity).await?.remove(&entity).unwrap_or_default();
         quotas.retain(|key, _| keys.is_empty() || keys.contains(&key.as_str()));
         if quotas.is_empty() {

@@ -9,8 +9,8 @@ use headwater_log::{OpenDirError, ReadOnlyDir, SegmentRebuild};
 use headwater_record::TopicPartition;
 use serde::Serialize;
 
-use crate::arguments::examples;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, counted};
 

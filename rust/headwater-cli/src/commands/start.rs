@@ -15,9 +15,9 @@ use headwater_env::{Disk, OpenMode, crashsafe};
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::arguments::{examples, key_value};
 use crate::failure::{Failure, print_to_stderr};
 use crate::http::HttpOptions;
+use crate::options::{examples, key_value};
 use crate::session::Session;
 
 const DEFAULT_LISTEN: &str = "127.0.0.1:9092";

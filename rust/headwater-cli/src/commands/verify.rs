@@ -9,8 +9,8 @@ use headwater_log::lock_to_keep;
 use headwater_log::verify::{Finding, Severity, VerifyReport, compare_replicas, verify_directory};
 use serde::Serialize;
 
-use crate::arguments::examples;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, counted};
 

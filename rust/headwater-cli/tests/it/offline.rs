@@ -129,7 +129,7 @@ fn typed_values_are_exported_as_columns() {
     for (wrong, message) in [
         (&["--value-schema", "a long"][..], "--value-format"),
         (&["--value-format", "json", "--value-schema", "a number"], "unknown type `number` at character 3"),
-        (&["--columns", "delay"], "unknown column `delay`; available columns: key, value, topic"),
+        (&["--columns", "delay"], "unknown column `delay`\nhint: available columns: key, value, topic"),
     ] {
         let failed = export(wrong);
         assert_eq!(failed.code, Some(2), "{failed:?}");

@@ -17,12 +17,12 @@ fn lines_keep_their_order() {
     assert_eq!(done.stderr, "produced 20000 records to `t`\n");
     assert_eq!(done.text(), "");
     assert_eq!(values(&server, &["t"]), lines.as_bytes());
-    assert_eq!(values(&server, &["t", "--from", "-3"]), b"19997\n19998\n19999\n");
-    assert_eq!(values(&server, &["t", "--from", "19999"]), b"19999\n");
-    assert_eq!(values(&server, &["t", "--from", "end"]), b"");
+    assert_eq!(values(&server, &["t", "--start", "-3"]), b"19997\n19998\n19999\n");
+    assert_eq!(values(&server, &["t", "--start", "19999"]), b"19999\n");
+    assert_eq!(values(&server, &["t", "--start", "latest"]), b"");
     assert_eq!(values(&server, &["t", "-n", "2"]), b"0\n1\n");
     assert_eq!(values(&server, &["t", "-n", "0"]), b"");
-    assert_eq!(values(&server, &["t", "--from", "5", "-n", "1", "--format", "%p/%o %S"]), b"0/5 1");
+    assert_eq!(values(&server, &["t", "--start", "5", "-n", "1", "--format", "%p/%o %S"]), b"0/5 1");
 }
 
 #[test]
@@ -50,8 +50,8 @@ fn keys_headers_times_and_nulls() {
         "k|v\tw|a=1,a=-|1357035300000|2013-01-01T10:15:00.000Z|1|3\n\
          -|-|a=1,a=-|1357035300000|2013-01-01T10:15:00.000Z|-1|-1\n"
     );
-    assert_eq!(values(&server, &["t", "--from", "2013-01-02", "--json"]), b"");
-    assert_eq!(json_lines(&values(&server, &["t", "--from", "@0", "--json"])).len(), 3);
+    assert_eq!(values(&server, &["t", "--start", "2013-01-02", "--json"]), b"");
+    assert_eq!(json_lines(&values(&server, &["t", "--start", "@0", "--json"])).len(), 3);
 }
 
 #[test]

@@ -18,16 +18,36 @@ pub enum AutoOffsetReset {
     ByDuration(i64),
 }
 
-/// Which transactional records are returned.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Which transactional records are returned. The default is that of tables and REST, not that of consumers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum IsolationLevel {
     /// All, including those of open and aborted transactions.
     ReadUncommitted,
     /// Only those of committed transactions, up to the last stable offset.
+    #[default]
     ReadCommitted,
 }
 
+impl std::str::FromStr for IsolationLevel {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found =
+            [Self::ReadUncommitted, Self::ReadCommitted].into_iter().find(|level| level.name() == name);
+        found.ok_or_else(|| format!(r#"expects "read_uncommitted" or "read_committed", got {name:?}"#))
+    }
+}
+
 impl IsolationLevel {
+    /// Returns the value of `isolation.level`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::ReadUncommitted => "read_uncommitted",
+            Self::ReadCommitted => "read_committed",
+        }
+    }
+
     pub(crate) fn wire(self) -> i8 {
         match self {
             Self::ReadUncommitted => 0,
@@ -92,15 +112,8 @@ const RESET: Value<AutoOffsetReset> = Value {
 
 const ISOLATION: Value<IsolationLevel> = Value {
     expects: "read_uncommitted or read_committed",
-    parse: |text| match text {
-        "read_uncommitted" => Some(IsolationLevel::ReadUncommitted),
-        "read_committed" => Some(IsolationLevel::ReadCommitted),
-        _ => None,
-    },
-    show: |level| match level {
-        IsolationLevel::ReadUncommitted => "read_uncommitted".into(),
-        IsolationLevel::ReadCommitted => "read_committed".into(),
-    },
+    parse: |text| text.parse().ok(),
+    show: |level| level.name().into(),
 };
 
 const STRATEGIES: Value<Vec<AssignmentStrategy>> = Value {

@@ -38,7 +38,8 @@ export const PartitionsField = (properties) => html`
 export const PositionField = ({ kind, ...properties }) => html`
   ${kind === "time" && html`
     <${Field} label="Local time" name="at" type="datetime-local" step="1" required ...${properties} />`}
-  ${kind === "offset" && html`<${Field} label="Offset" name="at" type="number" min="0" required ...${properties} />`}`;
+  ${kind === "offset" && html`
+    <${Field} label="Offset" name="at" placeholder="17, -5 or 0:17,1:4" required ...${properties} />`}`;
 
 /** Returns the value of a `PositionField` as the API takes it. */
 export const position = (kind, at) => (kind === "time" ? new Date(at).toISOString() : at);

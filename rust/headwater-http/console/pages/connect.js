@@ -45,7 +45,7 @@ function list({ records, complete }) {
   return html`
     <${Warnings} tone="bad" texts=${notes(({ error }) => (error ? [error] : []))} />
     <${Table} label="pipelines" columns=${COLUMNS} rows=${rows}
-      empty=${html`Start one with <code>headwater connect run pipelines.toml</code>.`} />
+      empty=${html`Start one with <code>headwater connect run pipelines.toml --follow</code>.`} />
     <${Warnings} texts=${[...notes(({ warnings }) => warnings), ...(complete ? [] : [INCOMPLETE])]} />`;
 }
 

@@ -23,7 +23,7 @@ const selectionOf = ({ from = "newest", at, partitions, search, scope, uncommitt
   partitions,
   search,
   search_in: scope,
-  isolation: uncommitted && "read_uncommitted",
+  isolation_level: uncommitted && "read_uncommitted",
 });
 
 function Filters({ query: { from = "newest", at = "", partitions = "", search = "", scope = "all" }, onRepeat }) {
@@ -84,5 +84,6 @@ export function RecordBrowser({ topic }) {
         topic=${topic} selection=${selection} asColumns=${query.columns} />
     <//>
     ${query.record && html`
-      <${RecordDrawer} key=${query.record} topic=${topic} id=${query.record} isolation=${selection.isolation} />`}`;
+      <${RecordDrawer} key=${query.record} topic=${topic} id=${query.record}
+        isolation_level=${selection.isolation_level} />`}`;
 }

@@ -67,9 +67,9 @@ function Record({ topic, record }) {
 }
 
 /** `id` is `partition:offset`. The drawer reads the record itself, so that its URL works as a link. */
-export function RecordDrawer({ topic, id, isolation }) {
+export function RecordDrawer({ topic, id, isolation_level }) {
   const [partition, offset] = id.split(":").map(Number);
-  const range = { partitions: partition, start: offset, limit: 1, isolation, decode: true };
+  const range = { partitions: partition, start: offset, limit: 1, isolation_level, decode: true };
   const resource = useResource(path("topics", topic, "records") + queryString(range), { seconds: 0 });
   const show = ({ records: [record] }) => record?.offset === offset
     ? html`<${Record} topic=${topic} record=${record} />`

@@ -10,12 +10,12 @@ const FORMATS = { parquet: "Parquet", csv: "CSV", jsonl: "JSON Lines", arrow: "A
 const VALUES = { "": "One column", auto: "A column per field" };
 const ENCODINGS = { utf8: "Text", base64: "Base64, for binary data" };
 
-function DownloadForm({ topic, selection: { partitions, start, isolation, search }, close }) {
+function DownloadForm({ topic, selection: { partitions, start, isolation_level, search }, close }) {
   const [format, setFormat] = useState("parquet");
   const [warning, setWarning] = useState(null);
   async function save(fields) {
     const url = path("topics", topic, `records.${format}`);
-    const { warning } = await download(url, { partitions, start, isolation, ...fields });
+    const { warning } = await download(url, { partitions, start, isolation_level, ...fields });
     if (warning) setWarning(warning);
     else close();
   }

@@ -27,12 +27,12 @@ const program = (session, ...lines) => [
 ].filter(Boolean).join("\n") + "\n";
 
 /** Returns a program that reads the selected range into a DataFrame. */
-export function readingCode(session, topic, { partitions, start, isolation, search }) {
+export function readingCode(session, topic, { partitions, start, isolation_level, search }) {
   const config = session.secured ? `, config={'config_file': ${CONFIG_FILE}}` : "";
   const options = [
     partitions && `partitions=[${partitions.split(",").map(integerOrString).join(", ")}]`,
     start && `start=${integerOrString(start)}`,
-    isolation && `isolation_level=${string(isolation)}`,
+    isolation_level && `isolation_level=${string(isolation_level)}`,
   ];
   return program(
     session,

@@ -16,9 +16,10 @@ use crate::Login;
 use crate::connection::Peer;
 use crate::error::{Error, Result, Warnings};
 use crate::login::AdminCall;
+use crate::request::read_duration;
 
-const OBSERVE_SECONDS_DEFAULT: u64 = 5;
-const OBSERVE_SECONDS_MAX: u64 = 30;
+const OBSERVE_DEFAULT: Duration = Duration::from_secs(5);
+const OBSERVE_MAX: Duration = Duration::from_secs(30);
 const LONG_TRANSACTION: Duration = Duration::from_secs(60);
 
 pub(crate) async fn live() -> Json<Value> {
@@ -43,14 +44,11 @@ pub(crate) async fn health(call: AdminCall) -> Json<ClusterHealth> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Examination {
-    observe: Option<u64>,
+    observe: Option<String>,
 }
 
 pub(crate) async fn doctor(call: AdminCall, Query(examination): Query<Examination>) -> Result<Json<Report>> {
-    let observe = match examination.observe.unwrap_or(OBSERVE_SECONDS_DEFAULT) {
-        seconds @ ..=OBSERVE_SECONDS_MAX => Duration::from_secs(seconds),
-        _ => return Err(Error::invalid(format!("`observe` must be at most {OBSERVE_SECONDS_MAX}"))),
-    };
+    let observe = read_duration("observe", examination.observe, OBSERVE_MAX)?.unwrap_or(OBSERVE_DEFAULT);
     let options = Options { observe, transaction_age: LONG_TRANSACTION, now_ms: call.app.env.wall_ms() };
     Ok(Json(examine(&call.admin, &options).await))
 }

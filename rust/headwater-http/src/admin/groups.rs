@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::Path;
 use axum::response::NoContent;
+use headwater_arrow::ScanBound;
 use headwater_client::{ErrorCode, IsolationLevel, OffsetAndMetadata};
 use headwater_record::TopicPartition;
 use serde::Deserialize;
@@ -14,7 +15,7 @@ use super::{Answer, Done, located, partition_list};
 use crate::error::{Error, Warnings, only};
 use crate::lag::{self, Group};
 use crate::login::{AdminCall, Call};
-use crate::records::range::{Partitions, Place, Selection};
+use crate::records::range::{Partitions, Selection};
 use crate::request::JsonBody;
 
 fn summary(group: &Group) -> Value {
@@ -126,7 +127,7 @@ async fn store(call: &Call, group: &str, offsets: &BTreeMap<TopicPartition, Offs
         return Ok(NoContent);
     };
     if stored > 0 {
-        error.message += &format!("; {stored} of the {} offsets were committed", offsets.len());
+        error.message += &format!(" ({stored} of the {} offsets were committed)", offsets.len());
     }
     Err(error)
 }
@@ -135,7 +136,7 @@ async fn store(call: &Call, group: &str, offsets: &BTreeMap<TopicPartition, Offs
 #[serde(deny_unknown_fields)]
 pub(crate) struct Reset {
     topic: String,
-    to: Place,
+    to: ScanBound,
     partitions: Option<Partitions>,
     #[serde(default)]
     preview: bool,
@@ -146,8 +147,8 @@ pub(crate) async fn reset(
     Path(group): Path<String>,
     JsonBody(reset): JsonBody<Reset>,
 ) -> Answer {
-    let partitions = match (&reset.to, reset.partitions) {
-        (Place::Offsets(named), chosen) => {
+    let partitions = match (reset.to.by_partition(), reset.partitions) {
+        (Some(named), chosen) => {
             let is_chosen = |index: &i32| chosen.as_ref().is_none_or(|chosen| chosen.0.contains(index));
             Some(Partitions(named.keys().copied().filter(is_chosen).collect()))
         }
@@ -156,7 +157,7 @@ pub(crate) async fn reset(
     if partitions.as_ref().is_some_and(|partitions| partitions.0.is_empty()) {
         return Err(Error::unprocessable("`to` has no offset for the chosen partitions"));
     }
-    let (places, isolation) = ((&reset.to, &Place::Latest), IsolationLevel::ReadUncommitted);
+    let (places, isolation) = ((&reset.to, &ScanBound::LATEST), IsolationLevel::ReadUncommitted);
     let selection =
         Selection::find(&call, &reset.topic, partitions.as_ref(), places, isolation).await?.complete()?;
     let mut previous = call.admin.list_group_offsets(&group, None).await?;

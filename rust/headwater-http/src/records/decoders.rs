@@ -1,11 +1,12 @@
 //! Decodes the keys and values that name a schema, for pages and tails with `decode=true`.
 
-use headwater_arrow::{Decoding, Format, Part, Schemas, TextDecoder};
+use headwater_arrow::{BadRows, Decoding, Format, Part, Schemas, TextDecoder};
 use headwater_record::RecordView;
 use serde::Serialize;
 use tokio::runtime::Handle;
 
 use crate::callers::Caller;
+use crate::error::{Error, Result};
 
 /// The longest JSON of a decoded key or value.
 const TEXT_BYTES_MAX: usize = 2 << 20;
@@ -15,11 +16,12 @@ const TEXT_BYTES_MAX: usize = 2 << 20;
 pub(super) struct Decoded {
     pub(super) key: Option<String>,
     pub(super) value: Option<String>,
-    error: Option<String>,
+    pub(super) error: Option<String>,
 }
 
 pub(super) struct Decoders {
     parts: [TextDecoder; 2],
+    pub(super) bad_rows: BadRows,
     /// Why the registry has failed. It is not asked again for each record.
     failure: Option<String>,
 }
@@ -30,10 +32,15 @@ pub(super) fn schemas(caller: &Caller) -> Schemas {
 }
 
 impl Decoders {
-    pub(super) fn new(caller: &Caller) -> Self {
+    /// Returns `None` without `decode`.
+    pub(super) fn new(caller: &Caller, decode: bool, bad_rows: Option<BadRows>) -> Result<Option<Self>> {
+        if !decode {
+            return bad_rows.map_or(Ok(None), |_| Err(Error::invalid("`bad_rows` needs `decode=true`")));
+        }
         let (value, key) = (Format::Auto.into(), Some(Format::Auto.into()));
         let decoding = Decoding { value, key, registry: Some(schemas(caller)), ..Decoding::default() };
-        Self { parts: [Part::Key, Part::Value].map(|part| TextDecoder::new(&decoding, part)), failure: None }
+        let parts = [Part::Key, Part::Value].map(|part| TextDecoder::new(&decoding, part));
+        Ok(Some(Self { parts, bad_rows: bad_rows.unwrap_or(BadRows::Column), failure: None }))
     }
 
     /// Returns `None` if the record has no schema. Blocking.

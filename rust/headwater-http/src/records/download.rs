@@ -11,17 +11,17 @@ use axum::response::{AppendHeaders, IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use headwater_arrow::source::ClusterSources;
 use headwater_arrow::{
-    BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, FieldSource, FileFormat,
-    Format, InferError, Interruption, OffsetBound, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
+    BadRows, BatchLimits, BytesAsText, DecodeError, Decoding, Download, DownloadError, FieldSource,
+    FileFormat, Format, InferError, Interruption, ScanBound, ScanError, ScanPlan, SourceError, TableOptions,
     ValueSchema,
 };
-use headwater_client::ErrorCode;
+use headwater_client::{ErrorCode, IsolationLevel};
 use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::range::{Partitions, Place, Selection};
-use super::{Isolation, consumer_config};
+use super::consumer_config;
+use super::range::Partitions;
 use crate::error::{Error, Result};
 use crate::login::Call;
 
@@ -33,15 +33,16 @@ const WARNING_CHARACTERS_MAX: usize = 1000;
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Parameters {
     partitions: Option<Partitions>,
-    start: Option<Place>,
-    end: Option<Place>,
+    start: ScanBound,
+    end: ScanBound,
     columns: Option<String>,
     value_schema: Option<String>,
     value_format: Option<String>,
     key_format: Option<String>,
     envelope: Option<String>,
+    bad_rows: Option<BadRows>,
     encoding: BytesAsText,
-    isolation: Isolation,
+    isolation_level: IsolationLevel,
 }
 
 fn parsed<T: std::str::FromStr<Err = String>>(name: &str, text: &Option<String>) -> Result<Option<T>> {
@@ -64,36 +65,12 @@ impl Parameters {
             None | Some("infer") => Some(FieldSource::Records { sample: None }),
             Some(schema) => Some(FieldSource::Chosen(ValueSchema::parse(schema).map_err(Error::invalid)?)),
         };
+        if self.bad_rows.is_some() && fields.is_none() && decoding.key.is_none() {
+            return Err(Error::invalid("`bad_rows` needs typed values").hint("add `value_format`"));
+        }
         let columns =
             self.columns.as_ref().map(|names| names.split(',').map(|name| name.trim().to_owned()).collect());
-        Ok(TableOptions { columns, fields, bad_rows: None, decoding })
-    }
-
-    /// Converts `start` or `end`. `unbounded` is the place that it has by default.
-    async fn bound(
-        &self,
-        call: &Call,
-        topic: &str,
-        place: Option<&Place>,
-        unbounded: Place,
-    ) -> Result<ScanBound> {
-        let offsets = match place.filter(|place| **place != unbounded) {
-            None => return Ok(ScanBound::default()),
-            Some(Place::Time(time_ms)) => return Ok(ScanBound::time(*time_ms)),
-            Some(Place::Offset(offset)) => OffsetBound::All(*offset),
-            Some(Place::Offsets(offsets)) => OffsetBound::Each(offsets.clone()),
-            Some(place) => {
-                let found = Selection::find(
-                    call,
-                    topic,
-                    self.partitions.as_ref(),
-                    (place, place),
-                    self.isolation.into(),
-                );
-                OffsetBound::Each(found.await?.complete()?.starts())
-            }
-        };
-        Ok(ScanBound { offsets: Some(offsets), time_ms: None })
+        Ok(TableOptions { columns, fields, bad_rows: self.bad_rows, decoding })
     }
 }
 
@@ -123,8 +100,8 @@ pub(crate) async fn download(
     let (env, (sender, pieces)) = (call.app.env.clone(), mpsc::channel(1));
     let (own_env, client, deadline) = (env.clone(), sender.clone(), env.now() + DURATION_MAX);
     let plan = ScanPlan {
-        start: parameters.bound(&call, &topic, parameters.start.as_ref(), Place::Earliest).await?,
-        end: parameters.bound(&call, &topic, parameters.end.as_ref(), Place::Latest).await?,
+        start: parameters.start,
+        end: parameters.end,
         partitions: parameters.partitions.map(|partitions| partitions.0.into_iter().collect()),
         limits: BATCH_LIMITS,
         interrupt: Arc::new(move || match own_env.now() < deadline {
@@ -137,7 +114,7 @@ pub(crate) async fn download(
     let disposition = format!("attachment; filename=\"{topic}.{extension}\"");
     // An error in the first piece can still be the status of the response.
     let begin = move || {
-        let mut download = begin(&call, &topic, parameters.isolation, plan, &table, format)?;
+        let mut download = begin(&call, &topic, parameters.isolation_level, plan, &table, format)?;
         Ok::<_, Error>((download.next_piece()?, download, slot))
     };
     let (first, mut download, slot) = env.blocking(begin).await?;
@@ -161,15 +138,18 @@ pub(crate) async fn download(
 fn begin(
     call: &Call,
     topic: &str,
-    isolation: Isolation,
+    isolation_level: IsolationLevel,
     plan: ScanPlan,
     table: &TableOptions,
     format: FileFormat,
 ) -> Result<Download> {
     let interrupt = Arc::clone(&plan.interrupt);
     let open = || {
-        let consumer =
-            ClusterSources::consumer(call.env.clone(), call.brokers(), consumer_config(call, isolation));
+        let consumer = ClusterSources::consumer(
+            call.env.clone(),
+            call.brokers(),
+            consumer_config(call, isolation_level),
+        );
         let consumer = consumer.map_err(|error| ScanError::Open(error.into()))?;
         let sources = ClusterSources::new(consumer, Handle::current()).of_topic(topic, &*interrupt);
         sources
@@ -206,7 +186,7 @@ impl From<ScanError> for Error {
                 Self::kafka(ErrorCode::OffsetOutOfRange, error)
             }
             ScanError::Decode(DecodeError::BadValue { .. }) => {
-                Self::unprocessable(error).hint("correct `value_schema`, or set it to `infer`")
+                Self::unprocessable(error).hint("correct `value_schema`, set it to `infer`, or add `bad_rows=column`")
             }
 ScanError::Decode(DecodeError::Registry(_)) => Self::unprocessable(error).hint("check that you may read the schemas, or download the values as bytes"),
             ScanError::Decode(_) => Self::kafka(ErrorCode::CorruptMessage, error)

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use decoders::{Decoded, Decoders};
+use headwater_arrow::BadRows;
 use headwater_client::json::LocatedRecord;
 use headwater_client::{ConsumerConfig, FetchedPartition, IsolationLevel};
 use headwater_record::RecordView;
@@ -26,23 +27,6 @@ use crate::error::{Error, Result};
 const SEARCH_CHARACTERS_MAX: usize = 1000;
 /// The largest JSON of a record. Control characters take six bytes each, and compress to almost nothing.
 const JSON_BYTES_MAX: usize = 12 << 20;
-
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Isolation {
-    #[default]
-    ReadCommitted,
-    ReadUncommitted,
-}
-
-impl From<Isolation> for IsolationLevel {
-    fn from(isolation: Isolation) -> Self {
-        match isolation {
-            Isolation::ReadCommitted => Self::ReadCommitted,
-            Isolation::ReadUncommitted => Self::ReadUncommitted,
-        }
-    }
-}
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -81,6 +65,14 @@ impl Search {
         record: RecordView<'_>,
     ) -> Option<Result<Box<RawValue>>> {
         let decoded = self.decoders.as_mut().and_then(|decoders| decoders.decode(&record));
+        if let (Some(Decoded { error: Some(reason), .. }), Some(Decoders { bad_rows: BadRows::Fail, .. })) =
+            (&decoded, &self.decoders)
+        {
+            let (name, offset) = (fetched.topic_partition(), record.offset);
+            let error =
+                Error::unprocessable(format!("{name}: the record at offset {offset} is bad: {reason}"));
+            return Some(Err(error.hint("`bad_rows=column` keeps such a record, with the reason")));
+        }
         let as_text = decoded.as_ref().map(|Decoded { key, value, .. }| RecordView {
             key: key.as_deref().map(str::as_bytes),
             value: value.as_deref().map(str::as_bytes),
@@ -149,10 +141,10 @@ async fn decode<T: Send + 'static>(app: &App, work: impl FnOnce() -> T + Send + 
 }
 
 /// Returns the settings of a consumer that serves one request.
-fn consumer_config(caller: &Caller, isolation: Isolation) -> ConsumerConfig {
+fn consumer_config(caller: &Caller, isolation_level: IsolationLevel) -> ConsumerConfig {
     ConsumerConfig {
         client: caller.admin.client().config().clone(),
-        isolation_level: isolation.into(),
+        isolation_level,
         default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64,
         ..ConsumerConfig::from_pairs(headwater_arrow::source::SCAN_SETTINGS)
             .expect("the settings of scans are valid")

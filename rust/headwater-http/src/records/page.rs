@@ -16,13 +16,15 @@ use axum::extract::{Path, Query};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use headwater_client::FetchedPartition;
+use headwater_arrow::{BadRows, ScanBound};
+use headwater_client::{FetchedPartition, IsolationLevel};
+use headwater_record::Uuid;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::range::{Partitions, Place, Selection, cursor};
-use super::{Decoders, Isolation, Search, SearchIn, decode};
+use super::range::{Partitions, Selection};
+use super::{Decoders, Search, SearchIn, decode};
 use crate::error::{Error, Result, Warnings};
 use crate::login::Call;
 use crate::request::JsonBody;
@@ -41,15 +43,16 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(50);
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Parameters {
     partitions: Option<Partitions>,
-    start: Option<Place>,
-    end: Option<Place>,
+    start: Option<ScanBound>,
+    end: Option<ScanBound>,
     group: Option<String>,
     order: Order,
     limit: Option<usize>,
     search: Option<String>,
     search_in: SearchIn,
     decode: bool,
-    isolation: Isolation,
+    bad_rows: Option<BadRows>,
+    isolation_level: IsolationLevel,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
@@ -95,35 +98,46 @@ pub(crate) async fn read(
     Path(topic): Path<String>,
     Query(parameters): Query<Parameters>,
 ) -> Result<Response> {
-    let Parameters { partitions, start, end, group, order, limit, search, search_in, decode, isolation } =
-        parameters;
+    let Parameters {
+        partitions,
+        start,
+        end,
+        group,
+        order,
+        limit,
+        search,
+        search_in,
+        decode,
+        bad_rows,
+        isolation_level,
+    } = parameters;
     let limit = limit.unwrap_or(RECORDS_DEFAULT);
     if !(1..=RECORDS_MAX).contains(&limit) {
         return Err(Error::invalid(format!("`limit` must be from 1 to {RECORDS_MAX}")));
     }
     let slot = call.app.limits.pages.take().await?;
-    let search = Search::new(search.as_deref(), search_in, decode.then(|| Decoders::new(&call)))?;
+    let search = Search::new(search.as_deref(), search_in, Decoders::new(&call, decode, bad_rows)?)?;
     let start = match (start, group) {
         (Some(_), Some(_)) => return Err(Error::invalid("`start` and `group` cannot both be set")),
         (None, Some(group)) => committed(&call, &group, &topic).await?,
-        (start, None) => start.unwrap_or(Place::Earliest),
+        (start, None) => start.unwrap_or(ScanBound::EARLIEST),
     };
-    let end = end.unwrap_or(Place::Latest);
+    let end = end.unwrap_or(ScanBound::LATEST);
     let mut selection =
-        Selection::find(&call, &topic, partitions.as_ref(), (&start, &end), isolation.into()).await?;
+        Selection::find(&call, &topic, partitions.as_ref(), (&start, &end), isolation_level).await?;
     let mut next = match order {
-        Order::Oldest => selection.unread(&start, &Place::Earliest)?,
-        Order::Newest => selection.unread(&end, &Place::Latest)?,
+        Order::Oldest => selection.unread(&start, &ScanBound::EARLIEST)?,
+        Order::Newest => selection.unread(&end, &ScanBound::LATEST)?,
     };
     let page = Page::new(&selection.ranges, order, limit, search);
-    let (page, slot) = fill(&call, (page, slot), &mut selection, isolation).await?;
+    let (page, slot) = fill(&call, (page, slot), &mut selection, isolation_level).await?;
     next.extend(page.next());
     let answer = Answer {
         complete: selection.unavailable.is_empty()
             && page.partitions.values().all(|partition| partition.unread.is_empty()),
         records: page.records.into_values().map(|record| record.json).collect::<Result<_>>()?,
         topic_id: selection.topic_id.to_string(),
-        next: cursor(&next),
+        next: selection.cursor(&next),
         scanned: page.scanned,
         warnings: selection.warnings,
     };
@@ -131,10 +145,11 @@ pub(crate) async fn read(
     Ok(([(CONTENT_TYPE, "application/json")], Body::from(Bytes::from_owner(unsent))).into_response())
 }
 
-async fn committed(call: &Call, group: &str, topic: &str) -> Result<Place> {
+async fn committed(call: &Call, group: &str, topic: &str) -> Result<ScanBound> {
     let all = call.admin.list_group_offsets(group, None).await?.into_iter();
     let of_topic = all.filter(|(name, _)| *name.topic == *topic);
-    Ok(Place::Offsets(of_topic.filter_map(|(name, offset)| Some((name.partition, offset?.offset))).collect()))
+    let offsets = of_topic.filter_map(|(name, offset)| Some((name.partition, offset?.offset)));
+    Ok(ScanBound::continuing(offsets.collect(), Uuid::ZERO))
 }
 
 /// Reads until the page is final or the time is up. The slot goes with the page, because decoding continues after the
@@ -143,7 +158,7 @@ async fn fill(
     call: &Call,
     (mut page, mut slot): (Page, OwnedSemaphorePermit),
     selection: &mut Selection,
-    isolation: Isolation,
+    isolation_level: IsolationLevel,
 ) -> Result<(Page, OwnedSemaphorePermit)> {
     let env = &call.app.env;
     let deadline = env.now() + READING_MAX;
@@ -159,8 +174,7 @@ async fn fill(
             return Ok((page, slot));
         }
         let mut responses = Vec::new();
-        for (name, outcome) in call.briefly().fetch(&offsets, PARTITION_FETCH_BYTES, isolation.into()).await?
-        {
+        for (name, outcome) in call.briefly().fetch(&offsets, PARTITION_FETCH_BYTES, isolation_level).await? {
             match outcome {
                 Ok(fetched) => {
                     responses.extend((fetched.end_offset > fetched.start_offset).then_some(fetched))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use headwater_arrow::{OffsetBound, ScanBound};
+use headwater_arrow::{Gap, OffsetBound, ScanBound};
 use headwater_client::admin::OffsetSpec;
 use headwater_client::{ErrorCode, IsolationLevel};
 use headwater_record::{TopicPartition, Uuid};
@@ -12,51 +12,6 @@ use serde::Deserialize;
 
 use crate::callers::{Caller, LogRanges};
 use crate::error::{Error, Result, Warnings};
-
-/// A place in each partition of a topic.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
-#[serde(try_from = "String")]
-pub(crate) enum Place {
-    Earliest,
-    Latest,
-    /// The same offset in every partition, or the nearest one that it has.
-    Offset(i64),
-    /// Exact offsets. Other partitions have no limit.
-    Offsets(BTreeMap<i32, i64>),
-    /// The first record at or after this time.
-    Time(i64),
-}
-
-impl TryFrom<String> for Place {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        Ok(match text.as_str() {
-            "earliest" => Self::Earliest,
-            "latest" => Self::Latest,
-            _ => match text
-                .parse::<ScanBound>()
-                .map_err(|error| format!("{error}; or `earliest` or `latest`"))?
-            {
-                ScanBound { offsets: Some(OffsetBound::All(offset)), .. } => Self::Offset(offset),
-                ScanBound { offsets: Some(OffsetBound::Each(offsets)), .. } => Self::Offsets(offsets),
-                ScanBound { time_ms, .. } => Self::Time(time_ms.unwrap_or_default()),
-            },
-        })
-    }
-}
-
-impl Place {
-    /// Returns the offsets that are given by partition.
-    fn named(&self) -> BTreeMap<i32, i64> {
-        if let Self::Offsets(offsets) = self { offsets.clone() } else { BTreeMap::new() }
-    }
-}
-
-/// Formats offsets as [`Place`] reads them.
-pub(super) fn cursor(offsets: &BTreeMap<i32, i64>) -> String {
-    offsets.iter().map(|(partition, offset)| format!("{partition}:{offset}")).collect::<Vec<_>>().join(",")
-}
 
 /// The value of `partitions`.
 #[derive(Deserialize)]
@@ -89,16 +44,17 @@ impl Selection {
         caller: &Caller,
         topic: &str,
         partitions: Option<&Partitions>,
-        (start, end): (&Place, &Place),
+        (start, end): (&ScanBound, &ScanBound),
         isolation: IsolationLevel,
     ) -> Result<Self> {
         let described = caller.topic(topic).await?;
+        if start.is_of_other_topic(described.topic_id) || end.is_of_other_topic(described.topic_id) {
+            return Err(Error::kafka(ErrorCode::OffsetOutOfRange, Gap::of_other_topic(topic)));
+        }
         let all = 0..described.partitions.len() as i32;
         let chosen = partitions.map_or_else(|| all.clone().collect(), |partitions| partitions.0.clone());
-        let (starts, ends) = (start.named(), end.named());
-        if let Some(unknown) =
-            chosen.iter().chain(starts.keys()).chain(ends.keys()).find(|index| !all.contains(index))
-        {
+        let (starts, ends) = (start.partitions(), end.partitions());
+        if let Some(unknown) = chosen.iter().chain(&starts).chain(&ends).find(|index| !all.contains(index)) {
             return Err(Error::unknown_partition(topic, *unknown));
         }
         let (topic, mut warnings) = (Arc::<str>::from(topic), Warnings::default());
@@ -106,9 +62,9 @@ impl Selection {
         let held = caller.log_ranges(names, &mut warnings).await?;
         check_start(start, &held, &mut warnings)?;
         let mut lookup = Lookup { caller, held, isolation, warnings };
-        let visible = lookup.offsets(&Place::Latest, |held| held.end).await?;
+        let visible = lookup.offsets(&ScanBound::LATEST, |held| held.end).await?;
         let starts = lookup.offsets(start, |held| held.start).await?;
-        let ends = if *end == Place::Latest {
+        let ends = if *end == ScanBound::LATEST {
             visible.clone()
         } else {
             lookup.offsets(end, |held| held.end).await?
@@ -123,7 +79,7 @@ impl Selection {
         if ranges.is_empty() {
             return Err(Error::kafka(ErrorCode::LeaderNotAvailable, warnings.first().unwrap_or_default()));
         }
-        for (name, held) in held.iter().filter(|_| *end == Place::Latest) {
+        for (name, held) in held.iter().filter(|_| *end == ScanBound::LATEST) {
             if let Some(offset) =
                 visible.get(&name.partition).copied().flatten().filter(|offset| *offset < held.end)
             {
@@ -143,15 +99,20 @@ impl Selection {
         TopicPartition::new(Arc::clone(&self.topic), partition)
     }
 
+    /// Returns the `start` or `end` with which a later request continues at these offsets.
+    pub(super) fn cursor(&self, offsets: &BTreeMap<i32, i64>) -> String {
+        ScanBound::continuing(offsets.clone(), self.topic_id).offsets_text().unwrap_or_default()
+    }
+
     pub(crate) fn starts(&self) -> BTreeMap<i32, i64> {
         self.ranges.iter().map(|(partition, range)| (*partition, range.start)).collect()
     }
 
     /// Returns the offsets with which a later request continues at `place` in the unavailable partitions. `unnamed` is
     /// the place of a partition that it leaves out. Fails if only their leaders know these offsets.
-    pub(crate) fn unread(&self, place: &Place, unnamed: &Place) -> Result<BTreeMap<i32, i64>> {
-        if self.unavailable.is_empty() || place == unnamed || matches!(place, Place::Offsets(_)) {
-            return Ok(place.named());
+    pub(crate) fn unread(&self, place: &ScanBound, unnamed: &ScanBound) -> Result<BTreeMap<i32, i64>> {
+        if self.unavailable.is_empty() || place == unnamed || place.by_partition().is_some() {
+            return Ok(place.by_partition().cloned().unwrap_or_default());
         }
         Err(Error::kafka(ErrorCode::LeaderNotAvailable, self.warnings.first().unwrap_or_default())
             .hint("try again, or choose other partitions"))
@@ -168,19 +129,16 @@ impl Selection {
     }
 }
 
-fn check_start(start: &Place, held: &LogRanges, warnings: &mut Warnings) -> Result<()> {
+fn check_start(start: &ScanBound, held: &LogRanges, warnings: &mut Warnings) -> Result<()> {
     let longest = held.values().map(|range| range.end).max().unwrap_or_default();
     for (name, Range { start: first, end }) in held {
-        let missing = match start {
-            Place::Offsets(offsets) => {
-                offsets.get(&name.partition).filter(|offset| !(first..=end).contains(offset))
-            }
-            Place::Offset(offset) if offset < first => {
+        let missing = match start.offset_of(name.partition) {
+            exact if !start.is_shared() => exact.filter(|offset| !(*first..=*end).contains(offset)),
+            Some(offset) if offset < *first => {
                 warnings.add(format_args!("the records of {name} before offset {first} were deleted"));
                 None
             }
-            Place::Offset(offset) => Some(offset).filter(|offset| **offset > longest && *end == longest),
-            _ => None,
+            shared => shared.filter(|offset| *offset > longest && *end == longest),
         };
         if let Some(offset) = missing {
             let message = format!("{name} has no offset {offset}: it starts at {first} and ends at {end}");
@@ -201,18 +159,16 @@ impl Lookup<'_> {
     /// Returns the offset of `place` in each partition that answers; `None` for a time after its last record.
     async fn offsets(
         &mut self,
-        place: &Place,
+        place: &ScanBound,
         unnamed: fn(&Range<i64>) -> i64,
     ) -> Result<BTreeMap<i32, Option<i64>>> {
         let (mut offsets, mut specs) = (BTreeMap::new(), BTreeMap::new());
         for (name, held) in &self.held {
-            let known = match place {
-                Place::Earliest => Ok(held.start),
-                Place::Offset(offset) => Ok(*offset),
-                Place::Offsets(named) => Ok(named.get(&name.partition).copied().unwrap_or(unnamed(held))),
+            let known = match (&place.offsets, place.time_ms) {
                 _ if held.is_empty() => Ok(held.end),
-                Place::Latest => Err(OffsetSpec::Latest),
-                Place::Time(time_ms) => Err(OffsetSpec::AtTime(*time_ms)),
+                (Some(OffsetBound::BeforeEnd(_)), _) => Err(OffsetSpec::Latest),
+                (_, Some(time_ms)) => Err(OffsetSpec::AtTime(time_ms)),
+                _ => Ok(place.offset_in(name.partition, held).unwrap_or(unnamed(held))),
             };
             match known {
                 Ok(offset) => offsets.extend([(name.partition, Some(offset.clamp(held.start, held.end)))]),
@@ -221,7 +177,10 @@ impl Lookup<'_> {
         }
         for (name, outcome) in self.caller.briefly().list_offsets(&specs, self.isolation).await? {
             let found = self.warnings.known("offsets", outcome);
-            offsets.extend(found.map(|found| (name.partition, found.map(|found| found.offset))));
+            let first = self.held.get(&name).map_or(0, |held| held.start);
+            let counted_back = |end| place.offset_in(name.partition, &(first..end)).unwrap_or(end);
+            offsets
+                .extend(found.map(|found| (name.partition, found.map(|found| counted_back(found.offset)))));
         }
         Ok(offsets)
     }

@@ -12,19 +12,20 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use futures_util::{StreamExt, stream};
 use headwater_arrow::source::ClusterSources;
-use headwater_client::{Consumer, ConsumerConfig, ErrorCode, FetchedPartition, PollLimits};
+use headwater_arrow::{BadRows, ScanBound};
+use headwater_client::{Consumer, ConsumerConfig, ErrorCode, FetchedPartition, IsolationLevel, PollLimits};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::range::{Partitions, Place, Selection, cursor};
-use super::{Decoders, Isolation, Search, SearchIn, consumer_config, decode};
+use super::range::{Partitions, Selection};
+use super::{Decoders, Search, SearchIn, consumer_config, decode};
 use crate::error::{Error, Result};
 use crate::login::Call;
-use crate::request::header;
+use crate::request::{header, read_duration};
 
-const SECONDS_MAX: u64 = 600;
+const DURATION_MAX: Duration = Duration::from_secs(600);
 /// How often a tail checks its topic and its login, and shows proxies that it is alive.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const FETCH_WAIT_MS: u64 = 2000;
@@ -36,13 +37,14 @@ const PARTITIONS_WITH_EACH_ID_MAX: usize = 64;
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Parameters {
     partitions: Option<Partitions>,
-    start: Option<Place>,
+    start: Option<ScanBound>,
     limit: Option<std::num::NonZeroU64>,
-    seconds: Option<u64>,
+    duration: Option<String>,
     search: Option<String>,
     search_in: SearchIn,
     decode: bool,
-    isolation: Isolation,
+    bad_rows: Option<BadRows>,
+    isolation_level: IsolationLevel,
 }
 
 struct Tail {
@@ -69,7 +71,7 @@ pub(crate) async fn follow(
     headers: HeaderMap,
 ) -> Result<Response> {
     if let Some(id) = header(&headers, "last-event-id").filter(|id| !id.is_empty()) {
-        let place = id.to_owned().try_into();
+        let place = id.parse();
         parameters.start =
             Some(place.map_err(|why| Error::invalid(format!("invalid `Last-Event-ID`: {why}")))?);
     }
@@ -84,16 +86,23 @@ pub(crate) async fn follow(
 
 impl Tail {
     async fn open(call: Call, topic: &str, parameters: Parameters, headers: HeaderMap) -> Result<Self> {
-        let Parameters { partitions, start, limit, seconds, search, search_in, decode, isolation } =
-            parameters;
-        let (start, seconds) = (start.unwrap_or(Place::Latest), seconds.unwrap_or(SECONDS_MAX));
-        if seconds > SECONDS_MAX {
-            return Err(Error::invalid(format!("`seconds` must be at most {SECONDS_MAX}")));
-        }
+        let Parameters {
+            partitions,
+            start,
+            limit,
+            duration,
+            search,
+            search_in,
+            decode,
+            bad_rows,
+            isolation_level,
+        } = parameters;
+        let start = start.unwrap_or(ScanBound::LATEST);
+        let duration = read_duration("duration", duration, DURATION_MAX)?.unwrap_or(DURATION_MAX);
         let _slot = call.app.limits.tails.take().await?;
-        let search = Search::new(search.as_deref(), search_in, decode.then(|| Decoders::new(&call)))?;
+        let search = Search::new(search.as_deref(), search_in, Decoders::new(&call, decode, bad_rows)?)?;
         let selection =
-            Selection::find(&call, topic, partitions.as_ref(), (&start, &Place::Latest), isolation.into())
+            Selection::find(&call, topic, partitions.as_ref(), (&start, &ScanBound::LATEST), isolation_level)
                 .await?;
         // A missing permission must be found while it can still be the status of the response.
         let first = selection
@@ -103,20 +112,21 @@ impl Tail {
             .map(|(index, range)| (selection.name(*index), range.end))
             .collect();
         let mut errors =
-            call.briefly().fetch(&first, 1, isolation.into()).await?.into_values().filter_map(Result::err);
+            call.briefly().fetch(&first, 1, isolation_level).await?.into_values().filter_map(Result::err);
         errors.find(|error| error.is_authorization()).map_or(Ok(()), Err)?;
 
-        let config = ConsumerConfig { fetch_max_wait_ms: FETCH_WAIT_MS, ..consumer_config(&call, isolation) };
+        let config =
+            ConsumerConfig { fetch_max_wait_ms: FETCH_WAIT_MS, ..consumer_config(&call, isolation_level) };
         let consumer = ClusterSources::consumer(call.env.clone(), call.brokers(), config)?;
         let (now, starts) = (call.app.env.now(), selection.starts());
         let mut tail = Self {
-            positions: selection.unread(&start, &Place::Earliest)?,
+            positions: selection.unread(&start, &ScanBound::EARLIEST)?,
             headers,
             has_all_partitions: partitions.is_none(),
             polled: VecDeque::new(),
             records_left: limit.map_or(u64::MAX, u64::from),
             check_at: now + CHECK_INTERVAL,
-            ends_at: now + Duration::from_secs(seconds),
+            ends_at: now + duration,
             call,
             consumer,
             selection,
@@ -154,10 +164,18 @@ impl Tail {
         if added.0.is_empty() {
             return Ok(());
         }
-        let (start, isolation) =
-            (Place::Offsets(self.positions.clone()), self.consumer.config().isolation_level);
-        match Selection::find(&self.call, &topic.name, Some(&added), (&start, &Place::Latest), isolation)
-            .await
+        let (start, isolation_level) = (
+            ScanBound::continuing(self.positions.clone(), topic.topic_id),
+            self.consumer.config().isolation_level,
+        );
+        match Selection::find(
+            &self.call,
+            &topic.name,
+            Some(&added),
+            (&start, &ScanBound::LATEST),
+            isolation_level,
+        )
+        .await
         {
             Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => Ok(()),
             found => self.assign(found?.starts()),
@@ -165,7 +183,7 @@ impl Tail {
     }
 
     fn event(&self, name: &str, data: &Value) -> String {
-        format!("event: {name}\nid: {}\ndata: {data}\n\n", cursor(&self.positions))
+        format!("event: {name}\nid: {}\ndata: {data}\n\n", self.selection.cursor(&self.positions))
     }
 
     /// Returns the next events, and the tail unless they are the last.
@@ -223,7 +241,7 @@ impl Tail {
                     self.positions.insert(fetched.partition, record.offset + 1);
                     self.records_left -= 1;
                     let id = if has_each_id {
-                        format!("id: {}\n", cursor(&self.positions))
+                        format!("id: {}\n", self.selection.cursor(&self.positions))
                     } else {
                         String::new()
                     };
@@ -238,7 +256,7 @@ impl Tail {
             }
         }
         if !has_each_id && piece.pop().is_some() {
-            let _ = write!(piece, "id: {}\n\n", cursor(&self.positions));
+            let _ = write!(piece, "id: {}\n\n", self.selection.cursor(&self.positions));
         }
         Ok(())
     }

@@ -20,12 +20,13 @@ use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString};
 
 use crate::admin::settings::{config_value, read_changes};
-use crate::convert::client_settings::{ClientSettings, warn};
+use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::config::text_map;
-use crate::convert::offset_spec::{read_isolation, read_offset_spec};
+use crate::convert::duration::Timeout;
+use crate::convert::offset_spec::read_offset_spec;
 use crate::convert::target;
 use crate::convert::tuples::{self, by_partition, make, read_partition, read_partitions};
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
 use crate::runtime::{OwnerProcess, env};
 use crate::tables::export;
@@ -33,7 +34,7 @@ use crate::tables::schema_registry::LastRegistry;
 use crate::tables::selection;
 use crate::tables::sources::ReadConfig;
 use crate::tables::values::TableArguments;
-use crate::wait::{seconds, wait};
+use crate::wait::wait;
 
 /// Administers a cluster; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]
@@ -46,9 +47,14 @@ pub(crate) struct Admin {
 #[pymethods]
 impl Admin {
     #[new]
-    #[pyo3(signature = (target, **config))]
-    fn new(target: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyDict>>) -> PyResult<Self> {
+    #[pyo3(signature = (target, *, config=None, **settings))]
+    fn new(
+        target: &Bound<'_, PyAny>,
+        config: Option<&Bound<'_, PyAny>>,
+        settings: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<Self> {
         let py = target.py();
+        let config = Some(&merged(py, config, settings)?);
         let settings = ClientSettings::read(target, config, &AdminConfig::keys())?.parse(py, &[])?;
         let inner = headwater_client::Admin::new(env()?, target::bootstrap(target)?, settings)
             .map_err(|error| error.into_py_err(py))?;
@@ -327,17 +333,15 @@ impl Admin {
         py: Python<'py>,
         specs: &Bound<'_, PyDict>,
         isolation_level: &str,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
     ) -> PyResult<Bound<'py, PyDict>> {
         self.owner.check("Admin")?;
-        let isolation = read_isolation(py, isolation_level)?;
+        let isolation = choice(py, "isolation_level", isolation_level)?;
         let specs = specs
             .iter()
-            .map(|(partition, spec)| {
-                Ok((read_partition(&partition)?, read_offset_spec("an offset spec", &spec)?))
-            })
+            .map(|(partition, spec)| Ok((read_partition(&partition)?, read_offset_spec("specs", &spec)?)))
             .collect::<PyResult<BTreeMap<TopicPartition, OffsetSpec>>>()?;
-        let limited = seconds(py, timeout)?.map(|limit| self.inner.within(limit));
+        let limited = timeout.map(|Timeout(limit)| self.inner.within(limit));
         let admin = limited.as_ref().unwrap_or(&self.inner);
         let found = all_or_error(py, wait(py, admin.list_offsets(&specs, isolation))?)?;
         by_partition(py, found, |found| match found {
@@ -598,7 +602,7 @@ fn all_or_error<K: Ord, T>(py: Python<'_>, outcomes: ItemResults<K, T>) -> PyRes
         1 if count == 1 => Err(failed.remove(0).into_py_err(py)),
         errors => {
             let first = &failed[0];
-            let message = format!("{errors} of {count} failed; the first error: {first}");
+            let message = format!("{errors} of {count} failed, the first error: {first}");
             let message = hints::with_hint(&message, hints::of_client(first).as_deref());
             let code = first.code().map(|code| code.name());
             Err(ExceptionClass::of_rejection(first).error(

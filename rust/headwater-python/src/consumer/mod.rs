@@ -28,7 +28,8 @@ use crate::consumer::listener::Listener;
 use crate::consumer::poll_arrow::{ArrowBatch, poll_arrow};
 use crate::consumer::poll_warning::{CHECK_INTERVAL, PollWarning};
 use crate::consumer::record::{Deserializers, Record, decode};
-use crate::convert::client_settings::{ClientSettings, warn};
+use crate::convert::client_settings::{ClientSettings, merged, warn};
+use crate::convert::duration::Timeout;
 use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
 use crate::convert::target;
@@ -37,14 +38,14 @@ use crate::errors::{IntoPyErr, misuse};
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::tables::schema_registry::LastRegistry;
 use crate::tables::values::TableArguments;
-use crate::wait::{seconds, wait};
+use crate::wait::wait;
 
 /// Default number of records per poll, as in Kafka's `max.poll.records`.
 const RECORDS_MAX: usize = 500;
 /// Maximum bytes of batches that one poll decodes.
 const BYTES_MAX: usize = 64 << 20;
 /// Default time that `close` waits for the last commit and for leaving the group.
-const CLOSE_SECONDS: f64 = 30.0;
+const CLOSE_TIMEOUT: Timeout = Timeout(Duration::from_secs(30));
 
 /// How long dropping an open consumer waits for leaving its group.
 const DROP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -73,14 +74,16 @@ struct State {
 #[pymethods]
 impl Consumer {
     #[new]
-    #[pyo3(signature = (target, topics=None, *, group=None, **config))]
+    #[pyo3(signature = (target, topics=None, *, group=None, config=None, **settings))]
     fn new(
         target: &Bound<'_, PyAny>,
         topics: Option<&Bound<'_, PyAny>>,
         group: Option<String>,
-        config: Option<&Bound<'_, PyDict>>,
+        config: Option<&Bound<'_, PyAny>>,
+        settings: Option<&Bound<'_, PyDict>>,
     ) -> PyResult<Self> {
         let py = target.py();
+        let config = Some(&merged(py, config, settings)?);
         let deserializers = Deserializers {
             key: Serializer::take(config, "key_deserializer")?,
             value: Serializer::take(config, "value_deserializer")?,
@@ -170,7 +173,7 @@ impl Consumer {
         &self,
         py: Python<'py>,
         max_records: usize,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.check_open(py)?;
         if max_records == 0 {
@@ -178,7 +181,7 @@ impl Consumer {
         }
         let mut records = self.ahead.take(max_records, |record| record.clone_ref(py));
         if records.is_empty() {
-            records = self.poll_records(py, max_records, seconds(py, timeout)?, None)?;
+            records = self.poll_records(py, max_records, timeout.map(Into::into), None)?;
         }
         tuples::records(py, records)
     }
@@ -193,7 +196,7 @@ impl Consumer {
         &self,
         py: Python<'_>,
         max_records: Option<usize>,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
         columns: Option<Vec<String>>,
         value_format: Option<&str>,
         value_schema: Option<&Bound<'_, PyAny>>,
@@ -229,14 +232,14 @@ impl Consumer {
     fn read_ahead(
         &self,
         max_records: usize,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
         convert: &Bound<'_, PyAny>,
     ) -> PyResult<bool> {
         let py = convert.py();
         self.check_open(py)?;
         let mut has_records = true;
         self.ahead.fill(|| {
-            let polled = self.poll_records(py, max_records, seconds(py, timeout)?, Some(convert));
+            let polled = self.poll_records(py, max_records, timeout.map(Into::into), Some(convert));
             polled.inspect(|records| has_records = !records.is_empty())
         })?;
         Ok(has_records)
@@ -248,12 +251,17 @@ impl Consumer {
     }
 
     #[pyo3(signature = (partition, *, timeout=None))]
-    fn position(&self, py: Python<'_>, partition: &Bound<'_, PyAny>, timeout: Option<f64>) -> PyResult<i64> {
+    fn position(
+        &self,
+        py: Python<'_>,
+        partition: &Bound<'_, PyAny>,
+        timeout: Option<Timeout>,
+    ) -> PyResult<i64> {
         self.find_partitions(py, timeout)?;
         let partition = read_partition(partition)?;
         match self.ahead.unread_position(&partition) {
             Some(offset) => Ok(offset),
-            None => wait(py, self.within(py, timeout)?.position(&partition)),
+            None => wait(py, self.within(timeout).position(&partition)),
         }
     }
 
@@ -297,7 +305,7 @@ impl Consumer {
         &self,
         py: Python<'py>,
         offsets: Option<&Bound<'_, PyDict>>,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
     ) -> PyResult<Bound<'py, PyDict>> {
         self.check_open(py)?;
         self.require_group(py, "commit()")?;
@@ -305,7 +313,7 @@ impl Consumer {
             Some(offsets) => read_offsets(offsets)?,
             None => self.ahead.positions(),
         };
-        wait(py, self.within(py, timeout)?.commit_offsets(&committed))?;
+        wait(py, self.within(timeout).commit_offsets(&committed))?;
         self.ahead.mark_committed(&committed);
         by_partition(py, committed, |offset| tuples::offset_and_metadata(py, &offset))
     }
@@ -315,12 +323,12 @@ impl Consumer {
         &self,
         py: Python<'py>,
         partitions: &Bound<'_, PyAny>,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
     ) -> PyResult<Bound<'py, PyDict>> {
         self.check_open(py)?;
         self.require_group(py, "committed()")?;
         let partitions = read_partitions(partitions)?;
-        let committed = wait(py, self.within(py, timeout)?.committed(&partitions))?;
+        let committed = wait(py, self.within(timeout).committed(&partitions))?;
         by_partition(py, committed, |offset| match offset {
             Some(offset) => tuples::offset_and_metadata(py, &offset),
             None => Ok(py.None().into_bound(py)),
@@ -332,7 +340,7 @@ impl Consumer {
         &self,
         py: Python<'py>,
         times: HashMap<(String, i32), Bound<'_, PyAny>>,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
     ) -> PyResult<Bound<'py, PyDict>> {
         self.check_open(py)?;
         let times = times
@@ -341,7 +349,7 @@ impl Consumer {
                 Ok((TopicPartition { topic: topic.into(), partition }, read_timestamp("times", &time)?))
             })
             .collect::<PyResult<_>>()?;
-        let found = wait(py, self.within(py, timeout)?.offsets_for_times(&times))?;
+        let found = wait(py, self.within(timeout).offsets_for_times(&times))?;
         by_partition(py, found, |offset| match offset {
             Some(offset) => tuples::offset_and_timestamp(py, &offset),
             None => Ok(py.None().into_bound(py)),
@@ -353,11 +361,11 @@ impl Consumer {
         &self,
         py: Python<'py>,
         partitions: &Bound<'_, PyAny>,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
     ) -> PyResult<Bound<'py, PyDict>> {
         self.check_open(py)?;
         let partitions = read_partitions(partitions)?;
-        let offsets = wait(py, self.within(py, timeout)?.beginning_offsets(&partitions))?;
+        let offsets = wait(py, self.within(timeout).beginning_offsets(&partitions))?;
         by_partition(py, offsets, |offset| Ok(offset.into_pyobject(py)?.into_any()))
     }
 
@@ -366,11 +374,11 @@ impl Consumer {
         &self,
         py: Python<'py>,
         partitions: &Bound<'_, PyAny>,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
     ) -> PyResult<Bound<'py, PyDict>> {
         self.check_open(py)?;
         let partitions = read_partitions(partitions)?;
-        let offsets = wait(py, self.within(py, timeout)?.end_offsets(&partitions))?;
+        let offsets = wait(py, self.within(timeout).end_offsets(&partitions))?;
         by_partition(py, offsets, |offset| Ok(offset.into_pyobject(py)?.into_any()))
     }
 
@@ -405,14 +413,14 @@ impl Consumer {
         tuples::group_metadata(py, self.inner.group_metadata().map_err(|error| error.into_py_err(py))?)
     }
 
-    #[pyo3(signature = (timeout=30.0))]
-    fn close(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
+    #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)), text_signature = "($self, timeout=30.0)")]
+    fn close(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
         self.owner.check("Consumer")?;
         if self.closed.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
         self.rewind_unread(py)?;
-        let timeout = seconds(py, timeout)?.unwrap_or(Duration::from_secs_f64(CLOSE_SECONDS));
+        let timeout = timeout.unwrap_or(CLOSE_TIMEOUT).0;
         wait(py, self.inner.close(timeout))
     }
 
@@ -429,12 +437,12 @@ impl Consumer {
         _traceback: Option<Py<PyAny>>,
     ) -> PyResult<()> {
         if kind.is_none() {
-            return self.close(py, Some(CLOSE_SECONDS));
+            return self.close(py, Some(CLOSE_TIMEOUT));
         }
         // An error here must not hide the original exception.
         if !self.closed.load(Ordering::Relaxed) {
             self.ahead.rewind_last_returned().ok();
-            self.close(py, Some(CLOSE_SECONDS)).ok();
+            self.close(py, Some(CLOSE_TIMEOUT)).ok();
         }
         Ok(())
     }
@@ -490,10 +498,9 @@ impl Consumer {
         self.inner.group_metadata().map_err(|error| error.into_py_err(py))
     }
 
-    /// Returns the consumer, with `timeout` seconds as the limit of its calls if given.
-    fn within(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<headwater_client::Consumer> {
-        let limit = seconds(py, timeout)?;
-        Ok(limit.map_or_else(|| self.inner.clone(), |limit| self.inner.within(limit)))
+    /// Returns the consumer, with `timeout` as the limit of its calls if given.
+    fn within(&self, timeout: Option<Timeout>) -> headwater_client::Consumer {
+        timeout.map_or_else(|| self.inner.clone(), |Timeout(limit)| self.inner.within(limit))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -543,9 +550,9 @@ impl Consumer {
     }
 
     /// Waits until the partitions of a consumer without a group are known, which otherwise happens in the background.
-    fn find_partitions(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
+    fn find_partitions(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
         self.check_open(py)?;
-        wait(py, self.within(py, timeout)?.partitions_found())
+        wait(py, self.within(timeout).partitions_found())
     }
 
     /// Seeks in these partitions, by default in all assigned ones.

@@ -12,11 +12,12 @@ use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyTuple, PyType};
 
 use crate::consumer::Consumer;
+use crate::convert::duration::Timeout;
 use crate::errors::{IntoPyErr, misuse};
 use crate::tables::capsule;
 use crate::tables::scan::ROWS;
 use crate::tables::values;
-use crate::wait::{seconds, without_gil};
+use crate::wait::without_gil;
 
 /// Maximum bytes of record batches that one `poll_arrow` takes from the fetch buffers.
 const POLL_BYTES: usize = 32 << 20;
@@ -113,7 +114,7 @@ pub(crate) fn poll_arrow(
     consumer: &Consumer,
     py: Python<'_>,
     max_records: Option<usize>,
-    timeout: Option<f64>,
+    timeout: Option<Timeout>,
     table: &TableOptions,
 ) -> PyResult<ArrowBatch> {
     let max_records = max_records.unwrap_or(ROWS);
@@ -123,7 +124,7 @@ pub(crate) fn poll_arrow(
     let known = table.known().map_err(|error| error.into_py_err(py))?;
     consumer.rewind_unread(py)?;
     let limits = PollLimits { records: max_records, bytes: POLL_BYTES };
-    let fetched = consumer.poll_fetched(py, limits, seconds(py, timeout)?)?;
+    let fetched = consumer.poll_fetched(py, limits, timeout.map(Into::into))?;
     let starts = FirstOffsets::of_poll(&fetched);
     let mut schema = SchemaRef::new(Schema::empty());
     let decode = || {

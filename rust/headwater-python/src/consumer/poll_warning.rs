@@ -71,7 +71,9 @@ impl PollWarning {
             Reason::MissingTopic(topic) => {
                 let suggestion = hints::did_you_mean(py, &topic, &topics(py, consumer)?)?;
                 let hint = hints::UNKNOWN_TOPIC;
-                format!("no records yet, still waiting: topic {topic:?} does not exist{suggestion}; {hint}")
+                format!(
+                    "no records yet, still waiting: topic {topic:?} does not exist{suggestion}\nhint: {hint}"
+                )
             }
         };
         PyErr::warn(py, &py.get_type::<PyRuntimeWarning>(), &CString::new(message)?, 1)

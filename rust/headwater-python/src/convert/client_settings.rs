@@ -14,7 +14,7 @@ use pyo3::types::{PyDict, PyString, PyTuple};
 
 use crate::broker::Broker;
 use crate::convert::config::{pairs, take, take_callable};
-use crate::errors::{IntoPyErr, misuse};
+use crate::errors::{IntoPyErr, invalid_argument, misuse};
 
 /// The settings of one client, before they are parsed.
 #[derive(Default)]
@@ -47,6 +47,15 @@ impl ClientSettings {
         Ok(Self { of_file, given: pairs(config)?, token_callback })
     }
 
+    /// Removes the settings that only producers have, so that one `config` serves all calls of a program.
+    pub(crate) fn for_reading(mut self) -> Self {
+        let has =
+            |keys: Vec<ConfigKey>, name: &str| keys.iter().any(|key| key.name == name.replace('_', "."));
+        self.given
+            .retain(|(name, _)| has(ConsumerConfig::keys(), name) || !has(ProducerConfig::keys(), name));
+        self
+    }
+
     /// Returns the file's settings and then the arguments, which override them.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.of_file.iter().chain(&self.given).map(|(key, value)| (key.as_str(), value.as_str()))
@@ -57,6 +66,30 @@ impl ClientSettings {
         let pairs = defaults.iter().copied().chain(self.pairs()).collect();
         C::parse(pairs, self.token_callback.clone()).map_err(|error| error.into_py_err(py))
     }
+}
+
+/// Returns a copy of the argument `config`, in which `keywords` replace the settings of the same name.
+pub(crate) fn merged<'py>(
+    py: Python<'py>,
+    config: Option<&Bound<'_, PyAny>>,
+    keywords: Option<&Bound<'_, PyDict>>,
+) -> PyResult<Bound<'py, PyDict>> {
+    let all = PyDict::new(py);
+    if let Some(config) = config
+        && all.call_method1("update", (config.as_unbound(),)).is_err()
+    {
+        let kind = config.get_type().name()?;
+        return Err(invalid_argument(
+            py,
+            "config",
+            &format!("expects a mapping of client settings, got {kind}"),
+        ));
+    }
+    for (name, value) in keywords.into_iter().flatten() {
+        take_dotted(Some(&all), &name.to_string().replace('_', "."))?;
+        all.set_item(name.unbind(), value.unbind())?;
+    }
+    Ok(all)
 }
 
 /// Returns the connection settings in the file that a client with these arguments would read.

@@ -1,36 +1,41 @@
-//! Reads the arguments that select offsets and records: offset specs, datetimes and isolation levels.
+//! Reads the arguments that look up offsets, and timestamps.
 
-use headwater_client::IsolationLevel;
+use headwater_arrow::ScanBound;
 use headwater_client::admin::OffsetSpec;
 use pyo3::prelude::*;
-use pyo3::types::{PyBool, PyString};
 
-use crate::errors::misuse;
+use crate::errors::{invalid_argument, misuse};
 
-/// Reads an offset spec: a name such as "latest", a datetime with a time zone, or milliseconds.
+/// Reads an offset spec: a name such as "latest", or a time as in `start`. A number would look like an offset.
 pub(crate) fn read_offset_spec(what: &str, given: &Bound<'_, PyAny>) -> PyResult<OffsetSpec> {
-    let unexpected = |got: String| {
-        let named = r#""earliest", "latest", "max_timestamp", "earliest_local", "latest_tiered""#;
-        let message = format!("{what} expects {named}, a datetime or milliseconds ≥ 0 (int), got {got}");
-        misuse(given.py(), &message)
-    };
-    if let Ok(name) = given.cast::<PyString>() {
-        return match name.to_str()? {
-            "earliest" => Ok(OffsetSpec::Earliest),
-            "latest" => Ok(OffsetSpec::Latest),
-            "max_timestamp" => Ok(OffsetSpec::MaxTimestamp),
-            "earliest_local" => Ok(OffsetSpec::EarliestLocal),
-            "latest_tiered" => Ok(OffsetSpec::LatestTiered),
-            other => Err(unexpected(format!("{other:?}"))),
-        };
+    Ok(match position_text(what, given)?.as_deref() {
+        Some("earliest") => OffsetSpec::Earliest,
+        Some("latest") => OffsetSpec::Latest,
+        Some("max_timestamp") => OffsetSpec::MaxTimestamp,
+        Some("earliest_local") => OffsetSpec::EarliestLocal,
+        Some("latest_tiered") => OffsetSpec::LatestTiered,
+        Some(text) if let Ok(ScanBound { time_ms: Some(time_ms), .. }) = text.parse() => {
+            OffsetSpec::AtTime(time_ms.max(0))
+        }
+        _ => {
+            let named = r#""earliest", "latest", "max_timestamp", "earliest_local", "latest_tiered""#;
+            let hint = r#"a time is a datetime, or text like "2013-07-01T10:15Z" or "@MILLISECONDS""#;
+            return Err(invalid_argument(
+                given.py(),
+                what,
+                &format!("expects {named} or a time, got {given:?}; {hint}"),
+            ));
+        }
+    })
+}
+
+/// Returns a str, or the text of a date or a datetime, whose last digits a float would lose.
+pub(crate) fn position_text(what: &str, given: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
+    // `read_time` rejects a datetime without a time zone.
+    if read_time(what, given)?.is_some() || given.hasattr("isoformat")? {
+        return given.call_method0("isoformat")?.extract();
     }
-    if let Some(time_ms) = read_time(what, given)? {
-        return Ok(OffsetSpec::AtTime(time_ms));
-    }
-    match given.extract::<i64>() {
-        Ok(time_ms) if time_ms >= 0 && !given.is_instance_of::<PyBool>() => Ok(OffsetSpec::AtTime(time_ms)),
-        _ => Err(unexpected(given.repr()?.to_string())),
-    }
+    Ok(given.extract().ok())
 }
 
 /// Reads a timestamp: milliseconds since the epoch, or a datetime with a time zone.
@@ -46,7 +51,7 @@ pub(crate) fn read_timestamp(what: &str, given: &Bound<'_, PyAny>) -> PyResult<i
 }
 
 /// Converts a datetime with a time zone to milliseconds since the epoch; `None` if `given` is not a datetime.
-pub(crate) fn read_time(what: &str, given: &Bound<'_, PyAny>) -> PyResult<Option<i64>> {
+fn read_time(what: &str, given: &Bound<'_, PyAny>) -> PyResult<Option<i64>> {
     if !given.hasattr("timestamp")? {
         return Ok(None);
     }
@@ -55,16 +60,4 @@ pub(crate) fn read_time(what: &str, given: &Bound<'_, PyAny>) -> PyResult<Option
     }
     let seconds: f64 = given.call_method0("timestamp")?.extract()?;
     Ok(Some((seconds * 1000.0).round() as i64))
-}
-
-/// Reads an isolation level.
-pub(crate) fn read_isolation(py: Python<'_>, given: &str) -> PyResult<IsolationLevel> {
-    match given {
-        "read_uncommitted" => Ok(IsolationLevel::ReadUncommitted),
-        "read_committed" => Ok(IsolationLevel::ReadCommitted),
-        other => {
-            let expected = "isolation_level expects \"read_uncommitted\" or \"read_committed\"";
-            Err(misuse(py, &format!("{expected}, got {other:?}")))
-        }
-    }
 }

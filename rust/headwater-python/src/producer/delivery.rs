@@ -15,9 +15,10 @@ use pyo3::prelude::*;
 use pyo3::types::PyType;
 use tokio::sync::{Notify, watch};
 
+use crate::convert::duration::Timeout;
 use crate::errors::IntoPyErr;
 use crate::runtime::{OwnerProcess, runtime};
-use crate::wait::{seconds, wait};
+use crate::wait::wait;
 
 /// Topic, partition, offset and timestamp of a delivered record.
 #[pyclass(frozen, get_all, eq, hash, module = "headwater")]
@@ -333,13 +334,13 @@ impl Drop for Delivery {
 #[pymethods]
 impl Delivery {
     #[pyo3(signature = (timeout=None))]
-    fn result(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<RecordMetadata> {
+    fn result(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<RecordMetadata> {
         self.is_claimed.store(true, Ordering::Relaxed);
         if let Some(result) = self.handle.peek() {
             return result.map(Into::into).map_err(|error| error.into_py_err(py));
         }
         self.owner.check("Delivery")?;
-        let timeout = seconds(py, timeout)?;
+        let timeout = timeout.map(Into::into);
         let waited = wait(py, async {
             let Some(timeout) = timeout else { return self.handle.wait().await };
             tokio::time::timeout(timeout, self.handle.wait()).await.unwrap_or_else(|_| {

@@ -19,7 +19,8 @@ use pyo3::types::{PyDict, PyList, PyString};
 
 use crate::consumer::Consumer;
 use crate::convert::bytes_like::{OwnedHeaders, bytes_like, check_serialized, headers};
-use crate::convert::client_settings::{ClientSettings, warn};
+use crate::convert::client_settings::{ClientSettings, merged, warn};
+use crate::convert::duration::Timeout;
 use crate::convert::offset_spec::read_timestamp;
 use crate::convert::serializer::Serializer;
 use crate::convert::target;
@@ -29,10 +30,10 @@ use crate::hints;
 use crate::producer::delivery::{Delivery, Reports};
 use crate::runtime::{OwnerProcess, env, runtime};
 use crate::tables::schema_registry::LastRegistry;
-use crate::wait::{seconds, wait};
+use crate::wait::wait;
 
 /// Default time that `close` waits for records in flight.
-const CLOSE_SECONDS: f64 = 120.0;
+const CLOSE_TIMEOUT: Timeout = Timeout(Duration::from_secs(120));
 
 /// Sends records; see the stub for the documentation of each method.
 #[pyclass(frozen, module = "headwater")]
@@ -66,9 +67,14 @@ struct RecordArguments<'a> {
 #[pymethods]
 impl Producer {
     #[new]
-    #[pyo3(signature = (target, **config))]
-    fn new(target: &Bound<'_, PyAny>, config: Option<&Bound<'_, PyDict>>) -> PyResult<Self> {
+    #[pyo3(signature = (target, *, config=None, **settings))]
+    fn new(
+        target: &Bound<'_, PyAny>,
+        config: Option<&Bound<'_, PyAny>>,
+        settings: Option<&Bound<'_, PyDict>>,
+    ) -> PyResult<Self> {
         let py = target.py();
+        let config = Some(&merged(py, config, settings)?);
         let key_serializer = Serializer::take(config, "key_serializer")?;
         let value_serializer = Serializer::take(config, "value_serializer")?;
         let settings = ClientSettings::read(target, config, &ProducerConfig::keys())?.parse(py, &[])?;
@@ -198,10 +204,10 @@ impl Producer {
         Ok(sent)
     }
 
-    #[pyo3(signature = (timeout=0.0))]
-    fn poll(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<usize> {
+    #[pyo3(signature = (timeout=Some(Timeout(Duration::ZERO))), text_signature = "($self, timeout=0.0)")]
+    fn poll(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<usize> {
         self.owner.check("Producer")?;
-        let timeout = seconds(py, timeout)?;
+        let timeout = timeout.map(Into::into);
         if !self.reports.waiting() && timeout != Some(Duration::ZERO) {
             let reports = Arc::clone(&self.reports);
             wait(py, async move {
@@ -219,9 +225,9 @@ impl Producer {
     }
 
     #[pyo3(signature = (timeout=None))]
-    fn flush(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
+    fn flush(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
         self.check_open(py)?;
-        let timeout = seconds(py, timeout)?;
+        let timeout = timeout.map(Into::into);
         self.finish(py, timeout, self.inner.flush(timeout))
     }
 
@@ -230,7 +236,7 @@ impl Producer {
     }
 
     #[pyo3(signature = (timeout=None))]
-    fn init_transactions(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
+    fn init_transactions(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
         self.transact(py, timeout, |timeout| self.inner.init_transactions(timeout))
     }
 
@@ -245,7 +251,7 @@ impl Producer {
         py: Python<'_>,
         offsets: &Bound<'_, PyDict>,
         consumer: &Bound<'_, PyAny>,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
     ) -> PyResult<()> {
         let offsets = read_offsets(offsets)?;
         let group = match consumer.cast::<Consumer>() {
@@ -258,22 +264,22 @@ impl Producer {
     }
 
     #[pyo3(signature = (timeout=None))]
-    fn commit_transaction(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
+    fn commit_transaction(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
         self.transact(py, timeout, |timeout| self.inner.commit_transaction(timeout))
     }
 
     #[pyo3(signature = (timeout=None))]
-    fn abort_transaction(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
+    fn abort_transaction(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
         self.transact(py, timeout, |timeout| self.inner.abort_transaction(timeout))
     }
 
-    #[pyo3(signature = (timeout=120.0))]
-    fn close(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {
+    #[pyo3(signature = (timeout=Some(CLOSE_TIMEOUT)), text_signature = "($self, timeout=120.0)")]
+    fn close(&self, py: Python<'_>, timeout: Option<Timeout>) -> PyResult<()> {
         self.owner.check("Producer")?;
         if self.closed.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
-        let timeout = seconds(py, timeout)?.unwrap_or(Duration::from_secs_f64(CLOSE_SECONDS));
+        let timeout = timeout.unwrap_or(CLOSE_TIMEOUT).0;
         let closed = self.finish(py, Some(timeout), self.inner.close(timeout));
         open_producers::remove(py, &self.inner);
         closed
@@ -316,7 +322,7 @@ impl Producer {
         _error: Option<Py<PyAny>>,
         _traceback: Option<Py<PyAny>>,
     ) -> PyResult<()> {
-        let closed = self.close(py, Some(CLOSE_SECONDS));
+        let closed = self.close(py, Some(CLOSE_TIMEOUT));
         // An error during the close must not hide the original exception.
         if kind.is_some() { Ok(()) } else { closed }
     }
@@ -442,14 +448,14 @@ impl Producer {
     fn transact<F>(
         &self,
         py: Python<'_>,
-        timeout: Option<f64>,
+        timeout: Option<Timeout>,
         call: impl FnOnce(Option<Duration>) -> F,
     ) -> PyResult<()>
     where
         F: Future<Output = Result<(), ClientError>> + Send,
     {
         self.check_open(py)?;
-        let done = wait(py, call(seconds(py, timeout)?));
+        let done = wait(py, call(timeout.map(Into::into)));
         // An exception of a callback must not look like a failed commit: the program would repeat a committed
         // transaction.
         if !self.reports.is_poll_only()
@@ -466,7 +472,7 @@ impl Producer {
             None => Ok(()),
             Some((count, error)) => {
                 let code = error.code().map(|code| code.name());
-                let message = format!("{count} records were not delivered; the first error: {error}");
+                let message = format!("{count} records were not delivered, the first error: {error}");
                 let message = hints::with_hint(&message, hints::of_client(&error).as_deref());
                 Err(ExceptionClass::of_rejection(&error).error(
                     py,
@@ -565,7 +571,7 @@ fn next_of<'py>(
     match items.next() {
         Some(item) => item.map(Some),
         None => {
-            Err(misuse(py, &format!("{what} has {at} items, values has more; {at} records were produced")))
+            Err(misuse(py, &format!("{what} has {at} items, values has more ({at} records were produced)")))
         }
     }
 }

@@ -1,14 +1,16 @@
-//! Reads offset bounds and a few records of a topic, for `headwater._topic`.
+//! Reads offset bounds and a few records of a topic, for `Topic` and `Cluster.status`.
 //!
 //! Uses the sources of scans, so it also reads embedded brokers and the directories of stopped ones. Joins no group and
 //! commits nothing.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_arrow::source::{PartitionSource, RawBatches};
 use headwater_arrow::{BytesLayout, Interrupt};
 use headwater_client::{ClientError, FetchedPartition};
+use headwater_env::Disk;
 use headwater_record::{BatchError, batches};
 use pyo3::prelude::*;
 use pyo3::types::PyString;
@@ -46,6 +48,12 @@ pub(crate) fn partition_bounds(
         sources.into_iter().map(read_bounds).collect::<Result<Vec<_>, headwater_arrow::SourceError>>()
     });
     bounds.map_err(|error| error.into_py_err(py))
+}
+
+/// Returns the offset after the last record in the folder of a replica; `None` if it has no log.
+#[pyfunction]
+pub(crate) fn replica_end_offset(py: Python<'_>, folder: PathBuf) -> Option<i64> {
+    without_gil(py, || headwater_log::read_end_offset(&Disk::REAL, &folder).ok())
 }
 
 /// Returns the first `limit` committed records between two offsets of each partition, in order.

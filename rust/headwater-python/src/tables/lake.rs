@@ -5,6 +5,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
+use crate::convert::tuples::make;
 use crate::tables::values::TableArguments;
 
 /// Returns the arguments that choose partitions and columns, by their names in `scan`.
@@ -30,12 +31,15 @@ pub(crate) fn scan_options<'py>(
     Ok(options)
 }
 
-/// Returns the offsets of a bound (`None`, one for all partitions, or a dict) and its time in ms.
+/// Returns the offsets of a bound (`None`, one for all partitions, `Offsets`, or text such as `-5`) and its time in ms.
 pub(crate) fn bound(py: Python<'_>, bound: &ScanBound) -> PyResult<(Py<PyAny>, Option<i64>)> {
     let offsets = match &bound.offsets {
         None => py.None(),
         Some(OffsetBound::All(offset)) => offset.into_py_any(py)?,
-        Some(OffsetBound::Each(offsets)) => offsets.into_py_any(py)?,
+        Some(OffsetBound::Each(offsets)) => {
+            make(py, "Offsets", (offsets, bound.topic_id.map(|id| id.to_string())))?.unbind()
+        }
+        Some(OffsetBound::Earliest | OffsetBound::BeforeEnd(_)) => bound.offsets_text().into_py_any(py)?,
     };
     Ok((offsets, bound.time_ms))
 }

@@ -270,14 +270,15 @@ impl Scan {
     }
 
     #[getter]
-    fn end_offsets(&self, py: Python<'_>) -> PyResult<BTreeMap<i32, i64>> {
+    fn end_offsets<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
         if let Some(union) = &self.union {
-            return union.bind(py).call_method0("end_offsets")?.extract();
+            return union.bind(py).call_method0("end_offsets");
         }
         if self.extent.get().is_none() {
             self.open(py, BytesLayout::Binary)?;
         }
-        Ok(self.extent.get().map(|extent| extent.end_offsets()).unwrap_or_default())
+        let extent = self.extent.get().expect("`open` sets the extent");
+        selection::with_topic_id(py, extent.end_offsets(), extent)
     }
 
     /// Fixes the records without issuing warnings, and returns the id of the topic and the offsets.

@@ -7,8 +7,8 @@ use headwater_client::{Admin, AdminConfig, Client};
 use headwater_env::sync::Mutex;
 use headwater_registry::Registry;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
 
+use crate::convert::client_settings::merged;
 use crate::convert::config::text_map;
 use crate::errors::misuse;
 use crate::runtime::{env, runtime};
@@ -40,9 +40,9 @@ pub(crate) fn in_cluster(client: Client) -> PyResult<Schemas> {
 
 pub(crate) fn at_url(given: &Bound<'_, PyAny>) -> PyResult<Schemas> {
     let mut settings = settings(given)?;
-    let url = settings.remove("url").ok_or_else(|| misuse(given.py(), "schema_registry has no \"url\""))?;
+    let url = settings.remove("url").ok_or_else(|| misuse(given.py(), "`schema_registry` has no \"url\""))?;
     let registry = Registry::at_url(&env()?, &url, &Vec::from_iter(settings));
-    cached(registry.map_err(|error| misuse(given.py(), &format!("schema_registry: {error}")))?)
+    cached(registry.map_err(|error| misuse(given.py(), &format!("`schema_registry`: {error}")))?)
 }
 
 fn cached(registry: Registry) -> PyResult<Schemas> {
@@ -50,12 +50,12 @@ fn cached(registry: Registry) -> PyResult<Schemas> {
 }
 
 fn settings(given: &Bound<'_, PyAny>) -> PyResult<Settings> {
-    match (given.extract(), given.cast::<PyDict>()) {
+    match (given.extract(), merged(given.py(), Some(given), None)) {
         (Ok(url), _) => Ok(Settings::from([("url".to_owned(), url)])),
-        (_, Ok(settings)) => text_map(Some(settings)),
+        (_, Ok(settings)) => text_map(Some(&settings)),
         _ => Err(misuse(
             given.py(),
-            "schema_registry expects a URL, or a dict with \"url\" and other settings",
+            "`schema_registry` expects a URL, or a dict with \"url\" and other settings",
         )),
     }
 }

@@ -4,20 +4,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use headwater_arrow::source::{
-    ClusterSources, Isolation, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources,
-    StoppedDirError,
+    ClusterSources, LogSource, PartitionSource, ReadOnlySources, SCAN_SETTINGS, Sources, StoppedDirError,
 };
 use headwater_arrow::{BytesLayout, Interrupt, Schemas};
-use headwater_client::{AdminConfig, Client, ConsumerConfig};
+use headwater_client::{AdminConfig, Client, ConsumerConfig, IsolationLevel};
 use headwater_log::OpenDirError;
 use pyo3::prelude::*;
-use pyo3::types::{PyDict, PyString};
+use pyo3::types::PyString;
 
 use crate::broker::Broker;
-use crate::convert::client_settings::{ClientSettings, warn};
-use crate::convert::offset_spec::read_isolation;
+use crate::convert::client_settings::{ClientSettings, merged, warn};
 use crate::convert::target;
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
 use crate::runtime::{env, runtime};
 use crate::tables::schema_registry;
@@ -36,18 +34,8 @@ impl ReadConfig {
         isolation_level: Option<&str>,
     ) -> PyResult<ReadConfig> {
         let py = target.py();
-        let mut copy = None;
-        if let Some(config) = config {
-            let Ok(settings) = py.get_type::<PyDict>().call1((config,)) else {
-                let kind = config.get_type().name()?;
-                return Err(misuse(
-                    py,
-                    &format!("config expects a mapping of consumer settings, got {kind}"),
-                ));
-            };
-            copy = Some(settings.cast_into::<PyDict>()?);
-        }
-        let given = ClientSettings::read(target, copy.as_ref(), &AdminConfig::keys())?;
+        let given = ClientSettings::read(target, Some(&merged(py, config, None)?), &AdminConfig::keys())?
+            .for_reading();
         if given.pairs().any(|(key, _)| matches!(key, "group.id" | "group_id")) {
             return Err(misuse(py, "config has group.id, but a scan does not use a group; remove it"));
         }
@@ -68,7 +56,7 @@ impl ReadConfig {
     fn parse(py: Python<'_>, given: ClientSettings, isolation_level: Option<&str>) -> PyResult<ReadConfig> {
         let mut settings: ConsumerConfig = given.parse(py, &SCAN_SETTINGS)?;
         if let Some(level) = isolation_level {
-            settings.isolation_level = read_isolation(py, level)?;
+            settings.isolation_level = choice(py, "isolation_level", level)?;
         }
         Ok(ReadConfig(settings))
     }
@@ -83,7 +71,7 @@ pub(crate) fn open(
     interrupt: &Arc<dyn Interrupt>,
 ) -> PyResult<Sources> {
     let py = target.py();
-    let isolation = Isolation::from(config.0.isolation_level);
+    let isolation = config.0.isolation_level;
     if let Ok(broker) = target.cast::<Broker>()
         && let Some(logs) = broker.get().local_logs(py, topic)?
     {
@@ -120,11 +108,12 @@ pub(crate) fn registry(
     if is_directory(target)? {
         let (py, directory) = (target.py(), target.extract::<PathBuf>()?);
         let all = ReadOnlySources::open(env()?, &directory);
-        let sources =
-            match all.and_then(|all| all.of_topic("_schemas", Isolation::default(), BytesLayout::Binary)) {
-                Err(StoppedDirError::UnknownTopic { .. }) => return Ok(None),
-                found => found.map_err(|error| error.into_py_err(py))?,
-            };
+        let sources = match all
+            .and_then(|all| all.of_topic("_schemas", IsolationLevel::default(), BytesLayout::Binary))
+        {
+            Err(StoppedDirError::UnknownTopic { .. }) => return Ok(None),
+            found => found.map_err(|error| error.into_py_err(py))?,
+        };
         return Schemas::stored(sources, runtime()?.handle().clone())
             .map(Some)
             .map_err(|error| error.into_py_err(py));

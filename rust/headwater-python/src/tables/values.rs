@@ -15,7 +15,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyCapsule, PyString, PyType};
 
 use crate::display::html;
-use crate::errors::{ExceptionClass, IntoPyErr, misuse};
+use crate::errors::{ExceptionClass, IntoPyErr, choice, invalid_argument, misuse};
 use crate::runtime::env;
 use crate::tables::capsule;
 
@@ -41,19 +41,8 @@ impl<'a, 'py> TableArguments<'a, 'py> {
         py: Python<'py>,
         registry: impl FnOnce(Object<'a, 'py>) -> PyResult<Option<Schemas>>,
     ) -> PyResult<TableOptions> {
-        let bad_rows = match self.bad_rows {
-            None => None,
-            Some("fail") => Some(BadRows::Fail),
-            Some("column") => Some(BadRows::Column),
-            Some(other) => {
-                return Err(misuse(py, &format!("bad_rows expects \"fail\" or \"column\", got {other:?}")));
-            }
-        };
-        let envelope = self
-            .envelope
-            .map(str::parse)
-            .transpose()
-            .map_err(|reason| misuse(py, &format!("envelope {reason}")))?;
+        let bad_rows = self.bad_rows.map(|given| choice(py, "bad_rows", given)).transpose()?;
+        let envelope = self.envelope.map(|given| choice(py, "envelope", given)).transpose()?;
         let value_format = self.value.0.or(envelope.and(Some(Format::Auto.name())));
         let (value, fields) = encoding(py, Part::Value, (value_format, self.value.1))?;
         let (key, key_type) = encoding(py, Part::Key, self.key)?;
@@ -65,7 +54,9 @@ impl<'a, 'py> TableArguments<'a, 'py> {
             }
             (None, ..) => None,
             (_, None, sample) => Some(FieldSource::Records { sample }),
-            (_, Some(_), Some(_)) => return Err(misuse(py, "sample has no effect with a value_schema")),
+            (_, Some(_), Some(_)) => {
+                return Err(invalid_argument(py, "sample", "has no effect with `value_schema`"));
+            }
             (_, Some(schema), None) => Some(match schema.cast::<InferredSchema>() {
                 Ok(known) => known.get().source(),
                 Err(_) => FieldSource::Chosen(value_schema(&schema)?),
@@ -86,7 +77,7 @@ impl<'a, 'py> TableArguments<'a, 'py> {
         } else if self.schema_registry.is_some() {
             return Err(misuse(
                 py,
-                "schema_registry needs a format with schemas, such as value_format=\"auto\"",
+                "`schema_registry` needs a format with schemas, such as `value_format=\"auto\"`",
             ));
         }
         Ok(TableOptions { columns: self.columns, fields, bad_rows, decoding })
@@ -94,7 +85,7 @@ impl<'a, 'py> TableArguments<'a, 'py> {
 }
 
 fn needs_format(py: Python<'_>, argument: &str, part: Part) -> PyErr {
-    misuse(py, &format!("{argument} needs {}_format=\"json\" or another format", part.name()))
+    invalid_argument(py, argument, &format!("needs `{}_format=\"json\"` or another format", part.name()))
 }
 
 /// Reads a format and a schema: an `.avsc` or `.proto`, column types, or a pair of both. Returns the types unread.
@@ -107,7 +98,7 @@ fn encoding<'py>(
     let Some(format) = format else {
         return schema.map_or(Ok((None, None)), |_| Err(needs_format(py, &format!("{name}_schema"), part)));
     };
-    let format: Format = format.parse().map_err(|reason| misuse(py, &format!("{name}_format {reason}")))?;
+    let format: Format = choice(py, &format!("{name}_format"), format)?;
     let Some(schema) = schema else { return Ok((Some(format.into()), None)) };
     let (mut source, types) = schema.extract().unwrap_or_else(|_| (schema.clone(), None));
     if source.get_item("type").is_ok_and(|kind| kind.eq("record").unwrap_or(false)) {
@@ -115,7 +106,7 @@ fn encoding<'py>(
     }
     let definition = match source.extract::<std::path::PathBuf>() {
         Ok(text) => Definition::read(env()?.disk(), format, &text.to_string_lossy())
-            .map_err(|reason| misuse(py, &format!("{name}_schema: {reason}")))?,
+            .map_err(|reason| misuse(py, &format!("`{name}_schema`: {reason}")))?,
         Err(_) => None,
     };
     let types = if definition.is_some() { types } else { Some(schema.clone()) };

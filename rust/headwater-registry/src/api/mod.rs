@@ -104,7 +104,7 @@ impl Call<'_> {
 }
 
 /// Parses the version in a path. `None` is the latest one.
-fn version_number(text: &str) -> Result<Option<i32>> {
+pub(crate) fn version_number(text: &str) -> Result<Option<i32>> {
     match text.trim().parse() {
         Ok(number @ 1..) => Ok(Some(number)),
         Ok(-1) => Ok(None),
@@ -117,7 +117,7 @@ fn version_number(text: &str) -> Result<Option<i32>> {
 }
 
 /// Removes the name of the default context, which is the only one.
-fn unqualified(subject: &str) -> &str {
+pub(crate) fn unqualified(subject: &str) -> &str {
     subject.strip_prefix(":.:").unwrap_or(subject)
 }
 

@@ -10,7 +10,7 @@ use headwater_env::Env;
 use serde_json::Value;
 
 use super::{LoginError, Token};
-use crate::http::{Origin, Response, Url, percent_encoded};
+use crate::http::{Api, Headers, Response, Url, percent_encoded};
 use crate::settings::{Given, SettingsError, Unread};
 use crate::tls::Tls;
 
@@ -21,9 +21,9 @@ const RESPONSE_BYTES_MAX: usize = 256 << 10;
 const EXPLANATION_MAX: usize = 300;
 
 pub(crate) struct Endpoint {
-    origin: Origin,
-    /// The whole HTTP request, with the secret if there is one.
-    request: String,
+    api: Api,
+    method: &'static str,
+    body: String,
 }
 
 impl Endpoint {
@@ -39,67 +39,56 @@ impl Endpoint {
         let scope =
             scope.map(|scope| format!("&scope={}", percent_encoded(&scope.value))).unwrap_or_default();
         let body = format!("grant_type=client_credentials{scope}");
-        let rest = format!(
-            "Authorization: Basic {}\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
-            BASE64_STANDARD.encode(format!("{id}:{secret}")),
-            body.len(),
-        );
-        Self::new(env, ("POST", url, &rest), settings)
+        let headers = vec![
+            ("authorization", format!("Basic {}", BASE64_STANDARD.encode(format!("{id}:{secret}")))),
+            ("content-type", "application/x-www-form-urlencoded".into()),
+        ];
+        Ok(Self { api: Self::api(env, url, headers, settings)?, method: "POST", body })
     }
 
     pub(crate) fn for_document(env: &Env, url: &Given, settings: &mut Unread) -> Result<Self, SettingsError> {
-        Self::new(env, ("GET", url, "\r\n"), settings)
+        Ok(Self { api: Self::api(env, url, Headers::new(), settings)?, method: "GET", body: String::new() })
     }
 
-    /// `rest` is the end of the request, after the usual headers.
-    fn new(
+    fn api(
         env: &Env,
-        (method, url, rest): (&str, &Given, &str),
+        url: &Given,
+        mut headers: Headers,
         settings: &mut Unread,
-    ) -> Result<Self, SettingsError> {
+    ) -> Result<Api, SettingsError> {
         // The URL is not shown, because it may hold a password.
         let parts = Url::parse(&url.value).ok_or_else(|| {
             SettingsError(format!("`{}` expects https://host[:port]/path, http://… or file:…", url.name))
         })?;
-        let request = format!(
-            "{method} /{} HTTP/1.1\r\nHost: {}\r\nAccept: application/json\r\nUser-Agent: headwater\r\n\
-             Connection: close\r\n{rest}",
-            parts.path, parts.authority,
-        );
+        headers.push(("accept", "application/json".into()));
         let tls = parts.is_https.then(|| Tls::for_token_endpoint(env, settings)).transpose()?;
-        Ok(Self { origin: Origin::new(&parts, tls, RESPONSE_BYTES_MAX), request })
+        Ok(Api { url: parts, tls, headers, body_bytes_max: RESPONSE_BYTES_MAX })
+    }
+
+    async fn send(&self, env: &Env) -> io::Result<Response> {
+        tokio::time::timeout(TIMEOUT, self.api.send(env, self.method, "", self.body.clone())).await?
     }
 
     /// Returns the body of the response, or why there is none.
     pub(crate) async fn document(&self, env: &Env) -> Result<Vec<u8>, String> {
-        match tokio::time::timeout(TIMEOUT, self.origin.exchange(env, &self.request))
-            .await
-            .unwrap_or_else(|elapsed| Err(elapsed.into()))
-        {
-            Ok(Response { status: 200, body }) => Ok(body),
-            Ok(response) => Err(format!("HTTP status {}", response.status)),
-            Err(error) => Err(self.origin.explain(&error).unwrap_or_else(|| error.to_string())),
+        match self.send(env).await.map_err(|error| error.to_string())? {
+            Response { status: 200, body } => Ok(body),
+            response => Err(format!("HTTP status {}", response.status)),
         }
     }
 
     pub(super) async fn request(&self, env: &Env) -> Result<Token, LoginError> {
-        let about = |why| {
-            format!("no token from the OAuth endpoint {}:{}: {why}", self.origin.host, self.origin.port)
-        };
+        let about = |why| format!("no token from the OAuth endpoint {}: {why}", self.api.authority());
         let asked_at_ms = env.wall_ms();
-        let outcome = tokio::time::timeout(TIMEOUT, self.origin.exchange(env, &self.request)).await;
-        match outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        match self.send(env).await {
             Ok(response) if response.status == 429 || response.status >= 500 => {
                 Err(LoginError::Unavailable(about(format!("HTTP status {}", response.status))))
             }
             Ok(response) => response.token(asked_at_ms).map_err(|why| LoginError::Failed(about(why))),
-            Err(error) => Err(match self.origin.explain(&error) {
-                Some(why) => LoginError::Failed(about(why)),
-                None if error.kind() == io::ErrorKind::InvalidData => {
-                    LoginError::Failed(about(error.to_string()))
-                }
-                None => LoginError::Unavailable(about(error.to_string())),
-            }),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(LoginError::Failed(about(error.to_string())))
+            }
+            Err(error) => Err(LoginError::Unavailable(about(error.to_string()))),
         }
     }
 }
@@ -130,21 +119,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_response_is_complete_at_its_last_byte() {
-        let body = r#"{"access_token":"t","expires_in":"2"}"#;
-        let (first, second) = body.split_at(16);
-        for (rest, needs_end) in [
-            (format!("Content-Length: 37\r\n\r\n{body}"), false),
-            (format!("Transfer-Encoding: chunked\r\n\r\n10\r\n{first}\r\n15\r\n{second}\r\n0\r\n"), false),
-            (format!("\r\n{body}"), true),
-        ] {
-            let bytes = format!("HTTP/1.1 200 OK\r\n{rest}").into_bytes();
-            assert!(
-                (0..bytes.len()).all(|length| Response::parse(&bytes[..length], false).unwrap().is_none())
-            );
-            let token = Response::parse(&bytes, needs_end).unwrap().unwrap().token(5).unwrap();
-            assert_eq!((token.value.as_str(), token.expires_at_ms), ("t", Some(2005)));
-        }
+    fn the_lifetime_may_be_text() {
+        let body = br#"{"access_token":"t","expires_in":"2"}"#.to_vec();
+        let token = Response { status: 200, body }.token(5).unwrap();
+        assert_eq!((token.value.as_str(), token.expires_at_ms), ("t", Some(2005)));
     }
 
     #[test]

@@ -74,7 +74,8 @@ impl From<Format> for Encoding {
 }
 
 /// The format of keys or values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Format {
     /// JSON without a schema id.
     #[default]

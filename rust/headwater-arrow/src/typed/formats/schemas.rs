@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arrow_array::cast::AsArray;
 use headwater_env::sync::Mutex;
-use headwater_registry::{Registry, SchemaId};
+use headwater_registry::{Candidate, Registry, SchemaId};
 use headwater_schema::{Format, Schema};
 use tokio::runtime::Handle;
 
@@ -103,9 +103,10 @@ impl Schemas {
         }
         let failed =
             |reason, is_outage| RowProblem::NotRegistered { subject: subject.to_owned(), reason, is_outage };
-        let answer = self.wait(self.shared.registry.register(subject, Format::Avro, text));
+        let schema = Candidate { format: Format::Avro, text: text.to_owned(), ..Candidate::default() };
+        let answer = self.wait(async { self.shared.registry.register(&subject.parse()?, &schema).await });
         let answer = answer.map_err(|interrupted| failed(interrupted, false))?;
-        let id = answer.map_err(|error| failed(error.to_string(), error.status() >= 500))?;
+        let id = answer.map_err(|error| failed(error.to_string(), error.status() >= 500))?.value.id;
         let mut registered = self.shared.registered.lock();
         if registered.len() >= CACHED_MAX {
             registered.clear();

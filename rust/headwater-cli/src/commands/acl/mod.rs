@@ -11,11 +11,10 @@ use headwater_client::admin::{Acl, AclFilter, Permission};
 use serde::Serialize;
 
 use self::sentence::Sentence;
-use crate::arguments::examples;
-use crate::commands::all_or_failure;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::escape::printable;
-use crate::failure::{Failure, print_to_stderr};
+use crate::failure::{Failure, all_or_failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, Table};
 
@@ -101,7 +100,7 @@ struct Add {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 /// Rejects host names, which brokers would store but never match.
@@ -113,7 +112,7 @@ fn host(text: &str) -> Result<String, &'static str> {
 impl Add {
     async fn run(&self, session: &Session, permission: Permission) -> Result<(), Failure> {
         let acls = sentence::acls(permission, &self.user, &self.words, self.prefix, &self.host)?;
-        let outcomes = self.connect.admin(session).await?.create_acls(&acls).await?;
+        let outcomes = self.client.admin(session).await?.create_acls(&acls).await?;
         let outcomes = outcomes
             .into_iter()
             .map(|(acl, outcome)| outcome.map(|()| report("added", &acl)).map_err(Failure::from));
@@ -158,13 +157,13 @@ struct List {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl List {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let filters = Sentence::parse(&self.words)?.filters_to_list(self.prefix, self.host.as_deref());
-        let admin = self.connect.reading_admin(session).await?;
+        let admin = self.client.reading_admin(session).await?;
         let acls = matching(&admin, &filters).await?;
         session.print(if self.json { json(&acls) } else { show(&acls) }).await
     }
@@ -209,13 +208,13 @@ struct Remove {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Remove {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
         let filters = Sentence::parse(&self.words)?.filters_to_remove(self.prefix, self.host.as_deref())?;
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let (event, outcomes) = match self.dry_run {
             true => ("would remove", vec![Ok(matching(&admin, &filters).await?)]),
             false => ("removed", admin.delete_acls(&filters).await?),

@@ -6,9 +6,9 @@ use clap::Args;
 use headwater_client::admin::{Feature, UpgradeType};
 use serde::Serialize;
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, Table, or_dash};
 
@@ -26,7 +26,7 @@ pub(crate) struct Features {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -38,7 +38,7 @@ struct Row {
 
 impl Features {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let features = self.connect.reading_admin(session).await?.describe_features(self.node).await?;
+        let features = self.client.reading_admin(session).await?.describe_features(self.node).await?;
         let row = |(feature, Feature { level, supported })| Row { feature, level, supported };
         let rows: Vec<Row> = features.by_name.into_iter().map(row).collect();
         if self.json {
@@ -67,12 +67,12 @@ pub(crate) struct Upgrade {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Upgrade {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         // All nodes, because an old one would report that there is nothing to do.
         let mut reports = Vec::new();
         for node in admin.describe_cluster().await?.nodes {

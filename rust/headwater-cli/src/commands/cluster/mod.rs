@@ -16,8 +16,8 @@ use headwater_client::Admin;
 use headwater_client::admin::TopicDescription;
 use headwater_record::TopicPartition;
 
-use crate::arguments::examples;
 use crate::failure::Failure;
+use crate::options::examples;
 use crate::session::Session;
 
 /// Show the state of a cluster, balance and upgrade it, remove nodes, and recover its quorum

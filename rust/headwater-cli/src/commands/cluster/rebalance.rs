@@ -11,10 +11,9 @@ use serde::Serialize;
 use super::layout::Layout;
 use super::settings::{self, NodeSettings};
 use super::{all_topics, progress, without_removed};
-use crate::arguments::{examples, parse_rate};
-use crate::commands::all_or_failure;
-use crate::connect::Connect;
-use crate::failure::{Failure, print_to_stderr};
+use crate::client_flags::ClientFlags;
+use crate::failure::{Failure, all_or_failure, print_to_stderr};
+use crate::options::{examples, parse_rate};
 use crate::session::Session;
 use crate::table::{self, Table, comma_separated, counted};
 
@@ -52,7 +51,7 @@ pub(crate) struct Rebalance {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 /// Says what happens next if a signal ends the command while this exists.
@@ -80,7 +79,7 @@ struct Change {
 
 impl Rebalance {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let cluster = admin.describe_cluster_with_fenced().await?;
         let nodes = NodeSettings::read(&admin, &cluster).await?;
         if self.cancel {

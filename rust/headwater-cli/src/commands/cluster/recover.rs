@@ -7,9 +7,9 @@ use clap::Args;
 use headwater_broker::{BrokerConfig, Recovery, RecoveryError};
 use headwater_env::LockError;
 
-use crate::arguments::examples;
 use crate::commands::start::read_properties;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{Table, comma_separated, counted, or_dash};
 

@@ -9,8 +9,7 @@ use headwater_client::admin::{
 };
 use headwater_record::TopicPartition;
 
-use crate::commands::all_or_failure;
-use crate::failure::Failure;
+use crate::failure::{Failure, all_or_failure};
 
 const DRAINED: &str = "cordoned.log.dirs";
 const VOTERS: &str = "headwater.quorum.voters";

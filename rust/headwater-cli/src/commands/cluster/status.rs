@@ -8,10 +8,10 @@ use clap::Args;
 use headwater_client::Admin;
 use headwater_client::admin::{ClusterHealth, NodeHealth, TopicHealth, Verdict};
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::escape::printable;
 use crate::failure::{DEGRADED, Failure, UNAVAILABLE};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, Table, comma_separated, counted, or_dash, text_or_dash};
 
@@ -36,29 +36,35 @@ pub(crate) struct Status {
     /// Print JSON; with `--watch`, one line per check
     #[arg(long)]
     json: bool,
-    /// Check again after each pause until Ctrl-C [default pause: 2]
+    /// Check again after each pause until Ctrl-C [default pause: 2s]
     #[arg(
         short,
         long,
-        value_name = "SECONDS",
+        value_name = "DURATION",
         num_args = 0..=1,
         default_missing_value = "2",
-        value_parser = clap::value_parser!(u32).range(1..)
+        value_parser = parse_pause
     )]
-    watch: Option<u32>,
+    watch: Option<Duration>,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
+}
+
+fn parse_pause(text: &str) -> Result<Duration, &'static str> {
+    Some(headwater_arrow::parse_duration(text)?)
+        .filter(|pause| !pause.is_zero())
+        .ok_or("the pause cannot be 0")
 }
 
 impl Status {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.unchecked_admin(session)?;
-        if let Some(seconds) = self.watch {
-            return self.watch(session, &admin, Duration::from_secs(seconds.into())).await;
+        let admin = self.client.unchecked_admin(session)?;
+        if let Some(pause) = self.watch {
+            return self.watch(session, &admin, pause).await;
         }
         let health = admin.cluster_health().await;
         if health.nodes.is_empty() {
-            self.connect.check_login(admin.client()).await?;
+            self.client.check_login(admin.client()).await?;
         }
         let printed = session.print(if self.json { table::json(&health) } else { show(&health) }).await;
         // The verdict also decides the exit code if `head -1` has closed the pipe.

@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::counted;
 
@@ -22,12 +22,12 @@ pub(crate) struct Unregister {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Unregister {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let node = self.node;
         let cluster = admin.describe_cluster_with_fenced().await?;
         let topics = super::all_topics(&admin).await?;

@@ -1,37 +1,52 @@
 //! `consume --value-format` and `--key-format`: keys and values as JSON.
 
-use headwater_arrow::{FieldSource, Part, TableOptions, TextDecoder};
+use headwater_arrow::{BadRows, FieldSource, Part, TableOptions, TextDecoder};
 
 use crate::failure::{Failure, print_to_stderr};
 use crate::record_text::LocatedRecord;
 
 /// The decoders of keys and of values.
-pub(super) struct Decoders([Option<(Part, TextDecoder)>; 2]);
+pub(super) struct Decoders {
+    parts: [Option<(Part, TextDecoder)>; 2],
+    bad_rows: BadRows,
+}
 
 impl Decoders {
-    pub(super) fn new(TableOptions { fields, decoding, .. }: &TableOptions) -> Result<Self, Failure> {
+    pub(super) fn new(
+        TableOptions { fields, decoding, .. }: &TableOptions,
+        bad_rows: Option<BadRows>,
+    ) -> Result<Self, Failure> {
         if matches!(fields, Some(FieldSource::Chosen(_))) || decoding.key_type.is_some() {
             return Err(Failure::usage("for `consume`, a schema must be an `.avsc` or `.proto` file"));
         }
         let parts = [(Part::Key, decoding.key.is_some()), (Part::Value, fields.is_some())];
-        Ok(Self(parts.map(|(part, is_decoded)| is_decoded.then(|| (part, TextDecoder::new(decoding, part))))))
+        let parts =
+            parts.map(|(part, is_decoded)| is_decoded.then(|| (part, TextDecoder::new(decoding, part))));
+        if bad_rows.is_some() && parts.iter().all(Option::is_none) {
+            return Err(Failure::usage("`--bad-rows` needs `--value-format` or `--key-format`"));
+        }
+        Ok(Self { parts, bad_rows: bad_rows.unwrap_or(BadRows::Column) })
     }
 
-    /// Returns the texts that replace key and value. A bad one keeps its bytes, with a warning.
+    /// Returns the texts that replace key and value. A bad one fails, or keeps its bytes with a warning.
     pub(super) async fn decode(
         &mut self,
         located: &LocatedRecord<'_>,
     ) -> Result<[Option<Vec<u8>>; 2], Failure> {
         let (LocatedRecord { topic, partition, record }, mut texts) = (located, [None, None]);
-        for (text, decoder) in texts.iter_mut().zip(&mut self.0) {
+        for (text, decoder) in texts.iter_mut().zip(&mut self.parts) {
             let Some((part, decoder)) = decoder else { continue };
             match decoder.decode(record).await.map_err(Failure::new)?.transpose() {
                 Ok(decoded) => *text = decoded,
-                Err(reason) => print_to_stderr(&format!(
-                    "warning: {topic}-{partition}: the {} at offset {} is bad: {reason}",
-                    part.name(),
-                    record.offset
-                )),
+                Err(reason) => {
+                    let (part, offset) = (part.name(), record.offset);
+                    let problem =
+                        format!("{topic}-{partition}: the {part} at offset {offset} is bad: {reason}");
+                    if self.bad_rows == BadRows::Fail {
+                        return Err(Failure::new(problem).hint("`--bad-rows column` prints its bytes"));
+                    }
+                    print_to_stderr(&format!("warning: {problem}"));
+                }
             }
         }
         Ok(texts)

@@ -6,22 +6,25 @@
 
 mod decoders;
 mod poll_loop;
-mod start;
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use decoders::Decoders;
+use headwater_arrow::source::ClusterSources;
+use headwater_arrow::{
+    BadRows, Extent, Interruption, OnDataLoss, ScanBound, ScanError, ScanPlan, SourceError,
+};
 use headwater_client::{Consumer, ConsumerConfig};
 use headwater_record::TopicPartition;
 use poll_loop::Reading;
-use start::From;
+use tokio::runtime::Handle;
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::escape::{self, Unescaped};
-use crate::failure::Failure;
+use crate::failure::{Failure, print_to_stderr};
+use crate::options::examples;
 use crate::output::Output;
 use crate::record_text::{Format, LocatedRecord, PLACEHOLDERS, write_json};
 use crate::session::Session;
@@ -32,9 +35,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 const EXAMPLES: &str = examples!(
     "headwater consume flights",
-    "headwater consume flights --follow --from end",
-    "headwater consume flights --from -5 --format '%p/%o %k: %v\\n'",
-    "headwater consume flights --from 2013-07-04 -n 100 --json",
+    "headwater consume flights --follow --start latest",
+    "headwater consume flights --start -5 --format '%p/%o %k: %v\\n'",
+    "headwater consume flights --start 2013-07-04 -n 100 --json",
     "headwater consume flights --follow --group dashboard",
     "headwater consume orders --value-format avro",
 );
@@ -55,10 +58,18 @@ const EXAMPLES: &str = examples!(
 pub(crate) struct Consume {
     /// Name of the topic
     topic: String,
-    /// Where to start: `beginning`, `end`, an offset, `-COUNT` before the end, a date and time, or `@MILLISECONDS`;
-    /// with `--group`, only `beginning` or `end`, for partitions without a committed offset
-    #[arg(long, value_name = "WHERE", default_value = "beginning", value_parser = From::parse, allow_hyphen_values = true)]
-    from: From,
+    /// Where to start: `earliest`, `latest`, an offset, `-COUNT` before the end, offsets by partition (`0:17,1:4`), a
+    /// date and time, or `@MILLISECONDS`; with `--group`, only `earliest` or `latest`, for partitions without a
+    /// committed offset
+    #[arg(long, value_name = "WHERE", default_value = "earliest", allow_negative_numbers = true)]
+    start: ScanBound,
+    /// Where to stop (exclusive), in the same forms
+    #[arg(long, value_name = "WHERE", default_value = "latest", allow_negative_numbers = true, conflicts_with_all = ["follow", "group"])]
+    end: ScanBound,
+    /// What to do if `--start` or `--end` names offsets that the topic does not hold: `fail`, or `warn` and print the
+    /// records that exist
+    #[arg(long, value_name = "HOW", default_value = "fail", conflicts_with = "group")]
+    on_data_loss: OnDataLoss,
     /// Partitions to read [default: all]
     #[arg(
         short,
@@ -89,14 +100,18 @@ pub(crate) struct Consume {
     json: bool,
     #[command(flatten)]
     formats: FormatFlags,
+    /// What to do with a key or value that cannot be decoded: `fail`, or `column` to print its bytes, with the reason
+    /// on stderr [default: column]
+    #[arg(long, value_name = "HOW")]
+    bad_rows: Option<BadRows>,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Consume {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let consumer = Consumer::new(session.env.clone(), self.connect.servers()?, self.config()?)?;
-        session.unless_interrupted(self.connect.check_reachable(session, consumer.client())).await?;
+        let consumer = Consumer::new(session.env.clone(), self.client.servers()?, self.config()?)?;
+        session.unless_interrupted(self.client.check_reachable(session, consumer.client())).await?;
         // The reader of stdout may have stopped reading, which would block the shutdown forever.
         let overdue = async {
             session.interrupt.cancelled().await;
@@ -121,64 +136,66 @@ impl Consume {
     }
 
     fn config(&self) -> Result<ConsumerConfig, Failure> {
-        let reset = match (&self.group, self.from) {
-            (_, From::End) => "latest",
-            (None, _) | (Some(_), From::Beginning) => "earliest",
-            (Some(_), _) => {
-                return Err(Failure::usage("with `--group`, `--from` can only be `beginning` or `end`")
-                    .hint("without `--group`, `--from` accepts any offset or time"));
+        let reset = match &self.group {
+            None if self.on_data_loss == OnDataLoss::Fail => "none",
+            Some(_) if self.start == ScanBound::LATEST => "latest",
+            Some(_) if self.start != ScanBound::EARLIEST => {
+                return Err(Failure::usage("with `--group`, `--start` can only be `earliest` or `latest`")
+                    .hint("without `--group`, `--start` accepts any offset or time"));
             }
+            _ => "earliest",
         };
         let mut settings = vec![("allow.auto.create.topics", "false"), ("auto.offset.reset", reset)];
         if let Some(group) = &self.group {
             // Offsets are committed by hand, after their records have been written to stdout.
             settings.extend([("group.id", group.as_str()), ("enable.auto.commit", "false")]);
         }
-        self.connect.consumer_config(&settings)
+        self.client.consumer_config(&settings)
     }
 
     async fn read(&self, session: &Session, consumer: &Consumer, output: &mut Output) -> Result<(), Failure> {
-        let decoders = Decoders::new(&self.formats.table(session, Some(&self.connect))?)?;
-        let reading = session.unless_interrupted(self.begin(consumer, decoders)).await?;
+        let decoders = Decoders::new(&self.formats.table(session, Some(&self.client))?, self.bad_rows)?;
+        let reading = session.unless_interrupted(self.begin(session, consumer, decoders)).await?;
         reading.run(session, output).await
     }
 
-    async fn begin<'a>(&'a self, consumer: &'a Consumer, decoders: Decoders) -> Result<Reading<'a>, Failure> {
-        let partitions = self.partitions(consumer).await?;
-        let ends = consumer.end_offsets(&partitions).await?;
+    async fn begin<'a>(
+        &'a self,
+        session: &Session,
+        consumer: &'a Consumer,
+        decoders: Decoders,
+    ) -> Result<Reading<'a>, Failure> {
+        let signal = session.interrupt.clone();
+        let plan = ScanPlan {
+            start: self.start.clone(),
+            end: self.end.clone(),
+            partitions: (!self.partitions.is_empty()).then(|| self.partitions.clone()),
+            on_data_loss: self.on_data_loss,
+            interrupt: Arc::new(
+                move || if signal.is_cancelled() { Err(Interruption::Cancelled) } else { Ok(()) },
+            ),
+            ..ScanPlan::default()
+        };
+        let (topic, times) = (self.topic.clone(), plan.times());
+        let sources = ClusterSources::new(consumer.clone(), Handle::current());
+        let extent = session.env.blocking(move || find_extent(&sources, &topic, &plan)).await?;
+        extent.warnings.iter().for_each(|warning| print_to_stderr(&format!("warning: {warning}")));
+        let ranges = extent
+            .partitions
+            .iter()
+            .map(|at| (TopicPartition::new(self.topic.as_str(), at.partition), &at.range));
+        let ends = ranges.clone().map(|(partition, range)| (partition, range.end)).collect();
+        let mut reading = Reading::new(self, consumer, decoders, ends, times);
         if self.group.is_some() {
             consumer.subscribe(&[&self.topic])?;
-            return Ok(Reading::new(self, consumer, decoders, ends, BTreeMap::new()));
+            return Ok(reading);
         }
-        let starts = self.from.offsets(consumer, &partitions, &ends).await?;
-        consumer.assign(&partitions)?;
-        for (partition, offset) in &starts {
-            consumer.seek(partition, *offset)?;
+        consumer.assign(&Vec::from_iter(ranges.clone().map(|(partition, _)| partition)))?;
+        for (partition, range) in ranges {
+            consumer.seek(&partition, range.start)?;
+            reading.advance(&partition, range.start);
         }
-        Ok(Reading::new(self, consumer, decoders, ends, starts))
-    }
-
-    async fn partitions(&self, consumer: &Consumer) -> Result<Vec<TopicPartition>, Failure> {
-        let known = consumer.partitions_for(&self.topic).await?.ok_or_else(|| {
-            Failure::new(format!("there is no topic `{}`", self.topic))
-                .hint("`headwater topic list` shows the topics")
-        })?;
-        let known: Vec<i32> = known.iter().map(|partition| partition.partition).collect();
-        if let Some(missing) = self.partitions.iter().find(|partition| !known.contains(partition)) {
-            return Err(Failure::usage(format!(
-                "`{}` has {} partitions, there is no partition {missing}",
-                self.topic,
-                known.len()
-            )));
-        }
-        let requested = if self.partitions.is_empty() { &known } else { &self.partitions };
-        let mut requested = requested.clone();
-        requested.sort_unstable();
-        requested.dedup();
-        Ok(requested
-            .into_iter()
-            .map(|partition| TopicPartition::new(self.topic.as_str(), partition))
-            .collect())
+        Ok(reading)
     }
 
     /// Appends one record as text to `output`.
@@ -189,4 +206,24 @@ impl Consume {
             self.format.write(output, record, &self.null.0, to_terminal);
         }
     }
+}
+
+/// Looks up the offsets to read, as a scan does. Blocking.
+fn find_extent(cluster: &ClusterSources, topic: &str, plan: &ScanPlan) -> Result<Extent, Failure> {
+    let failed =
+        |error| if let SourceError::Client(error) = error { error.into() } else { Failure::new(error) };
+    let mut sources = cluster.of_topic(topic, &*plan.interrupt).map_err(failed)?.ok_or_else(|| {
+        Failure::new(format!("there is no topic `{topic}`")).hint("`headwater topic list` shows the topics")
+    })?;
+    Extent::of(plan, &mut sources).map_err(|error| match error {
+        ScanError::Source { source, .. } => failed(source),
+        ScanError::DataLoss { .. } => {
+            Failure::new(error).hint("`--on-data-loss warn` prints the records that exist")
+        }
+        ScanError::UnknownPartitions { partitions } => {
+            let (count, missing) = (sources.len(), partitions[0]);
+            Failure::usage(format!("`{topic}` has {count} partitions, there is no partition {missing}"))
+        }
+        error => Failure::usage(error),
+    })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use headwater_client::{
@@ -28,8 +29,10 @@ pub(super) struct Reading<'a> {
     command: &'a Consume,
     consumer: &'a Consumer,
     decoders: Decoders,
-    /// The end offsets of all partitions of the topic when the command started.
+    /// Where each partition ends, unless the command follows the topic.
     ends: BTreeMap<TopicPartition, i64>,
+    /// The timestamps of the records to print.
+    times: RangeInclusive<i64>,
     /// Assigned partitions whose end is not reached yet, with the next offset to read.
     open: BTreeMap<TopicPartition, i64>,
     /// Whether stdout is a terminal.
@@ -43,29 +46,25 @@ pub(super) struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    /// `starts` are the first offsets to read; empty for a group member, whose partitions are assigned later.
     pub(super) fn new(
         command: &'a Consume,
         consumer: &'a Consumer,
         decoders: Decoders,
         ends: BTreeMap<TopicPartition, i64>,
-        starts: BTreeMap<TopicPartition, i64>,
+        times: RangeInclusive<i64>,
     ) -> Self {
-        let mut reading = Self {
+        Self {
             command,
             consumer,
             decoders,
             ends,
+            times,
             open: BTreeMap::new(),
             to_terminal: std::io::stdout().is_terminal(),
             assigned: command.group.is_none(),
             left: command.count.unwrap_or(u64::MAX),
             uncommitted: BTreeMap::new(),
-        };
-        for (partition, offset) in starts {
-            reading.advance(&partition, offset);
         }
-        reading
     }
 
     pub(super) async fn run(mut self, session: &Session, output: &mut Output) -> Result<(), Failure> {
@@ -136,6 +135,9 @@ impl<'a> Reading<'a> {
                 position = record.offset;
                 break;
             }
+            if !self.times.contains(&record.timestamp) {
+                continue;
+            }
             self.left -= 1;
             let mut located = LocatedRecord { topic: &fetched.topic, partition: fetched.partition, record };
             let [key, value] = self.decoders.decode(&located).await?;
@@ -152,7 +154,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Records how far a partition has been read, and pauses it at its end.
-    fn advance(&mut self, partition: &TopicPartition, position: i64) {
+    pub(super) fn advance(&mut self, partition: &TopicPartition, position: i64) {
         if position < self.ends.get(partition).copied().unwrap_or(0) || self.command.follow {
             self.open.insert(partition.clone(), position);
             return;

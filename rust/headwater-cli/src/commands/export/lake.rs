@@ -1,11 +1,11 @@
 //! The options of `headwater export` for a table that later runs continue. `headwater.lake` does the work.
 
 use clap::Args;
-use headwater_arrow::{CancelFlag, OffsetBound};
+use headwater_arrow::{CancelFlag, OnDataLoss};
 use headwater_env::Disk;
 use serde_json::json;
 
-use super::{DataLossMode, Export};
+use super::Export;
 use crate::failure::Failure;
 use crate::python::PythonCommand;
 
@@ -28,8 +28,8 @@ pub(super) struct LakeFlags {
     #[arg(long, value_name = "COLUMN")]
     partition_by: Option<String>,
     /// Time between two commits while following [default: 60]
-    #[arg(long, value_name = "SECONDS", requires = "follow")]
-    commit_interval: Option<f64>,
+    #[arg(long, value_name = "DURATION", value_parser = headwater_arrow::parse_duration, requires = "follow")]
+    commit_interval: Option<std::time::Duration>,
     /// Maximum number of records in one commit [default: 2000000]
     #[arg(long, value_name = "COUNT")]
     commit_records: Option<u64>,
@@ -55,7 +55,7 @@ impl Export {
 
     /// Returns the options that choose records and columns, with the names that Python's `scan` has for them.
     fn scan_options(&self) -> serde_json::Value {
-        let mut options = self.values.for_python();
+        let mut options = json!(self.values);
         options["partitions"] = json!((!self.partitions.is_empty()).then_some(&self.partitions));
         options["columns"] = json!((!self.columns.is_empty()).then_some(&self.columns));
         options["isolation_level"] = json!(self.isolation_level);
@@ -86,16 +86,12 @@ impl Export {
             ));
         }
         let plan = self.plan(&CancelFlag::new())?;
-        let offsets = plan.start.offsets.map(|offsets| match offsets {
-            OffsetBound::All(offset) => json!(offset),
-            OffsetBound::Each(offsets) => json!(offsets),
-        });
         let arguments = json!({
             "topic": self.topic,
             "to": self.target.to_string_lossy(),
             "data": self.data.as_ref().map(|data| data.to_string_lossy()),
-            "connection": self.connect.for_python(),
-            "start": [offsets, plan.start.time_ms.map(|time_ms| format!("@{time_ms}"))],
+            "connection": self.client,
+            "start": plan.start,
             "follow": self.lake.follow,
             "json": self.json,
             "quiet": self.quiet,
@@ -104,10 +100,10 @@ impl Export {
                 "format": self.lake.format,
                 "catalog": self.lake.catalog,
                 "partition_by": self.lake.partition_by,
-                "commit_interval": self.lake.commit_interval,
+                "commit_interval": crate::python::seconds(&self.lake.commit_interval, serde_json::value::Serializer).ok(),
                 "commit_records": self.lake.commit_records,
                 "merge": self.lake.merge,
-                "on_data_loss": matches!(self.on_data_loss, DataLossMode::Warn).then_some("warn"),
+                "on_data_loss": matches!(self.on_data_loss, OnDataLoss::Warn).then_some("warn"),
                 "zstd_level": self.zstd_level,
             },
         });
@@ -117,6 +113,6 @@ impl Export {
             (false, None) if self.continues_single_export() => "headwater export --to EARLIER_EXPORT",
             (false, None) => "headwater export --to TABLE",
         };
-        Ok(PythonCommand::new(name, "headwater.lake._cli", &arguments))
+        PythonCommand::new(name, "headwater.lake._cli", &arguments)
     }
 }

@@ -6,9 +6,9 @@ use clap::Args;
 use headwater_client::admin::PartitionLag;
 use serde::Serialize;
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::Failure;
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, Table, counted, or_dash, text_or_dash};
 
@@ -25,7 +25,7 @@ pub(crate) struct Describe {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -59,7 +59,7 @@ struct Row {
 
 impl Describe {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let mut answers = admin.describe_groups(&[&self.group]).await?;
         let group = match answers.pop_first() {
             Some((_, outcome)) => outcome?,

@@ -3,9 +3,9 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::Failure;
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, Table, text_or_dash};
 
@@ -17,7 +17,7 @@ pub(crate) struct List {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -31,7 +31,7 @@ struct Row {
 
 impl List {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let groups = self.connect.admin(session).await?.list_groups().await?;
+        let groups = self.client.admin(session).await?.list_groups().await?;
         let rows: Vec<Row> = groups
             .into_iter()
             .map(|group| Row {

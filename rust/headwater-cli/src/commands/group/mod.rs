@@ -6,8 +6,8 @@ mod list;
 
 use clap::{Args, Subcommand};
 
-use crate::arguments::examples;
 use crate::failure::Failure;
+use crate::options::examples;
 use crate::session::Session;
 
 /// List, describe and delete consumer groups

@@ -11,8 +11,8 @@ use headwater_security::ScramCredential;
 use node::Node;
 use serde_json::json;
 
-use crate::arguments::examples;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::examples;
 use crate::secrets::{Secrets, random_password};
 use crate::session::Session;
 

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 
-use crate::arguments::examples;
-use crate::commands::all_or_failure;
+use crate::client_flags::ClientFlags;
 use crate::commands::cluster::layout::Layout;
 use crate::commands::cluster::settings::NodeSettings;
 use crate::commands::cluster::without_removed;
-use crate::connect::Connect;
-use crate::failure::{Failure, print_to_stderr};
+use crate::failure::{Failure, all_or_failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::counted;
 
@@ -28,13 +27,13 @@ pub(crate) struct AddReplicas {
     #[arg(short, long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: i16,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl AddReplicas {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
         let factor = usize::try_from(self.replication_factor).unwrap_or(1);
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let cluster = admin.describe_cluster_with_fenced().await?;
         let drained = NodeSettings::read(&admin, &cluster).await?.drained;
         let mut nodes = cluster.nodes;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use clap::Args;
 use headwater_client::admin::ConfigResource;
 
-use crate::arguments::examples;
+use crate::client_flags::ClientFlags;
 use crate::commands::config::Changes;
-use crate::connect::Connect;
 use crate::failure::{Failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::counted;
 
@@ -34,12 +34,12 @@ pub(crate) struct Alter {
     #[command(flatten)]
     changes: Changes,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Alter {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let (resource, name) = (ConfigResource::Topic(self.topic.clone()), format!("`{}`", self.topic));
         self.changes.apply(&admin, resource, &name).await?;
         if let Some(partitions) = self.partitions {

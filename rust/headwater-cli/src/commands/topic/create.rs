@@ -5,10 +5,9 @@ use headwater_client::admin::{CreatedTopic, NewTopic};
 use headwater_client::{ClientError, ErrorCode};
 use serde::Serialize;
 
-use crate::arguments::{examples, key_value};
-use crate::commands::all_or_failure;
-use crate::connect::Connect;
-use crate::failure::{Failure, print_to_stderr};
+use crate::client_flags::ClientFlags;
+use crate::failure::{Failure, all_or_failure, print_to_stderr};
+use crate::options::{examples, key_value};
 use crate::session::Session;
 use crate::table::{self, counted};
 
@@ -45,7 +44,7 @@ pub(crate) struct Create {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -60,7 +59,7 @@ struct Row<'a> {
 
 impl Create {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let new_topics: Vec<NewTopic> = self.topics.iter().map(|name| self.new_topic(name)).collect();
         let created = admin.create_topics(&new_topics, self.dry_run).await?;
         let outcomes = self.topics.iter().filter_map(|name| Some((name.as_str(), created.get(name)?)));

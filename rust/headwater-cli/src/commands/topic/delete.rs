@@ -3,10 +3,9 @@
 use clap::Args;
 use headwater_client::ErrorCode;
 
-use crate::arguments::examples;
-use crate::commands::report_deleted;
-use crate::connect::Connect;
-use crate::failure::Failure;
+use crate::client_flags::ClientFlags;
+use crate::failure::{Failure, report_deleted};
+use crate::options::examples;
 use crate::session::Session;
 
 /// Delete topics with all their records
@@ -23,12 +22,12 @@ pub(crate) struct Delete {
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Delete {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let names: Vec<&str> = self.topics.iter().map(String::as_str).collect();
         let ignored_code = self.if_exists.then_some(ErrorCode::UnknownTopicOrPartition);
         report_deleted("topic", admin.delete_topics(&names).await?, ignored_code)

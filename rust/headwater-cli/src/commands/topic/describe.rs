@@ -9,10 +9,9 @@ use headwater_client::{Admin, IsolationLevel};
 use headwater_record::TopicPartition;
 use serde::Serialize;
 
-use crate::arguments::examples;
-use crate::commands::all_or_failure;
-use crate::connect::Connect;
-use crate::failure::{Failure, print_to_stderr};
+use crate::client_flags::ClientFlags;
+use crate::failure::{Failure, all_or_failure, print_to_stderr};
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, Table, comma_separated, or_dash};
 
@@ -32,7 +31,7 @@ pub(crate) struct Describe {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -60,7 +59,7 @@ struct Row {
 
 impl Describe {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let names: Vec<&str> = self.topics.iter().map(String::as_str).collect();
         let described = admin.describe_topics(&names).await?;
         let found = names.iter().filter_map(|name| described.get(*name).cloned());

@@ -3,9 +3,9 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::arguments::examples;
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::Failure;
+use crate::options::examples;
 use crate::session::Session;
 use crate::table::{self, Table, or_dash};
 
@@ -23,7 +23,7 @@ pub(crate) struct List {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -37,7 +37,7 @@ struct Row {
 
 impl List {
     pub(super) async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.reading_admin(session).await?;
+        let admin = self.client.reading_admin(session).await?;
         let listed = admin.list_topics(self.internal).await?;
         let names: Vec<&str> = listed.iter().map(|topic| topic.name.as_str()).collect();
         let described =

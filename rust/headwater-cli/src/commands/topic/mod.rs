@@ -9,8 +9,8 @@ mod list;
 
 use clap::{Args, Subcommand};
 
-use crate::arguments::examples;
 use crate::failure::Failure;
+use crate::options::examples;
 use crate::session::Session;
 
 /// Create, list, describe, change and delete topics

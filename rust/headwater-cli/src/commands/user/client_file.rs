@@ -11,7 +11,7 @@ use headwater_client::admin::ScramMechanism;
 use headwater_env::Disk;
 use headwater_env::real::private;
 
-use crate::connect::Connect;
+use crate::client_flags::ClientFlags;
 use crate::failure::{Failure, print_to_stderr};
 
 /// Prefixes of the settings that are copied.
@@ -46,9 +46,9 @@ pub(super) struct ClientFile<'a> {
 }
 
 impl<'a> ClientFile<'a> {
-    pub(super) fn create(path: &'a Path, connect: &Connect, login: &Login) -> Result<Self, Failure> {
+    pub(super) fn create(path: &'a Path, client: &ClientFlags, login: &Login) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::io(format!("cannot create `{}`", path.display()), &error);
-        let (text, warnings) = render(connect.bootstrap(), &connect.admin_settings(), login);
+        let (text, warnings) = render(client.bootstrap(), &client.admin_settings(), login);
         private::create_file(path, text.as_bytes()).map_err(failed)?;
         Ok(Self { path, warnings, is_kept: false })
     }

@@ -16,10 +16,10 @@ use serde::Serialize;
 
 use self::client_file::{ClientFile, Login};
 use self::password::PasswordSource;
-use crate::arguments::examples;
-use crate::commands::{acl, all_or_failure, quota};
-use crate::connect::Connect;
-use crate::failure::{Failure, print_to_stderr};
+use crate::client_flags::ClientFlags;
+use crate::commands::{acl, quota};
+use crate::failure::{Failure, all_or_failure, print_to_stderr};
+use crate::options::examples;
 use crate::secrets::random_password;
 use crate::session::Session;
 use crate::table::{self, Table};
@@ -96,7 +96,7 @@ struct SetPassword {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -113,7 +113,7 @@ impl SetPassword {
             let hint = "use the name to log in with, such as `alice`";
             return Err(Failure::usage(format!("`{}` has a special meaning in ACLs", self.user)).hint(hint));
         }
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         if !credentials(&admin, &self.user).await?.is_empty() {
             let hint = "`headwater user password` changes the password";
             return Err(Failure::new(format!("user `{}` already exists", self.user)).hint(hint));
@@ -122,7 +122,7 @@ impl SetPassword {
     }
 
     async fn change(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let before = credentials(&admin, &self.user).await?;
         if before.is_empty() {
             return Err(unknown(&self.user));
@@ -145,7 +145,7 @@ impl SetPassword {
             changes.iter().filter(|(_, new)| new.is_some()).map(|(one, _)| *one).collect();
         // First, so that a path that cannot be written leaves the user unchanged.
         let login = Login { user, password: &password, mechanisms: &mechanisms };
-        let file = self.client_file.as_deref().map(|path| ClientFile::create(path, &self.connect, &login));
+        let file = self.client_file.as_deref().map(|path| ClientFile::create(path, &self.client, &login));
         let file = file.transpose()?;
         admin.alter_scram_credentials(user, &changes).await?;
         print_to_stderr(&format!("{event} `{user}`"));
@@ -200,7 +200,7 @@ struct List {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 #[derive(Serialize)]
@@ -211,7 +211,7 @@ struct Row {
 
 impl List {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let users = self.connect.reading_admin(session).await?.describe_scram_credentials(None).await?;
+        let users = self.client.reading_admin(session).await?.describe_scram_credentials(None).await?;
         let rows = users.into_iter().map(|(user, credentials)| {
             let mechanisms = credentials?.into_iter().map(|(mechanism, count)| (mechanism.name(), count));
             Ok(Row { user, mechanisms: mechanisms.collect() })
@@ -242,12 +242,12 @@ struct Delete {
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
-    connect: Connect,
+    client: ClientFlags,
 }
 
 impl Delete {
     async fn run(&self, session: &Session) -> Result<(), Failure> {
-        let admin = self.connect.admin(session).await?;
+        let admin = self.client.admin(session).await?;
         let mut outcomes = Vec::new();
         for user in &self.users {
             outcomes.push(self.delete(&admin, user).await);

@@ -10,10 +10,11 @@ use headwater_client::{
     Admin, AdminConfig, Bootstrap, Client, ClientError, ConfigFile, ConfigKey, ConsumerConfig, ProducerConfig,
 };
 use headwater_env::Disk;
+use serde::{Serialize, Serializer};
 
-use crate::arguments::key_value;
 use crate::escape::printable;
 use crate::failure::{Failure, print_error, print_to_stderr};
+use crate::options::key_value;
 use crate::session::Session;
 
 /// How long to wait for the first response. Long enough for a server that is just starting.
@@ -27,7 +28,7 @@ const PRODUCE_TIMEOUTS: [(&str, &str); 2] =
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Connect {
+pub(crate) struct ClientFlags {
     /// Bootstrap servers; one reachable server is enough [default: those of the file, or 127.0.0.1:9092]
     #[arg(
         short,
@@ -67,7 +68,15 @@ fn read_file(path: &str) -> Result<Arc<ConfigFile>, headwater_client::ConfigErro
     Ok(Arc::new(file))
 }
 
-impl Connect {
+/// Writes the Python arguments `target` and `config`.
+impl Serialize for ClientFlags {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let config: serde_json::Value = self.settings(&[], &AdminConfig::keys(), &[]).into_iter().collect();
+        serde_json::json!({ "target": self.bootstrap(), "config": config }).serialize(to)
+    }
+}
+
+impl ClientFlags {
     pub(crate) fn bootstrap(&self) -> &str {
         let of_file = self.client_config_file.as_ref().and_then(|file| file.bootstrap_servers.as_deref());
         self.bootstrap.as_deref().or(of_file).unwrap_or(DEFAULT_BOOTSTRAP)
@@ -128,12 +137,6 @@ impl Connect {
 
     pub(crate) fn admin_settings(&self) -> Vec<(String, String)> {
         self.settings(&OPERATION_TIMEOUT, &AdminConfig::keys(), &[])
-    }
-
-    /// Returns the `target` and the `config` of the clients of a command that runs in Python.
-    pub(crate) fn for_python(&self) -> serde_json::Value {
-        let config: serde_json::Value = self.settings(&[], &AdminConfig::keys(), &[]).into_iter().collect();
-        serde_json::json!({ "target": self.bootstrap(), "config": config })
     }
 
     /// Returns an admin client for a command whose settings are those of a consumer.

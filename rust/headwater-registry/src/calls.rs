@@ -1,0 +1,209 @@
+//! The typed calls of a [`Registry`]. An answer that lacks a field is an error.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use headwater_schema::{Format, Schema};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::error::{Code, Result};
+use crate::imports::Imports;
+use crate::records::{Content, Reference};
+use crate::{Registry, Request, SchemaId, Subject, VersionId};
+
+/// The answer to a call.
+pub struct Reply<T> {
+    /// The fields that all registries send.
+    pub value: T,
+    /// The whole answer, for printing.
+    pub json: Value,
+}
+
+/// A schema to register or to check.
+#[derive(Default)]
+pub struct Candidate {
+    /// Its language.
+    pub format: Format,
+    /// Its text.
+    pub text: String,
+    /// The names that it imports, and where each is registered.
+    pub references: Vec<(String, Subject, VersionId)>,
+    /// Whether to sort everything whose order has no meaning.
+    pub normalize: bool,
+}
+
+/// A version in a list.
+#[derive(Deserialize)]
+pub struct Listed {
+    /// Its subject.
+    pub subject: String,
+    /// Its number.
+    pub version: i32,
+    /// The id of its schema.
+    pub id: i32,
+    /// The language of its schema; `None` for Avro.
+    #[serde(rename = "schemaType")]
+    pub format: Option<String>,
+    /// Whether it is deleted.
+    #[serde(default)]
+    pub deleted: bool,
+}
+
+/// A schema as it is stored.
+#[derive(Deserialize)]
+pub struct Text {
+    /// Its text.
+    pub schema: String,
+}
+
+/// A schema that is registered.
+#[derive(Deserialize)]
+pub struct Registered {
+    /// Its id.
+    pub id: i32,
+}
+
+/// The result of a check.
+#[derive(Deserialize)]
+pub struct Verdict {
+    /// Whether the schema could be registered.
+    pub is_compatible: bool,
+    /// Why not.
+    #[serde(default)]
+    pub messages: Vec<String>,
+}
+
+/// The settings of a subject or of the registry, by name.
+pub type Settings = BTreeMap<String, Value>;
+
+impl Candidate {
+    fn request(&self, path: &[&str]) -> Request {
+        let references = self.references.iter().cloned();
+        let references = references.map(|(name, subject, version)| Reference {
+            name,
+            subject: subject.0,
+            version: version.0.unwrap_or(-1),
+        });
+        let (schema, references) = (self.text.clone(), references.collect());
+        let content = Content { schema, schema_type: self.format, references, ..Content::default() };
+        Request::new("POST", path).with_flag("normalize", self.normalize).with_body(json!(content))
+    }
+}
+
+impl Registry {
+    /// Returns the schema that a record names.
+    pub async fn schema(&self, id: SchemaId) -> Result<Arc<Schema>> {
+        self.resolve(&self.text_of_id(id).await?.json).await
+    }
+
+    /// Returns the id and the schema of the newest version of `subject`.
+    pub async fn latest(&self, subject: &Subject) -> Result<(i32, Arc<Schema>)> {
+        let answer = self.text_of_version(subject, VersionId::default()).await?.json;
+        Ok((expected::<Registered>(&answer)?.id, self.resolve(&answer).await?))
+    }
+
+    /// Returns the text of the schema with this id.
+    pub async fn text_of_id(&self, id: SchemaId) -> Result<Reply<Text>> {
+        let kind = if matches!(id, SchemaId::Number(_)) { "ids" } else { "guids" };
+        self.typed(Request::new("GET", &["schemas", kind, &id.to_string()])).await
+    }
+
+    /// Returns the text of a version.
+    pub async fn text_of_version(&self, subject: &Subject, version: VersionId) -> Result<Reply<Text>> {
+        self.typed(Request::new("GET", &["subjects", &subject.0, "versions", &version.to_string()])).await
+    }
+
+    /// Returns all versions of `subject`, or else the newest version of each subject.
+    pub async fn list(&self, subject: Option<&Subject>, with_deleted: bool) -> Result<Reply<Vec<Listed>>> {
+        let mut request = Request::new("GET", &["schemas"]).with_flag("latestOnly", subject.is_none());
+        request.query.extend(subject.map(|subject| ("subjectPrefix".into(), subject.to_string())));
+        let mut json = self.call(request.with_flag("deleted", with_deleted)).await?;
+        if let (Some(subject), Some(versions)) = (subject, json.as_array_mut()) {
+            versions.retain(|one| one["subject"] == subject.0);
+        }
+        Ok(Reply { value: expected(&json)?, json })
+    }
+
+    /// Adds a schema to `subject`, unless it already has it.
+    pub async fn register(&self, subject: &Subject, schema: &Candidate) -> Result<Reply<Registered>> {
+        self.typed(schema.request(&["subjects", &subject.0, "versions"])).await
+    }
+
+    /// Returns whether a schema could be added to `subject`.
+    pub async fn check(&self, subject: &Subject, schema: &Candidate) -> Result<Reply<Verdict>> {
+        let request = schema.request(&["compatibility", "subjects", &subject.0, "versions"]);
+        self.typed(request.with_flag("verbose", true)).await
+    }
+
+    /// Deletes a subject, and returns the numbers of its versions.
+    pub async fn delete_subject(&self, subject: &Subject, permanent: bool) -> Result<Reply<Vec<i32>>> {
+        self.typed(Request::new("DELETE", &["subjects", &subject.0]).with_flag("permanent", permanent)).await
+    }
+
+    /// Deletes a version, and returns its number.
+    pub async fn delete_version(
+        &self,
+        subject: &Subject,
+        version: VersionId,
+        permanent: bool,
+    ) -> Result<Reply<i32>> {
+        let request = Request::new("DELETE", &["subjects", &subject.0, "versions", &version.to_string()]);
+        self.typed(request.with_flag("permanent", permanent)).await
+    }
+
+    /// Sets the level or the policy of `subject`, or else of the registry. With neither, returns the current settings.
+    pub async fn compatibility(
+        &self,
+        subject: Option<&Subject>,
+        level: Option<&str>,
+        policy: Option<&str>,
+    ) -> Result<Reply<Settings>> {
+        self.typed(setting("config", subject, &[("compatibility", level), ("compatibilityPolicy", policy)]))
+            .await
+    }
+
+    /// Sets the mode of `subject`, or else of the registry. Without `mode`, returns the current one.
+    pub async fn mode(
+        &self,
+        subject: Option<&Subject>,
+        mode: Option<&str>,
+        force: bool,
+    ) -> Result<Reply<Settings>> {
+        self.typed(setting("mode", subject, &[("mode", mode)]).with_flag("force", force)).await
+    }
+
+    async fn typed<T: DeserializeOwned>(&self, request: Request) -> Result<Reply<T>> {
+        let json = self.call(request).await?;
+        Ok(Reply { value: expected(&json)?, json })
+    }
+
+    async fn resolve(&self, answer: &Value) -> Result<Arc<Schema>> {
+        let mut imports = Imports::of(expected(answer)?);
+        while let Some(reference) = imports.missing() {
+            let version = reference.version.to_string();
+            let request = Request::new("GET", &["subjects", &reference.subject, "versions", &version]);
+            let found = self.typed(request.with_flag("deleted", true)).await;
+            imports.add(reference, found.map(|reply| reply.value))?;
+        }
+        self.0.compile(imports).await.map(Arc::new)
+    }
+}
+
+/// Returns the request that makes the `changes` with a value, or that reads the settings if there are none.
+fn setting(kind: &str, subject: Option<&Subject>, changes: &[(&str, Option<&str>)]) -> Request {
+    let body: Value =
+        changes.iter().filter_map(|&(name, value)| Some((name, value?.to_uppercase()))).collect();
+    let mut request = match body == json!({}) {
+        true => Request::new("GET", &[kind]).with_flag("defaultToGlobal", true),
+        false => Request::new("PUT", &[kind]).with_body(body),
+    };
+    request.path.extend(subject.map(Subject::to_string));
+    request
+}
+
+fn expected<T: DeserializeOwned>(answer: &Value) -> Result<T> {
+    T::deserialize(answer)
+        .or_else(|error| Code::Store.fail(format_args!("invalid answer from the schema registry: {error}")))
+}

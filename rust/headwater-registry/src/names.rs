@@ -1,0 +1,78 @@
+//! The names of subjects, versions and schemas. Each is checked when it is parsed, and is then safe in a path.
+
+use std::fmt;
+use std::str::FromStr;
+
+use crate::error::{Code, Error, Result};
+use crate::{api, records};
+
+/// The name of a subject. It is never empty, because a path without a subject means the whole registry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject(pub(crate) String);
+
+impl FromStr for Subject {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Self> {
+        // HTTP servers remove the dots from a path.
+        if matches!(api::unqualified(name).trim(), "" | "." | "..") {
+            return Code::InvalidSubject.fail("a subject needs a name, such as `flights-value`");
+        }
+        Ok(Self(name.to_owned()))
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+/// The number of a version. The default is `latest`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct VersionId(pub(crate) Option<i32>);
+
+impl FromStr for VersionId {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        api::version_number(text).map(Self)
+    }
+}
+
+impl fmt::Display for VersionId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(number) => number.fmt(formatter),
+            None => formatter.write_str("latest"),
+        }
+    }
+}
+
+/// How a record names its schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum SchemaId {
+    /// The id in one registry.
+    Number(i32),
+    /// A hash of the schema.
+    Guid([u8; 16]),
+}
+
+impl fmt::Display for SchemaId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number(id) => id.fmt(formatter),
+            Self::Guid(bytes) => records::guid_text(*bytes).fmt(formatter),
+        }
+    }
+}
+
+impl FromStr for SchemaId {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let guid = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| text.len() == 36);
+        let id = text.parse().ok().map(Self::Number).or(guid.map(|guid| Self::Guid(guid.to_be_bytes())));
+        id.ok_or_else(|| Code::BadRequest.error("expected a number or a GUID"))
+    }
+}
