@@ -20,7 +20,7 @@ from headwater import Admin, Broker, MisuseError, Producer, streams
 from server import QUICK_GROUPS
 from stream_jobs import EVENTS, check_flights_job, create, events, flights_and_weather, flights_job, read, send
 
-pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction")
+pytestmark = pytest.mark.filterwarnings("ignore:.*open transaction", "error:.*value_schema.* has the field")
 
 
 @pytest.fixture

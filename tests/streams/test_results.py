@@ -13,6 +13,7 @@ from stream_jobs import EVENTS, create, events, read, send
 from test_jobs import broker  # noqa: F401
 
 # ruff: noqa: F811
+pytestmark = pytest.mark.filterwarnings("error:.*value_schema.* has the field")
 HOUR, DAY = 3_600_000, 86_400_000
 
 
@@ -92,7 +93,7 @@ def test_deduplication_reports_a_clock_that_has_jumped(broker: Broker, caplog: p
     assert "offset 0 (key 'fast')" in caplog.text
 
 
-def test_the_type_of_a_record(broker: Broker, recwarn: pytest.WarningsRecorder) -> None:
+def test_the_type_of_a_record(broker: Broker) -> None:
     send(broker, "one", pl.DataFrame({"offset": [1]}), value_format="avro")
     name = pl.DataFrame(headwater.scan("one", broker, value_format="avro", columns=["__type"])).item()
     job = streams.Job("job", broker)
@@ -100,4 +101,3 @@ def test_the_type_of_a_record(broker: Broker, recwarn: pytest.WarningsRecorder) 
     job.stream("two", "__type string, offset long").to("out")
     job.catch_up()
     assert json.loads(pl.DataFrame(headwater.scan("out", broker))["value"].item()) == {"__type": name, "offset": 1}
-    assert not [each for each in recwarn if "__type" in str(each.message)]

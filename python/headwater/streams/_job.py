@@ -13,6 +13,7 @@ from headwater._headwater import scan
 from headwater._runtime.clients import Target
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
+from headwater._types import Position
 from headwater.errors import MisuseError
 from headwater.streams._operators.inputs import OPERATION, Source, TableSource
 from headwater.streams._operators.node import Node
@@ -96,10 +97,11 @@ class Job(Runnable[Instance, Progress]):
         *,
         key: str | None = None,
         time: str | None = None,
+        start: Position = "earliest",
         future: Duration | None = "1h",
         **decoding: Any,
     ) -> Stream:
-        """Reads the committed records of a topic as events, from its beginning. Tombstones are counted and skipped.
+        """Reads the committed records of a topic as events. Tombstones are counted and skipped.
 
         Args:
             schema: the fields of the values, like `"origin string, delay long"`; see `value_schema` of `scan`.
@@ -109,6 +111,8 @@ class Job(Runnable[Instance, Progress]):
                 with state require each key in the partition that Kafka's Java producer chooses for its text.
             time: the column with the event time: a timestamp, a date, or a `long` with milliseconds since 1970;
                 default: the record's timestamp.
+            start: where the first run starts: "earliest", "latest", offsets or a time, as in `scan`. The job stores the
+                offsets, and ignores this argument until `reset`.
             future: in a stream that feeds windows, a record is invalid if its `time` is further ahead of its own
                 timestamp, because it would make other records late. None allows any time.
             decoding: `value_format` (default: "json"), `key_format`, `envelope` and `schema_registry`, as in `scan`.
@@ -118,7 +122,9 @@ class Job(Runnable[Instance, Progress]):
         if topic == self._settings.dead_letters:
             raise MisuseError(f"the job would read its own dead letters from `{topic}`", hint="use another topic")
         future_ms = None if future is None else milliseconds("future", future)
-        source = Source(f"stream {topic}", topic, fields, decoding, key=key, time_column=time, future_ms=future_ms)
+        source = Source(
+            f"stream {topic}", topic, fields, decoding, key=key, time_column=time, future_ms=future_ms, start=start
+        )
         return Stream(self, source)
 
     def table(self, topic: str, schema: Any, *, key: str, **decoding: Any) -> Table:

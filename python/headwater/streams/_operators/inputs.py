@@ -119,9 +119,10 @@ class Source(Node):
         if OPERATION in self.fields:
             skipped, warning = ["t"], "skips truncate events, because they have no key"
         else:
-            skipped, warning = (
-                ["u", "d", "t"],
-                "has only new rows; for updates and deletions, add `__op string` to its schema",
+            skipped = ["u", "d", "t"]
+            warning = (
+                "has only new rows, and misses a changed row if compaction has removed its insert; for updates and "
+                "deletions, add `__op string` to its schema"
             )
         events = records.filter(~self.is_operation(*skipped))
         if len(events) < len(records):

@@ -63,7 +63,6 @@ class Output:
         original = {"key": pl.col(RAW_KEY), "value": pl.col(RAW)} if RAW in rows else {}
         self.write(self.dead_letters, rows, headers=pl.concat_list(headers), **original)
         self.counts["bad"] += len(rows)
-        self.warnings.add(f"bad records go to `{self.dead_letters}`; `job.progress.bad` counts them")
 
 
 @dataclass

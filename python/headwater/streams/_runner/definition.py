@@ -10,14 +10,16 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
+from functools import partial
 from typing import TypedDict
 
-from headwater._headwater import Admin
+from headwater._headwater import Admin, offsets_at
 from headwater._runtime.topics import read_to_end
 from headwater.streams._errors import StateError, log
 from headwater.streams._operators.inputs import Source
 from headwater.streams._operators.task import Plan
-from headwater.streams._runner.topics import Settings
+from headwater.streams._runner.progress import Wait
+from headwater.streams._runner.topics import Settings, describe_read
 
 
 class Start(TypedDict):
@@ -77,14 +79,23 @@ def _check(settings: Settings, plan: Plan, stored: _Definition, ours: _Definitio
 
 
 def _resolve(admin: Admin, settings: Settings, source: Source) -> Start:
-    return Start(argument=str(source.start), topic_id=admin.describe_topic(source.topic).topic_id, offsets={})
+    start = Start(argument=str(source.start), topic_id=admin.describe_topic(source.topic).topic_id, offsets={})
+    # The earliest offsets are not stored, because retention may move them before the first commit.
+    if source.start != "earliest":
+        config = settings.clients.connection
+        found = offsets_at(
+            source.topic, settings.target, source.start, on_data_loss=settings.on_data_loss, config=config
+        )
+        start["offsets"] = {str(partition): offset for partition, offset in found.items()}
+    return start
 
 
 def _read(admin: Admin, settings: Settings) -> _Definition | None:
-    current = None
+    current, wait = None, Wait(settings.name)
     with settings.consumer() as consumer:
         consumer.assign([(settings.definition, 0)])
-        for records, _ in read_to_end(admin, consumer, consumer.poll):
+        for records, ends in read_to_end(admin, consumer, consumer.poll):
+            wait.note(partial(describe_read, admin, settings.definition, ends))
             for record in records:
                 # Skips the records of other programs.
                 with suppress(ValueError, TypeError):

@@ -207,6 +207,8 @@ class Instance(Worker):
 
     def _warn(self, output: Output) -> None:
         """Logs each warning once. Late rows are explained again after a while, or when there are ten times as many."""
+        if output.counts["bad"]:
+            output.warnings.add(f"bad records go to `{output.dead_letters}`; `job.progress.bad` counts them")
         for warning in sorted(output.warnings - self._warned_of):
             log.warning("%s: %s", self.name, warning)
         self._warned_of |= output.warnings

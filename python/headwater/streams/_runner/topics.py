@@ -41,8 +41,8 @@ class Settings:
     batch_timeout_ms: int
     batch_size: int
     state_bytes_max: int
-    on_data_loss: str
-    on_topic_change: str
+    on_data_loss: Literal["fail", "warn"]
+    on_topic_change: Literal["fail", "warn"]
 
     @property
     def target(self) -> Target:
