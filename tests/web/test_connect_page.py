@@ -23,6 +23,8 @@ def test_pipelines_appear_with_their_errors_until_they_are_reset(tmp_path):
         console.shows("No pipelines")
         with pytest.raises(connect.PipelineError):
             connect.Runner(lines | table, broker).catch_up()
+        with headwater.Producer(broker) as producer:
+            producer.produce_many("_connect-lines.status", ["not JSON", "[]"] * 10, ["status"] * 20)
         console.page.reload()
         expect(console.column(3)).to_have_text(["Stopped", "Failed"])
         expect(console.column(4)).to_have_text(["2", "0"])
@@ -30,6 +32,7 @@ def test_pipelines_appear_with_their_errors_until_they_are_reset(tmp_path):
         console.page.set_viewport_size({"width": 1280, "height": 720})
         assert console.control("Table of pipelines", "group").evaluate("box => box.scrollWidth <= box.clientWidth")
         console.shows("partition 0, offset 0")
+        console.shows("another program wrote")
         console.check_accessibility()
         connect.reset(table, broker)
         console.page.reload()

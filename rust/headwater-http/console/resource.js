@@ -41,14 +41,16 @@ function remember(url, value) {
  * Gets `url` every `seconds` (0: once), after each `refresh` event, and when `version` changes.
  * Returns `{data, time, error, history}`.
  * After a failure, `data` and `time` are those of the last success. `history` has the results of `sample(data)`.
+ * `expand(data, signal)` can make further calls, and its result replaces `data`.
  */
-export function useResource(url, { seconds = 5, sample, version } = {}) {
+export function useResource(url, { seconds = 5, sample, version, expand = (data) => data } = {}) {
   const [state, setState] = useState({});
   const active = useVisible() || seconds === 0;
   useTask(async (signal) => {
     while (active && !signal.aborted) {
       const limited = AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
-      const result = await call("GET", url, undefined, { signal: limited }).then(
+      const loading = call("GET", url, undefined, { signal: limited }).then((data) => expand(data, limited));
+      const result = await loading.then(
         (data) => ({ data, time: Date.now(), error: null }),
         (error) => ({ error }),
       );
