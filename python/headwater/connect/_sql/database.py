@@ -11,6 +11,7 @@ import math
 import os
 import re
 import sqlite3
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
@@ -23,7 +24,7 @@ from urllib.parse import parse_qsl, unquote
 from headwater._extras import require
 from headwater.connect._connector import BATCH_BYTES_MAX, Connector
 from headwater.connect._json import document, dumps
-from headwater.connect._waits import wait_while, waiting
+from headwater.connect._waits import sleep, wait_while, waiting
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]
@@ -33,6 +34,8 @@ Selected = Generator[tuple[str, list[Any]], None, None]
 MARK = "\0"
 _SQLITE = "sqlite:///"
 _LOCK_SECONDS_MAX = 10
+# SQLite cannot be interrupted while it waits for a lock, so it waits in short steps.
+_BUSY_SECONDS = 0.5
 _FETCH_ROWS_MAX = 500
 _CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
 # The text of values must not depend on the settings of the server.
@@ -142,9 +145,9 @@ class Database(ABC):
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
         """Yields each row as JSON, with its values of `order` in a form that works as parameters. Close it soon."""
 
-    def first(self, table: str, order: Sequence[str], rest: str = "") -> list[Any]:
+    def first(self, table: str, order: Sequence[str], rest: str = "", *parameters: Any) -> list[Any]:
         """Returns the values of `order` in the first row; nothing if there is no row."""
-        return [value for _, values in self.select(table, order, f"{rest} limit 1") for value in values]
+        return [value for _, values in self.select(table, order, f"{rest} limit 1", *parameters) for value in values]
 
     @abstractmethod
     def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
@@ -170,13 +173,22 @@ class Sqlite(Database):
     def __init__(self, path: Path, create: bool) -> None:
         if not (needed := path.parent if create else path).exists():
             raise ConfigError(f"`{needed}` does not exist")
-        self.connection = sqlite3.connect(path, timeout=_LOCK_SECONDS_MAX, isolation_level=None)
+        self.connection = sqlite3.connect(path, timeout=_BUSY_SECONDS, isolation_level=None)
         # Without this, a commit on macOS can stay in the drive's cache. Other systems ignore it.
         self.execute("pragma fullfsync = on")
 
     def execute(self, sql: str, *parameters: Any) -> Any:
+        deadline = time.monotonic() + _LOCK_SECONDS_MAX
         with waiting("the SQLite database, which another connection may have locked", self.connection.interrupt):
-            return self.connection.execute(sql.replace(MARK, "?"), parameters)
+            while True:
+                # Inside a transaction, SQLite only allows repeating the commit.
+                can_repeat = sql == "commit" or not self.connection.in_transaction
+                try:
+                    return self.connection.execute(sql.replace(MARK, "?"), parameters)
+                except sqlite3.OperationalError as error:
+                    if "is locked" not in str(error) or not can_repeat or time.monotonic() > deadline:
+                        raise
+                sleep(0.01)
 
     def begin(self) -> None:
         self.execute("begin immediate")

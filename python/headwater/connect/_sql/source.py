@@ -3,15 +3,17 @@
 Two things make a plain `where column > position` miss rows. Transactions commit out of order, so each round first
 notes the largest value and then waits for the transactions that are open. And a later row can have the same value as
 the position, so the rows with that value are read again and compared with their digests.
+
+`clock.py` keeps a round from reading past the current time, and `audit.py` reports the rows that were still missed.
 """
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Generator
 from contextlib import closing
 from dataclasses import dataclass, field
-from typing import Any
+from functools import partial
+from typing import Any, Literal
 
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
@@ -24,6 +26,8 @@ from headwater.connect._connector import (
     Source,
 )
 from headwater.connect._json import loads
+from headwater.connect._sql.audit import BUCKETS, Audit, bucket, digest
+from headwater.connect._sql.clock import Clock
 from headwater.connect._sql.database import (
     MARK,
     Database,
@@ -43,27 +47,41 @@ TIES_MAX = 1000
 class SqlSource(DatabaseConnector, Source):
     """Sends the new and changed rows of a table or view as JSON, each version that it sees exactly once.
 
-    It does not see deletions, or versions that were overwritten between two polls.
+    It does not see deletions, or versions that were overwritten between two polls. A row with a time in the future
+    waits until the clock of the database has reached that time.
 
     Attributes:
         url: `sqlite:///relative/path`, `sqlite:////absolute/path` or `postgresql://user@host:port/database`.
         password: the password for PostgreSQL.
         table: the name of the table, in PostgreSQL also `schema.table`.
         increasing: a column, ideally indexed, that each insert and update sets to a counter or to the current time.
-        topic: the topic to write.
+        topic: the topic to write. A new one keeps every version for 7 days, and the last one of each row for good.
         key: columns that identify a row; by default the primary key. The record key is a JSON object of them.
+        time_zone: the zone of times that have no offset, such as "Europe/Berlin". None is the zone of the PostgreSQL
+            database, or UTC for SQLite.
+        time_unit: the unit of a numeric `increasing` column that holds the time since 1970. None is a counter.
+        on_data_loss: "warn" continues after rows have appeared behind the position. Such rows are not read.
+        audit: False turns off the search for such rows, which reads the table once every 100 s per million rows.
     """
 
     table: str
     increasing: str
     topic: str
     key: list[str] = field(default_factory=list)
+    time_zone: str | None = None
+    time_unit: Literal["s", "ms", "us", "ns"] | None = None
+    on_data_loss: Literal["fail", "warn"] = "fail"
+    audit: bool = True
 
     lag_unit = "rows"
 
     def check(self, name: str) -> None:
         with closing(self._connect()) as database:
             database.first(self.table, self._order(database))
+            self._clock(database).passed([])
+
+    def _clock(self, database: Database) -> Clock:
+        return Clock(database, self.table, self.increasing, self.time_zone, self.time_unit)
 
     def _order(self, database: Database) -> list[str]:
         """Returns the increasing column, followed by the key."""
@@ -77,17 +95,51 @@ class SqlSource(DatabaseConnector, Source):
 
     def read(self, context: Context) -> Generator[Batch, None, None]:
         with closing(self._connect()) as database:
-            order, column = self._order(database), quote(self.increasing)
-            position = context.position.get("rows", {"of": [self.table, *order]})
-            if position["of"] != [self.table, *order]:
-                raise PipelineError("`table`, `increasing` or `key` has changed since the last run", hint=START_AGAIN)
+            order, clock = self._order(database), self._clock(database)
+            position = context.position.get("rows", {"of": order})
+            if position["of"] != order:
+                raise PipelineError("`increasing` or `key` has changed since the last run", hint=START_AGAIN)
+            audit = Audit(database, self.table, order, context.warn, partial(self._on_loss, context))
+            context.table_topic(self.topic, True)
             while True:
-                if database.first(self.table, order, f"where {column} is null"):
+                if self.audit and (audited := audit.run(position)) != position:
+                    position = audited
+                    yield Batch(position={"rows": position})
+                if database.first(self.table, order, f"where {quote(self.increasing)} is null"):
                     context.warn(f"rows whose `{self.increasing}` is null are not read")
-                if newest := database.first(self.table, order, f"where {column} is not null order by {column} desc"):
+                ceiling, ahead = self._ceiling(database, clock, position.get("last", [])[:1])
+                if ahead:
+                    context.warn(
+                        f"rows whose `{self.increasing}` is ahead of the database's clock, or in an hour that will be "
+                        "repeated, wait until that time has passed; if the column is in another zone, set `time_zone`"
+                    )
+                if ceiling is not None:
                     await_transactions(database.open_transactions)
-                    position = yield from self._read_to(database, order, position, newest[0], context)
-                yield Batch(caught_up=True)
+                    position = yield from self._read_to(database, order, position, ceiling, context)
+                yield Batch(caught_up=True, lag=ahead)
+
+    def _on_loss(self, context: Context, problem: str) -> None:
+        if self.on_data_loss == "fail":
+            hint = f'give these rows a new `{self.increasing}`, or skip them with `on_data_loss="warn"`. {START_AGAIN}'
+            raise PipelineError(problem, hint=hint)
+        context.warn(problem)
+
+    def _ceiling(self, database: Database, clock: Clock, last: list[Any]) -> tuple[Any, int]:
+        """Returns the largest value that may be read now, or None, and the number of rows above it."""
+        column = quote(self.increasing)
+        first = partial(database.first, self.table, [self.increasing])
+        in_order = f"where {column} is not null order by {column}"
+        # Read before the clock, so that a row that is written in between does not seem to be ahead of it.
+        if not (highest := first(f"{in_order} desc")):
+            return None, 0
+        passed, limits = clock.passed(highest + (last or first(in_order)))
+        where = f"where {column} <= {MARK}"
+        ceiling = first(f"{where} and {passed} order by {column} desc", *highest, *limits) if limits else highest
+        if ceiling == highest:
+            return ceiling[0], 0
+        above = f"and {column} > {MARK}" if ceiling else ""
+        sql = f"select count(*) from {quote_table(self.table)} {where} {above}"
+        return (ceiling[0] if ceiling else None), database.execute(sql, *highest, *ceiling).fetchone()[0]
 
     def _read_to(
         self, database: Database, order: list[str], position: dict[str, Any], ceiling: Any, context: Context
@@ -132,6 +184,13 @@ class _Progress:
         self._ties: list[str] | None = [] if position.get("ties") else None
         # The rows that an earlier round has sent, and this one has not passed yet.
         self.sent = {*(position.get("ties") or ()), *position.get("sent", ())}
+        # For the audit: the rows that no later round reads again, by bucket, and the buckets of the other rows.
+        self._counts: list[int] = list(position.get("counts", [0] * BUCKETS))
+        self._uncounted: list[int] = []
+
+    def _count(self) -> None:
+        while self._uncounted:
+            self._counts[self._uncounted.pop()] += 1
 
     def take(self, rows: Selected) -> tuple[list[str], bool]:
         """Returns a batch of the rows that were not sent before, and whether it is full."""
@@ -140,11 +199,13 @@ class _Progress:
         for text, at in rows:
             if at[:1] != self.last[:1]:
                 self._ties, self.sent, ties_from = [], set(), len(new)
+                self._count()
             self.last = at
-            if self.sent and (digest := _digest(text)) in self.sent:
-                self.sent.remove(digest)
+            self._uncounted.append(bucket(*at))
+            if self.sent and (known := digest(text)) in self.sent:
+                self.sent.remove(known)
                 if self._ties is not None:
-                    self._ties.append(digest)
+                    self._ties.append(known)
                 continue
             new.append(text)
             size += len(text)
@@ -153,16 +214,12 @@ class _Progress:
         else:
             self.sent.clear()
         if self._ties is not None and len(self._ties) + len(new) - ties_from + len(self.sent) <= TIES_MAX:
-            self._ties += map(_digest, new[ties_from:])
+            self._ties += map(digest, new[ties_from:])
         else:
             self._ties = None
+            self._count()
         return new, is_full
 
     def position(self) -> dict[str, Any]:
-        return {"last": self.last, "ties": self._ties and list(self._ties), "sent": sorted(self.sent)}
-
-
-def _digest(row: str) -> str:
-    """Ignores nulls, so that an added column does not change the digest."""
-    values = [item for item in loads(row).items() if item[1] is not None]
-    return hashlib.blake2b(repr(values).encode(), digest_size=8).hexdigest()
+        ties = self._ties and list(self._ties)
+        return {"last": self.last, "ties": ties, "sent": sorted(self.sent), "counts": list(self._counts)}
