@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import debezium
 import headwater
+import pyarrow as pa
 import pytest
 from cluster import until
 from headwater.connect import Context, PipelineError, PostgresSource, SqlSink
@@ -116,15 +117,29 @@ def test_truncate_empties_a_copy_once(pipeline, pg, source, sink, monkeypatch):
     assert "several partitions" in pipeline.run(replace(sink, table="other"), "-other").warnings[0]
 
 
-def test_truncate_does_not_stop_at_a_compacted_topic(pipeline, pg, source, sink):
-    with headwater.Admin(pipeline.target) as admin:
-        admin.create_topic(sink.topic, config={"cleanup.policy": "compact"})
+@pytest.mark.parametrize("schemas", [True, False])
+def test_truncate_reaches_a_compacted_topic(pipeline, pg, source, sink, schemas):
+    source.schemas = schemas
     pg("create table t (id int primary key)")
     pipeline.run(source)
     pg("truncate t; insert into t values (1)")
-    status = pipeline.run(source)
-    assert status.records == 1
-    assert "compacted" in status.warnings[0]
+    assert pipeline.run(source).warnings == []
+    events = headwater.scan(sink.topic, pipeline.target, key_format="json", value_format="json", envelope="debezium")
+    assert pa.table(events)["id"].to_pylist() == [None, 1]
+
+
+def test_a_run_that_has_caught_up_has_stored_its_position(pg, source):
+    pg("create table t (id int primary key); create table other (n int)")
+    with closing(source.read(Context(pg.name, {}, print))) as batches:
+        position, end = {}, 0
+        for _ in range(4):
+            for batch in batches:
+                position |= batch.position or {}
+                if batch.caught_up:
+                    break
+            assert position["at"][0] >= end
+            pg("insert into other values (1)")
+            ((end,),) = pg("select pg_current_wal_flush_lsn() - '0/0'")
 
 
 @pytest.mark.parametrize(

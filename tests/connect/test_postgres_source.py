@@ -1,5 +1,6 @@
 """Changes of a real PostgreSQL, compared with Debezium and with the tables themselves."""
 
+import json
 import signal
 from contextlib import closing
 
@@ -15,6 +16,22 @@ from headwater.connect._runner.topics import position_topic, put
 from pipelines import Pipeline, interrupted
 from server import QUICK_GROUPS
 from services import Postgres
+
+# What `interval.handling.mode=string` changes in the recording, which has Debezium's defaults.
+INTERVALS = {
+    '"int64", "optional": true, "name": "io.debezium.time.MicroDuration"': (
+        '"string", "optional": true, "name": "io.debezium.time.Interval"'
+    ),
+    '"span": 37091106789000': '"span": "P1Y2M3DT4H5M6.789S"',
+    '"span": -86401500000': '"span": "P0Y0M-1DT0H0M-1.5S"',
+}
+
+
+def replaced(records, changes):
+    text = json.dumps(records)
+    for old, new in changes.items():
+        text = text.replace(old, new)
+    return json.loads(text)
 
 
 @pytest.fixture
@@ -40,12 +57,16 @@ def test_events_equal_those_of_debezium(pg, schemas):
     with headwater.Broker(config=QUICK_GROUPS) as broker:
         pipeline = Pipeline(broker, pg.name)
         source = PostgresSource(url=pg.url, tables=["things"], topic_prefix="shop", schemas=schemas)
+        # Only a topic that is not compacted has Debezium's placeholders for large values.
+        source.topic_config = {"cleanup.policy": "delete"}
         pipeline.run(source)
         for change in debezium.CHANGES:
             pg(change)
         assert "NaN in `public.things.price`" in pipeline.run(source).warnings[0]
         ours = [debezium.parsed(record) for record in pipeline.records(debezium.TOPIC)]
-    assert debezium.stable(ours) == debezium.stable(debezium.recorded(schemas=schemas))
+    # Debezium has no setting that keeps the offset of a time.
+    expected = replaced(debezium.recorded(schemas=schemas), INTERVALS | {"23:14:15.5Z": "01:14:15.5+02:00"})
+    assert debezium.stable(ours) == debezium.stable(expected)
 
 
 @pytest.mark.slow
@@ -53,6 +74,65 @@ def test_events_equal_those_of_debezium(pg, schemas):
 def test_the_recording_is_current(pg, tmp_path, schemas):
     now = debezium.record(tmp_path, pg, schemas=schemas)
     assert debezium.stable(now) == debezium.stable(debezium.recorded(schemas=schemas))
+
+
+@pytest.mark.slow
+def test_intervals_equal_the_text_of_debezium(pg, tmp_path):
+    settings = debezium.source(pg, schemas=True) | {"interval.handling.mode": "string"}
+    with headwater.Broker() as broker:
+        now = [debezium.parsed(record) for record in debezium.capture(tmp_path, pg, broker, settings)]
+    assert debezium.stable(now) == debezium.stable(replaced(debezium.recorded(schemas=True), INTERVALS))
+
+
+def test_values_are_exact_or_reported(pipeline, pg, source):
+    exact = {
+        "interval '1 month'": "P0Y1M0DT0H0M0S",
+        "interval '-1 year 30 days -0.000001 s'": "P-1Y0M30DT0H0M-0.000001S",
+        "array[interval '0', '2562047788 hours']": ["P0Y0M0DT0H0M0S", "P0Y0M0DT2562047788H0M0S"],
+        "time '24:00'": 86_400_000_000,
+        "timetz '24:00+00'": "24:00:00Z",
+        "timetz '01:00-05:30:15'": "01:00:00-05:30:15",
+        "timestamp(3) '1969-12-31 23:59:59.999'": -1,
+        "float8 '0.30000000000000004'": 0.30000000000000004,
+        "money '1234.5'": "$1,234.50",
+        "varbit '001'": "001",
+        "int4range(1, 3)": "[1,3)",
+        "row(1)::public.date": "(1)",
+    }
+    reported = {
+        "numeric 'NaN'": None,
+        "'{NaN,1}'::numeric(1)[]": [None, "AQ=="],
+        "'[0:1]={1,2}'::int[]": [1, 2],
+        "timestamp '294276-01-01'": None,
+    }
+    columns = ", ".join(f"{value} as c{number}" for number, value in enumerate(reported | exact))
+    pg(f"drop table t; create type public.date as (a int); create table t as select {columns}")
+    pg("alter table t replica identity full")
+    for change in ("select", "insert into t select * from t"):
+        pg(change)
+        warnings = pipeline.run(source).warnings
+        assert [warning.split("`")[1] for warning in warnings] == [f"public.t.c{number}" for number in range(4)]
+    rows = [list(event["after"].values()) for event in pipeline.values(f"{pg.name}.public.t")]
+    assert rows == 2 * [list((reported | exact).values())]
+
+
+def test_topics_keep_all_rows(pipeline, pg, source, broker):
+    pg("create table log (n int); alter table log replica identity full; insert into log values (1)")
+    pg("alter table t alter note set storage external; insert into t values (1, repeat('x', 9000))")
+    source.tables = ["t", "log"]
+    for change in ("select", "update t set id = id"):
+        pg(change)
+        assert pipeline.run(source).warnings == []
+    # Compaction keeps only this event.
+    assert pipeline.values(f"{pg.name}.public.t")[1]["after"]["note"] == "x" * 9000
+    with headwater.Admin(broker) as admin:
+        keyed, keyless = (admin.describe_config(f"{pg.name}.public.{table}") for table in source.tables)
+        assert (keyed["cleanup.policy"].value, keyed["min.compaction.lag.ms"].value) == ("compact", "604800000")
+        assert (keyless["cleanup.policy"].value, keyless["retention.ms"].value) == ("delete", "-1")
+        admin.alter_config(f"{pg.name}.public.log", {"cleanup.policy": "compact"})
+    pg("insert into log values (2)")
+    with pytest.raises(PipelineError, match="its table has no key"):
+        pipeline.run(source)
 
 
 def test_restarts_in_the_snapshot_and_among_changes_with_one_lsn(pipeline, pg, source):
@@ -83,8 +163,9 @@ def test_an_interrupted_long_snapshot_continues_and_misses_no_change(pipeline, p
     assert pg("select id from copy order by 1") == pg("select id from t order by 1")
 
 
-def test_large_values_survive_updates_and_new_keys(pipeline, pg, source):
-    source.schemas = True
+@pytest.mark.parametrize("policy", ["compact", "delete"])
+def test_large_values_survive_updates_and_new_keys(pipeline, pg, source, policy):
+    source.schemas, source.topic_config = True, {"cleanup.policy": policy}
     pg('alter table t add "100% ""n""" int, add floats float8[]')
     pg("alter table t alter note set storage external, alter floats set storage external")
     pg("insert into t select generate_series(1, 2), repeat('x', 9000), 0, array_fill(0.5, '{900}')")

@@ -11,11 +11,12 @@ from headwater._headwater import __version__
 from headwater.connect._connector import Context, Message
 from headwater.connect._json import dumps
 from headwater.connect._postgres.pgoutput import Relation, Values
-from headwater.connect._postgres.types import logical, look_up, member
+from headwater.connect._postgres.types import InexactError, logical, look_up, member
 from headwater.connect._sql.database import MARK, Postgres, Row, quote, quote_table
-from headwater.errors import HeadwaterError
+from headwater.connect._waits import wait_while
 
-_VISIBLE_SECONDS_MAX = 10
+_NO_KEY = b"{}"
+_NO_KEY_WITH_SCHEMA = b'{"schema":{"type":"struct","fields":[]},"payload":{}}'
 _SNAPSHOT = {"allowed": "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental"}
 _SOURCE = [
     *(member(name, "string") for name in ("version", "connector", "name")),
@@ -67,7 +68,7 @@ class Events:
     """Encodes the events of one version of a table. The JSON that they all share is encoded once."""
 
     def __init__(self, database: Postgres, context: Context, options: Options, relation: Relation) -> None:
-        self._database, self._warn, self._admin, self._options = database, context.warn, context.admin, options
+        self._database, self._warn, self._options = database, context.warn, options
         self.table = f"{relation.schema}.{relation.name}"
         sql = f"""select nspname || '.' || relname, relkind = 'r' from pg_class c, pg_namespace n
             where c.oid = {MARK} and n.oid = relnamespace"""
@@ -81,6 +82,7 @@ class Events:
         key = database.index_columns(self._name_now, "indisreplident") or database.primary_key(self._name_now)
         is_current = set(key) == set(relation.identity or key) and set(key) <= self._types.keys()
         self.key = key if is_current else relation.identity
+        self._is_compacted = context.table_topic(self._topic, bool(self.key))
         deferrable = database.index_columns(self._name_now, "indisprimary and not indimmediate")
         self._is_deferrable = bool(deferrable) and deferrable == self.key
         self._visible: Transaction | None = None
@@ -122,20 +124,13 @@ class Events:
         return self._database.arrays(f"{self._select()} {self._key_is('>') if after else ''} {order}", *after.values())
 
     def truncated(self, transaction: Transaction, lsn: int) -> list[Message]:
-        if self._options.truncates and not self._is_compacted():
-            return [self._event("t", None, None, _origin(transaction, lsn, "false"))]
-        reason = "its topic is compacted" if self._options.truncates else "`truncates` is false"
-        self._warn(f"`{self.table}` was truncated, and {reason}: copies of the table keep their rows")
-        return []
-
-    def _is_compacted(self) -> bool:
-        try:
-            policy = self._admin.describe_config(self._topic)["cleanup.policy"].value if self._admin else None
-        except HeadwaterError as error:
-            if error.code in ("UNKNOWN_TOPIC_OR_PARTITION", "TOPIC_AUTHORIZATION_FAILED"):
-                return False
-            raise
-        return "compact" in (policy or "")
+        if not self._options.truncates:
+            self._warn(f"`{self.table}` was truncated, and `truncates` is false: copies of the table keep their rows")
+            return []
+        event = self._event("t", None, None, _origin(transaction, lsn, "false"))
+        # A compacted topic rejects Debezium's null key. With a key that no row has, it keeps the latest truncation.
+        key = _NO_KEY_WITH_SCHEMA if self._options.schemas else _NO_KEY
+        return [event._replace(key=key) if self._is_compacted else event]
 
     def read(self, values: Values, transaction: Transaction, lsn: int, snapshot: str) -> Message:
         """Returns the event for a row of the snapshot."""
@@ -176,12 +171,9 @@ class Events:
     def _look_up(self, names: list[str], key: Values, transaction: Transaction) -> Row:
         """Returns the current text of those columns that still exist; nothing if the row does not."""
         # The stream has a commit before other sessions see it, above all with a synchronous standby.
-        deadline = time.monotonic() + _VISIBLE_SECONDS_MAX
         sql = f"select true from pg_locks where transactionid = '{transaction.number}' and mode = 'ExclusiveLock'"
-        while self._visible is not transaction and self._database.value(sql):
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"the commit of transaction {transaction.number} is not visible yet")
-            time.sleep(0.01)
+        if self._visible is not transaction:
+            wait_while(lambda: self._database.value(sql), f"transaction {transaction.number} to become visible")
         self._visible = transaction
         existing = self._database.columns(self._name_now).keys()
         if not (names := [name for name in names if name in existing]) or set(self.key) - existing:
@@ -192,7 +184,8 @@ class Events:
     def _complete(self, old: Values | None, new: Values, transaction: Transaction) -> Values:
         """Fills in unchanged TOAST values from the old row, or from the table where a placeholder would lose them.
 
-        That is the case under a new key. The table may have a newer value, which a later event then repeats.
+        That is the case under a new key, and in a compacted topic, which removes the earlier event with the value.
+        The table may have a newer value, which a later event then repeats.
         """
         before = dict(zip(self._types, old or (), strict=False))
         row = {
@@ -200,8 +193,8 @@ class Events:
             for name, text in zip(self._types, new, strict=True)
         }
         key = [row[name] for name in self.key]
-        has_moved = bool(before) and key != [before[name] for name in self.key]
-        names = [name for name in row if row[name] is ... and (has_moved or self._types[name].placeholder() is None)]
+        needs_all = self._is_compacted or (bool(before) and key != [before[name] for name in self.key])
+        names = [name for name in row if row[name] is ... and (needs_all or self._types[name].placeholder() is None)]
         if names and key:
             row |= self._look_up(names, key, transaction)
         return list(row.values())
@@ -212,10 +205,14 @@ class Events:
             if text is None:
                 row[name] = None
                 continue
-            value = row[name] = self._types[name].placeholder() if text is ... else convert(text)
-            if value is None:
-                what = "an unchanged large value" if text is ... else text
-                self._warn(f"{what} in `{self.table}.{name}` was sent as null, because the format cannot express it")
+            try:
+                row[name] = self._types[name].placeholder() if text is ... else convert(text)
+                if row[name] is None:
+                    raise InexactError("an unchanged large value")
+            except InexactError as error:
+                row[name] = error.substitute
+                where = f"`{self.table}.{name}`"
+                self._warn(f"{error.what} in {where} was sent {error.sent}, because the format cannot express it")
         return row
 
     def _key_of(self, row: Row) -> str:

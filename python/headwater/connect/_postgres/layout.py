@@ -59,7 +59,8 @@ def breaking_changes(database: Postgres, oid: int, old: Layout, new: Layout, com
             # A conversion writes every row again. `VACUUM FULL` and `CLUSTER` keep the transactions of rows.
             if _has_row(database, oid, f"age(xmin) > age('{compared}'::xid) and age('{compared}'::xid) >= 0"):
                 continue
-            # Later rows have events, as after `TRUNCATE`. But these do not remove the rows with the old keys.
+            # Rows written after the change reach the copies through their own events, so only older rows matter.
+            # A changed key always matters, because no event removes the rows with the old keys.
             if int(number) in (new["key"] or ()) or _has_row(database, oid, f"age(xmin) >= age('{altered_now}'::xid)"):
                 yield f"the column `{name}` was altered and the table rewritten"
     for number, label in old["labels"].items():

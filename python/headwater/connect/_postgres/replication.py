@@ -24,7 +24,6 @@ from headwater.connect._sql.database import Postgres, quote
 _OPERATIONS = {b"I": "c", b"U": "u", b"D": "d", b"T": "t"}
 _POLL_SECONDS = 0.2
 _LINGER_SECONDS = 0.005
-_IDLE_COMMIT_SECONDS = 1.0
 _NEVER_SECONDS = 10**9
 _RESTORED = "the database has other transactions than those that were sent, as if it was restored"
 
@@ -55,7 +54,7 @@ class Stream:
         cursor = replication.execute("set wal_sender_timeout = 0")
         options = {"proto_version": "1", "publication_names": quote(publication)}
         cursor.start_replication(slot, start_lsn=self._last[0], options=options, status_interval=_NEVER_SECONDS)
-        stored, stored_at, goal = None, 0.0, None
+        stored, goal = None, None
         while True:
             messages: list[Message] = []
             try:
@@ -72,12 +71,13 @@ class Stream:
                 continue
             goal, position = goal or end, [self._lsn, self._count]
             caught_up = self._lsn >= goal
-            is_due = messages or (position != stored and time.monotonic() - stored_at >= _IDLE_COMMIT_SECONDS)
+            # Also without messages, because a run may end after this batch, and the slot should release the WAL.
+            is_due = messages or position != stored
             entries = {"at": position, "last": self._last}
             yield Batch(messages, entries if is_due else None, caught_up, max(0, end - self._lsn))
             if is_due:
                 cursor.send_feedback(write_lsn=self._lsn, flush_lsn=self._lsn, force=True)
-                stored, stored_at = position, time.monotonic()
+                stored = position
             if caught_up:
                 goal = None
 

@@ -8,7 +8,7 @@ The entry `phase` of the position tells a restart what to do:
     stream     continue at the entry `at`
 
 The entry `tables` has the OID of each table, because a name can move to another table. `layout TABLE` is what
-`_layout` compares with the catalog, and includes all transactions before the entry `compared`.
+`layout.py` compares with the catalog, and includes all transactions before the entry `compared`.
 """
 
 from __future__ import annotations
@@ -52,6 +52,9 @@ class PostgresSource(DatabaseConnector, Source):
     Needs PostgreSQL 13 or later with `wal_level = logical`, and a user with `REPLICATION`. The server retains WAL for
     the pipeline while it is stopped, until you `reset` it.
 
+    A new topic keeps every change for 7 days, and the last one of each row for good. For a table without a key, it
+    keeps all changes. `topic_config` overrides this.
+
     Attributes:
         url: `postgresql://user@host:port/database`, with parameters of libpq such as `?sslmode=verify-full`.
         password: the password of the user.
@@ -63,7 +66,7 @@ class PostgresSource(DatabaseConnector, Source):
         on_data_loss: "warn" continues if something else has advanced or recreated the replication slot.
         on_schema_change: "warn" continues after a change that has no events: a renamed or rewritten column, a new key,
             a renamed enum value, a detached partition, or an attached one with rows.
-        truncates: False only warns about `TRUNCATE`. So does a compacted topic, because the event has no key.
+        truncates: False only warns about `TRUNCATE`.
     """
 
     tables: list[str]
@@ -124,7 +127,7 @@ class PostgresSource(DatabaseConnector, Source):
         self._verify(database, slot)
 
     def _verify(self, database: Postgres, slot: str) -> None:
-        """A table that is dropped and created again leaves the publication without a trace in the stream."""
+        """Checks that the tables are still published. The stream does not show that a table was recreated."""
         publication = self.publication or slot
         sql = f"select schemaname || '.' || tablename from pg_publication_tables where pubname = {MARK}"
         if missing := set(self._tables) - {table for (table,) in database.execute(sql, publication)}:
@@ -146,7 +149,7 @@ class PostgresSource(DatabaseConnector, Source):
             if phase in (None, "snapshot"):
                 self._publish(database, slot)
                 yield Batch(position={"phase": "snapshot", "tables": self._oids})
-                # The server also waits for these before it creates a slot, but then the pipeline cannot stop.
+                # The server also waits for these before it creates a slot, but does not say for which one.
                 await_transactions(lambda: set(database.execute(_WRITERS)))
                 replication.execute("set idle_in_transaction_session_timeout = 0")
                 _drop_slot(database, slot)
@@ -228,7 +231,7 @@ class PostgresSource(DatabaseConnector, Source):
             context.warn(problem)
 
     def _events(self, database: Postgres, context: Context, relation: Relation) -> Events | None:
-        """A renamed table keeps its topic."""
+        """Returns the encoder of a table, or None if it is not one of ours. A renamed table keeps its topic."""
         for table, oid in self._oids.items():
             if oid == relation.oid:
                 schema, _, name = table.partition(".")
@@ -323,7 +326,7 @@ def _check_identity(database: Postgres, table: str, identity: str) -> None:
 
 
 def _slot(pipeline: str) -> str:
-    """A slot name has at most 63 bytes and no `-`. The checksum tells `a-b` from `a_b`."""
+    """Returns the name of the slot, which has at most 63 bytes and no `-`. The checksum tells `a-b` from `a_b`."""
     if "-" not in pipeline:
         return f"headwater_{pipeline}"
     return f"headwater_{pipeline.replace('-', '_')[:44]}_{zlib.crc32(pipeline.encode()):08x}"

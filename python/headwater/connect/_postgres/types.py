@@ -1,4 +1,8 @@
-"""Converts the text of PostgreSQL values to what Debezium writes with its default settings."""
+"""Converts the text of PostgreSQL values to the types of Debezium.
+
+Debezium's defaults change two kinds of values, so we differ there: an interval is ISO 8601 text, as with
+`interval.handling.mode=string`, and a time with a zone keeps its offset.
+"""
 
 from __future__ import annotations
 
@@ -20,13 +24,18 @@ _DAY_MICROS = 86400 * 10**6
 _DAYS_IN_400_YEARS = 146097
 _INFINITE = {"infinity": 2**63 - 1, "-infinity": -(2**63)}
 _INTERVAL = re.compile(r"P(?:(-?\d+)Y)?(?:(-?\d+)M)?(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?[\d.]+)S)?)?")
-# A year has 365.25 days, and a month a twelfth of that.
-_INTERVAL_SECONDS = (31557600, 2629800, 86400, 3600, 60, 1)
 _ARRAY_TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|[{}]|[^{},]+', re.S)
 
 
+class InexactError(Exception):
+    """The format cannot express a value. `substitute` replaces it, and `what` and `sent` are for the warning."""
+
+    def __init__(self, what: str, sent: str = "as null", substitute: Any = None) -> None:
+        self.what, self.sent, self.substitute = what, sent, substitute
+
+
 class Type(NamedTuple):
-    """A schema of Kafka Connect, and the conversion to it. That returns None for a value that it cannot express."""
+    """A schema of Kafka Connect, and the conversion to it, which may raise `InexactError`."""
 
     schema: dict[str, Any]
     convert: Callable[[str], Any]
@@ -52,18 +61,18 @@ def member(name: str, schema: str | dict[str, Any], *, optional: bool = False) -
     return {**({"type": schema} if isinstance(schema, str) else schema), "optional": optional, "field": name}
 
 
-def _unscaled(scale: int, text: str) -> str | None:
+def _unscaled(scale: int, text: str) -> str:
     if not text[-1].isdigit():
-        return None
+        raise InexactError(text)
     # Through `Decimal`, because `int` limits the length of a text.
     number = int(Decimal(f"{text}e{scale}"))
     length = (~number if number < 0 else number).bit_length() // 8 + 1
     return b64encode(number.to_bytes(length, "big", signed=True)).decode()
 
 
-def _variable_decimal(text: str) -> dict[str, Any] | None:
+def _variable_decimal(text: str) -> dict[str, Any]:
     scale = len(text.partition(".")[2])
-    return {"scale": scale, "value": value} if (value := _unscaled(scale, text)) else None
+    return {"scale": scale, "value": _unscaled(scale, text)}
 
 
 def _days(text: str) -> int:
@@ -86,7 +95,10 @@ def _timestamp(unit_micros: int, text: str) -> int:
     if text in _INFINITE:
         return _INFINITE[text]
     day, clock, *era = text.split(" ")
-    return _days(f"{day} BC" if era else day) * _DAY_MICROS // unit_micros + _time(unit_micros, clock)
+    count = _days(f"{day} BC" if era else day) * _DAY_MICROS // unit_micros + _time(unit_micros, clock)
+    if count >= _INFINITE["infinity"]:
+        raise InexactError("a time after the year 294246")
+    return count
 
 
 def _zoned_timestamp(digits: int, text: str) -> str:
@@ -98,20 +110,27 @@ def _zoned_timestamp(digits: int, text: str) -> str:
 
 def _zoned_time(text: str) -> str:
     clock, sign, zone = re.split("([+-])", text)
-    seconds = (_time(10**6, clock) - int(f"{sign}1") * _time(10**6, f"{zone}:00:00"[:8])) % 86400
-    return f"{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}{clock[8:]}Z"
+    offset = zone if ":" in zone else f"{zone}:00"
+    return f"{clock}Z" if offset == "00:00" else f"{clock}{sign}{offset}"
 
 
-def _interval(text: str) -> int | None:
-    if not (found := _INTERVAL.fullmatch(text)):
-        return None
-    return int(
-        sum(Decimal(part) * unit for part, unit in zip(found.groups("0"), _INTERVAL_SECONDS, strict=True)) * 10**6
-    )
+def _interval(text: str) -> str:
+    """Adds the parts that are zero, as Debezium does. `infinity` stays as it is."""
+    found = _INTERVAL.fullmatch(text)
+    return "P{}Y{}M{}DT{}H{}M{}S".format(*found.groups("0")) if found else text
 
 
-def _array(convert: Callable[[str], Any], text: str) -> Any:
+def _array(convert_item: Callable[[str], Any], text: str) -> Any:
     stack: list[list[Any]] = [[]]
+    losses = [("an array", "without its lower bound")] if text.startswith("[") else []
+
+    def convert(item: str) -> Any:
+        try:
+            return convert_item(item)
+        except InexactError as error:
+            losses.append((error.what, error.sent))
+            return error.substitute
+
     for token in _ARRAY_TOKEN.finditer(text, text.index("{")):
         if token[0] == "{":
             stack.append([])
@@ -122,6 +141,8 @@ def _array(convert: Callable[[str], Any], text: str) -> Any:
             stack[-1].append(convert(re.sub(r"\\(.)", r"\1", token[1])))
         else:
             stack[-1].append(None if token[0] == "NULL" else convert(token[0]))
+    if losses:
+        raise InexactError(*losses[-1], stack[0][0])
     return stack[0][0]
 
 
@@ -141,7 +162,7 @@ _BY_NAME = {
     "time": Type(logical("int64", "time.MicroTime"), partial(_time, 1)),
     "timetz": Type(logical("string", "time.ZonedTime"), _zoned_time),
     "timestamp": Type(logical("int64", "time.MicroTimestamp"), partial(_timestamp, 1)),
-    "interval": Type(logical("int64", "time.MicroDuration"), _interval),
+    "interval": Type(logical("string", "time.Interval"), _interval),
     "uuid": Type(logical("string", "data.Uuid"), str),
     "json": Type(logical("string", "data.Json"), str),
     "jsonb": Type(logical("string", "data.Json"), str),
@@ -155,7 +176,7 @@ _IN_MILLISECONDS = {
 
 def look_up(database: Postgres, oid: int, modifier: int) -> Type:
     """Returns the type of a column. Other types than those above, and dropped ones, keep the text of PostgreSQL."""
-    sql = f"""select typname, typbasetype, typtypmod,
+    sql = f"""select case when typnamespace = 'pg_catalog'::regnamespace then typname end, typbasetype, typtypmod,
         case when typoutput = 'array_out'::regproc and typdelim = ',' then typelem end,
         (select string_agg(enumlabel, ',' order by enumsortorder) from pg_enum where enumtypid = t.oid)
         from pg_type t where oid = {MARK}"""
