@@ -109,6 +109,7 @@ def test_secrets_appear_nowhere(pipeline, tmp_path, monkeypatch, caplog, url):
         ('type="log-source", path="${NOT_SET}"', "`NOT_SET` is not set"),
         ('type="postgres-source", url="a", tables="t"', "`tables` must be a list in which each value is text"),
         ('type="sql-sink", url="a", table="t", topic="t", mode="merge"', 'must be "append" or "upsert"$'),
+        ('type="log-source", path="a", topic="t", interval="soon"', "`interval` must be a duration"),
         ("type=", "not valid TOML"),
     ],
 )

@@ -22,6 +22,7 @@ from headwater.connect._connector import (
     PipelineError,
     Source,
 )
+from headwater.connect._waits import waiting
 from headwater.errors import ConfigError
 
 _PORTS = {"mqtt": 1883, "mqtts": 8883}
@@ -116,9 +117,9 @@ class _Session:
         properties.SessionExpiryInterval = _NEVER_EXPIRES if keep else 0
         properties.ReceiveMaximum = _UNACKNOWLEDGED_MAX
         try:
-            self.client.connect(
-                url.hostname, url.port or _PORTS[url.scheme], clean_start=not keep, properties=properties
-            )
+            with waiting("a connection to the MQTT broker"):
+                port = url.port or _PORTS[url.scheme]
+                self.client.connect(url.hostname, port, clean_start=not keep, properties=properties)
         except ssl.SSLCertVerificationError as error:
             raise ConfigError(
                 f"the certificate of the MQTT broker is not trusted: {error.verify_message}",
@@ -145,10 +146,11 @@ class _Session:
 
     def _wait(self, is_done: Callable[[], object]) -> None:
         deadline = time.monotonic() + _REPLY_SECONDS_MAX
-        while not is_done():
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"no reply from the MQTT broker within {_REPLY_SECONDS_MAX} s")
-            self._step(_POLL_SECONDS)
+        with waiting("an answer from the MQTT broker", lambda: self.client.socket().shutdown(socket.SHUT_RDWR)):
+            while not is_done():
+                if time.monotonic() > deadline:
+                    raise TimeoutError(f"no reply from the MQTT broker within {_REPLY_SECONDS_MAX} s")
+                self._step(_POLL_SECONDS)
 
     def _reply(self) -> Any:
         self._wait(lambda: self._replies)
@@ -170,8 +172,9 @@ class _Session:
     def _drain(self) -> bool:
         """Reads what the broker sends before it answers a request, and returns whether it may have more.
 
-        MQTT does not tell the length of a queue, and a pause never comes under traffic. But a broker with a backlog
-        sends as many unacknowledged messages as it ever does. A marker message would need the right to publish.
+        MQTT does not tell the length of a queue, and under steady traffic we cannot wait for a pause. A broker with a
+        backlog fills its window of unacknowledged messages, so fewer messages than the most seen mean that it has none.
+        Sending ourselves a marker message would need the right to publish.
         """
         _, request = self.client.unsubscribe(_UNUSED_FILTER)
         self._wait(lambda: self._unsubscribed == request or self._is_full())

@@ -1,4 +1,4 @@
-"""The two compacted topics of each pipeline.
+"""The two compacted topics of each pipeline. They hold all its state, so a runner has no files and no port.
 
 `_connect-NAME.position` is written in transactions. `_connect-NAME.status` has the owner and its reports, and no
 transactions, so it can be read while a killed runner's transaction is open. Pipelines share no topic, so an ACL on a

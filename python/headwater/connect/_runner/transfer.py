@@ -1,4 +1,8 @@
-"""One attempt to run a source or a sink. Each starts from the stored position, so a retry is the same as a restart."""
+"""One attempt to run a source or a sink. Each starts from the stored position, so a retry is the same as a restart.
+
+A source is a generator of batches. Each batch is committed with its position in one transaction. Only then does the
+generator resume, and acknowledge the data. A sink stores its offsets in its target, together with the data.
+"""
 
 from __future__ import annotations
 
@@ -129,7 +133,8 @@ class Output:
                 f"`{topic}` is compacted, but its table has no key",
                 hint="add a primary key, or set `cleanup.policy=delete` and `retention.ms=-1` on the topic",
             )
-        if "delete" in policy and (config["retention.ms"], config["retention.bytes"]) != ("-1", "-1"):
+        expires = "delete" in policy and (config["retention.ms"], config["retention.bytes"]) != ("-1", "-1")
+        if expires and self._topic_config.get("cleanup.policy") != policy:
             problem = "deletes old records, so readers that start later miss rows"
         elif "compact" in policy and config["delete.retention.ms"] != wanted["delete.retention.ms"]:
             problem = f"keeps deletions for {config['delete.retention.ms']} ms, so readers further behind miss them"

@@ -1,0 +1,120 @@
+"""Pipelines that share a cluster do not share a position, and cannot break each other."""
+
+import re
+from dataclasses import replace
+
+import headwater
+import pytest
+from cluster import until
+from headwater import connect
+from headwater.connect import FileSource, LogSource, PipelineError, SqlSink, SqlSource
+from headwater.connect._runner.topics import position_topic, status_topic
+from pipelines import SqliteFile
+from server import QUICK_GROUPS
+
+
+def orders(path, topic, count):
+    sql = SqliteFile(path)
+    sql(f"create table t (id integer primary key); insert into t values {', '.join(['(null)'] * count)}")
+    return SqlSource(url=sql.url, table="t", increasing="id", topic=topic)
+
+
+def test_a_second_pipeline_with_the_same_name_is_rejected_and_the_first_continues(pipeline, tmp_path):
+    first, second = orders(tmp_path / "a", pipeline.name, 5), orders(tmp_path / "b", pipeline.name, 8)
+    others = {
+        "url": second,
+        "table": replace(first, table="u"),
+        "topic": replace(first, topic="other"),
+        "type": FileSource(path=tmp_path, topic=pipeline.name),
+    }
+    with pipeline.start(first) as runner:
+        runner.catch_up()
+        for setting, other in others.items():
+            assert f"a different `{setting}`" in pipeline.check(other)
+            for action in (pipeline.run, pipeline.reset):
+                with pytest.raises(PipelineError, match=f"belongs to another pipeline .* a different `{setting}`"):
+                    action(other)
+        SqliteFile(tmp_path / "a")("insert into t values (6)")
+        assert runner.catch_up()[pipeline.name].records == 6
+    with pytest.raises(PipelineError, match="SqlSource, stopped on"):
+        pipeline.run(second)
+    assert connect.status(pipeline.target)[pipeline.name].state == "stopped"
+    # The position itself also knows its owner, as it must if a runner dies before its first report.
+    headwater.Admin(pipeline.target).delete_topics(status_topic(pipeline.name))
+    with pytest.raises(PipelineError, match="a different `url`"):
+        pipeline.run(second)
+    assert pipeline.run(first).records == 0
+    pipeline.reset(first)
+    assert pipeline.run(second).records == 8
+
+
+def test_two_sinks_cannot_share_a_name(pipeline, tmp_path):
+    pipeline.send((None, {"n": 1}))
+    pipeline.run(SqlSink(url=f"sqlite:///{tmp_path}/a", table="t", topic=pipeline.name))
+    with pytest.raises(PipelineError, match="a different `url`"):
+        pipeline.run(SqlSink(url=f"sqlite:///{tmp_path}/b", table="t", topic=pipeline.name))
+
+
+def test_a_typo_can_be_corrected_and_a_moved_database_continues(pipeline, tmp_path):
+    source = orders(tmp_path / "a", pipeline.name, 2)
+    with pytest.raises(PipelineError, match="does not exist"):
+        pipeline.run(replace(source, table="typo"))
+    pipeline.run(source)
+    sql = SqliteFile((tmp_path / "a").rename(tmp_path / "b"))
+    sql("insert into t values (3)")
+    moved = replace(source, url=sql.url)
+    with pytest.raises(PipelineError) as raised:
+        pipeline.run(moved)
+    assert pipeline.run(replace(moved, replaces=re.search(r'replaces="(\w+)"', raised.value.hint)[1])).records == 1
+    assert pipeline.run(moved).records == 0
+    assert "belongs to another" in pipeline.check(source)
+
+
+def test_the_login_is_not_part_of_the_identity():
+    def identity(url):
+        return SqlSource(url=url, table="t", increasing="id", topic="t").identity()
+
+    first = identity("postgresql://ada:old@db/shop")
+    for same in ("postgres://bob:new@DB:5432/shop?sslmode=require", "postgresql://shop@?host=db&password=new"):
+        assert identity(same) == first
+    for other in ("db/sales", "db:5433/shop", "db2/shop", "db/shop?dbname=a", "db/shop?options=-csearch_path%3Da"):
+        assert identity(f"postgresql://ada:old@{other}") != first
+
+
+def test_foreign_records_are_reported_and_break_nothing(pipeline, tmp_path, broker):
+    source = orders(tmp_path / "a", pipeline.name, 2)
+    topics = [position_topic(pipeline.name), status_topic(pipeline.name)]
+    for topic in topics:
+        # Not compacted, so that it accepts records without a key.
+        headwater.Admin(broker).create_topic(topic)
+    with pipeline.start(source) as runner, headwater.Producer(broker) as producer:
+        runner.catch_up()
+        for topic in topics:
+            for key in (None, b"\xff", "owner", "status", "rows", "_identity"):
+                producer.produce_many(topic, [b"\xff", None, "[]", '{"a": 1}'], [key] * 4)
+        producer.flush()
+        assert "another program" in connect.status(broker)[pipeline.name].warnings[0]
+        until(lambda: runner.progress[pipeline.name].warnings)
+        runner.catch_up()
+    status = pipeline.run(source)
+    assert status.records == 0
+    assert sorted(warning.split("`")[1] for warning in status.warnings) == topics
+    # Compaction would keep our position, and not the foreign record with its key.
+    assert b'"last"' in {record.key: record.value for record in pipeline.records(topics[0])}[b"rows"]
+
+
+def test_prefixed_acls_separate_teams(tmp_path):
+    (tmp_path / "log").write_text("a\n")
+    source = LogSource(path=tmp_path / "log", topic="sales-lines")
+    with headwater.Broker(secure=True, config=QUICK_GROUPS) as broker, headwater.Admin(broker) as admin:
+        admin.set_scram_credentials("sales", "s3cret")
+        rights = [("topic", "sales-"), ("topic", "_connect-sales-"), ("transactional_id", "headwater-connect-sales-")]
+        admin.create_acls(headwater.Acl("sales", "all", *right, pattern_type="prefixed") for right in rights)
+        connect.Runner({"billing-log": source}, broker).catch_up()
+        login = 'org.apache.kafka.common.security.scram.ScramLoginModule required username="sales" password="s3cret";'
+        config = {"config_file": broker.client_config_file, "sasl.jaas.config": login}
+        connect.Runner({"sales-log": source}, broker.bootstrap_servers, config=config).catch_up()
+        with pytest.raises(PipelineError, match="_connect-billing-log"):
+            connect.Runner({"billing-log": source}, broker.bootstrap_servers, config=config).catch_up()
+        assert list(connect.status(broker.bootstrap_servers, config=config)) == ["sales-log"]
+        assert [each.records for each in connect.status(broker).values()] == [1, 1]

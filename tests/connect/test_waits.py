@@ -1,0 +1,56 @@
+"""A pipeline that waits says what for, and can be stopped."""
+
+import socket
+import sqlite3
+from contextlib import closing
+
+import headwater
+import psycopg2
+import pytest
+from cluster import until
+from headwater.connect import FileSource, MqttSource, PostgresSource, SqlSource
+from headwater.connect._runner.topics import position_topic
+
+
+@pytest.fixture
+def check_wait(pipeline, caplog, monkeypatch):
+    monkeypatch.setattr("headwater.connect._waits.SILENT_SECONDS_MAX", 0.2)
+    monkeypatch.setattr("headwater.connect._mqtt._REPLY_SECONDS_MAX", 10_000)
+
+    def check(source, what):
+        with pipeline.start(source) as runner:
+            until(lambda: what in caplog.text and what in str(runner.progress))
+        assert runner.progress[pipeline.name].state == "stopped"
+
+    return check
+
+
+def test_a_locked_table(pg, check_wait):
+    pg("create table t (id int primary key)")
+    with closing(psycopg2.connect(pg.url)) as other:
+        other.cursor().execute("lock t")
+        check_wait(SqlSource(url=pg.url, table="t", increasing="id", topic="t"), "a lock may be blocking")
+        check_wait(PostgresSource(url=pg.url, tables=["t"]), "a lock may be blocking")
+
+
+def test_a_locked_sqlite_file(tmp_path, check_wait, monkeypatch):
+    monkeypatch.setattr("headwater.connect._sql.database._LOCK_SECONDS_MAX", 10_000)
+    with closing(sqlite3.connect(tmp_path / "db")) as other:
+        other.execute("begin exclusive")
+        check_wait(SqlSource(url=f"sqlite:///{tmp_path}/db", table="t", increasing="id", topic="t"), "may have locked")
+
+
+def test_a_silent_mqtt_broker(check_wait):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = f"mqtt://127.0.0.1:{silent.getsockname()[1]}"
+        check_wait(MqttSource(url=url, filters=["a"], topic="t"), "an answer from the MQTT broker")
+
+
+def test_a_new_file_and_a_foreign_transaction(pipeline, tmp_path, check_wait):
+    (tmp_path / "a.csv").touch()
+    source = FileSource(path=tmp_path, topic="t", stable_for="1d")
+    check_wait(source, "to stay unchanged")
+    producer = headwater.Producer(pipeline.target, transactional_id=pipeline.name, transaction_timeout_ms=900_000)
+    with producer, producer.transaction():
+        producer.send(position_topic(pipeline.name), "a", key="a").result()
+        check_wait(source, ".position`, which may have an open transaction")
