@@ -154,7 +154,7 @@ def test_mqtt_with_tls_and_a_login(pipeline, tmp_path):
             ({"ca_file": "missing.pem"}, "`ca_file`"),
         ]:
             with pytest.raises(PipelineError, match=problem):
-                pipeline.run(replace(source, **wrong))
+                pipeline.run(replace(source, **wrong), "-wrong")
 
 
 @pytest.mark.parametrize("banner", ["start", "x" * 5000], ids=["short", "long"])

@@ -113,8 +113,8 @@ class Audit:
         if missed := sum(max(0, now - before) for now, before in zip(counts, position["counts"], strict=True)):
             self._on_loss(
                 f"missed at least {missed:,} {'row' if missed == 1 else 'rows'} of `{self._table}` that appeared "
-                f"behind the position (`{self._order[0]}` = {last[0]}), as after a late commit, a clock or sequence that "
-                "went back, or a recreated table"
+                f"behind the position (`{self._order[0]}` = {last[0]}), as after a late commit, a clock or sequence "
+                "that went back, or a recreated table"
             )
         return counts
 
