@@ -71,12 +71,13 @@ function lastReports({ topics }, signal) {
 
 function list(reports) {
   const rows = reports.flatMap(({ row }) => row || []);
+  const problems = reports.flatMap(({ problem }) => problem ?? []);
   const notes = (texts) => rows.flatMap((row) => texts(row).map((text) => `\`${row.name}\`: ${text}`));
   return html`
     <${Warnings} tone="bad" texts=${notes(({ error }) => (error ? [error] : []))} />
     <${Table} label="pipelines" columns=${COLUMNS} rows=${rows}
-      empty=${html`Start one with <code>headwater connect run pipelines.toml</code>.`} />
-    <${Warnings} texts=${[...notes(({ warnings }) => warnings), ...reports.flatMap(({ problem }) => problem ?? [])]} />`;
+      empty=${html`Start one with <code>headwater connect run pipelines.toml --follow</code>.`} />
+    <${Warnings} texts=${[...notes(({ warnings }) => warnings), ...problems]} />`;
 }
 
 export function ConnectPage() {
