@@ -100,7 +100,11 @@ def stuck_instance(broker: Broker, **options: Any) -> Iterator[streams.Job]:
         resume.set()
 
 
-def test_a_paused_instance_writes_nothing_after_it_was_replaced(broker: Broker) -> None:
+def test_a_paused_instance_writes_nothing_after_it_was_replaced(
+    broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # It must also recover if the wait before a retry is longer than `batch_timeout`.
+    monkeypatch.setattr("headwater._runtime.worker.BACKOFF_SECONDS_MIN", 4)
     with stuck_instance(broker, batch_timeout="3s") as old:
         add(broker, 10)
         totals(broker)[0].catch_up()
@@ -402,6 +406,14 @@ def test_a_table_of_database_changes(broker: Broker) -> None:
     assert streams.Job("job", broker).table("one", "name string", key="id", envelope="debezium").state().shape == (2, 2)
     table = streams.Job("job", broker).table("one", "id long, name string, __op string", key="id", envelope="debezium")
     assert table.state().select("id", "name").rows() == [(1, "x"), (3, "x")]
+
+
+def test_changes_keep_the_encodings_of_their_schema(broker: Broker) -> None:
+    with Producer(broker) as producer:
+        producer.produce("one", json.dumps({"op": "c", "after": {"m": {"a": 1}, "price": "AJY="}}), key="1")
+    schema = "m map<string, long>, price decimal(10, 2)[base64]"
+    table = streams.Job("job", broker).table("one", schema, key="id", envelope="debezium")
+    assert table.state().rows() == [("1", {"a": 1}, Decimal("1.50"))]
 
 
 def test_avro_input(broker: Broker) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 import headwater
 import polars as pl
 import pytest
+from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from headwater import Broker, streams
 from stream_jobs import EVENTS, create, events, read, send
 from test_jobs import broker  # noqa: F401
@@ -101,3 +102,15 @@ def test_the_type_of_a_record(broker: Broker) -> None:
     job.stream("two", "__type string, offset long").to("out")
     job.catch_up()
     assert json.loads(pl.DataFrame(headwater.scan("out", broker))["value"].item()) == {"__type": name, "offset": 1}
+
+
+def test_an_inferred_schema_keeps_the_types_of_records_apart(broker: Broker) -> None:
+    with headwater.Producer(broker) as producer, SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
+        for name in ("Paid", "Refunded"):
+            text = json.dumps({"type": "record", "name": name, "fields": [{"name": "id", "type": "long"}]})
+            producer.produce("one", registry.register_schema(name, Schema(text, "AVRO")).to_bytes(5, "big") + b"\2")
+    job = streams.Job("job", broker)
+    schema = headwater.infer_schema("one", broker, value_format="avro")
+    result = job.stream("one", schema, value_format="avro").key_by("__type").agg(n=streams.count())
+    job.catch_up()
+    assert result.state().rows() == [("Paid", 1), ("Refunded", 1)]

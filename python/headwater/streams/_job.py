@@ -9,7 +9,7 @@ from typing import Any, Literal
 import polars as pl
 
 from headwater._durations import Duration, milliseconds
-from headwater._headwater import scan
+from headwater._headwater import InferredSchema, scan
 from headwater._runtime.clients import Target
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
@@ -217,18 +217,18 @@ class Job(Runnable[Instance, Progress]):
             raise MisuseError(f"unknown argument `{min(unknown)}`")
         if schema is None:
             raise MisuseError("a job needs a fixed schema", hint="`headwater.infer_schema` finds that of a topic")
+        if isinstance(schema, InferredSchema) and len(schema.record_types) > 1 and "__type" not in schema.names:
+            schema = f"{schema}, __type string"
         options = {"value_format": "json", "value_schema": schema, "bad_rows": "column", **decoding}
         if decoding.get("key_format"):
             options["key_schema"] = "string"
         # A scan with a schema does not connect.
-        fields = pl.Schema(scan(topic, self._settings.cluster or "localhost:9092", **options).value_schema)
+        parsed = scan(topic, self._settings.cluster or "localhost:9092", **options).value_schema
+        fields = pl.Schema(parsed)
         if key is not None and key in fields and not (fields[key] == pl.String or fields[key].is_integer()):
             raise MisuseError(f"the key `{key}` must be a string or an integer", hint="`key_by` accepts more types")
         if decoding.get("envelope") == "debezium" and OPERATION not in fields:
-            options["value_schema"] = _with_fields(schema, pl.Schema({**fields, OPERATION: pl.String()}))
+            # The text of the schema has encodings, such as `[base64]`, which the types of Polars lack.
+            columns = f"{parsed}, {OPERATION} string"
+            options["value_schema"] = (schema[0], columns) if isinstance(schema, tuple) else columns
         return fields, options
-
-
-def _with_fields(schema: Any, fields: pl.Schema) -> Any:
-    """Replaces the columns of a `value_schema`, which may be a pair of a definition and columns."""
-    return (schema[0], fields) if isinstance(schema, tuple) else fields

@@ -57,6 +57,7 @@ class Instance(Worker):
         self._progress = Progress("joining")
         self._wait = Wait(settings.name)
         self._group: Consumer | None = None
+        self._polled_at = 0.0
         self._session: Session | None = None
         self._partitions: set[int] = set()
         self._has_joined = self._is_closing_windows = False
@@ -71,6 +72,9 @@ class Instance(Worker):
         return replace(self._progress, blocked_by=self._wait.reason)
 
     def attempt(self) -> None:
+        if time.monotonic() > self._polled_at + self._settings.batch_timeout_ms / 1000:
+            # The consumer has left the group, and its next poll would fail this attempt too.
+            self._leave()
         self._group = self._group or self._join()
         self._session = Session(self._settings, self._plan, self._admin, self._transactional_id, self._starts)
         with closing(self._session):
@@ -149,6 +153,7 @@ class Instance(Worker):
         pursuit, maintained_at = self._pursue_goals(session), time.monotonic()
         self._is_closing_windows = False
         while not self.stopping.is_set():
+            self._polled_at = time.monotonic()
             group.poll(timeout=0)
             member = group.group_metadata
             # The group does not check who commits offsets without a generation, so wait for one.
