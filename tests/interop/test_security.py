@@ -135,11 +135,11 @@ def test_connects(kafka: dict[str, str], listener: str, settings: Settings) -> N
 @pytest.mark.parametrize(
     ("listener", "settings", "message"),
     [
-        ("tls", {}, "this port uses TLS; set `security.protocol`"),
+        ("tls", {}, "this port uses TLS\nhint: set `security.protocol`"),
         ("sasltls", SASL, "this port uses TLS"),
         ("plain", TLS, "this port does not use TLS"),
         ("sasl", SCRAM, "this port does not use TLS"),
-        ("sasl", {}, "requires a SASL login.* to (PLAIN or SCRAM-SHA-256|SCRAM-SHA-256 or PLAIN)"),
+        ("sasl", {}, "requires a SASL login\nhint: .* to (PLAIN or SCRAM-SHA-256|SCRAM-SHA-256 or PLAIN)"),
         ("sasltls", TLS, "requires a SASL login"),
         ("plain", SASL, "does not use SASL"),
         ("tls", SCRAM, "does not use SASL"),
@@ -151,14 +151,14 @@ def test_connects(kafka: dict[str, str], listener: str, settings: Settings) -> N
         ("mutual", TLS, "requires a client certificate"),
         ("mutual", {**TLS, "ssl.enabled.protocols": "TLSv1.2"}, "requires a client certificate"),
         ("mutual", {**TLS, "ssl_certfile": "stranger.pem"}, "rejected the client certificate"),
-        ("sasl", {**SASL, "sasl_password": "hunter2-wrong"}, "rejected the PLAIN login .* check the user name"),
+        ("sasl", {**SASL, "sasl_password": "hunter2-wrong"}, "rejected the PLAIN login .*\nhint: check the user name"),
         (
             "sasl",
             {**SASL, "sasl_mechanism": "SCRAM-SHA-512"},
             "does not offer SCRAM-SHA-512\nhint: set `sasl.mechanism`",
         ),
         ("sasltls", WRONG, "rejected the SCRAM-SHA-512 login"),
-        ("sasltls", {**OAUTH, "oauth_cb": lambda _: unsigned_token(-600)}, "invalid_token.* expiry"),
+        ("sasltls", {**OAUTH, "oauth_cb": lambda _: unsigned_token(-600)}, "invalid_token.*\nhint: .* expiry"),
         ("sasltls", {**OAUTH, "oauth_cb": lambda _: 1 / 0}, "no token from `oauth_cb`: ZeroDivisionError"),
         ("sasltls", {**OAUTH, "oauth_cb": lambda _: "hunter2\x01x=y"}, "special characters"),
     ],
@@ -230,7 +230,7 @@ def test_a_plaintext_headwater_broker(settings: Settings, missing: str) -> None:
 
 def test_host_names(kafka: dict[str, str]) -> None:
     by_name = kafka["tls"].replace("127.0.0.1", "localhost")
-    with fails_at_once("not valid for `localhost`, its subject alternative names are: 127.0.0.1;"):
+    with fails_at_once("not valid for `localhost`, its subject alternative names are: 127.0.0.1\nhint: "):
         connect(by_name, TLS)
     connect(by_name, {**TLS, "ssl.endpoint.identification.algorithm": ""})
 
@@ -369,7 +369,7 @@ def test_client_credentials(kafka: dict[str, str], topic: str) -> None:
         connect(kafka["sasltls"], settings | java)
         with fails_at_once("HTTP status 401 .*invalid_client"):
             connect(kafka["sasltls"], librdkafka | {"sasl.oauthbearer.client.secret": "hunter2-wrong"})
-        with fails_at_once("OAuth endpoint .* set `https.ca.location`"):
+        with fails_at_once("OAuth endpoint .*\nhint: set `https.ca.location`"):
             connect(kafka["sasltls"], librdkafka | {"https.ca.location": None})
 
 

@@ -73,7 +73,7 @@ def test_the_file_size_limit_is_like_a_full_disk() -> None:
             print(error)
     """)
     assert done.returncode == 0, done.stderr
-    write_error, start_error = done.stdout.splitlines()
+    write_error, start_error = done.stdout.replace("\nhint:", " hint:").splitlines()
     assert "out of disk space or file descriptors while writing " in write_error
     assert start_error.endswith("; free some disk space, or use another directory")
 

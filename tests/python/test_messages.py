@@ -110,14 +110,14 @@ def test_no_broker_at_the_address(broker: headwater.Broker, case: Case, expected
 def test_polling_an_unreachable_broker_warns_once() -> None:
     with headwater.Consumer(NOWHERE, "t") as consumer:
         # Warnings are errors in these tests.
-        with pytest.raises(RuntimeWarning, match=f"cannot reach {NOWHERE}.*is a broker running there"):
+        with pytest.raises(RuntimeWarning, match=f"cannot reach {NOWHERE}.*\nhint: is a broker running there"):
             consumer.poll(timeout=60)
         assert consumer.poll(timeout=1) == []
 
 
 def test_polling_a_missing_topic_warns_and_keeps_waiting(broker: headwater.Broker) -> None:
     with headwater.Consumer(broker, "later", metadata_max_age_ms=200) as consumer:
-        with pytest.raises(RuntimeWarning, match=r'topic "later" does not exist.*create_topic'):
+        with pytest.raises(RuntimeWarning, match=r'topic "later" does not exist\nhint: .*create_topic'):
             consumer.poll(timeout=60)
         headwater.Admin(broker).create_topic("later")
         with headwater.Producer(broker) as producer:

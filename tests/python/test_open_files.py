@@ -76,7 +76,7 @@ def test_the_error_names_the_limit_and_the_broker_recovers() -> None:
             os.close(file)
         print(headwater.Producer(broker).send("during", b"v").result().offset)
     """
-    error, offset = run(code, 256, 256).splitlines()
+    error, offset = run(code, 256, 256).rsplit(maxsplit=1)
     assert "in this process cannot create the log of during-0" in error
     assert "Too many open files" in error
     assert "limit of 256 open files: close some, or raise `ulimit -n`" in error

@@ -456,7 +456,9 @@ def test_errors_name_the_row(broker: headwater.Broker, topic: str, read_all: Rea
     if by_row:
         table = table.set_column(0, "topic", pa.array([topic, None]))
     with headwater.Producer(broker) as producer:
-        with pytest.raises(headwater.MisuseError, match=rf"^row 1: .*{message}.* \(the row before it was sent\)$"):
+        with pytest.raises(
+            headwater.MisuseError, match=rf"^row 1: .*{message}.* \(the row before it was sent\)(\nhint: |$)"
+        ):
             producer.send_arrow(None if by_row else topic, table, value="v", **columns)
         producer.produce(topic, "after", partition=0)
     # Only the first row and the record sent afterwards exist.
@@ -468,7 +470,9 @@ def test_errors_name_the_row(broker: headwater.Broker, topic: str, read_all: Rea
 def test_rows_are_counted_over_batches(broker: headwater.Broker, topic: str) -> None:
     table = pa.table({"v": ["x"] * 25_000, "p": pa.array([0] * 24_321 + [9] + [0] * 678)})
     with headwater.Producer(broker) as producer:
-        with pytest.raises(headwater.MisuseError, match=r"^row 24321: .*\(the 24321 rows before it were sent\)$"):
+        with pytest.raises(
+            headwater.MisuseError, match=r"^row 24321: .*\(the 24321 rows before it were sent\)(\nhint: |$)"
+        ):
             producer.send_arrow(topic, table.to_reader(1_000), value="v", partition="p")
         producer.flush()
     assert pa.table(headwater.scan(topic, broker, columns=["offset"])).num_rows == 24_321
@@ -489,7 +493,7 @@ class Stream:
             OSError("the disk is gone"),
             Stream,
             headwater.MisuseError,
-            r"^cannot read the data at row 10: .*the disk is gone\. \(the 10 rows before it were sent\)$",
+            r"^cannot read the data at row 10: .*the disk is gone\. \(the 10 rows before it were sent\)(\nhint: |$)",
         ),
         (KeyboardInterrupt(), Stream, KeyboardInterrupt, "^$"),
     ],
@@ -513,7 +517,7 @@ def test_data_that_ends_in_an_error(
 def test_an_unknown_topic(broker: headwater.Broker) -> None:
     with (
         headwater.Producer(broker) as producer,
-        pytest.raises(headwater.HeadwaterError, match=r"^row 0: .* \(nothing was sent\)$"),
+        pytest.raises(headwater.HeadwaterError, match=r"^row 0: .* \(nothing was sent\)(\nhint: |$)"),
     ):
         producer.send_arrow("no such topic", pa.table({"v": ["x"]}), value="v")
     with pytest.raises(headwater.ClosedError):
@@ -541,7 +545,7 @@ def test_more_than_the_buffer_holds(target: Target, topic: str) -> None:
 
 def test_an_unreachable_broker(topic: str) -> None:
     with headwater.Producer("127.0.0.1:1", max_block_ms=100) as producer:
-        with pytest.raises(headwater.HeadwaterError, match=r"^row 0: .* \(nothing was sent\)$") as caught:
+        with pytest.raises(headwater.HeadwaterError, match=r"^row 0: .* \(nothing was sent\)(\nhint: |$)") as caught:
             producer.send_arrow(topic, pa.table({"v": ["x"]}), value="v")
         assert caught.value.retriable
 

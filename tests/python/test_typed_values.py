@@ -520,7 +520,7 @@ def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> Non
         ({"value_format": "json", "value_schema": {"a": "x"}}, 'field "a": unknown type `x`'),
         (
             {"value_format": "json", "value_schema": pa.schema([("s", pa.struct([("t", pa.duration("s"))]))])},
-            r"field `s\.t` has type Duration\(s\), which cannot be read from JSON; expected boolean",
+            r"field `s\.t` has type Duration\(s\), which cannot be read from JSON\nhint: expected boolean",
         ),
     ],
 )
