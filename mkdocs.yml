@@ -128,8 +128,7 @@ nav:
       - Connect to a secured cluster: guides/secured-clusters.md
       - Read topics as tables: guides/tables.md
       - Read Avro, Protobuf and change events: guides/formats.md
-      - Export to Parquet: guides/parquet.md
-      - Keep a lake up to date: guides/lake.md
+      - Export to Parquet, Iceberg or Delta: guides/export.md
       - Use the web console: guides/console.md
       - Use the REST API: guides/rest.md
       - Use the schema registry: guides/schema-registry.md
@@ -156,7 +155,7 @@ nav:
           - Consumer: reference/python/consumer.md
           - Admin: reference/python/admin.md
           - Topics and Arrow: reference/python/arrow.md
-          - Lake: reference/python/lake.md
+          - Exports: reference/python/lake.md
           - Streams: reference/python/streams.md
           - Connect: reference/python/connect.md
           - Result types: reference/python/types.md
@@ -171,6 +170,7 @@ nav:
       - Spark options: spark-options.md
       - Protocol versions: reference/protocol.md
       - Metrics: reference/metrics.md
+      - Exported tables: reference/export.md
       - Platforms: reference/platforms.md
       - Damage and backups: reference/recovery.md
   - Explanations:

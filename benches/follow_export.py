@@ -7,6 +7,7 @@ is zero. Peak memory is measured again after the topic has grown to three and to
 from __future__ import annotations
 
 import argparse
+import importlib
 import multiprocessing
 import re
 import tempfile
@@ -25,24 +26,20 @@ KINDS = ["single", "parquet", "iceberg", "delta"]
 
 def export(bootstrap: str, kind: str, records: int) -> tuple[float, float]:
     """Returns the seconds of an export and the peak memory in MB."""
-
-    def stop_at_the_end(progress: lake.Progress) -> None:
-        if progress.lag == 0:
-            exporter.stop()
-
+    if kind in ("iceberg", "delta"):
+        importlib.import_module(f"headwater.lake._{kind}")
     # The first conversion of pyarrow imports pandas.
     pa.array([0])
     with tempfile.TemporaryDirectory() as directory, redirect_stderr(StringIO()):
         to = Path(directory, "flights")
         if kind == "single":
             began = time.perf_counter()
-            done = headwater.Admin(bootstrap).export("flights", to, value_format="json", progress=False)
+            done = headwater.export("flights", bootstrap, to, value_format="json", progress=False)
         else:
-            exporter = lake.Exporter(
-                "flights", bootstrap, to, format=kind, value_format="json", progress=stop_at_the_end
-            )
+            exporter = lake.Exporter("flights", bootstrap, to, format=kind, value_format="json")
             began = time.perf_counter()
-            done = exporter.run(follow=True)
+            with exporter:
+                done = exporter.catch_up(progress=False)
         seconds = time.perf_counter() - began
     assert done.records == records
     return seconds, int(re.search(r"VmHWM:\s*(\d+)", Path("/proc/self/status").read_text())[1]) / 1000

@@ -16,7 +16,7 @@ from contextlib import closing
 
 import headwater
 import polars as pl
-from headwater import connect, lake, streams
+from headwater import connect, streams
 
 with (
     tempfile.TemporaryDirectory() as folder,
@@ -42,7 +42,7 @@ with (
         till.flush()
         connect.Runner({"shop": changes}, broker).catch_up()
         job.catch_up(close_windows=is_closing_time)
-        lake.export("paid", broker, f"{folder}/paid", value_format="json")
+        headwater.export("paid", broker, f"{folder}/paid", value_format="json")
         table = pl.read_parquet(f"{folder}/paid/**/*.parquet")
         return table.select("id", "item", "euros").sort("id").rows()
 

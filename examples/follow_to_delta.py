@@ -17,9 +17,11 @@ with headwater.Broker() as broker, tempfile.TemporaryDirectory() as table:
     exporter = lake.Exporter(
         "flights", broker, table, format="delta", value_format="json"
     )
-    # The exporter follows in the background, and commits the rest at the end.
+    # The exporter follows in the background. `catch_up` makes it commit now.
     with exporter, headwater.Producer(broker) as producer:
         producer.send_arrow("flights", pl.DataFrame({"distance": range(1000)}))
+        producer.flush()
+        exporter.catch_up()
 
     with headwater.Producer(broker) as producer:
         producer.produce("flights", '{"distance": 187}')

@@ -16,8 +16,9 @@ with headwater.Broker() as broker:
     with headwater.Producer(broker) as producer:
         producer.send_arrow("flights", flights)
 
-    report = headwater.Admin(broker).export(
+    report = headwater.export(
         "flights",
+        broker,
         "flights.parquet",
         value_format="json",
         value_schema="carrier string, distance long",
@@ -25,7 +26,6 @@ with headwater.Broker() as broker:
     )
     print("exported", report.records, "records")
 
-# One directory per partition, one or more files in each.
 query = """
     SELECT carrier, avg(distance)
     FROM 'flights.parquet/*/*.parquet'

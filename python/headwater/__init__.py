@@ -38,7 +38,6 @@ from headwater._types import (
     ClusterDescription,
     ConfigSynonym,
     ConfigValue,
-    ExportReport,
     Feature,
     GroupDescription,
     GroupLag,
@@ -75,6 +74,7 @@ from headwater.errors import (
     TimedOutError,
     TransactionError,
 )
+from headwater.lake._exporter import export
 
 __all__ = [
     "Acl",
@@ -98,7 +98,6 @@ __all__ = [
     "Consumer",
     "CorruptRecordError",
     "Delivery",
-    "ExportReport",
     "Feature",
     "GroupDescription",
     "GroupLag",
@@ -135,6 +134,7 @@ __all__ = [
     "Topics",
     "TransactionError",
     "__version__",
+    "export",
     "infer_schema",
     "scan",
 ]

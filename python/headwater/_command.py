@@ -7,8 +7,6 @@ import json
 import signal
 import sys
 import warnings
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 
 from headwater.errors import ConfigError, HeadwaterError, MisuseError
 
@@ -21,35 +19,22 @@ def run(module: str, arguments: str) -> int:
     """Calls `main` of `module` with the JSON `arguments` that are not null, and returns the exit code."""
     for number in _SIGNALS:
         signal.signal(number, signal.default_int_handler)
-    warnings.showwarning = lambda message, *_, **__: print(f"warning: {message}", file=sys.stderr)
+    warnings.showwarning = lambda message, *_, **__: print(f"warning: {_text(message)}", file=sys.stderr)
     given = {name: value for name, value in json.loads(arguments).items() if value is not None}
     try:
         return int(importlib.import_module(module).main(**given))
     except KeyboardInterrupt:
         return INTERRUPTED
     except (HeadwaterError, OSError, ImportError) as error:
-        print(f"error: {error.describe(as_flag) if isinstance(error, HeadwaterError) else error}", file=sys.stderr)
+        print(f"error: {_text(error)}", file=sys.stderr)
         return USAGE if isinstance(error, ConfigError | MisuseError) else FAILED
+
+
+def _text(problem: object) -> str:
+    return problem.describe(as_flag) if isinstance(problem, HeadwaterError) else str(problem)
 
 
 def as_flag(name: str, value: str | None) -> str:
     """Spells a Python argument as an option of the command line."""
     flag = "--" + _FLAGS.get(name, name).replace("_", "-")
     return flag if value is None else f"{flag} {value}"
-
-
-@contextmanager
-def stop_on_signal(stop: Callable[[], object]) -> Iterator[None]:
-    """Calls `stop` at the first SIGINT or SIGTERM. The second one ends the process."""
-
-    def first(*_: object) -> None:
-        for number in _SIGNALS:
-            signal.signal(number, signal.SIG_DFL)
-        stop()
-
-    earlier = {number: signal.signal(number, first) for number in _SIGNALS}
-    try:
-        yield
-    finally:
-        for number, handler in earlier.items():
-            signal.signal(number, handler)

@@ -16,7 +16,6 @@ from headwater._types import (
     ClientQuotas,
     ClusterDescription,
     ConfigValue,
-    ExportReport,
     Feature,
     GroupDescription,
     GroupLag,
@@ -47,7 +46,10 @@ __all__ = [
     "Record",
     "RecordMetadata",
     "Scan",
+    "TableColumns",
     "TableFile",
+    "TableReader",
+    "TableRows",
     "__version__",
     "connection_settings",
     "deliver_at_exit",
@@ -56,6 +58,8 @@ __all__ = [
     "error_codes",
     "exchange_paths",
     "infer_schema",
+    "manifest_file",
+    "manifest_text",
     "murmur2",
     "offsets_at",
     "partition_bounds",
@@ -64,6 +68,7 @@ __all__ = [
     "replica_end_offset",
     "run_cli",
     "scan",
+    "set_stop_check",
     "write_client_file",
 ]
 
@@ -917,51 +922,6 @@ class Admin:
             downgrade: "safe" allows lower levels if no metadata is lost, "unsafe" in any case.
             validate_only: only check whether the levels could be set.
         """
-    def export(
-        self,
-        topic: str,
-        to: str | PathLike[str],
-        *,
-        overwrite: bool = False,
-        widen_earlier: bool = False,
-        partitions: Sequence[int] | None = None,
-        start: Position | None = None,
-        end: Position | None = None,
-        on_data_loss: Literal["fail", "warn"] = "fail",
-        isolation_level: _Isolation | None = None,
-        progress: bool | Callable[[int, int], object] = True,
-        columns: Sequence[str] | None = None,
-        value_format: _Format | None = None,
-        value_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
-        key_format: _Format | None = None,
-        key_schema: _ValueSchema | _Definition | tuple[_Definition, _ValueSchema] | None = None,
-        envelope: _Envelope | None = None,
-        schema_registry: _Registry | None = None,
-        bad_rows: Literal["fail", "column"] | None = None,
-        sample: int | None = None,
-    ) -> ExportReport:
-        """Writes retained records to Parquet files, in one folder `partition=N` per partition below `to`.
-
-        Exports the committed records that exist when it starts. The target is renamed into place at the end, so it is
-        never incomplete. The arguments that select records and columns work as in `scan`.
-
-        Inferred columns match those of the topic's other exports in the same parent directory; the first export infers
-        them from the whole topic. If the directories are named like `day=1` and `day=2`, earlier exports are rewritten
-        when a field is new or needs a wider type.
-
-        Args:
-            widen_earlier: rewrite the earlier exports also if their directories have other names.
-            progress: True shows a progress bar in notebooks and terminals. A callable is called with (done, total),
-                counted in offsets, on the calling thread, at most ten times a second and once at the end; if it raises,
-                the export stops and removes its files.
-
-        Raises:
-            FileExistsError: the target exists and `overwrite` is not set. `headwater.lake.export` continues it.
-            OffsetError: the topic does not hold an offset of `start` or `end`, and `on_data_loss` is "fail".
-            MisuseError: the inferred types do not fit an earlier export that cannot or may not be rewritten.
-            StorageError: another export is writing the target, or inferring the columns of the same table.
-            CorruptRecordError: a value does not match and `bad_rows` is "fail"; no files are left behind.
-        """
     def close(self) -> None:
         """Closes all connections."""
     def __enter__(self) -> Self: ...
@@ -999,7 +959,11 @@ class Scan:
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         """The stream. A requested schema can select microseconds for `timestamp`, and the large and view types of
         strings and bytes (`key` and `value` as views avoid a copy). Other requested types are ignored."""
-    def _extent(self) -> tuple[str | None, dict[int, tuple[int, int]]]:
+    def _bounds(self) -> tuple[tuple[int | None, int | None], bool]:
+        """The times of the start and the end in ms, and whether the start has offsets. Internal."""
+    def _rows(self, with_records: bool) -> TableReader:
+        """The batches, optionally with the columns that `split_bad` needs. Internal, for `headwater.lake`."""
+    def _extent(self, warns: bool = False) -> tuple[str | None, dict[int, tuple[int, int]]]:
         """The id of the topic, and the first offset and the end of each partition. Internal, for `headwater.lake`."""
     def _infer_after(self, earlier: str | None) -> str | None:
         """Infers the fields, starting from an earlier result of this method. Internal, for `headwater.lake`."""
@@ -1123,7 +1087,7 @@ def scan(
             twice. A later value that would have changed the schema is bad.
         config: consumer settings by their Kafka names, with dots or underscores. Those of producers are skipped.
             This includes those for TLS and SASL, and `config_file`, of which only the settings of connections apply.
-        lake: a table or an export of this topic, as `to` of `headwater.lake.Exporter`. The scan reads its rows, in no
+        lake: an exported table of this topic, as `to` of `headwater.lake.Exporter`. The scan reads its rows, in no
             particular order, and then the records that it lacks. It uses the formats that the table has stored, and
             the types of the table, such as microseconds. Deleted records between the two count as data loss.
         catalog: the Iceberg catalog of `lake`, or its name.
@@ -1216,11 +1180,49 @@ def murmur2(data: bytes) -> int:
     """Returns the hash that chooses the partition of a key. Internal, for `headwater.kafka`."""
 
 @final
+class TableColumns:
+    """Columns from an Arrow schema or from `to_text`. Internal, for `headwater.lake`."""
+    def __new__(cls, source: object = None) -> Self: ...
+    @property
+    def names(self) -> list[str]: ...
+    def types(self) -> dict[tuple[str, ...], str]:
+        """Returns the type names of the fields of all levels, by their path."""
+    def to_text(self) -> str: ...
+    def widen(self, records: object) -> TableColumns:
+        """Returns the columns of a table that also holds records with this Arrow schema."""
+    def without(self, names: Sequence[str]) -> TableColumns: ...
+    def __arrow_c_schema__(self) -> object: ...
+    def __eq__(self, other: object, /) -> bool: ...
+
+_BadRecord: TypeAlias = tuple[int, int, bytes | None, bytes | None, list[tuple[str, bytes | None]], str]
+
+@final
+class TableRows:
+    """A batch of rows. Days are counted from 1970. Internal, for `headwater.lake`."""
+    @property
+    def nbytes(self) -> int: ...
+    def convert(self, columns: TableColumns, constant: tuple[str, int | str] | None = None) -> TableRows:
+        """Returns the rows with these columns. `constant` fills the column that it names with a day or a text."""
+    def split_bad(self) -> tuple[TableRows, list[_BadRecord]]:
+        """Returns the good rows, and the partition, offset, key, value, headers and error of each other one."""
+    @staticmethod
+    def split_by_day(batches: Sequence[TableRows], column: str) -> list[tuple[int | None, TableRows]]: ...
+    def __len__(self) -> int: ...
+    def __arrow_c_array__(self, _requested_schema: object = None, /) -> tuple[object, object]: ...
+
+@final
+class TableReader:
+    """The batches of a scan, or of a Parquet file whose bytes `read(start, end)` returns. Internal."""
+    def __new__(cls, size: int, read: Callable[[int, int], bytes], columns: TableColumns, rows_max: int) -> Self: ...
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> TableRows: ...
+
+@final
 class TableFile:
     """A Parquet file being written. Internal, for `headwater.lake`."""
-    def __new__(cls, path: str | PathLike[str], schema: object, zstd_level: int) -> Self: ...
-    def write(self, rows: object) -> int:
-        """Appends Arrow data, and returns the estimated size of the file in bytes."""
+    def __new__(cls, path: str | PathLike[str], columns: TableColumns, zstd_level: int) -> Self: ...
+    def write(self, rows: TableRows) -> int:
+        """Appends rows, and returns the estimated size of the file in bytes."""
     def end_row_group(self) -> None:
         """Ends the row group, which frees its memory."""
     def finish(self) -> int:
@@ -1228,6 +1230,15 @@ class TableFile:
 
 def connection_settings(target: Target, **config: Any) -> list[tuple[str, str]]:
     """Returns the connection settings in the file that a client with these arguments would read. Internal."""
+
+def manifest_file(columns: TableColumns, text: str) -> bytes:
+    """Returns a Parquet file without rows that has `text` in its footer. Internal, for `headwater.lake`."""
+
+def manifest_text(file: bytes) -> str | None:
+    """Returns the text in such a file, or None if the file is damaged. Internal, for `headwater.lake`."""
+
+def set_stop_check(check: Callable[[], object] | None) -> None:
+    """Sets a function that the waits of this thread call regularly, and that ends them by raising. Internal."""
 
 def exchange_paths(one: str | PathLike[str], other: str | PathLike[str]) -> None:
     """Exchanges two paths atomically. Internal, for `headwater.lake`."""

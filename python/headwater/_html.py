@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from headwater._cluster.status import ClusterStatus, NodeStatus, PartitionStatus
     from headwater._headwater import Broker, Record, RecordMetadata
     from headwater._topic import Topic, Topics
+    from headwater.lake import Progress
 
 SHOWN_CHARACTERS = 120
 """Maximum length of a displayed key or value."""
@@ -255,11 +256,12 @@ def cluster(cluster: _types.ClusterDescription) -> str:
     return table(_title("Cluster", cluster.cluster_id, rest), ["broker", "address", "rack"], rows)
 
 
-def export_report(report: _types.ExportReport) -> str:
+def export_progress(progress: Progress) -> str:
     """Renders the result of an export."""
-    title = _title("Exported", _counted(report.records, "record"))
-    sizes = f"read {size(report.bytes_read)} of log, wrote {size(report.bytes_written)} of Parquet"
-    return table(title, ["file"], [(file,) for file in report.files], sizes)
+    title = _title("Exported", _counted(progress.records, "record"))
+    note = f"wrote {size(progress.bytes_written)} in {_counted(progress.files, 'file')}"
+    note += f", and {_counted(progress.dead_letters, 'dead letter')}" if progress.dead_letters else ""
+    return table(title, ["partition", "end offset"], sorted(progress.end_offsets.items()), note)
 
 
 def schema(fields: Sequence[tuple[str, str]]) -> str:

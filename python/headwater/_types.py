@@ -15,7 +15,6 @@ __all__ = [
     "ClusterDescription",
     "ConfigSynonym",
     "ConfigValue",
-    "ExportReport",
     "Feature",
     "GroupDescription",
     "GroupLag",
@@ -365,21 +364,6 @@ class Feature(NamedTuple):
     level: int
     supported: tuple[int, int] | None
     epoch: int | None
-
-
-class ExportReport(NamedTuple):
-    """The result of an export. Pass `end_offsets` as the `start` of the next one; see `Scan.end_offsets`."""
-
-    records: int
-    bytes_read: int
-    bytes_written: int
-    files: list[str]
-    end_offsets: dict[int, int]
-
-    def _repr_html_(self) -> str:
-        from headwater import _html
-
-        return _html.export_report(self)
 
 
 class Records(list["Record"]):

@@ -239,7 +239,7 @@ def run(data: Path) -> None:
             "export to Parquet",
             total,
             size,
-            lambda _: headwater.Admin(broker).export(TOPIC, target, progress=False),
+            lambda _: headwater.export(TOPIC, broker, target, progress=False),
         )
         parquet = pa.dataset.dataset(target, format="parquet", partitioning="hive").to_table()
         summarize_arrow(parquet).check("Parquet", expected)

@@ -296,7 +296,7 @@ def test_a_database_that_went_back_in_time_is_an_error(pipeline, pg, source):
 
 
 def test_a_first_start_behind_an_open_transaction_says_so_and_can_stop(pipeline, pg, source, monkeypatch):
-    monkeypatch.setattr("headwater.connect._waits.SILENT_SECONDS_MAX", 0)
+    monkeypatch.setattr("headwater._runtime.waits.SILENT_SECONDS_MAX", 0)
     with closing(psycopg2.connect(pg.url)) as forgotten:
         forgotten.cursor().execute("insert into t values (1)")
         with pipeline.start(source) as runner:

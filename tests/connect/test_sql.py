@@ -35,7 +35,7 @@ def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):
 
 def test_a_transaction_that_commits_late_is_not_missed(pipeline, pg, monkeypatch):
     """confluentinc/kafka-connect-jdbc#27 and #172."""
-    monkeypatch.setattr("headwater.connect._waits.SILENT_SECONDS_MAX", 0)
+    monkeypatch.setattr("headwater._runtime.waits.SILENT_SECONDS_MAX", 0)
     pg("create table t (id int primary key, at timestamptz default now())")
     with closing(psycopg2.connect(pg.url)) as late:
         late.cursor().execute("select")

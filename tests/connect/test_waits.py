@@ -14,7 +14,7 @@ from headwater.connect._runner.topics import position_topic
 
 @pytest.fixture
 def check_wait(pipeline, caplog, monkeypatch):
-    monkeypatch.setattr("headwater.connect._waits.SILENT_SECONDS_MAX", 0.2)
+    monkeypatch.setattr("headwater._runtime.waits.SILENT_SECONDS_MAX", 0.2)
     monkeypatch.setattr("headwater.connect._mqtt._REPLY_SECONDS_MAX", 10_000)
 
     def check(source, what):

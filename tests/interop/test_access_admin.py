@@ -339,7 +339,7 @@ def test_denied_admin_calls(server: Secured, user: str, topic: str, tmp_path: Pa
             lambda: admin.delete_topics([topic, "other"]),
             lambda: admin.delete_records({(topic, 0): 1}),
             lambda: admin.list_offsets([(topic, 0)]),
-            lambda: admin.export(topic, tmp_path / "export"),
+            lambda: headwater.export(topic, server.address, tmp_path / "export", config=server.login(user) | PATIENT),
         )
         assert_denied(
             "GROUP", lambda: admin.lag("g"), lambda: admin.delete_groups("g"), lambda: admin.list_group_offsets("g")

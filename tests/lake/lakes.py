@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import os
 import signal
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 from urllib.request import urlopen
 
 import deltalake
@@ -19,6 +21,7 @@ import pyarrow as pa
 import pyarrow.dataset as ds
 import pytest
 from headwater import lake
+from headwater.lake._files import Commit
 from pyarrow.fs import S3FileSystem
 from pyiceberg.table import StaticTable
 from services import Service
@@ -82,8 +85,17 @@ class Lake:
             self.topic, self.target, self.to, **{"format": self.format, "value_format": "json"} | options
         )
 
-    def export(self, **options: Any) -> lake.Progress:
-        return self.exporter(**options).run()
+    def export(self, before_commit: Callable[[], object] | None = None, **options: Any) -> lake.Progress:
+        """Runs `before_commit` once, after the exporter has written its files."""
+        append, actions = Commit.append, [before_commit]
+
+        def append_and_act(commit: Commit, batches: Any) -> None:
+            append(commit, batches)
+            if actions:
+                actions.pop()()
+
+        with patch.object(Commit, "append", append_and_act) if before_commit else nullcontext():
+            return self.exporter(**options).catch_up()
 
     def scan(self, **options: Any) -> pa.Table:
         return pa.table(headwater.scan(self.topic, self.target, lake=self.to, **options)).sort_by("n")

@@ -1,22 +1,32 @@
-"""`headwater export` to a table."""
+"""`headwater export`."""
 
 from __future__ import annotations
 
 import json
+import os
 import signal
 import subprocess
 import sys
 import time
 from contextlib import ExitStack
+from pathlib import Path
 
 import headwater
 import pytest
 from headwater import lake
+from headwater.lake._store import locked_directory
 from lakes import Lake
+
+# Every command of this file runs as if no optional package were installed.
+WITHOUT_EXTRAS = """
+import runpy, sys
+sys.modules.update(dict.fromkeys(["pyarrow", "polars", "pandas", "numpy", "typing_extensions"]))
+runpy.run_module("headwater", run_name="__main__")
+"""
 
 
 def command(table: Lake, *options: str) -> list[str]:
-    return [sys.executable, "-m", "headwater", "export", table.topic, "-b", table.target, "--to", table.to, *options]
+    return [sys.executable, "-c", WITHOUT_EXTRAS, "export", table.topic, "-b", table.target, "--to", table.to, *options]
 
 
 def run(table: Lake, *options: str, code: int = 0) -> subprocess.CompletedProcess[str]:
@@ -38,7 +48,7 @@ def test_follow_until_a_signal_and_continue_without_options(directory: Lake) -> 
         assert ran.wait() == 0
     directory.send(2)
     summary = json.loads(run(directory, "--json").stdout)
-    assert (summary["rows"], summary["end_offsets"]) == (2, {"0": 4, "1": 4})
+    assert (summary["records"], summary["end_offsets"][:8]) == (2, "0:4,1:4@")
     assert directory.column() == list(range(1, 8))
 
 
@@ -46,12 +56,12 @@ def test_follow_until_a_signal_and_continue_without_options(directory: Lake) -> 
 def test_the_same_plain_command_continues(directory: Lake, options: list[str]) -> None:
     for count in (3, 2):
         directory.send(count)
-        assert json.loads(run(directory, "--json", *options).stdout)["rows"] == count
+        assert json.loads(run(directory, "--json", *options).stdout)["records"] == count
     rows = directory.polars().select("partition", "offset").collect().rows()
     assert sorted(rows) == [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1)]
 
 
-def test_two_commands_follow_a_single_export(directory: Lake) -> None:
+def test_two_commands_follow_one_table(directory: Lake) -> None:
     directory.send(4)
     run(directory, "--value-format", "json")
     follow = command(directory, "--follow", "--commit-interval", "0.05")
@@ -73,7 +83,7 @@ def test_errors_name_the_flags(directory: Lake) -> None:
     directory.send(4)
     headwater.Admin(directory.target).delete_records({(directory.topic, 0): 2})
     assert "`--on-data-loss warn` accepts the gap" in run(directory, code=1).stderr
-    assert "`--overwrite` does not apply" in run(directory, "--overwrite", code=2).stderr
+    assert "created without `--partition-by`" in run(directory, "--partition-by", "timestamp", code=2).stderr
     assert f"warning: {directory.topic}-0: offsets 0 to 1" in run(directory, "--on-data-loss", "warn").stderr
 
 
@@ -83,3 +93,60 @@ def test_a_missing_package_names_its_extra(directory: Lake, monkeypatch: pytest.
         headwater.MissingLibraryError, match=r"extra `iceberg`\nhint: pip install 'pyarrow>=21' 'pyiceberg"
     ):
         directory.export(format="iceberg")
+
+
+def test_days_widening_merging_and_dead_letters_need_no_extra(directory: Lake) -> None:
+    options = ["--value-format", "json", "--partition-by", "timestamp", "--merge", "--dead-letters", "dead"]
+    for amount in (1, 0.5):
+        directory.send([{"amount": amount}] * 2, days=[0, 1])
+        with headwater.Producer(directory.target) as producer:
+            producer.produce(directory.topic, "{")
+        assert "dead letters 1" in run(directory, *options).stderr
+    assert (directory.column("amount"), lake.describe(directory.to).files) == ([1, 1, 0.5, 0.5], 2)
+    directory.to += "-first"
+    assert "but double in" in (stderr := run(directory, "--value-format", "json", "--end", "1").stderr)
+    assert "hint: `--partition-by`" in stderr
+
+
+def test_typed_values(directory: Lake) -> None:
+    directory.send([{}, {}, {"n": "text"}])
+    typed = ["--value-format", "json", "--value-schema", "n long"]
+    assert "hint: `--bad-rows column`" in run(directory, *typed, code=1).stderr
+    assert "unknown type `number`" in run(directory, *typed[:3], "a number", code=2).stderr
+    assert "unknown column `n`" in run(directory, "--columns", "n", code=2).stderr
+    assert not Path(directory.to).exists()
+    assert run(directory, *typed, "--bad-rows", "column", "--columns", "offset,value", "--quiet").stderr == ""
+    assert lake.describe(directory.to).columns == ["offset", "n", "value_error", "value_raw"]
+    stderr = run(directory, *typed[:2], "--overwrite", "--sample", "2", "--end", "1").stderr
+    assert "value schema: n long\nexported 2 records" in stderr
+
+
+def test_an_export_of_many_fetches_is_complete(directory: Lake) -> None:
+    with headwater.Producer(directory.target) as producer:
+        producer.produce_many(directory.topic, [bytes(1000)] * 8000, partition=0)
+    assert json.loads(run(directory, "--json").stdout)["records"] == 8000
+
+
+def test_a_locked_data_directory_names_its_process(directory: Lake, tmp_path: Path) -> None:
+    with headwater.Broker(tmp_path / "data", listen=None):
+        stderr = run(directory, "--data", str(tmp_path / "data"), code=1).stderr
+    assert f"process {os.getpid()}" in stderr
+    assert "\nhint: " in stderr
+
+
+@pytest.mark.parametrize("what", ["another exporter", "the cluster"])
+def test_a_wait_is_reported_and_can_be_interrupted(directory: Lake, what: str) -> None:
+    directory.export()
+    if what == "the cluster":
+        directory.target = "127.0.0.1:1"
+    patient = command(directory, "-X", "default.api.timeout.ms=1000000")
+    with (
+        locked_directory(Path(directory.to, "_headwater")),
+        subprocess.Popen(patient, stderr=subprocess.PIPE, text=True) as ran,
+    ):
+        try:
+            assert any(f"waiting for {what}" in line for line in ran.stderr)
+            ran.send_signal(signal.SIGINT)
+            assert ran.wait() == 130
+        finally:
+            ran.kill()

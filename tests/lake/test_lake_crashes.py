@@ -13,12 +13,13 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import duckdb
 import pyarrow.parquet as pq
 import pytest
 from botocore.client import BaseClient
-from headwater import Admin, StorageError, lake
+from headwater import StorageError, lake
 from headwater.lake._files import Commit
 from lakes import FORMATS, Lake
 
@@ -73,6 +74,7 @@ class Disk:
 
     def restore(self, image: Image) -> None:
         shutil.rmtree(self.root)
+        self.root.mkdir()
         for path, content in image:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
@@ -86,14 +88,9 @@ def check_after_crash(table: Lake, earlier: list[int]) -> list[int]:
     return numbers
 
 
-@pytest.mark.parametrize("first", [*FORMATS, pytest.param("single export", marks=pytest.mark.slow)])
-def test_power_fails_at_each_step(new_lake: Callable[..., Lake], tmp_path: Path, first: str) -> None:
-    local = new_lake(first if first in FORMATS else "parquet")
+def test_power_fails_at_each_step(local: Lake, tmp_path: Path) -> None:
     local.send([{"amount": 1}] * 2)
-    if first in FORMATS:
-        local.export()
-    else:
-        Admin(local.target).export(local.topic, local.to, value_format="json")
+    local.export()
     local.send([{"amount": 0.5}] * 2)
     with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
         patch.setattr("headwater.lake._delta.CHECKPOINT_COMMITS", 2)
@@ -108,6 +105,27 @@ def test_power_fails_at_each_step(new_lake: Callable[..., Lake], tmp_path: Path,
         check_after_crash(local, [0, 1])
         local.export()
         assert local.column("amount") == [1, 1, 0.5, 0.5]
+
+
+@pytest.mark.parametrize("case", ["create", "overwrite", "overwrite without an exchange"])
+def test_a_power_failure_leaves_the_old_or_the_new_table(directory: Lake, tmp_path: Path, case: str) -> None:
+    directory.send(4)
+    old = None if case == "create" else directory.export(end=1).records
+    with ExitStack() as descriptors, pytest.MonkeyPatch.context() as patch:
+        if "without" in case:
+            patch.setattr("headwater.lake._store.exchange_paths", Mock(side_effect=OSError))
+        disk = Disk(tmp_path, descriptors)
+        disk.watch(patch)
+        directory.export(overwrite=True)
+    disk.restore(disk.crash())
+    directory.check_complete()
+    counts = set()
+    for image in disk.images:
+        disk.restore(image)
+        counts.add(getattr(lake.describe(directory.to), "records", None))
+        directory.export()
+        assert directory.column() == [0, 1, 2, 3]
+    assert counts == {old, 4}
 
 
 def test_readers_round_no_value_while_a_column_widens(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,7 +176,7 @@ def test_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: st
     table, call = new_lake(format, "s3"), BaseClient._make_api_call
     table.send(2)
     exporter = table.exporter(partition_by="timestamp")
-    exporter.run()
+    exporter.catch_up()
 
     def call_and_die(client: BaseClient, operation: str, arguments: object) -> object:
         nonlocal writes_left
@@ -172,10 +190,10 @@ def test_killed_after_each_write_to_s3(new_lake: Callable[..., Lake], format: st
         table.send(2, days=[0, 1])
         with pytest.MonkeyPatch.context() as patch, suppress(Killed):
             patch.setattr(BaseClient, "_make_api_call", call_and_die)
-            exporter.run()
+            exporter.catch_up()
             break
         check_after_crash(table, earlier)
-        exporter.run()
+        exporter.catch_up()
     assert step > 3
     table.check_complete()
 

@@ -7,12 +7,15 @@ import re
 import warnings
 from collections.abc import Callable
 from datetime import datetime, timezone
+from decimal import Decimal
+from pathlib import Path
 
 import debezium
 import headwater
 import pyarrow as pa
 import pytest
-from headwater import MisuseError, lake
+import server
+from headwater import MisuseError
 from lakes import MARCH_1_MS, Lake
 
 
@@ -23,9 +26,10 @@ def test_a_forgotten_registry_is_an_error(directory: Lake) -> None:
             producer.send_arrow(directory.topic, pa.table({"n": [n]}), **options)
             producer.flush()
             directory.export(**options)
-            with pytest.raises(MisuseError, match=r"schema_registry .* pass it again"):
+            with pytest.raises(MisuseError, match=r"`schema_registry` .*\nhint: pass it again"):
                 directory.export(value_format="avro")
     assert directory.column() == [0, 1]
+    assert b"http:" not in next(Path(directory.to).rglob("table.parquet")).read_bytes()
 
 
 def test_each_bad_record_is_reported_once(directory: Lake, recwarn: pytest.WarningsRecorder) -> None:
@@ -43,15 +47,16 @@ def test_a_stored_pair_of_schemas(directory: Lake) -> None:
     directory.export(value_format="avro", value_schema=(schema, "n long"))
     with headwater.Producer(directory.target) as producer:
         producer.produce(directory.topic, b"\x04")
-    lake.export(directory.topic, directory.target, directory.to)
+    headwater.export(directory.topic, directory.target, directory.to)
     assert directory.column() == [2]
 
 
 @pytest.mark.filterwarnings("ignore:no type holds")
-def test_a_database_turns_a_column_into_text(local: Lake) -> None:
+def test_a_database_turns_a_column_into_text(local: Lake, recwarn: pytest.WarningsRecorder) -> None:
     for n, code in enumerate([7, "7b"]):
         local.send([{"op": "c", "after": {"n": n, "code": code}, "source": {"ts_ms": 0}}])
         local.export(envelope="debezium")
+    assert any("`code` changes from long to string" in str(warning.message) for warning in recwarn)
     assert local.column("code") == ["7", "7b"]
 
 
@@ -94,7 +99,7 @@ def test_names_that_a_format_cannot_have(new_lake: Callable[..., Lake]) -> None:
     with pytest.raises(MisuseError, match=r"Iceberg rejects .* a\.b"):
         iceberg.export()
     with pytest.raises(MisuseError, match="without `%`"):
-        lake.export(iceberg.topic, iceberg.target, f"{iceberg.to}%20", format="delta")
+        headwater.export(iceberg.topic, iceberg.target, f"{iceberg.to}%20", format="delta")
 
 
 def test_a_column_keeps_its_field(directory: Lake) -> None:
@@ -112,3 +117,18 @@ def test_a_column_keeps_its_field(directory: Lake) -> None:
     directory.export(value_schema="topic string, value_topic string, n long")
     assert directory.column("value_topic") == ["a"] * 3
     assert directory.column("value_value_topic") == [None, "b", "b"]
+
+
+def test_a_decimal_with_a_larger_scale_stays_a_decimal(local: Lake) -> None:
+    prices, at_once = (
+        [Decimal("9.50"), Decimal("10.250")],
+        Lake(local.target, local.topic, f"{local.to}-2", local.format),
+    )
+    server.headwater("schema", "compatibility", f"{local.topic}-value", "--set", "NONE", "-b", local.target)
+    for n, price in enumerate(prices):
+        with headwater.Producer(local.target) as producer:
+            rows = pa.table({"n": [n], "price": pa.array([price], pa.decimal128(38, 2 + n))})
+            producer.send_arrow(local.topic, rows, value_format="avro")
+        local.export(value_format="avro")
+    at_once.export(value_format="avro")
+    assert local.column("price") == at_once.column("price") == prices

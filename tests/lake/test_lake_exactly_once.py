@@ -15,27 +15,21 @@ from pyiceberg.catalog.sql import SqlCatalog
 from server import Server
 
 
-def before_the_commit(action: Callable[[], object]) -> Callable[[lake.Progress], object]:
-    """Returns a progress function that runs `action` once, while the exporter writes its files."""
-    waiting = [action]
-    return lambda progress: progress.uncommitted and waiting and waiting.pop()()
-
-
 def test_the_slower_of_two_exporters_adds_nothing(anywhere: Lake, caplog: pytest.LogCaptureFixture) -> None:
     # First both create the table, then both add to it.
     for _ in range(2):
         anywhere.send(4)
-        assert anywhere.export(progress=before_the_commit(anywhere.export)).records == 0
+        assert anywhere.export(before_commit=anywhere.export).records == 0
     anywhere.send(4)
-    assert anywhere.export(progress=before_the_commit(lambda: lake.merge(anywhere.to))).records == 4
+    assert anywhere.export(before_commit=lambda: lake.merge(anywhere.to)).records == 4
     assert caplog.text.count("another writer") == 3
     anywhere.check_complete()
 
 
 def test_two_exporters_create_a_directory_with_different_folders(directory: Lake) -> None:
     directory.send(4)
-    with pytest.raises(headwater.MisuseError, match="created with partition_by None"):
-        directory.export(partition_by="timestamp", progress=before_the_commit(directory.export))
+    with pytest.raises(headwater.MisuseError, match="created without `partition_by`"):
+        directory.export(partition_by="timestamp", before_commit=directory.export)
     directory.send(1)
     directory.export()
     directory.check_complete()
@@ -47,8 +41,7 @@ def test_an_exporter_that_is_older_than_all_iceberg_versions(
     monkeypatch.setattr("headwater.lake._iceberg_catalog.SNAPSHOTS_MAX", 2)
     iceberg = new_lake("iceberg")
     iceberg.send(6)
-    overtake = before_the_commit(lambda: iceberg.export(commit_records=1))
-    assert iceberg.export(commit_records=2, progress=overtake).records == 0
+    assert iceberg.export(commit_records=2, before_commit=lambda: iceberg.export(commit_records=1)).records == 0
     iceberg.check_complete()
 
 
@@ -58,7 +51,7 @@ def test_an_iceberg_catalog(directory: Lake, tmp_path: Path) -> None:
     options = {"catalog": catalog, "partition_by": "timestamp"}
     for amount in (1, 0.5, 2):
         iceberg.send([{"amount": amount}])
-        assert iceberg.export(**options, progress=before_the_commit(lambda: iceberg.export(**options))).records == 0
+        assert iceberg.export(**options, before_commit=lambda: iceberg.export(**options)).records == 0
     table = catalog.load_table("shop.orders")
     table.manage_snapshots().rollback_to_snapshot(table.snapshots()[1].snapshot_id).commit()
     assert iceberg.export(**options, merge=True).records == 1
@@ -74,7 +67,7 @@ def test_deleted_records_are_a_gap(directory: Lake) -> None:
     directory.send(6)
     headwater.Admin(directory.target).delete_records({(directory.topic, 0): 4})
     gap = f"{directory.topic}-0: offsets 2 to 3 were deleted"
-    for read in (directory.export, directory.scan, lambda: directory.exporter().run(follow=True)):
+    for read in (directory.export, directory.scan, lambda: directory.exporter().run()):
         with pytest.raises(OffsetError, match=gap):
             read()
     with pytest.warns(RuntimeWarning, match=gap):
@@ -104,13 +97,14 @@ def check_transactions_and_new_partitions(table: Lake) -> None:
         producer.begin_transaction()
         producer.send(table.topic, '{"n": -1}', partition=0).result()
         table.send(2)
-        assert table.export().records == 3
+        with pytest.warns(RuntimeWarning, match="a transaction is still open"):
+            assert table.export().records == 3
         producer.abort_transaction()
     headwater.Admin(table.target).create_partitions(table.topic, 3)
-    until(lambda: len(table.export().offsets) == 3, "the new partition is missing")
+    until(lambda: len(table.export().end_offsets) == 3, "the new partition is missing")
     with headwater.Producer(table.target) as producer:
         producer.produce(table.topic, '{"n": 4}', partition=2)
-    until(lambda: table.export().offsets == {0: 4, 1: 2, 2: 1}, "records are missing")
+    until(lambda: table.export().end_offsets == {0: 4, 1: 2, 2: 1}, "records are missing")
     assert table.column() == table.scan()["n"].to_pylist() == [0, 1, 2, 3, 4]
 
 
@@ -122,6 +116,7 @@ def test_following_outlasts_the_server(tmp_path: Path, caplog: pytest.LogCapture
     with Server(tmp_path / "data") as server:
         table = Lake(server.bootstrap, "numbers", str(tmp_path / "table"), "parquet").create_topic()
         with table.exporter(commit_interval=0.05, config={"default.api.timeout.ms": 3000}) as exporter:
+            exporter.catch_up()
             table.send(4)
             server.kill()
             until(lambda: "retrying" in caplog.text, "the exporter does not retry")
@@ -153,15 +148,41 @@ def test_an_exporter_can_be_used_again_after_it_has_stopped(directory: Lake) -> 
         with exporter:
             directory.send(1)
         directory.send(1)
-        exporter.run()
+        exporter.catch_up()
         directory.check_complete()
-    # A signal can arrive just before `run`.
-    exporter.stop()
-    exporter.run(follow=True)
-    directory.send(1)
-    exporter.run()
-    directory.check_complete()
     exporter.stop()
     with exporter:
         directory.send(1)
+        exporter.catch_up()
+    directory.check_complete()
+
+
+def test_the_end_offsets_know_their_topic(directory: Lake) -> None:
+    directory.send(2)
+    starts = [directory.export().end_offsets, lake.describe(directory.to).offsets]
+    starts.append(headwater.scan(directory.topic, directory.target, lake=directory.to).end_offsets)
+    headwater.Admin(directory.target).delete_topics(directory.topic)
+    directory.create_topic().send(6)
+    directory.to += "-next"
+    for start in starts:
+        with pytest.raises(OffsetError, match="recreated"):
+            directory.export(start=start.text)
+    directory.export()
+    with pytest.raises(OffsetError, match="belong to a topic with the id"):
+        directory.scan(start=starts[0])
+
+
+def test_a_gap_after_the_end_is_reported_by_the_next_run(directory: Lake) -> None:
+    directory.send(8)
+    headwater.Admin(directory.target).delete_records({(directory.topic, 0): 3})
+    directory.export(start={0: 1}, end={0: 1})
+    with pytest.raises(OffsetError, match="offsets 1 to 2 were deleted"):
+        directory.export()
+
+
+def test_an_exporter_continues_a_table_that_was_overwritten_meanwhile(directory: Lake) -> None:
+    directory.send(2)
+    directory.export()
+    directory.send(2)
+    directory.export(before_commit=lambda: directory.export(overwrite=True, end=1, partition_by="timestamp"))
     directory.check_complete()

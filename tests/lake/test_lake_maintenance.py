@@ -26,13 +26,15 @@ def with_four_versions(table: Lake, **options: object) -> Lake:
 @pytest.mark.parametrize(("versions", "removed"), [([0], 6), ([2], 2), ([1, 3], 0), ([1, 3, 4], 4)])
 def test_delta_restore_moves_the_offsets(new_lake: NewLake, versions: list[int], removed: int) -> None:
     delta = with_four_versions(new_lake("delta"))
-    running = delta.exporter()
+    running = delta.exporter(commit_interval="1d").start()
+    running.catch_up()
     for version in versions:
         DeltaTable(delta.to).restore(version)
     DeltaTable(delta.to).optimize.compact()
     DeltaTable(delta.to).create_checkpoint()
     assert delta.scan()["n"].to_pylist() == list(range(8))
-    assert running.run().records == removed
+    assert running.catch_up().records == removed
+    running.stop()
     assert delta.export().commits == 0
     delta.check_complete()
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import random
+from collections.abc import Callable
 from datetime import date
 from typing import Any
 
 import headwater
 import pyarrow as pa
 import pytest
+from botocore.client import BaseClient
 from headwater import MisuseError, OffsetError
 from lakes import MARCH_1_MS, Lake
 
@@ -18,6 +21,8 @@ SELECTIONS: list[dict[str, Any]] = [
     {"start": {0: 1, 1: 7}, "end": {0: 3}, "columns": ["user.id", "n"]},
     {"start": date(2026, 3, 2), "end": date(2026, 3, 3)},
     {"start": (3, f"@{MARCH_1_MS + 1}"), "partitions": [0], "columns": ["offset"]},
+    {"start": -7, "end": -1},
+    {"start": "earliest", "end": "latest", "columns": ["n"]},
     {"end": 0, "columns": ["n"]},
 ]
 
@@ -58,7 +63,7 @@ def test_mistakes(directory: Lake) -> None:
         ({"partitions": [1]}, "has no partition 1"),
         ({"start": 1, "end": 0}, "after the end"),
         ({"columns": ["n.x"]}, "unknown column"),
-        ({"value_format": "avro"}, "created with value_format"),
+        ({"value_format": "avro"}, "created with 'json' instead of 'avro'"),
     ]:
         with pytest.raises(MisuseError, match=message):
             directory.scan(**selection)
@@ -75,3 +80,21 @@ def test_new_columns_do_not_make_large_batches_of_old_files(directory: Lake, mon
     rows = pa.table(headwater.scan(directory.topic, directory.target, lake=directory.to))
     assert len(rows) == 201
     assert max(batch.nbytes for batch in rows.to_batches()) < 200_000
+
+
+@pytest.mark.external
+def test_s3_sends_only_the_selected_columns(new_lake: Callable[..., Lake], monkeypatch: pytest.MonkeyPatch) -> None:
+    table, call, sizes = new_lake("parquet", "s3"), BaseClient._make_api_call, []
+    texts = [random.Random(n).randbytes(50_000).hex() for n in range(10)]
+    table.send({"text": text} for text in texts)
+    written = table.export().bytes_written
+
+    def counted(*arguments: Any) -> Any:
+        sizes.append((response := call(*arguments)).get("ContentLength", 0))
+        return response
+
+    monkeypatch.setattr("headwater.lake._store.READ_BYTES_MIN", 1000)
+    monkeypatch.setattr(BaseClient, "_make_api_call", counted)
+    assert table.scan(columns=["n"])["n"].to_pylist() == list(range(10))
+    assert sum(sizes) < written / 10
+    assert table.scan()["text"].to_pylist() == texts

@@ -40,13 +40,19 @@ def test_bad_records_go_to_the_dead_letter_topic(directory: Lake, schema: str | 
     assert b"partition 1, offset 0: " in headers["headwater.error"]
 
 
-def test_no_commit_before_the_bad_records_are_taken(directory: Lake) -> None:
+def test_no_commit_before_the_dead_letters_are_stored(directory: Lake) -> None:
     directory.send([{}, {"n": "text"}])
-    with pytest.raises(ZeroDivisionError):
-        directory.export(value_schema="n long", on_bad_records=lambda _: 1 / 0)
-    taken: list[lake.BadRecord] = []
-    assert directory.export(value_schema="n long", on_bad_records=taken.extend).records == 1
-    assert [record.value for record in taken] == [b'{"n": "text"}']
+    dead = f"{directory.topic}-dead"
+    headwater.Admin(directory.target).create_topic(f"{dead}-small", config={"max.message.bytes": 100})
+    with pytest.raises(headwater.BrokerError):
+        directory.export(value_schema="n long", dead_letters=f"{dead}-small")
+    done = directory.export(value_schema="n long", columns=["n"], dead_letters=dead, config={"linger.ms": 1})
+    assert (done.records, done.dead_letters, lake.describe(directory.to).columns) == (1, 1, ["n"])
+    (letter,) = headwater.Topic(dead, directory.target).head()
+    headers = {name.removeprefix("headwater."): value.decode() for name, value in letter.headers}
+    assert "expected long" in headers.pop("error")
+    assert headers == {"h": "v", "topic": directory.topic, "partition": "1", "offset": "0"}
+    assert letter.value == b'{"n": "text"}'
 
 
 @pytest.mark.slow

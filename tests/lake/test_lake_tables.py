@@ -13,6 +13,7 @@ import headwater
 import polars as pl
 import pyarrow as pa
 import pyarrow.compute as pc
+import pyarrow.parquet as pq
 import pytest
 from headwater import MisuseError, lake
 from lakes import Lake
@@ -27,9 +28,10 @@ def test_runs_continue_widen_and_merge(anywhere: Lake) -> None:
     anywhere.send([{"amount": 19.99}])
     assert anywhere.scan()["amount"].to_pylist() == [20] * 5 + [19.99]
     # The table knows its format and its options.
-    done = lake.export(anywhere.topic, anywhere.target, anywhere.to)
-    assert (done.records, done.lag, done.offsets) == (1, 0, {0: 3, 1: 3})
-    assert lake.merge(anywhere.to) == 3
+    done = headwater.export(anywhere.topic, anywhere.target, anywhere.to)
+    assert (done.records, done.lag, done.end_offsets) == (1, 0, {0: 3, 1: 3})
+    # A directory also has the empty file of the first run.
+    assert lake.merge(anywhere.to) == 3 + (anywhere.format == "parquet")
     assert lake.describe(anywhere.to)[:5] == (anywhere.topic, anywhere.format, {0: 3, 1: 3}, 6, 1)
     assert anywhere.column("amount") == [20] * 5 + [19.99]
 
@@ -75,9 +77,9 @@ def test_a_type_that_cannot_widen_has_a_remedy(directory: Lake) -> None:
     directory.send([{"amount": 1, "zip": "007"}])
     directory.export()
     directory.send([{"amount": "n/a"}])
-    with pytest.raises(MisuseError, match="`amount` cannot change from int64 to string"):
+    with pytest.raises(MisuseError, match="`amount` cannot change from long to string"):
         directory.export()
-    with pytest.raises(MisuseError, match="`zip` cannot change from string to int64"):
+    with pytest.raises(MisuseError, match="`zip` cannot change from string to long"):
         directory.export(value_schema="n long, zip long")
     with pytest.raises(headwater.CorruptRecordError, match="offset 0"):
         directory.export(value_schema="n long, amount long")
@@ -120,8 +122,9 @@ def test_following_merges_only_similar_files(directory: Lake) -> None:
     directory.send(1000)
     directory.export()
     (large,) = Path(directory.to).rglob("part-*.parquet")
-    with directory.exporter(merge=True, commit_records=1):
+    with directory.exporter(merge=True, commit_records=1) as exporter:
         directory.send(10)
+        exporter.catch_up()
     assert large.exists()
     assert lake.describe(directory.to).files == 2
     directory.check_complete()
@@ -129,7 +132,7 @@ def test_following_merges_only_similar_files(directory: Lake) -> None:
 
 def test_history_and_tail_are_one_table(local: Lake) -> None:
     local.send(6)
-    offsets = local.export().offsets
+    offsets = local.export().end_offsets
     headwater.Admin(local.target).delete_records({(local.topic, 0): offsets[0]})
     local.send([{"new": 1}] * 4)
     union = headwater.scan(local.topic, local.target, lake=local.to, columns=["n", "topic", "new"])
@@ -158,17 +161,18 @@ def test_mistakes_change_nothing(directory: Lake, tmp_path: Path) -> None:
     assert b"secret" not in next(Path(directory.to).rglob("table.parquet")).read_bytes()
     for options, message in [
         ({"format": "delta"}, "has the format parquet"),
-        ({"partition_by": "timestamp"}, "created with partition_by None"),
-        ({"partitions": [0], "value_schema": "n long"}, "created with partitions"),
+        ({"partition_by": "timestamp", "value_schema": "n long"}, "created without `partition_by`"),
+        ({"partitions": [0], "value_schema": "n long"}, "created without `partitions`"),
         ({}, "pass it again"),
-        ({"end": 1}, "does not apply"),
+        ({"end": "2026-03-02", "value_schema": "n long"}, "created without `end`"),
+        ({"zstd_level": 99}, "from 1 to 22"),
     ]:
         with pytest.raises(MisuseError, match=message):
             directory.export(**options)
     with pytest.raises(MisuseError, match="follows the topic"):
-        lake.export("other", directory.target, directory.to)
+        headwater.export("other", directory.target, directory.to)
     with pytest.raises(MisuseError, match="new or empty directory"):
-        lake.export(directory.topic, directory.target, tmp_path)
+        headwater.export(directory.topic, directory.target, tmp_path)
     directory.check_complete()
 
 
@@ -228,3 +232,87 @@ def test_files_without_columns_would_lose_their_rows(directory: Lake) -> None:
     directory.send([{}])
     with pytest.raises(headwater.MisuseError, match="a column besides `topic`"):
         directory.export(columns=["topic"])
+
+
+def test_an_end_offset_limits_one_run(directory: Lake) -> None:
+    directory.send(8)
+    assert directory.export(partitions=[1], start=-3, end=2).records == 1
+    assert directory.export(end=-1).records == 1
+    with pytest.raises(MisuseError, match="cannot follow"):
+        directory.exporter(end=3).run()
+    directory.export()
+    assert directory.column() == [3, 5, 7]
+
+
+def test_a_period_gets_its_late_records(directory: Lake, caplog: pytest.LogCaptureFixture) -> None:
+    period = {"start": "2026-03-02", "end": "2026-03-03"}
+    for options in (period, period, {}):
+        assert not caplog.text
+        directory.send(3, days=[0, 1, 2])
+        assert directory.export(**options).records == 1
+    assert "created with an end time" in caplog.text
+    directory.send(3, days=[0, 1, 2])
+    assert (directory.column(), directory.scan()["n"].to_pylist()) == ([1, 4, 7], [1, 4, 7, 10])
+
+
+def test_a_first_export_is_one_commit(directory: Lake, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr("headwater.lake._transfer.COMMIT_RECORDS", 2)
+    directory.send([{"code": 1}] * 4 + [{"code": "a"}])
+    visible = []
+    with pytest.warns(RuntimeWarning, match="no type holds"):
+        assert directory.export(before_commit=lambda: visible.extend(tmp_path.rglob("*.parquet"))).commits == 1
+    assert visible == []
+    directory.send(4)
+    assert directory.export().commits == 2
+
+
+@pytest.mark.parametrize(
+    ("old", "value", "new", "expected"),
+    [
+        ("decimal(38,2)", 9.5, "decimal(38,3)", pa.decimal128(38, 3)),
+        ("decimal(9,2)", 9.5, "decimal256(76,3)", pa.decimal128(38, 3)),
+        ("decimal(38,2)", 10**35, "decimal(38,3)", None),
+        ("decimal(20,0)", 10**19, "double", pa.float64()),
+        ("decimal(20,0)", 10**19 + 1, "double", None),
+        ("long", 2**62, "decimal(5,2)", pa.decimal128(21, 2)),
+        ("long", 2**53 + 1, "double", None),
+        ("int", 2**24 + 1, "float", pa.float64()),
+        ("double", 0.125, "decimal(9,2)", None),
+        ("double", -0.0, "decimal(9,2)", pa.decimal128(9, 2)),
+    ],
+)
+def test_a_number_keeps_its_value(directory: Lake, old: str, value: float, new: str, expected: object) -> None:
+    directory.send([{"x": value}])
+    directory.export(value_schema=f"n long, x {old}")
+    directory.send([{"x": 10.25}])
+    if expected is None:
+        with pytest.raises(MisuseError, match="`x` cannot change"):
+            directory.export(value_schema=f"n long, x {new}")
+        assert directory.column("x") == [value]
+    else:
+        directory.export(value_schema=f"n long, x {new}")
+        assert (directory.read()["x"].type, directory.column("x")) == (expected, [value, 10.25])
+
+
+def test_types_that_not_every_reader_has(directory: Lake) -> None:
+    cases = {
+        "time": ("09:30:00.5", "09:30:00.500000", "string"),
+        "uint64": (2**64 - 1, 2**64 - 1, "decimal128(20, 0)"),
+        "uint32": (2**32 - 1, 2**32 - 1, "int64"),
+        "decimal32(5,2)": (1.25, 1.25, "decimal128(5, 2)"),
+        "decimal256(76,0)": (10**70, str(10**70), "string"),
+        "string_view": ("a", "a", "string"),
+        "large_list<byte>": ([1], [1], "list<element: int32>"),
+        "timestamp[ms, tz=Asia/Tokyo]": (
+            "1970-01-01T09:00:00",
+            datetime.fromtimestamp(0, timezone.utc),
+            "timestamp[us, tz=UTC]",
+        ),
+    }
+    directory.send([{type: sent for type, (sent, _, _) in cases.items()}])
+    with pytest.warns(RuntimeWarning, match="is stored as text"):
+        directory.export(value_schema={type: type for type in cases})
+    rows = pq.read_table(directory.to)
+    for type, (_, *expected) in cases.items():
+        assert [rows[type][0].as_py(), str(rows[type].type)] == expected
+    assert len(rows.to_pandas()) == len(directory.polars().collect()) == 1

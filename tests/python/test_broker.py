@@ -192,7 +192,7 @@ def test_ctrl_c_is_raised_once() -> None:
         for call in (
             lambda: headwater.Topic("t", nowhere).count(),
             lambda: headwater.infer_schema("t", nowhere),
-            lambda: headwater.Admin(nowhere).export("t", "never", progress=False),
+            lambda: headwater.export("t", nowhere, "never", progress=False),
         ):
             try:
                 threading.Timer(0.5, lambda: os.kill(os.getpid(), signal.SIGINT)).start()

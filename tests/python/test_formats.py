@@ -71,11 +71,10 @@ def test_a_version_that_inference_has_not_seen_is_bad(broker, orders):
         rows(orders, broker, value_format="avro", value_schema=schema)
 
 
-def test_an_export_widens_the_earlier_one(broker, registry, topic, tmp_path):
-    with headwater.Admin(broker) as admin:
-        for run, schema in enumerate([FIRST, SECOND]):
-            send(broker, topic, ORDERS[run], value_serializer=AvroSerializer(registry, json.dumps(schema)))
-            admin.export(topic, tmp_path / f"run={run}", start=run, value_format="avro")
+def test_an_export_widens_its_earlier_rows(broker, registry, topic, tmp_path):
+    for run, schema in enumerate([FIRST, SECOND]):
+        send(broker, topic, ORDERS[run], value_serializer=AvroSerializer(registry, json.dumps(schema)))
+        headwater.export(topic, broker, tmp_path, value_format="avro")
     assert pq.read_table(tmp_path, columns=["id", "to"]).to_pylist() == ORDERS
 
 

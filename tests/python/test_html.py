@@ -190,11 +190,10 @@ def test_groups_members_and_lag(broker: headwater.Broker, topic: str) -> None:
 
 
 def test_export_report(broker: headwater.Broker, records: headwater.Records, tmp_path: Path) -> None:
-    report = headwater.Admin(broker).export(records[0].topic, tmp_path / "<out>", progress=False)
+    report = headwater.export(records[0].topic, broker, tmp_path / "out", progress=False)
     html = shown(report)
     assert "3 records" in text(html)
-    assert [row[0] for row in cells(html)][1:] == report.files
-    assert "&lt;out&gt;" in html
+    assert {int(partition): int(end) for partition, end in cells(html)[1:]} == report.end_offsets
 
 
 def test_colors_are_inherited_from_the_page(records: headwater.Records) -> None:

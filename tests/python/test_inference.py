@@ -123,26 +123,17 @@ def test_the_schema_of_polls_grows(
     ]
 
 
-def export_day(broker: headwater.Broker, topic: str, to: Path, day: int, **options: Any) -> headwater.ExportReport:
+def export_day(broker: headwater.Broker, topic: str, to: Path, day: int, **options: Any) -> headwater.lake.Progress:
     start = dt.date(2026, 3, day)
     bounds: dict[str, Any] = {"start": start, "end": start + dt.timedelta(days=1)}
-    return headwater.Admin(broker).export(topic, to, **bounds, value_format="json", progress=False, **options)
+    return headwater.export(topic, broker, to, **bounds, value_format="json", progress=False, **options)
 
 
 def amounts(folder: Path) -> list[Any]:
     return [row[0] for row in duckdb.sql(f"select amount from '{folder}/**/*.parquet' order by \"offset\"").fetchall()]
 
 
-def test_exports_of_an_existing_topic_fit(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
-    fill(broker, topic, [{"amount": 20}], day=1)
-    fill(broker, topic, [{"amount": 0.4}, {"amount": 19.99}], day=3)
-    reports = [export_day(broker, topic, tmp_path / f"{day}" / "unrelated", day) for day in (1, 2, 3)]
-    assert [report.records for report in reports] == [1, 0, 2]
-    assert amounts(tmp_path) == [20, 0.4, 19.99]
-
-
-@pytest.mark.parametrize("layout", ["day={}", "month={0}/day={0}"])
-def test_the_parts_of_a_table_are_widened(broker: headwater.Broker, topic: str, tmp_path: Path, layout: str) -> None:
+def test_the_days_of_a_table_are_widened(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
     days: list[list[Any]] = [
         [],
         [{"amount": 20, "score": None, "legs": [{"to": "A"}], "extra": {}, "key": 1}],
@@ -152,14 +143,14 @@ def test_the_parts_of_a_table_are_widened(broker: headwater.Broker, topic: str, 
     ]
     for day, values in enumerate(days, start=1):
         fill(broker, topic, values, day)
-        export_day(broker, topic, tmp_path / layout.format(day), day)
+        headwater.export(topic, broker, tmp_path, value_format="json", partition_by="timestamp")
     fill(broker, topic, ["junk"], 6)
     with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
-        export_day(broker, topic, tmp_path / layout.format(6), 6)
-    export_day(broker, topic, tmp_path / layout.format(7), 7)
+        headwater.export(topic, broker, tmp_path, value_format="json", partition_by="timestamp")
+    headwater.export(topic, broker, tmp_path, value_format="json", partition_by="timestamp")
 
     with pytest.warns(RuntimeWarning, match="not valid JSON objects: 1"):
-        expected = broker.topics[topic].to_arrow(value_format="json").drop_columns("partition")
+        expected = broker.topics[topic].to_arrow(value_format="json")
     names, files = expected.schema.names, f"{tmp_path}/**/*.parquet"
     assert ds.dataset(tmp_path).to_table().sort_by("offset").to_pylist() == expected.to_pylist()
     assert pl.read_parquet(files).sort("offset").select(names).rows() == pl.DataFrame(expected).rows()
@@ -167,25 +158,19 @@ def test_the_parts_of_a_table_are_widened(broker: headwater.Broker, topic: str, 
     assert duckdb.sql(f"select max(score), max(coupon) from '{files}'").fetchall() == [(10, "A")]
 
 
-def test_other_exports_are_only_changed_on_request(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("layout", ["march-{}", "day={}", "month={0}/day={0}"])
+def test_an_export_never_changes_another(broker: headwater.Broker, topic: str, tmp_path: Path, layout: str) -> None:
     fill(broker, topic, [{"amount": 20}], day=1)
-    (first, *_) = export_day(broker, topic, tmp_path / "first", 1).files
-    before = Path(first).read_bytes()
+    export_day(broker, topic, tmp_path / layout.format(1), 1)
+    before = {file: file.read_bytes() for file in tmp_path.rglob("*.parquet")}
     fill(broker, topic, [{"amount": 1, "coupon": "A"}], day=2)
-    with pytest.warns(RuntimeWarning, match="other columns than .*first; match the columns by name"):
-        export_day(broker, topic, tmp_path / "second", 2)
+    with pytest.warns(RuntimeWarning, match=f"other columns than .*{layout.format(1)}"):
+        export_day(broker, topic, tmp_path / layout.format(2), 2)
     fill(broker, topic, [{"amount": 19.99}], day=3)
-    with pytest.raises(headwater.MisuseError, match=r"column `amount` now needs a wider type than it has in .*first"):
-        export_day(broker, topic, tmp_path / "third", 3)
-    assert (Path(first).read_bytes(), sorted(p.name for p in tmp_path.iterdir())) == (before, ["first", "second"])
-    export_day(broker, topic, tmp_path / "third", 3, widen_earlier=True)
-    assert amounts(tmp_path) == [20, 1, 19.99]
-
-    fill(broker, topic, [{"amount": "n/a"}], day=4)
-    with pytest.raises(headwater.MisuseError, match="the values of column `amount` do not fit the type that it has"):
-        export_day(broker, topic, tmp_path / "fourth", 4, widen_earlier=True)
-    export_day(broker, topic, tmp_path / "fourth", 4, value_schema="amount double", bad_rows="column")
-    assert amounts(tmp_path) == [20, 1, 19.99, None]
+    for overwrite in (False, True):
+        with pytest.warns(RuntimeWarning, match="`amount` is double here, but long in .*\nhint: `partition_by`"):
+            export_day(broker, topic, tmp_path / layout.format(3), 3, overwrite=overwrite)
+    assert {file: file.read_bytes() for file in before} == before
 
 
 def test_differences_that_remain_are_reported(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
@@ -193,39 +178,17 @@ def test_differences_that_remain_are_reported(broker: headwater.Broker, topic: s
     with pytest.warns(RuntimeWarning, match="a directory `Day=…` hides the column `Day`"):
         export_day(broker, topic, tmp_path / "hidden" / "day=1", 1)
     export_day(broker, topic, tmp_path / "run=1", 1)
-    with pytest.warns(RuntimeWarning, match="this export has another type than `amount` in .*run=1"):
+    with pytest.warns(RuntimeWarning, match="`amount` is double here, but long in .*run=1"):
         export_day(broker, topic, tmp_path / "run=2", 1, value_schema="amount double, Day string")
 
     # Another topic with the same name changes no export of the first one.
-    before = {file: file.read_bytes() for file in tmp_path.glob("run=1/*/*")}
+    before = {file: file.read_bytes() for file in tmp_path.glob("run=1/**/*.parquet")}
     with headwater.Broker(listen=None) as other:
         headwater.Admin(other).create_topic(topic, config={"retention.ms": -1})
         fill(other, topic, [{"amount": 0.5, "Day": "Friday"}])
-        with pytest.warns(RuntimeWarning, match="this export has another type than `amount` in .*run=1"):
+        with pytest.warns(RuntimeWarning, match="`amount` is double here, but long in .*run=1"):
             export_day(other, topic, tmp_path / "run=3", 1)
-    assert {file: file.read_bytes() for file in tmp_path.glob("run=1/*/*")} == before
-
-
-def test_a_running_export_is_invisible_and_alone(
-    broker: headwater.Broker, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    fill(broker, topic, [{"amount": 0.5}])
-    export_day(broker, topic, tmp_path / "month=1" / "day=1", 1)
-    fill(broker, topic, [{"amount": 2**53 + 1}], day=2)
-    (tmp_path / "month=2").mkdir()
-    monkeypatch.chdir(tmp_path / "month=2")
-    seen = []
-
-    def meanwhile(done: int, total: int) -> None:
-        if not Path("day=2").exists():
-            seen.append(amounts(tmp_path))
-            with pytest.raises(headwater.StorageError, match=r"another export to .*month=2 is running"):
-                export_day(broker, topic, tmp_path / "month=1" / "day=3", 3)
-
-    headwater.Admin(broker).export(topic, "day=2", start="2026-03-02", value_format="json", progress=meanwhile)
-    assert seen[0] == [0.5]
-    assert amounts(tmp_path) == [Decimal("0.5"), 2**53 + 1]
-    assert [file.name for file in Path("day=2").iterdir() if file.is_file()] == []
+    assert {file: file.read_bytes() for file in tmp_path.glob("run=1/**/*.parquet")} == before
 
 
 def test_selected_columns_still_show_bad_values(broker: headwater.Broker, topic: str) -> None:
@@ -280,7 +243,7 @@ def test_forms_of_times_and_decimals(broker: headwater.Broker, topic: str, tmp_p
     schema = ", ".join(f"f{n} {kind}" for n, (kind, _, _) in enumerate(FORMS))
     options: dict[str, Any] = {**JSON, "value_schema": schema, "bad_rows": "column"}
     scan = headwater.scan(topic, broker, **options)
-    headwater.Admin(broker).export(topic, tmp_path / "out", progress=False, **options)
+    headwater.export(topic, broker, tmp_path / "out", progress=False, **options)
     again = headwater.scan(topic, broker, **options | {"value_schema": str(scan.value_schema)})
     for table in (pa.table(scan), pa.table(again), ds.dataset(tmp_path / "out").to_table()):
         (row,) = table.to_pylist()

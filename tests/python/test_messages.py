@@ -72,7 +72,7 @@ UNKNOWN_TOPIC = ["ordres", "Admin.list_topics()", "Admin.create_topic()"]
         (lambda b: headwater.Admin(b).alter_config("ordres", {"retention.ms": 1}), UNKNOWN_TOPIC),
         (lambda b: headwater.Admin(b).delete_topics("ordres"), UNKNOWN_TOPIC),
         (lambda b: headwater.Admin(b).list_offsets([("ordres", 0)]), UNKNOWN_TOPIC),
-        (lambda b: headwater.Admin(b).export("ordres", "never"), UNKNOWN_TOPIC),
+        (lambda b: headwater.export("ordres", b, "never"), UNKNOWN_TOPIC),
         (lambda b: headwater.Producer(b, max_block_ms=3_000).produce("ordres", "v"), UNKNOWN_TOPIC),
     ],
 )

@@ -29,10 +29,10 @@ def filled(broker: headwater.Broker, topic: str) -> str:
 
 def test_all_libraries_read_the_same_records(target: Target, filled: str, tmp_path: Path) -> None:
     to = tmp_path / "out.parquet"
-    report = headwater.Admin(target).export(filled, to)
+    report = headwater.export(filled, target, to)
     assert report.records == COUNT
-    assert sorted(p.name for p in to.iterdir()) == ["partition=0", "partition=1", "partition=2"]
-    assert all(Path(file).is_file() for file in report.files)
+    assert sorted(p.name for p in to.iterdir()) == ["_headwater", f"topic={filled}"]
+    assert [file.stat().st_size for file in to.glob("*/*.parquet")] == [report.bytes_written]
     arrow = ds.dataset(to, partitioning="hive").to_table()
     polars = pl.scan_parquet(f"{to}/**/*.parquet", hive_partitioning=True).collect()
     duck = duckdb.sql(
@@ -52,8 +52,8 @@ def read(target: Target, topic: str) -> list[headwater.Record]:
 
 
 def test_statistics_and_compression(broker: headwater.Broker, filled: str, tmp_path: Path) -> None:
-    report = headwater.Admin(broker).export(filled, tmp_path / "out", progress=False)
-    group = pq.ParquetFile(report.files[0]).metadata.row_group(0)
+    headwater.export(filled, broker, tmp_path, partitions=[0])
+    group = pq.ParquetFile(next(tmp_path.glob("*/*.parquet"))).metadata.row_group(0)
     columns = {group.column(i).path_in_schema: group.column(i) for i in range(group.num_columns)}
     assert columns["offset"].statistics.min == 0
     assert columns["offset"].statistics.max == group.num_rows - 1
@@ -61,24 +61,25 @@ def test_statistics_and_compression(broker: headwater.Broker, filled: str, tmp_p
     assert columns["value"].compression == "ZSTD"
 
 
-def test_an_existing_target_is_rejected(broker: headwater.Broker, filled: str, tmp_path: Path) -> None:
+def test_overwrite_replaces_only_an_export(broker: headwater.Broker, filled: str, tmp_path: Path) -> None:
     to = tmp_path / "out"
-    admin = headwater.Admin(broker)
-    admin.export(filled, to, partitions=[0], progress=False)
-    with pytest.raises(FileExistsError, match="overwrite"):
-        admin.export(filled, to, progress=False)
-    assert admin.export(filled, to, overwrite=True, progress=False).records == COUNT
-    assert sorted(p.name for p in tmp_path.iterdir()) == ["out"], "temporary files remain"
-    (to / "partition=0" / "notes.csv").write_text("precious")
-    with pytest.raises(headwater.StorageError, match=r"it contains `partition=0/notes\.csv`"):
-        admin.export(filled, to, overwrite=True, progress=False)
-    with pytest.raises(headwater.MisuseError, match="expected a local path"):
-        admin.export(filled, "s3://bucket/out", progress=False)
-    (tmp_path / "mine").mkdir()
-    (tmp_path / "mine" / "thesis.txt").write_text("precious")
-    with pytest.raises((FileExistsError, headwater.HeadwaterError)):
-        admin.export(filled, tmp_path / "mine", overwrite=True, progress=False)
-    assert (tmp_path / "mine" / "thesis.txt").read_text() == "precious"
+    headwater.export(filled, broker, to, partitions=[0], partition_by="timestamp")
+    assert headwater.export(filled, broker, to, overwrite=True).records == COUNT
+    with pytest.raises(headwater.CorruptRecordError):
+        headwater.export(filled, broker, to, overwrite=True, value_format="json", value_schema="n long")
+    assert len(pl.read_parquet(to)) == COUNT
+    assert list(tmp_path.iterdir()) == [to], "temporary files remain"
+    (notes := to / f"topic={filled}" / "notes.csv").write_text("precious")
+    for place, message in [(to, r"contains `topic=.*/notes\.csv`"), (notes.parent, "contains"), (notes, "is a file")]:
+        with pytest.raises(headwater.MisuseError, match=message):
+            headwater.export(filled, broker, place, overwrite=True)
+    assert notes.read_text() == "precious"
+
+
+def test_an_empty_export_is_readable(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
+    headwater.export(topic, broker, tmp_path, columns=["value"])
+    assert duckdb.sql(f"SELECT value FROM '{tmp_path}/*/*.parquet'").fetchall() == []
+    assert pq.read_table(tmp_path)["value"].to_pylist() == pl.read_parquet(tmp_path)["value"].to_list() == []
 
 
 def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
@@ -93,13 +94,10 @@ def test_a_killed_export_leaves_no_incomplete_target(tmp_path: Path) -> None:
     while not any(p != data for p in tmp_path.iterdir()) and time.monotonic() < deadline and process.poll() is None:
         time.sleep(0.005)
     process.send_signal(signal.SIGKILL)
-    killed = process.wait() == -signal.SIGKILL
-    # The signal may also arrive between the last rename and the exit.
-    killed = killed and not to.exists()
-    done = subprocess.run(command, check=False, capture_output=True)
-    if killed:
-        assert done.returncode == 0, done.stderr
-        assert sorted(p.name for p in tmp_path.iterdir()) == ["data", "out"], (
-            "temporary files of the killed export remain"
-        )
+    process.wait()
+    assert ds.dataset(to).count_rows() in (0, 100_000)
+    before = sorted(data.rglob("*"))
+    subprocess.run(command, check=True)
+    assert sorted(data.rglob("*")) == before
+    assert list(tmp_path.rglob("*unfinished*")) == []
     assert ds.dataset(to, partitioning="hive").count_rows() == 100_000

@@ -28,7 +28,7 @@ def test_a_table_is_flushed_with_f_fullfsync_where_it_exists(
             fcntl, "fcntl", lambda descriptor, command: flushed.append((os.fstat(descriptor).st_ino, command))
         )
         patch.delattr(os, "fsync")
-        lake.Exporter(topic, broker, tmp_path / "table").run()
+        lake.Exporter(topic, broker, tmp_path / "table").catch_up()
     folders = {(file.parent.stat().st_ino, 51) for file in (tmp_path / "table").rglob("*.parquet")}
     assert folders
     assert folders <= set(flushed)

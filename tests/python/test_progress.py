@@ -18,6 +18,8 @@ from typing import Any
 import headwater
 import nbformat
 import pytest
+from headwater._runtime.waits import wait_while
+from headwater.lake import Progress
 from nbclient import NotebookClient
 
 COUNT = 200_000
@@ -35,12 +37,12 @@ def large(broker: headwater.Broker) -> str:
 def test_a_callable_gets_done_and_total(broker: headwater.Broker, large: str, tmp_path: Path) -> None:
     calls: list[tuple[int, int]] = []
 
-    def progress(done: int, total: int) -> None:
-        calls.append((done, total))
+    def progress(at: Progress) -> None:
+        if at.lag is not None:
+            calls.append((at.records + at.uncommitted, at.records + at.lag))
 
-    report = headwater.Admin(broker).export(large, tmp_path / "out", progress=progress)
+    report = headwater.export(large, broker, tmp_path / "out", progress=progress)
     assert report.records == COUNT
-    assert len(calls) >= 2, "once at the first batch, once at the end"
     assert calls[-1] == (COUNT, COUNT)
     assert calls == sorted(calls)
     assert {total for _, total in calls} == {COUNT}
@@ -48,27 +50,36 @@ def test_a_callable_gets_done_and_total(broker: headwater.Broker, large: str, tm
 
 def test_progress_of_an_empty_topic(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
     calls: list[tuple[int, int]] = []
-    headwater.Admin(broker).export(topic, tmp_path / "out", progress=lambda *call: calls.append(call))
+    headwater.export(topic, broker, tmp_path / "out", progress=lambda at: calls.append((at.records, at.lag)))
     assert calls[-1] == (0, 0)
 
 
 def test_a_callable_is_called_at_most_ten_times_a_second(broker: headwater.Broker, large: str, tmp_path: Path) -> None:
     calls: list[int] = []
     began = time.monotonic()
-    headwater.Admin(broker).export(large, tmp_path / "out", progress=lambda done, _: calls.append(done))
+    headwater.export(large, broker, tmp_path / "out", progress=lambda at: calls.append(at.records))
     # The first and the last call are always made.
     assert len(calls) <= 2 + 10 * (time.monotonic() - began)
 
 
+@pytest.fixture
+def stalled(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keeps an export from finishing its file."""
+    monkeypatch.setattr("headwater.lake._files.Commit._finish", lambda *_: wait_while(lambda: True, "the test"))
+
+
+@pytest.mark.usefixtures("stalled")
 def test_a_callable_that_raises_ends_the_export(broker: headwater.Broker, large: str, tmp_path: Path) -> None:
-    def stop(done: int, total: int) -> None:
-        raise LookupError(f"at {done} of {total}")
+    def stop(at: Progress) -> None:
+        if at.uncommitted:
+            raise LookupError(f"at {at.uncommitted} of {at.lag}")
 
     with pytest.raises(LookupError, match=f"of {COUNT}"):
-        headwater.Admin(broker).export(large, tmp_path / "out", progress=stop)
+        headwater.export(large, broker, tmp_path / "out", progress=stop)
     assert list(tmp_path.iterdir()) == [], "temporary files remain"
 
 
+@pytest.mark.usefixtures("stalled")
 def test_ctrl_c_during_a_callable_ends_the_export(
     broker: headwater.Broker, large: str, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -77,22 +88,23 @@ def test_ctrl_c_during_a_callable_ends_the_export(
     request.addfinalizer(lambda: signal.signal(signal.SIGINT, former))
     calls = 0
 
-    def interrupt(done: int, total: int) -> None:
+    def interrupt(at: Progress) -> None:
         nonlocal calls
         calls += 1
         signal.raise_signal(signal.SIGINT)
 
     with pytest.raises(KeyboardInterrupt):
-        headwater.Admin(broker).export(large, tmp_path / "out", progress=interrupt)
+        headwater.export(large, broker, tmp_path / "out", progress=interrupt)
     assert calls == 1
     assert list(tmp_path.iterdir()) == [], "temporary files remain"
-    assert headwater.Admin(broker).export(large, tmp_path / "out", progress=False).records == COUNT
+    request.getfixturevalue("monkeypatch").undo()
+    assert headwater.export(large, broker, tmp_path / "out", progress=False).records == COUNT
 
 
 @pytest.mark.parametrize("wrong", ["bar", 7, ["x"]])
 def test_other_values_are_rejected(broker: headwater.Broker, large: str, tmp_path: Path, wrong: Any) -> None:
-    with pytest.raises(headwater.MisuseError, match="progress expects"):
-        headwater.Admin(broker).export(large, tmp_path / "out", progress=wrong)
+    with pytest.raises(headwater.MisuseError, match="`progress` expects"):
+        headwater.export(large, broker, tmp_path / "out", progress=wrong)
 
 
 EXPORT = """
@@ -100,7 +112,7 @@ EXPORT = """
     with headwater.Broker() as broker:
         with headwater.Producer(broker) as producer:
             producer.produce_many("large", [b"v"] * 200_000)
-        headwater.Admin(broker).export("large", sys.argv[1])
+        headwater.export("large", broker, sys.argv[1])
         print("exported")
 """
 
@@ -163,12 +175,12 @@ def test_a_notebook_shows_progress_tables_and_hints(run_notebook: Callable[..., 
             producer.produce_many("large", [b"<script>alert(1)</script>"] * 200_000)
         broker
         """,
-        "headwater.Admin(broker).export('large', 'out')",
+        "headwater.export('large', broker, 'out')",
         "broker.topics['large'].head(3)",
         """
         try:
-            headwater.Admin(broker).export("large", "again", progress=True, start=0, partitions=[0])
-            headwater.Admin(broker).export("larger", "never")
+            headwater.export("large", broker, "again", progress=True, start=0, partitions=[0])
+            headwater.export("larger", broker, "never")
         except headwater.HeadwaterError as error:
             print(error)
         """,
@@ -204,7 +216,7 @@ def test_an_interrupted_export_in_a_notebook_shows_stopped(run_notebook: Callabl
             return handle
         IPython.display.display = show_and_interrupt
         try:
-            headwater.Admin(broker).export("large", "out")
+            headwater.export("large", broker, "out")
         except KeyboardInterrupt:
             print("interrupted")
         IPython.display.display = show

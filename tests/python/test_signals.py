@@ -63,7 +63,7 @@ CALLS: dict[str, Callable[[str], object]] = {
     "to_pandas": lambda at: headwater.Topic("t", at).to_pandas(value_format="json"),
     "to_polars": lambda at: headwater.Topic("t", at).to_polars(),
     "infer_schema": lambda at: headwater.infer_schema("t", at),
-    "export": lambda at: headwater.Admin(at).export("t", "never", progress=False),
+    "export": lambda at: headwater.export("t", at, "never", progress=False),
     "list_topics": lambda at: headwater.Admin(at).list_topics(),
     "poll_arrow": lambda at: headwater.Consumer(at, "t").poll_arrow(),
     "produce": lambda at: headwater.Producer(at).produce("t", b"v"),

@@ -50,7 +50,7 @@ def read(request: pytest.FixtureRequest, target: Target, topic: str, tmp_path: P
         return positions(table), scan.end_offsets
 
     def export(**options: Any) -> tuple[list[tuple[int, int]], dict[int, int]]:
-        report = headwater.Admin(target).export(topic, tmp_path / "out", overwrite=True, progress=False, **options)
+        report = headwater.export(topic, target, tmp_path / "out", overwrite=True, progress=False, **options)
         return positions(ds.dataset(tmp_path / "out", partitioning="hive").to_table()), report.end_offsets
 
     return scan if request.param == "scan" else export
@@ -207,18 +207,18 @@ def test_the_command_has_the_same_rules(broker: headwater.Broker, topic: str, tm
         return command(broker, "export", topic, "--to", tmp_path / "out", "--overwrite", *arguments)
 
     def rows(*arguments: str) -> int:
-        return int(json.loads(export("--json", *arguments).stdout)["rows"])
+        return int(json.loads(export("--json", *arguments).stdout)["records"])
 
     transactions(broker, topic).close()
     with headwater.Producer(broker) as producer:
         for time in (MARCH_1 + DAY, MARCH_1, MARCH_1):
             producer.produce(topic, "v", partition=1, timestamp=time)
-    assert export().stderr.endswith("continue with `--start 0:6,1:3,2:0`\n")
     assert (rows(), rows("--isolation-level", "read_uncommitted")) == (5, 6)
     assert rows("--start", "2026-03-01", "--end", "2026-03-02") == 2
     assert rows("--start", "1:2", "--start", "2026-03-01", "--end", "2026-03-02") == 1
     ends = json.loads(export("--json").stdout)["end_offsets"]
-    assert rows("--start", json.dumps(ends)) == 0
+    assert ends == f"0:6,1:3,2:0@{headwater.scan(topic, broker).end_offsets.topic_id}"
+    assert rows("--start", ends) == 0
 
     headwater.Admin(broker).delete_records({(topic, 1): 2})
     failed = export("--start", "1:1")
@@ -226,7 +226,7 @@ def test_the_command_has_the_same_rules(broker: headwater.Broker, topic: str, tm
         1,
         [
             f"error: {topic}-1: offset 1 was deleted, the partition starts at 2",
-            "hint: `--on-data-loss warn` exports the records that exist",
+            "hint: `--on-data-loss warn` reads the records that exist",
         ],
     )
     assert export("--start", "1:1", "--on-data-loss", "warn", "--quiet").stderr.startswith(f"warning: {topic}-1: ")

@@ -189,7 +189,7 @@ def test_fields_named_like_record_columns_get_a_prefix(broker: headwater.Broker,
 
 
 def test_column_names_are_unique_ignoring_case(broker: headwater.Broker, topic: str, tmp_path: Path) -> None:
-    """DuckDB and Spark ignore case and would confuse a field `Partition` with the folder name `partition=N`."""
+    """DuckDB and Spark ignore case and would confuse a field `Partition` with the column `partition`."""
     value = {"Partition": "sda7", "Key": 1, "TOPIC": 2, "id": 3, "ID": 4, "inner": [{"a": 5, "A": 6, "partition": 7}]}
     fill(broker, topic, [json.dumps(value)], partition=2)
     scan = headwater.scan(topic, broker, value_format="json")
@@ -198,7 +198,7 @@ def test_column_names_are_unique_ignoring_case(broker: headwater.Broker, topic: 
     assert scan.value_schema is not None
     assert scan.value_schema.names == list(value)
     to = tmp_path / "out"
-    headwater.Admin(broker).export(topic, to, value_format="json", progress=False)
+    headwater.export(topic, broker, to, value_format="json", progress=False)
     duck = duckdb.sql(f"from read_parquet('{to}/*/*.parquet', hive_partitioning=true)")
     assert len({name.lower() for name in duck.columns}) == len(duck.columns)
     assert duck.select("partition", *names).fetchall() == [
@@ -343,7 +343,7 @@ def test_large_integers_keep_every_digit(broker: headwater.Broker, target: Targe
 
     assert int(pl.DataFrame(scan)["id"].max()) == 2**64 - 1
     assert table.to_pandas()["id"].max() == 2**64 - 1
-    headwater.Admin(target).export(topic, tmp_path / "t", value_format="json", columns=["value"], progress=False)
+    headwater.export(topic, target, tmp_path / "t", value_format="json", columns=["value"], progress=False)
     (found,) = duckdb.sql(f"SELECT max(id), max(nested[1].id) FROM '{tmp_path}/t/**/*.parquet'").fetchall()
     assert found == (2**64 - 1, 2**64 - 1)
 
@@ -460,7 +460,7 @@ def test_polling_with_an_inferred_schema(broker: headwater.Broker, target: Targe
 
 def test_export_and_read_back(target: Target, flights: str, tmp_path: Path) -> None:
     to = tmp_path / "flights.parquet"
-    report = headwater.Admin(target).export(flights, to, value_format="json", value_schema=DDL, progress=False)
+    report = headwater.export(flights, target, to, value_format="json", value_schema=DDL, progress=False)
     assert report.records == COUNT
     table = ds.dataset(to, partitioning="hive").to_table()
     fields = ["carrier", "delay", "distance", "cancelled", "departure"]
@@ -468,7 +468,7 @@ def test_export_and_read_back(target: Target, flights: str, tmp_path: Path) -> N
     assert [{name: row[name] for name in fields} for row in by_time(table)] == expected(fields)
     inferred = tmp_path / "inferred.parquet"
     columns = ["legs", "timestamp"]
-    headwater.Admin(target).export(flights, inferred, value_format="json", columns=columns, progress=False)
+    headwater.export(flights, target, inferred, value_format="json", columns=columns, progress=False)
     nested = ds.dataset(inferred).to_table()
     assert nested.schema.names == columns
     assert [row["legs"] for row in by_time(nested)] == [flight(n)["legs"] for n in range(COUNT)]
@@ -479,9 +479,9 @@ def test_export_of_bad_rows(broker: headwater.Broker, target: Target, topic: str
     to = tmp_path / "out.parquet"
     options: dict[str, Any] = {"value_format": "json", "value_schema": "delay long", "progress": False}
     with pytest.raises(headwater.CorruptRecordError, match=f"{topic}-0: the value at offset 1 is bad"):
-        headwater.Admin(target).export(topic, to, **options)
+        headwater.export(topic, target, to, **options)
     assert list(tmp_path.iterdir()) == []
-    headwater.Admin(target).export(topic, to, bad_rows="column", **options)
+    headwater.export(topic, target, to, bad_rows="column", **options)
     table = ds.dataset(to).to_table()
     assert table.column("delay").to_pylist() == [1, None, 1]
     assert table.column("value_error").is_null().to_pylist() == [True, False, True]

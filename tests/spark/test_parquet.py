@@ -1,4 +1,4 @@
-"""Spark reads exported Parquet files, with a column from the `partition=N/` folders."""
+"""Spark reads exported Parquet files."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ def test_spark_reads_an_export(spark: SparkSession, bootstrap: str, topic: str, 
     with headwater.Producer(bootstrap) as producer:
         for number in range(300):
             producer.produce(topic, f'{{"number": {number}}}', key=f"k{number % 7}", partition=number % 3)
-    with headwater.Admin(bootstrap) as admin:
-        admin.export(topic, tmp_path / "raw", progress=False)
-        admin.export(topic, tmp_path / "typed", progress=False, value_format="json", value_schema="number long")
+    headwater.export(topic, bootstrap, tmp_path / "raw", progress=False)
+    headwater.export(
+        topic, bootstrap, tmp_path / "typed", progress=False, value_format="json", value_schema="number long"
+    )
     raw = spark.read.parquet(str(tmp_path / "raw"))
     assert dict(raw.dtypes)["partition"] == "int"
     rows = raw.selectExpr("partition", "offset", "cast(key as string) key", "cast(value as string) value").collect()

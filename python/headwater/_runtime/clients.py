@@ -29,6 +29,7 @@ class Clients:
         self._of_producers = {name: given.pop(name) for name in _PRODUCER_TUNING if name in given}
         self._of_consumers = {name: given.pop(name) for name in _CONSUMER_TUNING if name in given}
         self.connection = given
+        self.for_scans = given | self._of_consumers
         self._is_checked = False
 
     def admin(self) -> Admin:
@@ -45,7 +46,10 @@ class Clients:
         return admin
 
     def producer(self, **own: Any) -> Producer:
-        return Producer(self.target, **self._connection_only() | own | self._of_producers)
+        settings = self._connection_only()
+        # Only admin clients and consumers have this timeout.
+        settings.pop("default_api_timeout_ms", None)
+        return Producer(self.target, **settings | own | self._of_producers)
 
     def consumer(self, **own: Any) -> Consumer:
         """Returns a consumer of committed records."""

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, Generic, Protocol, TypeVar
 
 from headwater import _html
+from headwater.errors import MisuseError
 
 
 class Report(Protocol):
@@ -29,6 +30,8 @@ class Display(Generic[R]):
     """Passes each new report to the user's function, or shows it as a bar in a notebook or a line in a terminal."""
 
     def __init__(self, label: str, requested: bool | Callable[[R], object]) -> None:
+        if not isinstance(requested, bool) and not callable(requested):
+            raise MisuseError(f"`progress` expects True, False or a function, got {type(requested).__name__}")
         self._label = label
         self._callback = requested if callable(requested) else None
         self._bar = notebook_bar(label) if requested is True else None

@@ -122,8 +122,8 @@ class Runnable(ABC, Generic[W, R]):
         self, new_goal: Callable[[], Goal], timeout: Duration | None, shown: bool | Callable[[R], object]
     ) -> R:
         deadline = math.inf if timeout is None else time.monotonic() + seconds("timeout", timeout)
-        has_started = self._start(is_watched=True, retries=_CATCH_UP_RETRIES)
         with self._display(shown) as display:
+            has_started = self._start(is_watched=True, retries=_CATCH_UP_RETRIES)
             try:
                 reached = [self._pursue(worker, new_goal(), deadline, display) for worker in self._workers]
             finally:

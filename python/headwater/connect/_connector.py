@@ -15,7 +15,7 @@ from headwater._runtime.worker import is_temporary
 from headwater.errors import HeadwaterError, TransactionError
 
 if TYPE_CHECKING:
-    from headwater.lake import BadRecord
+    from headwater.lake._transfer import BadRecord
 
 BATCH_RECORDS_MAX = 5000
 BATCH_BYTES_MAX = 8 << 20

@@ -14,6 +14,7 @@ from typing import Any, BinaryIO, Literal
 
 from headwater._durations import Duration, seconds
 from headwater._extras import require
+from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
     BATCH_RECORDS_MAX,
@@ -24,7 +25,6 @@ from headwater.connect._connector import (
     Source,
 )
 from headwater.connect._json import dumps, loads, to_bytes
-from headwater.connect._waits import sleep, waiting
 from headwater.errors import ConfigError
 
 _FORMATS = {".csv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}

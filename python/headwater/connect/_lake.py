@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import inspect
 import os
+from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from headwater import lake
 from headwater._durations import Duration, seconds
 from headwater._headwater import scan
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._runner.transfer import Output, await_topic, dead_letter
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import ConfigError
-
-if TYPE_CHECKING:
-    from headwater.lake import BadRecord
+from headwater.lake._transfer import BadRecord, Transfer
 
 
 @dataclass(kw_only=True)
@@ -40,7 +40,7 @@ class LakeSink(Connector):
 
     def __post_init__(self) -> None:
         if self.dead_letters is not None and "bad_rows" in self.options:
-            raise ConfigError("`dead_letters` and the option `bad_rows` both handle bad records\nhint: remove one")
+            raise ConfigError("`dead_letters` and the option `bad_rows` both handle bad records", hint="remove one")
 
     def identity(self) -> dict[str, Any]:
         to = os.fspath(self.to).rstrip("/")
@@ -53,28 +53,24 @@ class LakeSink(Connector):
 
     def reset(self, name: str) -> None:
         if self._describe():
-            raise PipelineError("the offsets are part of the table\nhint: delete the table, or change `to`")
+            raise PipelineError("the offsets are part of the table", hint="delete the table, or change `to`")
 
     def _describe(self) -> Any:
-        from headwater import lake
-
         return lake.describe(self.to, catalog=self.options.get("catalog"))
 
 
 def _check_options(options: dict[str, Any]) -> None:
-    from headwater import lake
-
     parameters = [*inspect.signature(lake.Exporter).parameters.values(), *inspect.signature(scan).parameters.values()]
     known = {each.name for each in parameters if each.kind is each.KEYWORD_ONLY}
-    known -= {"end", "lake", "on_bad_records"}
+    known -= {"end", "lake", "overwrite", "dead_letters", "commit_interval"}
     if unknown := options.keys() - known:
-        raise ConfigError(f"unknown option `{min(unknown)}`\nhint: the options are {', '.join(sorted(known))}")
+        raise ConfigError(f"unknown option `{min(unknown)}`", hint=f"the options are {', '.join(sorted(known))}")
 
 
 def run_lake(sink: LakeSink, worker: PipelineWorker) -> None:
     _check_options(sink.options)
     if sink.dead_letters is None:
-        _export(sink, worker)
+        _export(sink, worker, None)
         return
 
     def send(records: list[BadRecord]) -> None:
@@ -83,25 +79,23 @@ def run_lake(sink: LakeSink, worker: PipelineWorker) -> None:
 
     with closing(Output(worker)) as output:
         output.take_over()
-        _export(sink, worker, on_bad_records=send)
+        _export(sink, worker, send)
 
 
-def _export(sink: LakeSink, worker: PipelineWorker, **options: Any) -> None:
-    from headwater import lake
+def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[BadRecord]], None] | None) -> None:
+    """Runs the exporter's transfer in the pipeline's thread, which retries after errors."""
 
-    counted = 0
-
-    def report(progress: lake.Progress) -> None:
+    def report() -> None:
         nonlocal counted
+        progress = transfer.progress
         worker.progress(progress.records - counted)
-        worker.status.offsets = {str(partition): offset for partition, offset in progress.offsets.items()}
+        worker.status.offsets = {str(partition): offset for partition, offset in progress.end_offsets.items()}
         counted = progress.records
 
-    options |= {"config": worker.cluster.clients.connection or None, **sink.options, "progress": report}
+    clients, counted = worker.cluster.clients, 0
+    options: dict[str, Any] = {"config": clients.for_scans, **sink.options}
+    transfer = Transfer(lake.Exporter(sink.topic, clients.target, sink.to, **options)._settings, set_aside, report)
     while await_topic(worker, sink.topic):
-        counted = 0
-        exporter = lake.Exporter(sink.topic, worker.cluster.clients.target, sink.to, **options)
-        worker.on_stop = exporter.stop
-        if not worker.stopping.is_set():
-            report(exporter.run())
-            worker.end_round(seconds("interval", sink.interval))
+        transfer.catch_up(is_following=True)
+        report()
+        worker.end_round(seconds("interval", sink.interval))

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from headwater._durations import Duration
 from headwater._extras import require
+from headwater._runtime.waits import waiting
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
     BATCH_RECORDS_MAX,
@@ -22,7 +23,6 @@ from headwater.connect._connector import (
     PipelineError,
     Source,
 )
-from headwater.connect._waits import waiting
 from headwater.errors import ConfigError
 
 _PORTS = {"mqtt": 1883, "mqtts": 8883}

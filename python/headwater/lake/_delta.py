@@ -26,10 +26,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headwater._extras import require
-from headwater._headwater import __version__
+from headwater._headwater import TableColumns, __version__
+from headwater._runtime.waits import waiting
 from headwater.errors import MisuseError, StorageError
+from headwater.lake._arrow import bounds, table_schema
 from headwater.lake._store import LocalStore, S3Store, Store, scratch_directory
-from headwater.lake._table import STATE_PROPERTY, DataFile, NewFile, State, Table
+from headwater.lake._table import SLOW_SECONDS, STATE_PROPERTY, DataFile, NewFile, State, Table
 
 deltalake = require("deltalake", "delta")
 
@@ -38,7 +40,7 @@ CHECKPOINT_COMMITS = 100
 ENGINE = "headwater/"
 # A `txn` whose version is the number of rows after the last export.
 ROWS_APPLICATION = "headwater:rows"
-# The features of the protocol that ask nothing more of this writer.
+# The features of the protocol that this writer supports.
 WRITER_FEATURES = {"appendOnly", "invariants", "timestampNtz"}
 # The columns that have bounds in every file. The table must name them: deltalake skips a file that lacks the bounds of
 # a column for which it expects them.
@@ -56,7 +58,7 @@ def _application(state: State, partition: int) -> str:
 
 
 def _schema(state: State) -> str:
-    return str(deltalake.Schema.from_arrow(state.table_schema).to_json())
+    return str(deltalake.Schema.from_arrow(table_schema(state)).to_json())
 
 
 class DeltaTable(Table):
@@ -64,7 +66,7 @@ class DeltaTable(Table):
 
     def __init__(self, store: Store) -> None:
         if unquote(store.location) != store.location:
-            raise MisuseError(f"deltalake cannot read a table at `{store.location}`; choose a path without `%`")
+            raise MisuseError(f"deltalake cannot read a table at `{store.location}`", hint="choose a path without `%`")
         self.name, self.scratch, self._store = store.location, store.scratch, store
         self._version, self._rows = -1, 0
         self._metadata: Action = {}
@@ -76,7 +78,8 @@ class DeltaTable(Table):
         if isinstance(self._store, S3Store) and self._store.endpoint.startswith("http://"):
             options = {"AWS_ALLOW_HTTP": "true", "AWS_ENDPOINT_URL": self._store.endpoint}
         try:
-            yield deltalake.DeltaTable(self.name, version=version, storage_options=options)
+            with waiting(f"the log of `{self.name}`", after=SLOW_SECONDS):
+                yield deltalake.DeltaTable(self.name, version=version, storage_options=options)
         except (deltalake.exceptions.DeltaError, OSError) as error:
             is_outage = is_remote and isinstance(error, OSError)
             raise StorageError(f"cannot read the Delta table `{self.name}`: {error}", retriable=is_outage) from None
@@ -144,7 +147,7 @@ class DeltaTable(Table):
         return newest, False
 
     def recover(self) -> None:
-        """A commit is a single write."""
+        """Does nothing, because a Delta commit is never half done."""
 
     def files(self) -> list[DataFile]:
         if self.state is None:
@@ -162,8 +165,8 @@ class DeltaTable(Table):
     def open(self, file: DataFile) -> IO[bytes]:
         return self._store.open(unquote(file.path))
 
-    def begin(self, state: State) -> pa.Schema:
-        return state.schema
+    def begin(self, state: State) -> TableColumns:
+        return state.columns
 
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
         self._store.claim(self.format)
@@ -174,7 +177,7 @@ class DeltaTable(Table):
         metadata = self._metadata or {"id": str(uuid.uuid4()), "createdTime": now_ms, "configuration": {}}
         stored = replace(state, offsets=dict.fromkeys(state.offsets, 0)).to_json()
         if metadata["configuration"].get(STATE_PROPERTY) != stored:
-            columns = ",".join(name for name in STATISTICS_COLUMNS if name in state.schema.names)
+            columns = ",".join(name for name in STATISTICS_COLUMNS if name in state.columns.names)
             skipping = (
                 {"delta.dataSkippingStatsColumns": columns} if columns else {"delta.dataSkippingNumIndexedCols": "0"}
             )
@@ -187,7 +190,7 @@ class DeltaTable(Table):
             path = state.folder(file.day) + file.name
             day = {state.day_column: file.day and file.day.isoformat()} if state.day_column else {}
             both = {"partitionValues": day, "dataChange": not is_merge}
-            added = {"path": path, "size": file.size, "stats": _statistics(file, state.schema)}
+            added = {"path": path, "size": file.size, "stats": _statistics(file, table_schema(state))}
             actions.append({"add": {**both, **added, "modificationTime": now_ms}})
             for old in file.replaces:
                 actions.append({"remove": {**both, "path": old.path, "size": old.size, "deletionTimestamp": now_ms}})
@@ -204,7 +207,7 @@ class DeltaTable(Table):
             with self._loaded(self._version) as table:
                 table.create_checkpoint()
             return
-        # In a copy of the log, because a checkpoint that a power failure has cut off makes the table unreadable.
+        # Work in a copy of the log, because a checkpoint that a power failure has cut off makes the table unreadable.
         names = self._store.names(LOG, "0")
         first = max((name for name in names if name.endswith(".checkpoint.parquet")), default="")
         names = [name for name in names if name >= first]
@@ -213,7 +216,7 @@ class DeltaTable(Table):
             for name in names:
                 os.link(self._store.root / LOG / name, copy / LOG / name)
             deltalake.DeltaTable(copy).create_checkpoint()
-            # `_last_checkpoint` sorts after the file that it names.
+            # The sorting writes `_last_checkpoint` after the checkpoint that it names.
             for file in sorted((copy / LOG).iterdir()):
                 if file.name not in names:
                     self._store.write(f"{LOG}/{file.name}", file.read_bytes())
@@ -235,7 +238,7 @@ def _definition(state: State, metadata: Action) -> list[Action]:
 
 def _statistics(file: NewFile, schema: pa.Schema) -> str:
     lows, highs, nulls = {}, {}, {}
-    for field, low, high, null_count in file.bounds(schema):
+    for field, low, high, null_count in bounds(file, schema):
         if field.name in STATISTICS_COLUMNS:
             lows[field.name], highs[field.name] = _bound(low, field.type), _bound(high, field.type)
             nulls[field.name] = null_count

@@ -17,26 +17,24 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
-import warnings
 from collections import defaultdict
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from datetime import date
 from posixpath import basename, dirname
 from typing import IO, Any
 
-import pyarrow as pa
-import pyarrow.parquet as pq
-
 from headwater._durable import sync
-from headwater._headwater import exchange_paths
-from headwater.lake._store import OWN_FOLDER, LocalStore, Store, remove_unfinished
-from headwater.lake._table import ConflictError, DataFile, NewFile, State, Table
+from headwater._headwater import TableColumns, exchange_paths, manifest_file, manifest_text
+from headwater.errors import HeadwaterError, MisuseError, StorageError
+from headwater.lake._store import FORMAT_FILE, OWN_FOLDER, LocalStore, Store, remove_unfinished, scratch_directory
+from headwater.lake._table import ConflictError, DataFile, NewFile, State, Table, warn
 
 MANIFEST = "table.parquet"
-MANIFEST_KEY = b"headwater.table"
-REPLACED_EXPORT = "single"
+OWN_FILE = re.compile(r"[^/]+=[^/]+/part-\d+-[0-9a-f]{12}\.parquet")
+NEIGHBOURS_MAX = 100
 STAGED = f"{OWN_FOLDER}/staged"
 
 
@@ -56,7 +54,9 @@ class ParquetDirectory(Table):
         manifests = (self._store.read(folder + MANIFEST) for folder in self._manifest_folders())
         self._stored, self._manifest = next(filter(None, manifests), None), {"commit": 0, "files": {}}
         if self._stored:
-            self._manifest = json.loads(pq.read_metadata(pa.BufferReader(self._stored)).metadata[MANIFEST_KEY])
+            if (text := manifest_text(self._stored)) is None:
+                raise StorageError(f"the manifest of `{self.name}` is damaged", hint="export to a new table")
+            self._manifest = json.loads(text)
         self.state = State.from_json(self._manifest["state"]) if self._stored else None
 
     def files(self) -> list[DataFile]:
@@ -68,11 +68,11 @@ class ParquetDirectory(Table):
             return self._store.open(self._manifest["staged"][file.path])
         return self._store.open(file.path)
 
-    def begin(self, state: State) -> pa.Schema:
-        if state.schema.names == ["topic"]:
+    def begin(self, state: State) -> TableColumns:
+        if not state.columns.without(["topic"]).names:
             raise self.unsupported("its files need a column besides `topic`")
         # pyarrow rejects a column that is both in a file and in the name of its folder.
-        return pa.schema(field for field in state.schema if state.partition_by or field.name != "topic")
+        return state.columns if state.partition_by else state.columns.without(["topic"])
 
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
         self._store.claim(self.format)
@@ -92,36 +92,49 @@ class ParquetDirectory(Table):
                 self._store.upload(file.local, staged[path])
             manifest = {"commit": number, "state": state.to_json(), "files": listed}
             manifest |= {"staged": staged, "replaced": sorted(replaced)}
-            self._write_manifest(state, manifest)
+            content = manifest_file(self.begin(state), json.dumps(manifest))
+            self._store.write_if(_manifest_folder(state) + MANIFEST, content, self._stored)
         self.refresh()
         self.recover()
 
     def _reserve(self, folder: str) -> None:
-        """Of two exporters that create the table with different folders, at least one sees that of the other."""
+        """Keeps two exporters from creating the table with different partitioning."""
         self._store.write(f"{folder}reserved", b"")
         if self._manifest_folders() == [folder]:
             return
         self.refresh()
-        raise ConflictError if self.state else self.unsupported("an export with other partitions has begun it")
+        raise (
+            ConflictError
+            if self.state
+            else self.unsupported("an export with another partitioning has started to create it")
+        )
 
-    def _write_manifest(self, state: State, manifest: dict[str, Any]) -> None:
-        content = pa.BufferOutputStream()
-        with pq.ParquetWriter(content, self.begin(state)) as writer:
-            writer.add_key_value_metadata({MANIFEST_KEY: json.dumps(manifest)})
-        self._store.write_if(_manifest_folder(state) + MANIFEST, content.getvalue().to_pybytes(), self._stored)
+    def neighbours(self) -> dict[str, State]:
+        """Returns the topic's other local exports next to this one. For `year=1/day=1`, also those of other years."""
+        if not isinstance(self._store, LocalStore) or self.state is None:
+            return {}
+        top, pattern, found = self._store.root, "[!.]*", {}
+        while "=" in top.name and "=" in top.parent.name:
+            top, pattern = top.parent, f"*=*/{pattern}"
+        for marker in sorted(top.parent.glob(f"{pattern}/{FORMAT_FILE}"))[-NEIGHBOURS_MAX:]:
+            other = ParquetDirectory(LocalStore(marker.parents[1]))
+            with suppress(OSError, HeadwaterError):
+                other.refresh()
+            if other.name != self.name and other.state and other.state.topic == self.state.topic:
+                found[other.name] = other.state
+        return found
 
     def recover(self) -> None:
         if self.state is None:
             return
         if isinstance(self._store, LocalStore):
             remove_unfinished(self._store.root / OWN_FOLDER)
-            if (replaced := self._store.beside(REPLACED_EXPORT)).exists():
-                # Its writer may have been killed between the exchange and the sync.
-                sync(replaced.parent)
-                shutil.rmtree(replaced, ignore_errors=True)
         with self._store.locked(_manifest_folder(self.state)):
             # Files with a higher number belong to a commit that another writer is preparing.
             names = self._store.names(STAGED)
+            if names and self._store.read(_manifest_folder(self.state) + MANIFEST) != self._stored:
+                # A later commit, or `overwrite`, has already completed the loaded one.
+                return
             left = {f"{STAGED}/{name}" for name in names if int(name.split("-")[0]) <= self._manifest["commit"]}
             folders: dict[str, dict[str, str]] = defaultdict(dict)
             added: dict[str, str] = {}
@@ -147,13 +160,34 @@ class ParquetDirectory(Table):
                 _exchange_folder(self._store, folder, staged, removed)
                 return
             except OSError as error:
-                message = f"cannot replace the files of `{self.name}` atomically ({error}); replacing them one by one"
-                warnings.warn(message, RuntimeWarning, stacklevel=1)
+                warn(f"cannot replace the files of `{self.name}` atomically ({error}); replacing them one by one")
         # In this order, readers miss rows for a moment, but never see one twice.
         for path in removed:
             self._store.delete(path)
         for path in sorted(staged, reverse=True):
             self._store.move(staged[path], path)
+
+
+@contextmanager
+def replacing(table: Table) -> Iterator[Table]:
+    """Yields a new table in a hidden directory, which replaces `table` unless the block raises."""
+    if not isinstance(table, ParquetDirectory) or not isinstance(store := table._store, LocalStore):
+        message = "`overwrite` only replaces a Parquet directory on a local disk"
+        raise MisuseError(message, hint="delete the table, or export to a new one", arguments={"overwrite": None})
+
+    def check_has_only_own_files() -> None:
+        for path in (file.relative_to(store.root) for file in store.root.rglob("*") if not file.is_dir()):
+            if path.parts[0] != OWN_FOLDER and not OWN_FILE.fullmatch(str(path)):
+                raise MisuseError(f"`{table.name}` contains `{path}`, which no export has written", hint="move it away")
+
+    check_has_only_own_files()
+    with scratch_directory(store.root.parent) as scratch:
+        (new := scratch / "table").mkdir()
+        shutil.copymode(store.root, new)
+        yield ParquetDirectory(LocalStore(new))
+        with store.locked(""):
+            check_has_only_own_files()
+            store.replace_with(new)
 
 
 def _folder(state: State, day: date | None) -> str:

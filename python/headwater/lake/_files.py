@@ -1,49 +1,45 @@
-"""Reads the files of a table, and writes those of one commit, in bounded memory."""
+"""Reads the files of a table, and writes those of one commit, in bounded memory. The rows stay in Rust."""
 
 from __future__ import annotations
 
+import os
 import time
 import uuid
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import date
+from datetime import date, timedelta
 from pathlib import Path
 
-import pyarrow as pa
-import pyarrow.parquet as pq
-
-from headwater._headwater import TableFile
+from headwater._headwater import TableColumns, TableFile, TableReader, TableRows
 from headwater.errors import StorageError
-from headwater.lake._columns import convert, null_row_bytes
-from headwater.lake._days import by_day
 from headwater.lake._store import scratch_directory
-from headwater.lake._table import ConflictError, DataFile, NewFile, State, Table
+from headwater.lake._table import EPOCH, ConflictError, DataFile, NewFile, State, Table
 
 FILE_BYTES_MAX = 256 << 20
 # Rows are collected up to this size and then sorted by day, so that only one file at a time has an open row group.
 SORT_BYTES_MAX = 64 << 20
 OPEN_FILES_MAX = 400
-READ_BYTES_MAX = 8 << 20
 READ_ROWS_MAX = 65_536
-# Nulls take no space in a file, so its sizes do not bound those that a read adds for newer columns.
+# Limits the memory of the nulls in a batch. They take no space in a file, but up to 16 bytes each in memory.
 NULL_BYTES_MAX = 64 << 20
 
 
-def read(table: Table, file: DataFile, schema: pa.Schema) -> Iterator[pa.RecordBatch]:
-    """Yields the rows of a file with the columns of `schema`."""
+def read(table: Table, file: DataFile, columns: TableColumns) -> Iterator[TableRows]:
+    """Yields the rows of a file, converted to `columns`."""
+
+    def read_range(start: int, end: int) -> bytes:
+        source.seek(start)
+        return source.read(end - start)
+
     assert table.state is not None
-    constants = {"topic": table.state.topic, "partition": file.partition, table.state.day_column: file.day}
-    rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // max(null_row_bytes(schema), 1))
+    rows_max = min(READ_ROWS_MAX, 1 + NULL_BYTES_MAX // max(16 * len(columns.types()), 1))
     with table.open(file) as source:
-        # Without threads: those of pyarrow could still hold the Python file when the interpreter exits.
-        parquet = pq.ParquetFile(source, pre_buffer=False, buffer_size=1 << 16)
-        columns = [name for name in parquet.schema_arrow.names if name in schema.names]
-        for index in range(parquet.num_row_groups):
-            group = parquet.metadata.row_group(index)
-            rows = min(rows_max, 1 + READ_BYTES_MAX * group.num_rows // max(group.total_byte_size, 1))
-            for batch in parquet.iter_batches(rows, [index], columns, use_threads=False):
-                yield convert(batch, schema, constants)
+        try:
+            for rows in TableReader(source.seek(0, os.SEEK_END), read_range, columns, rows_max):
+                yield rows.convert(columns, ("topic", table.state.topic))
+        except StorageError as error:
+            raise StorageError(f"cannot read `{file.path}`: {error}", retriable=error.retriable) from None
 
 
 @dataclass
@@ -59,7 +55,7 @@ class Commit:
     def __init__(self, table: Table, state: State, directory: Path, zstd_level: int) -> None:
         self.files: list[NewFile] = []
         self._table, self._state, self._directory, self._zstd_level = table, state, directory, zstd_level
-        self._schema = table.begin(state)
+        self._columns = table.begin(state)
         self._open: dict[date | None, _OpenFile] = {}
 
     def rewrite(self, files: Sequence[DataFile]) -> None:
@@ -67,7 +63,7 @@ class Commit:
         day = files[0].day
         for file in files:
             try:
-                for batch in read(self._table, file, self._schema):
+                for batch in read(self._table, file, self._columns):
                     self._write(day, batch)
             except FileNotFoundError:
                 self._table.refresh()
@@ -76,15 +72,17 @@ class Commit:
                 raise StorageError(f"the table `{self._table.name}` lacks its file `{file.path}`") from None
         self._finish(day, files)
 
-    def append(self, batches: Iterable[pa.RecordBatch]) -> None:
+    def append(self, batches: Iterable[TableRows]) -> None:
         """Adds records."""
         column = self._state.partition_by
-        parts = (part for rows in _joined(batches) for part in by_day(rows, column)) if column else None
-        for day, rows in parts or ((None, batch) for batch in batches):
-            if self._write(day, convert(rows, self._schema, {self._state.day_column: day})) >= FILE_BYTES_MAX:
+        for day, rows in _by_day(batches, column) if column else ((None, rows) for rows in batches):
+            if self._write(day, rows) >= FILE_BYTES_MAX:
                 self._finish(day)
             elif column:
                 self._open[day].writer.end_row_group()
+        if not (self.files or column or self._table.state or self._table.has_schema):
+            # Readers of a directory need at least one file, even if it has no rows.
+            self._file(None)
         for day in list(self._open):
             self._finish(day)
 
@@ -93,13 +91,14 @@ class Commit:
             if len(self._open) >= OPEN_FILES_MAX:
                 self._finish(next(reversed(self._open)))
             path = self._directory / f"{time.time_ns() // 1000}-{uuid.uuid4().hex[:12]}"
-            self._open[day] = _OpenFile(path, TableFile(path, self._schema, self._zstd_level))
+            self._open[day] = _OpenFile(path, TableFile(path, self._columns, self._zstd_level))
         return self._open[day]
 
-    def _write(self, day: date | None, rows: pa.RecordBatch) -> int:
+    def _write(self, day: date | None, rows: TableRows) -> int:
         file = self._file(day)
         file.rows += len(rows)
-        return file.writer.write(rows)
+        constant = day and (str(self._state.day_column), (day - EPOCH).days)
+        return file.writer.write(rows.convert(self._columns, constant))
 
     def _finish(self, day: date | None, replaces: Sequence[DataFile] = ()) -> None:
         file = self._file(day)
@@ -112,17 +111,22 @@ def committing(table: Table, state: State, zstd_level: int) -> Iterator[Commit]:
     """Commits `state` and the files that the block writes, unless it raises."""
     with scratch_directory(table.scratch) as directory:
         commit = Commit(table, state, directory, zstd_level)
-        yield commit
-        table.commit(state, commit.files)
+        try:
+            yield commit
+            table.commit(state, commit.files)
+        except (OSError, StorageError):
+            if directory.exists():
+                raise
+            # Another exporter has overwritten the table, including the files of this commit.
+            raise ConflictError from None
 
 
-def _joined(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.RecordBatch]:
-    waiting, size = [], 0
-    for batch in batches:
-        waiting.append(batch)
-        size += batch.nbytes
-        if size >= SORT_BYTES_MAX:
-            joined, waiting, size = pa.concat_batches(waiting), [], 0
-            yield joined
-    if waiting:
-        yield pa.concat_batches(waiting)
+def _by_day(batches: Iterable[TableRows], column: str) -> Iterator[tuple[date | None, TableRows]]:
+    remaining = iter(batches)
+    for first in remaining:
+        collected, size = [first], first.nbytes
+        while size < SORT_BYTES_MAX and (rows := next(remaining, None)) is not None:
+            collected.append(rows)
+            size += rows.nbytes
+        for days, rows in TableRows.split_by_day(collected, column):
+            yield None if days is None else EPOCH + timedelta(days), rows

@@ -6,10 +6,10 @@ import os
 from typing import Any, NamedTuple, get_args
 
 from headwater._extras import require
+from headwater._types import Offsets
 from headwater.errors import MisuseError
 from headwater.lake._directory import ParquetDirectory
-from headwater.lake._single import SingleExport
-from headwater.lake._store import OWN_FOLDER, LocalStore, Store, store_at
+from headwater.lake._store import OWN_FOLDER, Store, store_at
 from headwater.lake._table import Format, State, Table
 
 Location = str | os.PathLike[str]
@@ -20,7 +20,7 @@ class TableDescription(NamedTuple):
 
     topic: str
     format: Format
-    offsets: dict[int, int]
+    offsets: Offsets
     records: int
     files: int
     size: int
@@ -38,13 +38,14 @@ def describe(table: Location, *, catalog: Any = None) -> TableDescription | None
         return None
     files = opened.files()
     totals = sum(file.rows for file in files), len(files), sum(file.size for file in files)
-    return TableDescription(state.topic, opened.format, state.offsets, *totals, state.table_schema.names)
+    columns = state.columns.names + ([state.day_column] if state.day_column else [])
+    return TableDescription(state.topic, opened.format, Offsets(state.offsets, state.topic_id), *totals, columns)
 
 
 def open_existing(location: Location, catalog: Any) -> tuple[Table, State]:
     table = open_table(location, None, catalog)
     if table.state is None:
-        raise MisuseError(f"there is no table at `{table.name}`; `headwater.lake.export` creates it")
+        raise MisuseError(f"there is no table at `{table.name}`", hint="`headwater.export` creates it")
     return table, table.state
 
 
@@ -61,19 +62,17 @@ def open_table(location: Location, format: Format | None, catalog: Any) -> Table
 
 
 def _in_store(store: Store, format: Format | None) -> Table:
-    # In this order, because another exporter may be creating the table: it writes the format first.
+    # List the files before reading the format, because an exporter that creates the table writes the format first.
     others = sorted(set(store.names("")) - {OWN_FOLDER, "lost+found"})
     found = store.format()
-    is_single = not found and isinstance(store, LocalStore) and any(name.startswith("partition=") for name in others)
-    if is_single:
-        found = "parquet"
-    elif others and not found:
-        raise MisuseError(f"`{store.location}` contains `{others[0]}`; choose a new or empty directory for the table")
+    if others and not found:
+        raise MisuseError(
+            f"`{store.location}` contains `{others[0]}`", hint="choose a new or empty directory for the table"
+        )
     if found and format and found != format:
         raise MisuseError(f"the table `{store.location}` has the format {found}, not {format}")
-    if is_single:
-        return SingleExport(store)
     if (found or format) == "delta":
+        require("pyarrow", "delta")
         from headwater.lake._delta import DeltaTable
 
         return DeltaTable(store)
@@ -81,6 +80,7 @@ def _in_store(store: Store, format: Format | None) -> Table:
 
 
 def _iceberg(name: str, catalog: Any) -> Table:
+    require("pyarrow", "iceberg")
     require("pyiceberg", "iceberg")
     from headwater.lake._iceberg import IcebergTable
 

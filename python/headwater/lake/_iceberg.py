@@ -11,7 +11,7 @@ import json
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from datetime import date, timedelta
+from datetime import timedelta
 from typing import IO, Any, cast
 
 import pyarrow as pa
@@ -27,14 +27,16 @@ from pyiceberg.table.snapshots import ancestors_of
 from pyiceberg.transforms import IdentityTransform
 from pyiceberg.typedef import Record
 
+from headwater._headwater import TableColumns
+from headwater._runtime.waits import waiting
 from headwater.errors import ConfigError, HeadwaterError, MisuseError, StorageError
+from headwater.lake._arrow import bounds, table_schema
 from headwater.lake._columns import retyped
 from headwater.lake._iceberg_catalog import DirectoryCatalog, SyncedFileIO
 from headwater.lake._store import Store
-from headwater.lake._table import STATE_PROPERTY, ConflictError, DataFile, NewFile, State, Table
+from headwater.lake._table import EPOCH, SLOW_SECONDS, STATE_PROPERTY, ConflictError, DataFile, NewFile, State, Table
 
 POSITION_PROPERTY = "headwater.position"
-EPOCH = date(1970, 1, 1)
 OUTAGES = (
     exceptions.CommitStateUnknownException,
     exceptions.ServerError,
@@ -59,7 +61,8 @@ class IcebergTable(Table):
     @contextmanager
     def _errors(self) -> Iterator[None]:
         try:
-            yield
+            with waiting(f"the table `{self.name}`", after=SLOW_SECONDS):
+                yield
         except HeadwaterError:
             raise
         except (exceptions.CommitFailedException, exceptions.TableAlreadyExistsError):
@@ -104,7 +107,9 @@ class IcebergTable(Table):
         with self._errors():
             tasks = list(self._table.scan().plan_files()) if self._table else []
         if any(task.delete_files for task in tasks):
-            raise StorageError(f"the table `{self.name}` has delete files; apply them with `rewrite_data_files` first")
+            raise StorageError(
+                f"the table `{self.name}` has delete files", hint="apply them with `rewrite_data_files` first"
+            )
         self._files = {task.file.file_path: task.file for task in tasks}
         files = []
         for path, file in self._files.items():
@@ -118,17 +123,21 @@ class IcebergTable(Table):
         with self._errors():
             return cast("IO[bytes]", self._table.io.new_input(file.path).open())
 
-    def begin(self, state: State) -> pa.Schema:
+    def begin(self, state: State) -> TableColumns:
         with self._errors():
             try:
                 self._transaction = self._change(self._table, state) if self._table else self._create(state)
             except ValueError as error:
-                raise MisuseError(f"Iceberg rejects the columns: {error}; choose others with value_schema") from None
+                raise MisuseError(
+                    f"Iceberg rejects the columns: {error}",
+                    hint="choose others with `value_schema`",
+                    arguments={"value_schema": None},
+                ) from None
         columns = self._transaction.table_metadata.schema().as_struct()
-        return pa.schema(_with_ids(pa.struct(state.table_schema), columns))
+        return TableColumns(pa.schema(_with_ids(pa.struct(table_schema(state)), columns)))
 
     def _create(self, state: State) -> Transaction:
-        schema = assign_fresh_schema_ids(Catalog._convert_schema_if_needed(state.table_schema))
+        schema = assign_fresh_schema_ids(Catalog._convert_schema_if_needed(table_schema(state)))
         spec = PartitionSpec()
         if day := state.day_column:
             spec = PartitionSpec(PartitionField(schema.find_field(day).field_id, 1000, IdentityTransform(), day))
@@ -144,15 +153,15 @@ class IcebergTable(Table):
         properties = table.properties | {"commit.retry.num-retries": "0"}
         table.metadata = table.metadata.model_copy(update={"properties": properties})
         transaction = table.transaction()
-        if state.schema != self.state.schema:
+        if state.columns != self.state.columns:
             # Iceberg cannot change `long` to `double`, so the rewritten files get a new column with the old name.
             with transaction.update_schema() as update:
-                for name in retyped(self.state.schema, state.schema):
+                for name in retyped(self.state.columns, state.columns):
                     update.delete_column((name,))
             with transaction.update_schema() as update:
-                update.union_by_name(state.table_schema)
+                update.union_by_name(table_schema(state))
             with transaction.update_schema() as update:
-                for name in reversed(state.table_schema.names):
+                for name in reversed(table_schema(state).names):
                     update.move_first((name,))
         return transaction
 
@@ -180,7 +189,7 @@ class IcebergTable(Table):
         if isinstance(self._catalog, DirectoryCatalog):
             self._catalog.store.upload(file.local, path)
             return
-        # With the credentials that the catalog has for this table.
+        # Upload with the credentials that the catalog has for this table.
         output = self._transaction._table.io.new_output(f"{location}/{path}")
         with file.local.open("rb") as source, output.create() as target:
             shutil.copyfileobj(source, target)
@@ -219,7 +228,7 @@ def _with_ids(type: pa.DataType, iceberg: Any) -> pa.DataType:
 def _entry(file: NewFile, path: str, state: State, metadata: Any) -> manifest.DataFile:
     """Returns the entry of a file in a manifest."""
     lows, highs, nulls = {}, {}, {}
-    for field, low, high, null_count in file.bounds(state.table_schema):
+    for field, low, high, null_count in bounds(file, table_schema(state)):
         column = metadata.schema().find_field(field.name)
         lows[column.field_id] = to_bytes(column.field_type, low)
         highs[column.field_id] = to_bytes(column.field_type, high)

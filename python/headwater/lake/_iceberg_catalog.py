@@ -82,7 +82,10 @@ class DirectoryCatalog(NoopCatalog):
         with self.store.open(_file(self._version)) as file:
             self._metadata = TableMetadataUtil.parse_raw(file.read().decode())
         if self._metadata.location != self.store.location:
-            raise MisuseError(f"an Iceberg table has absolute paths; move this one back to `{self._metadata.location}`")
+            raise MisuseError(
+                "the Iceberg table was moved, but has absolute paths",
+                hint=f"move it back to `{self._metadata.location}`",
+            )
         return self._table()
 
     def stage(self, **definition: Any) -> Table:
@@ -98,7 +101,7 @@ class DirectoryCatalog(NoopCatalog):
             updates += (RemoveSnapshotsUpdate.model_validate({"snapshot-ids": sorted(expired)}),)
         previous = self._location() if self._version else None
         metadata = update_table_metadata(self._metadata, updates, metadata_location=previous)
-        # This condition is stricter than the `requirements`.
+        # The write fails after any other commit, so the `requirements` need no check.
         self.store.write_if(_file(self._version + 1), metadata.model_dump_json().encode(), None)
         if self._newest() > self._version + SNAPSHOTS_MAX:
             # The name was only free because that version is long deleted.

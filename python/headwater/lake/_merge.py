@@ -7,10 +7,11 @@ from collections.abc import Iterator
 from datetime import date
 from typing import Any
 
+from headwater._runtime.waits import interruptible, watched
 from headwater.errors import OffsetError
 from headwater.lake._files import FILE_BYTES_MAX, committing
 from headwater.lake._formats import Location, open_existing
-from headwater.lake._table import ConflictError, DataFile, Table
+from headwater.lake._table import CONFLICTS_MAX, ConflictError, DataFile, Table, log
 
 SMALL_BYTES_MAX = FILE_BYTES_MAX // 4
 # While following, only this many files with row counts of the same magnitude are merged. Merging each new file into
@@ -18,7 +19,6 @@ SMALL_BYTES_MAX = FILE_BYTES_MAX // 4
 SIMILAR_FILES_MIN = 10
 # Limits the scratch space of one commit, and the work that a conflict wastes.
 COMMIT_BYTES_MAX = 2 * FILE_BYTES_MAX
-CONFLICTS_MAX = 20
 
 
 def merge(table: Location, *, catalog: Any = None, zstd_level: int = 1) -> int:
@@ -33,7 +33,12 @@ def merge(table: Location, *, catalog: Any = None, zstd_level: int = 1) -> int:
         MisuseError: the table does not exist.
         StorageError: other writers committed first 20 times; let the exporter merge, with `merge=True`.
     """
-    return merge_files(open_existing(table, catalog)[0], zstd_level, only_similar=False)
+
+    def merge_all() -> int:
+        with interruptible():
+            return merge_files(open_existing(table, catalog)[0], zstd_level, only_similar=False)
+
+    return watched("merge", merge_all, log)
 
 
 def merge_files(table: Table, zstd_level: int, *, only_similar: bool) -> int:
@@ -45,9 +50,8 @@ def merge_files(table: Table, zstd_level: int, *, only_similar: bool) -> int:
         if table.state is None or not groups:
             return replaced
         if table.gap:
-            raise OffsetError(f'{table.gap}; an export with on_data_loss="warn" accepts this')
-        if table.make_writable(zstd_level):
-            continue
+            hint = 'an export with `on_data_loss="warn"` accepts this'
+            raise OffsetError(table.gap, hint=hint, arguments={"on_data_loss": "warn"})
         try:
             with committing(table, table.state, zstd_level) as commit:
                 while groups and sum(file.size for file in commit.files) < COMMIT_BYTES_MAX:

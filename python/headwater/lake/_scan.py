@@ -1,4 +1,4 @@
-"""History and tail as one table: the files of one version of a table, and the log from the offsets of that version."""
+"""Reads the files of a table, and then the topic from its offsets. A `Scan` with `lake=` passes its calls here."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headwater._headwater import Scan
+from headwater._headwater import Scan, TableColumns
+from headwater._types import Offsets
 from headwater.errors import HeadwaterError, MisuseError, StorageError
-from headwater.lake._columns import convert
 from headwater.lake._files import read
 from headwater.lake._formats import Location, open_existing
 from headwater.lake._selection import Bound, Selection
-from headwater.lake._source import Source, batches
+from headwater.lake._source import Source
 from headwater.lake._table import DataFile, State, Table
 
 RECORD_COLUMNS = ("topic", "partition", "offset", "timestamp", "timestamp_type", "headers")
@@ -28,7 +28,7 @@ class _Parts(NamedTuple):
     table: Table
     files: list[DataFile]
     tail: Scan
-    # The state of a table that had the tail too.
+    # The state that the table would have after an export of the tail.
     whole: State
 
 
@@ -40,28 +40,54 @@ class UnionScan:
         self._location, self._catalog = location, catalog
         self._columns: list[str] | None = options.pop("columns")
         self._batch_size: int = options["batch_size"]
-        self._selection = Selection(Bound(*options.pop("start")), Bound(*options.pop("end")), options.pop("partitions"))
-        self._source = Source(topic, target, options.pop("on_data_loss"), options, self._selection)
+        self._bounds, self._partitions = (options.pop("start"), options.pop("end")), options.pop("partitions")
+        self._source = Source(topic, target, options.pop("on_data_loss"), options)
+
+    @cached_property
+    def _table(self) -> tuple[Table, State]:
+        return open_existing(self._location, self._catalog)
+
+    @cached_property
+    def _selection(self) -> Selection:
+        start, end = self._bounds
+        return Selection(self._resolved(*start), self._resolved(*end), self._partitions)
+
+    def _resolved(self, offsets: Any, time_ms: int | None) -> Bound:
+        """Resolves a position that Rust has parsed. The table may have offsets that the topic has deleted."""
+        state = self._table[1]
+        if isinstance(offsets, Offsets) and offsets.topic_id not in (None, state.topic_id):
+            self._source.report([f"the offsets belong to a topic with the id {offsets.topic_id}, not {state.topic_id}"])
+            return Bound(None, time_ms)
+        if not isinstance(offsets, tuple):
+            return Bound(offsets, time_ms)
+        (before_end,) = offsets
+        return Bound({at: max(end - before_end, 0) for at, end in self._source.ends(state).items()}, time_ms)
 
     @cached_property
     def _parts(self) -> _Parts:
-        table, state = open_existing(self._location, self._catalog)
+        table, state = self._table
         files = sorted(table.files(), key=lambda file: file.path)
-        state, ends = self._source.compare(state, table.gap)
-        self._check_selection(ends)
-        _fields(state.schema, self._selection.columns)
+        state, ends = self._source.compare(state, table.gap, self._selection.offsets)
+        self._check_selection(self._source.ends(state))
+        _fields(state.columns, self._selection.columns)
         firsts = {}
         for partition, offset in state.offsets.items():
             wanted = self._selection.offsets(partition)
-            ends[partition] = min(ends[partition], wanted.stop)
             firsts[partition] = min(max(offset, wanted.start), ends[partition])
-        return _Parts(table, files, *self._source.read(replace(state, offsets=firsts), ends))
+        # The tail has the records that are both in the period of the table and in that of the scan.
+        given = self._selection.start.time_ms, self._selection.end.time_ms
+        starts, stops = ([time for time in pair if time is not None] for pair in zip(state.times, given, strict=True))
+        times = min([max(starts), *stops]) if starts else None, min(stops, default=None)
+        return _Parts(table, files, *self._source.read(replace(state, offsets=firsts, times=times), ends))
 
     def _check_selection(self, ends: dict[int, int]) -> None:
         start, end, topic = self._selection.start, self._selection.end, self._source.topic
         if unknown := {*(self._selection.partitions or ()), *start.named, *end.named} - ends.keys():
-            raise MisuseError(f"the table has no partition {min(unknown)}; it follows the partitions {sorted(ends)}")
-        if any(wanted.start > wanted.stop for wanted in map(self._selection.offsets, ends)):
+            raise MisuseError(
+                f"the table has no partition {min(unknown)}", hint=f"it has the partitions {sorted(ends)}"
+            )
+        ranges = [self._selection.microseconds, *map(self._selection.offsets, ends)]
+        if any(wanted.start > wanted.stop for wanted in ranges):
             raise MisuseError("the start lies after the end")
         named = [*start.named.items(), *end.named.items()]
         if isinstance(start.offsets, int):
@@ -73,12 +99,12 @@ class UnionScan:
 
     @cached_property
     def _paths(self) -> dict[str, list[str]]:
-        schema = self._parts.whole.schema
+        schema = pa.schema(self._parts.whole.columns)
         return {name: _path(schema, name) for name in _selected(schema.names, self._columns)}
 
     @cached_property
     def schema(self) -> pa.Schema:
-        return self._project(pa.RecordBatch.from_pylist([], self._parts.whole.schema)).schema
+        return self._project(pa.RecordBatch.from_pylist([], pa.schema(self._parts.whole.columns))).schema
 
     def _project(self, rows: pa.RecordBatch) -> pa.RecordBatch:
         columns = {
@@ -89,20 +115,22 @@ class UnionScan:
 
     def _history(self, selection: Selection, names: Sequence[str]) -> Iterator[pa.RecordBatch]:
         table, files, _, whole = self._parts
-        schema = _fields(whole.schema, [*names, *selection.columns])
+        columns = _fields(whole.columns, [*names, *selection.columns])
         for file in files:
             if whole.partition_by == "timestamp" and file.day and not selection.has_day(file.day):
                 continue
             try:
-                yield from map(selection.apply, read(table, file, schema))
+                yield from map(selection.apply, map(pa.record_batch, read(table, file, columns)))
             except FileNotFoundError:
-                raise StorageError(f"`{file.path}` was merged or deleted after the scan began; scan again") from None
+                raise StorageError(
+                    f"`{file.path}` was merged or deleted after the scan began", hint="scan again"
+                ) from None
 
     def _batches(self) -> Iterator[pa.RecordBatch]:
-        whole = self._parts.whole.schema
+        whole = self._parts.whole.columns
         # A batch without columns would lose its number of rows.
         needed = _fields(whole, [path[0] for path in self._paths.values()] or whole.names[:1])
-        tail = (convert(rows, needed, {}) for rows in batches(self.tail()))
+        tail = (pa.record_batch(rows.convert(needed)) for rows in self.tail()._rows(with_records=False))
         try:
             for rows in map(self._project, chain(self._history(self._selection, needed.names), tail)):
                 yield from (rows.slice(first, self._batch_size) for first in range(0, len(rows), self._batch_size))
@@ -121,7 +149,7 @@ class UnionScan:
             return sum(map(len, self._history(self._selection, []))) + self.tail().count()
         return sum(file.rows for file in self._parts.files) + self.tail().count()
 
-    def end_offsets(self) -> dict[int, int]:
+    def end_offsets(self) -> Offsets:
         start, end, partitions = self._selection.start, self._selection.end, self._selection.partitions
         ends = {at: offset for at, offset in self.tail().end_offsets.items() if partitions is None or at in partitions}
         if end.time_ms is not None:
@@ -129,17 +157,17 @@ class UnionScan:
             for rows in self._history(left_out, ["partition", "offset"]):
                 for first in pa.table(rows).group_by("partition").aggregate([("offset", "min")]).to_pylist():
                     ends[first["partition"]] = min(ends[first["partition"]], first["offset_min"])
-        return ends
+        return Offsets(ends, self._parts.whole.topic_id)
 
 
-def _fields(schema: pa.Schema, names: Sequence[str]) -> pa.Schema:
-    if missing := set(names) - set(schema.names):
+def _fields(columns: TableColumns, names: Sequence[str]) -> TableColumns:
+    if missing := set(names) - set(columns.names):
         raise MisuseError(f"the table was exported without the column `{min(missing)}`, which this selection needs")
-    return pa.schema(field for field in schema if field.name in names)
+    return columns.without([name for name in columns.names if name not in names])
 
 
 def _selected(available: list[str], columns: list[str] | None) -> list[str]:
-    """Follows the rules of the log: `value` stands for all fields, and fields come with the reports of bad rows."""
+    """Selects columns as a scan of a topic does: `value` stands for all fields, and adds the error columns."""
     if columns is None:
         return available
     fields = [name for name in available if name not in RECORD_COLUMNS + KEY_COLUMNS]
@@ -155,6 +183,6 @@ def _path(schema: pa.Schema, name: str) -> list[str]:
     path, type = [name] if name in schema.names else name.split("."), pa.struct(schema)
     for step in path:
         if not pa.types.is_struct(type) or type.get_field_index(step) < 0:
-            raise MisuseError(f"unknown column `{name}`; available columns: {', '.join(schema.names)}")
+            raise MisuseError(f"unknown column `{name}`", hint=f"available columns: {', '.join(schema.names)}")
         type = type.field(step).type
     return path

@@ -10,12 +10,14 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from headwater.lake._source import overlap
+
 LONG_MAX = 2**63 - 1
 DAY_MS = 86_400_000
 
 
 class Bound(NamedTuple):
-    """A start or an end, as Rust has parsed it."""
+    """A start or an end, with the offsets that `latest` and `-5` stand for."""
 
     offsets: int | dict[int, int] | None = None
     time_ms: int | None = None
@@ -27,10 +29,6 @@ class Bound(NamedTuple):
 
     def offset(self, partition: int, default: int) -> int:
         return self.offsets if isinstance(self.offsets, int) else self.named.get(partition, default)
-
-    def at(self, offsets: dict[int, int]) -> tuple[dict[int, int], str | None]:
-        """Returns the argument of `scan` for this time and other offsets."""
-        return offsets, None if self.time_ms is None else f"@{self.time_ms}"
 
 
 @dataclass(frozen=True)
@@ -76,13 +74,6 @@ class Selection:
             times = rows["timestamp"].cast(pa.int64()).fill_null(LONG_MAX - 1)
             rows = rows.filter(_between(times, self.microseconds.start, self.microseconds.stop))
         return rows
-
-
-EVERYTHING = Selection(Bound(), Bound(), None)
-
-
-def overlap(one: range, other: range) -> range:
-    return range(max(one.start, other.start), min(one.stop, other.stop))
 
 
 def _long(number: int) -> int:

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import json
-import warnings
-from collections.abc import Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Literal
 
-import pyarrow as pa
-
-from headwater._export_options import REQUIRED, to_json
-from headwater._headwater import Scan, scan
+from headwater._headwater import Scan, TableColumns, scan
+from headwater._runtime.waits import waiting
+from headwater._types import Offsets
 from headwater.errors import MisuseError, OffsetError
-from headwater.lake._columns import unfilled, widen
-from headwater.lake._selection import EVERYTHING, Selection, overlap
-from headwater.lake._table import State
+from headwater.lake._table import SLOW_SECONDS, State, listed, log, warn
 
 OnDataLoss = Literal["fail", "warn"]
 
@@ -23,26 +19,18 @@ SCHEMAS = ("value_schema", "key_schema")
 # Options that a later export may change. Any other change would mix two meanings in one table.
 CHANGEABLE = (*SCHEMAS, "bad_rows", "sample", "columns", "schema_registry")
 ERROR_COLUMNS = ("value_error", "value_raw", "key_error", "key_raw")
-GAPS_SHOWN_MAX = 8
+# Options that may hold secrets, or that do not affect the rows.
+NOT_STORED = ("config", "batch_size")
+# Is stored instead of an option that has no JSON form or is secret. Every later export must pass that option again.
+REQUIRED = {"required": True}
+ALL_OFFSETS = range(2**63 - 1)
 
 
 class Source:
-    def __init__(
-        self,
-        topic: str,
-        target: Any,
-        on_data_loss: OnDataLoss,
-        options: dict[str, Any],
-        selection: Selection = EVERYTHING,
-    ) -> None:
-        if on_data_loss not in ("fail", "warn"):
-            raise MisuseError(f'on_data_loss expects "fail" or "warn", got {on_data_loss!r}')
-        for name in options.keys() & {"start", "end"}:
-            raise MisuseError(f"`{name}` does not apply here: the table decides which records are read")
+    def __init__(self, topic: str, target: Any, on_data_loss: OnDataLoss, options: dict[str, Any]) -> None:
         self.topic, self.on_data_loss, self._target = topic, on_data_loss, target
         self._given = {name: value for name, value in options.items() if value is not None}
-        self._stored: dict[str, Any] = json.loads(to_json(options))
-        self._selection = selection
+        self._stored = {name: _stored(name, value) for name, value in self._given.items() if name not in NOT_STORED}
 
     def _scan(self, stored: dict[str, Any], **changes: Any) -> Scan:
         options = stored | self._given | changes
@@ -50,33 +38,76 @@ class Source:
         pairs = {name: tuple(options[name]) for name in SCHEMAS if type(options.get(name)) is list}
         return scan(self.topic, self._target, **(options | pairs))
 
-    def first_state(self, start: Any, partition_by: str | None) -> State:
-        """Returns the state of a new table."""
-        topic_id, ranges = self._scan({}, start=start, on_data_loss=self.on_data_loss)._extent()
-        if self.on_data_loss == "warn":
-            # Issues the warnings about `start`.
-            _ = self._scan({}, start=start, on_data_loss="warn").end_offsets
-        offsets = {partition: first for partition, (first, _) in ranges.items()}
-        return State(self.topic, topic_id, offsets, partition_by, self._stored, pa.schema([]), None)
+    def _extent(self, records: Scan, *, warns: bool = False) -> tuple[str | None, dict[int, tuple[int, int]]]:
+        with waiting(f"the cluster to list the offsets of `{self.topic}`", after=SLOW_SECONDS):
+            return records._extent(warns)
+
+    def begin(
+        self, stored: State | None, start: Any, end: Any, partition_by: str | None, is_following: bool
+    ) -> tuple[State, dict[int, int]]:
+        """Resolves the positions of a run. Returns the state of a new table, and the offsets at which the run ends."""
+        options = self._options(stored) if stored else self._stored
+        records = self._scan(options, start=start, end=end, on_data_loss=self.on_data_loss)
+        times, has_start_offsets = records._bounds()
+        if stored:
+            records = self._scan(options, end=end, on_data_loss=self.on_data_loss)
+            if has_start_offsets:
+                log.warning("ignoring the start, because the table continues from its own offsets")
+            if stored.times[1] is not None and times[1] is None:
+                log.warning("the table was created with an end time, so it only gets records from before that time")
+        # The warnings are about the positions, and about open transactions, whose records a follower gets later.
+        topic_id, ranges = self._extent(records, warns=not is_following or start is not None)
+        firsts, ends = ({partition: both[side] for partition, both in ranges.items()} for side in (0, 1))
+        if stored and end is not None and any(stored.offsets.get(at, 0) > ends[at] for at in ends):
+            log.warning("the table already has records after the end")
+        partition_by = partition_by or (stored.partition_by if stored else None)
+        return State(self.topic, topic_id, firsts, times, partition_by, options, TableColumns(), None), ends
+
+    def ends(self, state: State) -> dict[int, int]:
+        """Returns the current end of each partition of a table."""
+        return {at: end for at, (_, end) in self._extent(self._scan(self._options(state)))[1].items()}
+
+    def end_offsets(self, state: State) -> Offsets:
+        """Returns the first offset of each partition that the table lacks, also because of its end time."""
+        offsets = state.offsets
+        if state.times[1] is not None:
+            _, later = self._extent(self._scan(state.options, start=_time(state.times[1])))
+            offsets = {at: min(offset, later.get(at, (offset,))[0]) for at, offset in offsets.items()}
+        return Offsets(offsets, state.topic_id)
 
     def _options(self, state: State) -> dict[str, Any]:
         if state.topic != self.topic:
-            raise MisuseError(f"the table follows the topic `{state.topic}`, not `{self.topic}`")
+            raise MisuseError(
+                f"the table follows the topic `{state.topic}`, not `{self.topic}`", hint="export to a new table"
+            )
         for name, value in (state.options | self._stored).items():
             if value == REQUIRED and name not in self._given:
-                raise MisuseError(f"the table was exported with a {name} that it cannot store; pass it again")
+                raise MisuseError(
+                    f"the table was exported with a `{name}` that it cannot store",
+                    hint="pass it again",
+                    arguments={name: None},
+                )
             if name not in CHANGEABLE:
                 check_unchanged(name, state.options.get(name), value)
         options = dict(state.options)
         if self._stored.get("value_schema") not in (None, options.get("value_schema")):
-            # A scan rejects it together with chosen columns.
+            # Drop `sample`, which `scan` rejects together with `value_schema`.
             options.pop("sample", None)
         return options | self._stored
 
-    def compare(self, state: State, table_gap: str | None) -> tuple[State, dict[int, int]]:
-        """Returns the state to continue from, after any gap that the user accepts, and the ends of the partitions."""
+    def compare(
+        self, state: State, table_gap: str | None, wanted: Callable[[int], range | None]
+    ) -> tuple[State, dict[int, int]]:
+        """Returns the state to continue from, after any gap that the user accepts, and the offsets to read up to.
+
+        `wanted` returns the offsets of a partition that matter, or None for all.
+        """
         options = self._options(state)
-        topic_id, ranges = self._scan(options)._extent()
+        topic_id, ranges = self._extent(self._scan(options))
+        stable = {partition: end for partition, (_, end) in ranges.items()}
+        if any(offset > stable.get(partition, -1) for partition, offset in state.offsets.items()):
+            # An offset after the start of an open transaction is not lost.
+            topic_id, ranges = self._extent(self._scan(options, isolation_level="read_uncommitted"))
         ends = {partition: end for partition, (_, end) in ranges.items()}
         is_shorter = any(offset > ends.get(partition, -1) for partition, offset in state.offsets.items())
         is_recreated = topic_id != state.topic_id if topic_id and state.topic_id else is_shorter
@@ -89,11 +120,14 @@ class Source:
             )
         for partition, (first, end) in ranges.items():
             offset, name = 0 if is_recreated else state.offsets.get(partition, 0), f"{self.topic}-{partition}"
-            if overlap(range(offset, first), self._selection.offsets(partition)):
+            selected = ALL_OFFSETS if (selected := wanted(partition)) is None else selected
+            if overlap(range(offset, first), selected):
                 gaps.append(f"{name}: offsets {offset} to {first - 1} were deleted before they were exported")
+                offset = first
             elif offset > end:
                 gaps.append(f"{name}: the log has lost offsets {end} to {offset - 1}, which the table has")
-            offsets[partition] = min(max(offset, first), end)
+            offsets[partition] = min(offset, end)
+            ends[partition] = min(max(stable.get(partition, 0), offset), end, selected.stop)
         self.report(gaps)
         if not is_recreated and state.offsets.keys() - offsets.keys():
             raise OffsetError(f"the broker does not list all partitions of `{self.topic}` yet", retriable=True)
@@ -107,9 +141,9 @@ class Source:
         def fields(**changes: Any) -> dict[str, str]:
             nothing = self._scan(options, start=ends, end=ends, columns=["value"], **changes)
             nothing._infer_after(state.inference)
-            return dict(zip(nothing.columns, pa.schema(nothing.value_schema or []).names, strict=False))
+            return dict(zip(nothing.columns, TableColumns(nothing.value_schema).names, strict=False))
 
-        prefixed = [name for name in state.schema.names if name.startswith("value_") and name not in ERROR_COLUMNS]
+        prefixed = [name for name in state.columns.names if name.startswith("value_") and name not in ERROR_COLUMNS]
         if not prefixed:
             return
         try:
@@ -120,65 +154,72 @@ class Source:
         for column, field in fields().items():
             if column in prefixed and before.get(column, field) != field:
                 raise MisuseError(
-                    f"the column `{column}` holds the field `{before[column]}`, but would get the field `{field}`; "
-                    "in value_schema, name the fields as the records do, in the order of the table"
+                    f"the column `{column}` holds the field `{before[column]}`, but would get the field `{field}`",
+                    hint="in `value_schema`, name the fields as the records do, in the order of the table",
+                    arguments={"value_schema": None},
                 )
 
     def report(self, gaps: list[str]) -> None:
-        if not gaps:
-            return
-        more = [f"and {len(gaps) - GAPS_SHOWN_MAX} more"] if len(gaps) > GAPS_SHOWN_MAX else []
-        message = "; ".join(gaps[:GAPS_SHOWN_MAX] + more)
-        if self.on_data_loss == "fail":
-            raise OffsetError(f'{message}; on_data_loss="warn" accepts the gap', "OFFSET_OUT_OF_RANGE")
-        warnings.warn(f"{message}; continuing with the records that exist", RuntimeWarning, stacklevel=1)
+        if gaps and self.on_data_loss == "fail":
+            hint = '`on_data_loss="warn"` accepts the gap'
+            raise OffsetError(listed(gaps), "OFFSET_OUT_OF_RANGE", hint=hint, arguments={"on_data_loss": "warn"})
+        if gaps:
+            warn(f"{listed(gaps)}; continuing with the records that exist")
 
-    def read(self, state: State, ends: dict[int, int]) -> tuple[Scan, State]:
+    def read(self, state: State, ends: dict[int, int], *, sets_bad_aside: bool = False) -> tuple[Scan, State]:
         """Returns the records from the offsets of `state` up to `ends`, and the state of a table that has them."""
-        records = self._scan(
-            state.options, start=self._selection.start.at(state.offsets), end=self._selection.end.at(ends)
-        )
-        topic_id, ranges = records._extent()
+        options = state.options
+        if sets_bad_aside and not state.is_decoded:
+            warn(
+                "`dead_letters` has no effect without `value_format`",
+                arguments={"dead_letters": None, "value_format": None},
+            )
+        elif sets_bad_aside:
+            if selected := set(ERROR_COLUMNS).intersection(options.get("columns", ())):
+                raise MisuseError(
+                    f"`dead_letters` replaces the column `{min(selected)}`", arguments={"dead_letters": None}
+                )
+            options = options | {"bad_rows": "column"}
+        records = self._scan(options, start=(state.offsets, _time(state.times[0])), end=(ends, _time(state.times[1])))
+        topic_id, ranges = self._extent(records)
         if topic_id != state.topic_id:
             raise OffsetError(f"the topic `{self.topic}` was recreated while it was read")
-        if inference := records._infer_after(state.inference):
-            # Without the growing counts, the text only changes when the fields do.
+        with waiting("the inference of the columns, which reads all new records", after=6 * SLOW_SECONDS):
+            inference = records._infer_after(state.inference)
+        if inference:
+            # Reset the counts, so that the stored text only changes when the fields do.
             seen = json.loads(inference)
             inference = json.dumps(seen | {"records": 1, "bad": min(seen["bad"], 1), "first_bad": ""})
         offsets = state.offsets | {partition: end for partition, (_, end) in ranges.items()}
-        schema = widen(state.schema, pa.schema(records))
-        if names := [name for name in unfilled(schema, pa.schema(records)) if name not in ERROR_COLUMNS]:
-            message = f"the chosen schema or columns leave out fields of the table, so new rows lack {', '.join(names)}"
-            warnings.warn(message, RuntimeWarning, stacklevel=1)
-        return records, replace(state, offsets=offsets, schema=schema, inference=inference or state.inference)
+        columns = state.columns.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
+        filled = TableColumns().widen(records).types()
+        if names := [".".join(path) for path in columns.without(ERROR_COLUMNS).types() if path not in filled]:
+            warn(f"the chosen schema or columns leave out fields of the table, so new rows lack {', '.join(names)}")
+        return records, replace(state, offsets=offsets, columns=columns, inference=inference or state.inference)
 
-    def undecoded(self, state: State, partition: int, offsets: range) -> Scan:
-        return scan(
-            self.topic,
-            self._target,
-            partitions=[partition],
-            start=offsets.start,
-            end=offsets.stop,
-            columns=["offset", "key", "value", "headers"],
-            isolation_level=state.options.get("isolation_level"),
-            config=self._given.get("config"),
-        )
+
+def _stored(name: str, value: object) -> Any:
+    # The registry's URL may hold a password, so we only store that one is needed. Otherwise a later export would use
+    # the wrong registry.
+    try:
+        return REQUIRED if name == "schema_registry" else json.loads(json.dumps(value))
+    except TypeError:
+        return REQUIRED
+
+
+def _time(time_ms: object) -> str | None:
+    return None if time_ms is None else f"@{time_ms}"
+
+
+def overlap(one: range, other: range) -> range:
+    return range(max(one.start, other.start), min(one.stop, other.stop))
 
 
 def check_unchanged(name: str, stored: object, given: object) -> None:
     if given is not None and given != stored:
-        raise MisuseError(f"the table was created with {name} {stored!r}, not {given!r}; export to a new table")
-
-
-def has_declared_types(options: dict[str, Any]) -> bool:
-    """Whether a schema or a database decides the types, so that a single stray value cannot change them."""
-    return options.get("value_format") in ("avro", "protobuf") or bool(options.keys() & {"value_schema", "envelope"})
-
-
-def batches(records: Scan) -> Iterator[pa.RecordBatch]:
-    """Yields the batches of a scan, and raises our exceptions instead of those of pyarrow."""
-    try:
-        with pa.RecordBatchReader.from_stream(records) as reader:
-            yield from filter(len, reader)
-    except (pa.ArrowException, OSError) as error:
-        raise records._failure() or error from None
+        change = "another time as" if name in ("start", "end") else f"{stored!r} instead of {given!r} as"
+        raise MisuseError(
+            f"the table was created {'without' if stored is None else f'with {change}'} `{name}`",
+            hint="export to a new table, or replace this one with `overwrite`",
+            arguments={name: None, "overwrite": None},
+        )

@@ -4,26 +4,30 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import io
 import os
 import shutil
 import tempfile
 import uuid
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import IO
+from typing import IO, cast
 
 from headwater._durable import sync
 from headwater._extras import require
+from headwater._headwater import exchange_paths
+from headwater._runtime.waits import wait_while, waiting
 from headwater.errors import MisuseError, StorageError
-from headwater.lake._table import ConflictError
+from headwater.lake._table import SLOW_SECONDS, ConflictError
 
 # Readers of all three formats skip a folder whose name starts with an underscore.
 OWN_FOLDER = "_headwater"
 # Names the format of the table; empty for Parquet, because Polars only skips empty files.
-# `headwater export` looks for it too.
 FORMAT_FILE = f"{OWN_FOLDER}/format"
+# The least that one request to S3 reads. It covers the footer of a large file, and the whole of a small one.
+READ_BYTES_MIN = 1 << 20
 
 
 class Store(ABC):
@@ -87,8 +91,8 @@ class Store(ABC):
             with suppress(ConflictError):
                 self.write_if(FORMAT_FILE, content, wrong)
                 raise StorageError(
-                    f"the server of `{self.location}` ignores conditional writes, so records could be exported twice; "
-                    "upgrade it, or use an Iceberg catalog"
+                    f"the server of `{self.location}` ignores conditional writes, so records could be exported twice",
+                    hint="upgrade it, or use an Iceberg catalog",
                 )
         self._is_claimed = True
 
@@ -99,7 +103,14 @@ def store_at(location: str) -> Store:
     path = location.removeprefix("file://")
     if "://" in path or not path:
         raise MisuseError(f"expected a local directory or `s3://BUCKET/PREFIX`, got `{location}`")
-    return LocalStore(Path(path).resolve())
+    store = LocalStore(Path(path).resolve())
+    if store.root.is_file():
+        raise MisuseError(f"`{location}` is a file", hint="choose a new or empty directory for the table")
+    if not store.root.exists() and store.beside("replaced").exists():
+        # `replace_with` was killed between its two renames.
+        store.beside("replaced").rename(store.root)
+        sync(store.root.parent)
+    return store
 
 
 def make_directory(path: Path) -> None:
@@ -111,10 +122,21 @@ def make_directory(path: Path) -> None:
 
 
 @contextmanager
-def locked_directory(directory: Path, flags: int = 0) -> Iterator[None]:
+def locked_directory(directory: Path, *, waits: bool = True) -> Iterator[None]:
+    """Holds the lock of a directory. Without `waits`, raises `BlockingIOError` if another writer has it."""
+
+    def is_taken() -> bool:
+        with suppress(BlockingIOError) if waits else nullcontext():
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return False
+        return True
+
     descriptor = os.open(directory, os.O_RDONLY)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | flags)
+        wait_while(is_taken, f"another exporter to finish its commit to `{directory.parent}`; it may be paused")
+        if not os.path.samestat(os.fstat(descriptor), directory.stat()):
+            # The other exporter has overwritten the table.
+            raise ConflictError
         try:
             yield
         finally:
@@ -126,8 +148,8 @@ def locked_directory(directory: Path, flags: int = 0) -> Iterator[None]:
 
 def remove_unfinished(parent: Path) -> None:
     """Removes the scratch directories of killed processes, which hold no lock."""
-    for other in parent.glob("headwater-unfinished-*"):
-        with suppress(OSError), locked_directory(other, fcntl.LOCK_NB):
+    for other in parent.glob(".headwater-unfinished-*"):
+        with suppress(OSError), locked_directory(other, waits=False):
             shutil.rmtree(other)
 
 
@@ -135,15 +157,20 @@ def remove_unfinished(parent: Path) -> None:
 def scratch_directory(parent: Path | None) -> Iterator[Path]:
     """Yields a directory for unfinished files, and removes those of killed processes."""
     parent = parent or Path(tempfile.gettempdir())
+    created = [folder for folder in (parent, *parent.parents) if not folder.exists()]
     make_directory(parent)
     remove_unfinished(parent)
-    path = Path(tempfile.mkdtemp(prefix="headwater-new-", dir=parent))
+    path = Path(tempfile.mkdtemp(prefix=".headwater-new-", dir=parent))
     with locked_directory(path):
-        path = path.rename(parent / f"headwater-unfinished-{uuid.uuid4().hex}")
+        path = path.rename(parent / f".headwater-unfinished-{uuid.uuid4().hex}")
         try:
             yield path
         finally:
             shutil.rmtree(path, ignore_errors=True)
+            # A first export that fails leaves no empty folders.
+            with suppress(OSError):
+                for folder in created:
+                    folder.rmdir()
 
 
 class LocalStore(Store):
@@ -154,7 +181,19 @@ class LocalStore(Store):
 
     def beside(self, purpose: str) -> Path:
         """Returns a hidden path next to the table. Inside it, readers of `**/*.parquet` would find the files."""
-        return self.root.with_name(f".{self.root.name}.headwater-{purpose}")
+        return self.root.parent / f".{self.root.name}.headwater-{purpose}"
+
+    def replace_with(self, new: Path) -> None:
+        """Replaces the whole directory, and moves the old content to `new`."""
+        try:
+            exchange_paths(new, self.root)
+        except OSError:
+            # Some file systems, such as NFS, cannot exchange two names.
+            shutil.rmtree(aside := self.beside("replaced"), ignore_errors=True)
+            for source, target in [(self.root, aside), (new, self.root), (aside, new)]:
+                source.rename(target)
+                sync(self.root.parent)
+        sync(self.root.parent)
 
     def open(self, path: str) -> IO[bytes]:
         return (self.root / path).open("rb")
@@ -199,6 +238,7 @@ class LocalStore(Store):
     def move(self, source: str, path: str) -> None:
         with suppress(FileNotFoundError):
             self.upload(self.root / source, path)
+            sync((self.root / source).parent)
 
     def delete(self, path: str) -> None:
         with suppress(FileNotFoundError):
@@ -212,6 +252,27 @@ class LocalStore(Store):
             sync(self.root / OWN_FOLDER)
             sync(self.root / folder)
             yield
+
+
+class _RangedFile(io.IOBase):
+    """Downloads the parts of a file that are read. `fetch` returns a range of HTTP, and its `Content-Range`."""
+
+    def __init__(self, fetch: Callable[[str], tuple[bytes, str]]) -> None:
+        self._fetch, self._position = fetch, 0
+        self._block, content_range = fetch(f"-{READ_BYTES_MIN}")
+        self._size = int(content_range.rpartition("/")[2])
+        self._block_start = self._size - len(self._block)
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        self._position = offset + (0, self._position, self._size)[whence]
+        return self._position
+
+    def read(self, size: int = -1) -> bytes:
+        start = self._position
+        end = self._position = self._size if size < 0 else min(start + size, self._size)
+        if start < end and not self._block_start <= start < end <= self._block_start + len(self._block):
+            self._block_start, (self._block, _) = start, self._fetch(f"{start}-{max(end, start + READ_BYTES_MIN) - 1}")
+        return self._block[start - self._block_start : end - self._block_start]
 
 
 class S3Store(Store):
@@ -233,7 +294,8 @@ class S3Store(Store):
     def _errors(self, path: str) -> Iterator[None]:
         errors, url = require("botocore.exceptions", "s3"), f"{self.location}/{path}"
         try:
-            yield
+            with waiting(f"`{url}`", after=SLOW_SECONDS):
+                yield
         except errors.ClientError as error:
             code, status = error.response["Error"].get("Code"), error.response["ResponseMetadata"]["HTTPStatusCode"]
             if code == "NoSuchKey":
@@ -244,14 +306,24 @@ class S3Store(Store):
         except errors.BotoCoreError as error:
             is_outage = isinstance(error, errors.ConnectionError | errors.HTTPClientError)
             hint = "check AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-            raise StorageError(f"cannot access `{url}`: {error}; {hint}", retriable=is_outage) from None
+            raise StorageError(f"cannot access `{url}`: {error}", hint=hint, retriable=is_outage) from None
 
     def open(self, path: str) -> IO[bytes]:
-        with self._errors(path), tempfile.TemporaryFile() as copy:
-            shutil.copyfileobj(self._client.get_object(**self._object(path))["Body"], copy)
-            copy.flush()
-            os.lseek(copy.fileno(), 0, os.SEEK_SET)
-            return os.fdopen(os.dup(copy.fileno()), "rb")
+        version: dict[str, str] = {}
+
+        def fetch(bytes_range: str) -> tuple[bytes, str]:
+            with suppress(ConflictError), self._errors(path):
+                found = self._client.get_object(**self._object(path), Range=f"bytes={bytes_range}", **version)
+                version["IfMatch"] = found["ETag"]
+                return found["Body"].read(), found["ContentRange"]
+            raise FileNotFoundError(errno.ENOENT, "the object was replaced while it was read", path)
+
+        return cast("IO[bytes]", _RangedFile(fetch))
+
+    def read(self, path: str) -> bytes | None:
+        with suppress(FileNotFoundError), self._errors(path):
+            return bytes(self._client.get_object(**self._object(path))["Body"].read())
+        return None
 
     def names(self, folder: str, prefix: str = "") -> list[str]:
         parent, keys = self._prefix + (folder and f"{folder}/"), []

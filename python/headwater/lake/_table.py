@@ -2,42 +2,62 @@
 
     refresh ─► state ─► begin ─► the exporter writes local files ─► commit, or ConflictError
 
-A commit stores files and offsets together, and only if the table has not changed since `refresh`. It is never
-repeated: after any failure, the exporter starts again from the offsets that the table has.
+A commit is one conditional write of files and offsets, which fails if the table has changed since `refresh`. It is
+never repeated. So a crash, a lost response and a second exporter all have the same remedy: load the table again.
 """
 
 from __future__ import annotations
 
-import base64
 import json
+import logging
 import re
+import warnings
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import date
 from pathlib import Path
 from typing import IO, Any, ClassVar, Literal
 
-import pyarrow as pa
-import pyarrow.parquet as pq
+from headwater._headwater import TableColumns
+from headwater.errors import HeadwaterError, MisuseError, StorageError
 
-from headwater.errors import MisuseError, StorageError
+log = logging.getLogger("headwater.lake")
 
 Format = Literal["parquet", "iceberg", "delta"]
 
 # The version of the stored state; increased when its meaning changes.
-STATE_VERSION = 1
+STATE_VERSION = 2
 # The table property with the state.
 STATE_PROPERTY = "headwater.state"
 # Readers turn this name of a folder into null.
 NO_DAY = "__HIVE_DEFAULT_PARTITION__"
+EPOCH = date(1970, 1, 1)
+# A writer gives up after this many conflicts in a row.
+CONFLICTS_MAX = 20
+# A request to a cluster or a store is reported as a wait after this time.
+SLOW_SECONDS = 5.0
+LISTED_MAX = 8
+
+
+class ExportWarning(HeadwaterError, RuntimeWarning):
+    """A warning with a hint, whose arguments the command line spells as flags."""
+
+
+def warn(message: str, **details: Any) -> None:
+    warnings.warn(ExportWarning(message, **details), stacklevel=1)
+
+
+def listed(items: list[str]) -> str:
+    more = [f"and {len(items) - LISTED_MAX} more"] if len(items) > LISTED_MAX else []
+    return "; ".join(items[:LISTED_MAX] + more)
 
 
 class ConflictError(StorageError):
     """Another writer has changed the table."""
 
     def __init__(self) -> None:
-        super().__init__("another writer has changed the table; try again", retriable=True)
+        super().__init__("another writer has changed the table", hint="try again", retriable=True)
 
 
 @dataclass(frozen=True)
@@ -48,38 +68,39 @@ class State:
     topic_id: str | None
     # The next offset of each partition.
     offsets: dict[int, int]
+    # The table only has records from the first time up to the second, in ms.
+    times: tuple[int | None, int | None]
     partition_by: str | None
     # The options of `scan` that select records and columns.
     options: dict[str, Any]
     # The columns, without `day_column`.
-    schema: pa.Schema
+    columns: TableColumns
     # What inference has seen so far.
     inference: str | None
 
     @property
     def day_column(self) -> str | None:
-        """A name that needs no escaping in a path, and that does not hide its folders from readers."""
+        """The column with the day. It also names folders, and readers skip those that start with an underscore."""
         return self.partition_by and re.sub(r"[^A-Za-z0-9]", "_", self.partition_by).lstrip("_") + "_day"
 
     @property
-    def table_schema(self) -> pa.Schema:
-        return self.schema.append(pa.field(self.day_column, pa.date32())) if self.day_column else self.schema
+    def is_decoded(self) -> bool:
+        return bool(self.options.keys() & {"value_format", "key_format", "envelope"})
 
     def folder(self, day: date | None) -> str:
         """Returns the folder of a day with a final slash; nothing if the table is not partitioned."""
         return f"{self.day_column}={day or NO_DAY}/" if self.day_column else ""
 
     def to_json(self) -> str:
-        schema = base64.b64encode(self.schema.serialize()).decode()
-        return json.dumps({**vars(self), "schema": schema, "version": STATE_VERSION}, sort_keys=True)
+        return json.dumps({**vars(self), "columns": self.columns.to_text(), "version": STATE_VERSION}, sort_keys=True)
 
     @staticmethod
     def from_json(text: str, **changes: Any) -> State:
         fields = json.loads(text) | changes
         if fields.pop("version") != STATE_VERSION:
-            raise StorageError("the table was written by a newer version of Headwater; upgrade this one")
+            raise StorageError("the table was written by another version of Headwater", hint="use that version")
         fields["offsets"] = {int(partition): offset for partition, offset in fields["offsets"].items()}
-        fields["schema"] = pa.ipc.read_schema(pa.py_buffer(base64.b64decode(fields["schema"])))
+        fields["columns"], fields["times"] = TableColumns(fields["columns"]), tuple(fields["times"])
         return State(**fields)
 
 
@@ -91,8 +112,6 @@ class DataFile:
     day: date | None
     rows: int
     size: int
-    # Set if the file lacks this column, as in a single export.
-    partition: int | None = None
 
 
 @dataclass(frozen=True)
@@ -112,19 +131,6 @@ class NewFile:
     @property
     def added_rows(self) -> int:
         return self.rows - sum(old.rows for old in self.replaces)
-
-    def bounds(self, schema: pa.Schema) -> Iterator[tuple[pa.Field, int, int, int]]:
-        """Yields the minimum, the maximum and the number of nulls of the integer, date and timestamp columns."""
-        footer = pq.read_metadata(self.local)
-        for index, column in enumerate(footer.schema):
-            if column.path != column.name:
-                continue
-            field = schema.field(column.name)
-            groups = [footer.row_group(group).column(index).statistics for group in range(footer.num_row_groups)]
-            is_ordered = pa.types.is_integer(field.type) or pa.types.is_temporal(field.type)
-            if is_ordered and groups and all(group is not None and group.has_min_max for group in groups):
-                low, high = min(group.min_raw for group in groups), max(group.max_raw for group in groups)
-                yield field, low, high, sum(group.null_count for group in groups)
 
 
 class Table(ABC):
@@ -160,19 +166,15 @@ class Table(ABC):
         """Opens a file for reading."""
 
     @abstractmethod
-    def begin(self, state: State) -> pa.Schema:
-        """Prepares a commit of `state`, and returns the schema that its files must have."""
+    def begin(self, state: State) -> TableColumns:
+        """Prepares a commit of `state`, and returns the columns that its files must have."""
 
     @abstractmethod
     def commit(self, state: State, files: Sequence[NewFile]) -> None:
         """Stores both durably and atomically, or raises `ConflictError`."""
 
-    def make_writable(self, zstd_level: int) -> bool:
-        """Prepares the table for its first `begin`. Returns whether this has changed and reloaded it."""
-        return False
-
     def check_rows(self, found: int, committed: int) -> None:
-        """Notices a rollback that the history no longer shows."""
+        """Sets `gap` if the number of rows has changed. Without a history, that is the only sign of a rollback."""
         if found != committed:
             self.gap = (
                 f"the table `{self.name}` has {found} rows instead of {committed}, and its history has expired, so it "
@@ -180,4 +182,4 @@ class Table(ABC):
             )
 
     def unsupported(self, reason: str) -> MisuseError:
-        return MisuseError(f"cannot use the table `{self.name}`: {reason}; export to a new table")
+        return MisuseError(f"cannot use the table `{self.name}`: {reason}", hint="export to a new table")

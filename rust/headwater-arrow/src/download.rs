@@ -9,12 +9,12 @@ use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchReader, StructArray};
 use arrow_cast::base64::{BASE64_STANDARD, b64_encode};
 use arrow_cast::{CastOptions, cast_with_options};
 use arrow_ipc::writer::StreamWriter;
-use arrow_schema::{ArrowError, DataType, Field};
+use arrow_schema::{ArrowError, DataType, Field, Schema, TimeUnit};
 use parquet::arrow::ArrowWriter;
 use parquet::basic::ZstdLevel;
 use parquet::errors::ParquetError;
 
-use crate::export::encodings;
+use crate::export::{TableColumns, encodings};
 use crate::retype::map_types;
 use crate::send::json::Json;
 use crate::source::OpenSources;
@@ -81,7 +81,7 @@ pub struct Download {
 
 enum Writer {
     Arrow(Box<StreamWriter<Vec<u8>>>),
-    Parquet(Box<ArrowWriter<Vec<u8>>>),
+    Parquet(Box<ArrowWriter<Vec<u8>>>, TableColumns),
     Csv { bytes: BytesAsText, needs_header: bool },
     JsonLines(BytesAsText),
 }
@@ -118,7 +118,9 @@ impl Download {
             FileFormat::Parquet => {
                 let properties = encodings(&schema, ZstdLevel::default())
                     .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX));
-                Writer::Parquet(Box::new(ArrowWriter::try_new(Vec::new(), schema, Some(properties.build()))?))
+                let columns = parquet_columns(&schema);
+                let writer = ArrowWriter::try_new(Vec::new(), columns.0.clone(), Some(properties.build()))?;
+                Writer::Parquet(Box::new(writer), columns)
             }
             FileFormat::Csv(bytes) => Writer::Csv { bytes, needs_header: true },
             FileFormat::JsonLines(bytes) => Writer::JsonLines(bytes),
@@ -135,7 +137,7 @@ impl Download {
         let Some(batch) = self.scan.next_batch()? else {
             return Ok(Some(match writer {
                 Writer::Arrow(writer) => writer.into_inner()?,
-                Writer::Parquet(writer) => writer.into_inner()?,
+                Writer::Parquet(writer, _) => writer.into_inner()?,
                 // CSV without rows still has a header.
                 mut text => text.write(&RecordBatch::new_empty(self.scan.schema()))?,
             }));
@@ -155,8 +157,9 @@ impl Writer {
                 writer.write(batch)?;
                 piece = take(writer.get_mut());
             }
-            Self::Parquet(writer) => {
-                writer.write(batch)?;
+            Self::Parquet(writer, columns) => {
+                let rows = columns.convert(batch, &mut Vec::new());
+                writer.write(&rows.map_err(|error| ArrowError::ExternalError(error.into()))?)?;
                 piece = take(writer.inner_mut());
             }
             Self::Csv { bytes, needs_header } => {
@@ -175,6 +178,20 @@ impl Writer {
         }
         Ok(piece)
     }
+}
+
+/// Converts timestamps in seconds, which Parquet lacks. Finer ones stay, because a running download cannot warn.
+fn parquet_columns(schema: &Schema) -> TableColumns {
+    let stored = |data_type| match data_type {
+        DataType::Timestamp(TimeUnit::Second, zone) => DataType::Timestamp(TimeUnit::Microsecond, zone),
+        DataType::LargeList(item) => DataType::List(item),
+        other => other,
+    };
+    let fields = schema
+        .fields()
+        .iter()
+        .map(|field| Field::clone(field).with_data_type(map_types(field.data_type(), &stored)));
+    TableColumns::new(Vec::from_iter(fields))
 }
 
 /// Casts the columns to the types that text formats write, and then applies `finish` to each.

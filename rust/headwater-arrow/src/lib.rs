@@ -24,7 +24,7 @@ mod columns;
 mod decode;
 mod download;
 mod error;
-mod export;
+pub mod export;
 mod extent;
 mod import;
 mod interrupt;
@@ -44,10 +44,6 @@ pub use bound::{BoundError, OffsetBound, ScanBound};
 pub use decode::{BatchLimits, Decoder, Filled, RawRange, decode_fetched};
 pub use download::{BytesAsText, Download, DownloadError, FileFormat};
 pub use error::{DecodeError, FilePosition, ScanError, SourceError};
-pub use export::{
-    ExportError, ExportOptions, ExportProgress, ExportReport, PARTITION_COLUMN_NOTE, PartitionReport,
-    TableFile, export,
-};
 pub use extent::{Extent, Gap, PartitionExtent};
 pub use import::{ImportedStream, import_array};
 pub use interrupt::{CancelFlag, Deadline, Interrupt, Interruption, Uninterrupted};

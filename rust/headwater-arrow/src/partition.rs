@@ -15,7 +15,6 @@ pub(crate) struct PartitionScan {
     next: i64,
     plan: ScanPlan,
     decoder: Decoder,
-    bytes: u64,
     // Whether the decoder is working on the last read; the next two fields describe that read.
     reading: bool,
     read_length: usize,
@@ -39,7 +38,6 @@ impl PartitionScan {
             range,
             plan: plan.clone(),
             decoder: Decoder::new(plan.projection.clone(), plan.limits).with_times(plan.times()),
-            bytes: 0,
             reading: false,
             read_length: 0,
             file: None,
@@ -52,23 +50,9 @@ impl PartitionScan {
         self.skips_deleted = true;
     }
 
-    pub(crate) fn partition(&self) -> i32 {
-        self.source.partition()
-    }
-
-    /// Returns the range of offsets to read.
-    pub(crate) fn range(&self) -> Range<i64> {
-        self.range.clone()
-    }
-
     /// Returns the number of offsets that were read or skipped.
     pub(crate) fn offsets_done(&self) -> u64 {
         self.next.min(self.range.end).abs_diff(self.range.start)
-    }
-
-    /// Returns the number of log bytes read so far.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
     }
 
     /// Returns the next batch, `None` at the end. Blocking. Must not be called again after an error.
@@ -121,7 +105,6 @@ impl PartitionScan {
             self.next = next.ok_or_else(|| ScanError::source(&*self.source, missing))?;
             return Ok(());
         }
-        self.bytes += raw.bytes.len() as u64;
         self.reading = true;
         self.read_length = raw.bytes.len();
         self.file.clone_from(&raw.file);

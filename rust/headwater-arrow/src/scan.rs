@@ -78,10 +78,6 @@ impl Scan {
     pub(crate) fn skip_deleted(&mut self) {
         self.partitions.iter_mut().for_each(PartitionScan::skip_deleted);
     }
-
-    pub(crate) fn into_partitions(self) -> impl Iterator<Item = PartitionScan> {
-        self.partitions.into_iter()
-    }
 }
 
 impl Iterator for Scan {

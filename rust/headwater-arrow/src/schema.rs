@@ -6,7 +6,6 @@ use std::sync::Arc;
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema, SchemaRef, TimeUnit};
 
 use crate::requested_types::as_requested;
-use crate::retype::map_types;
 use crate::typed::{
     BadRows, Decoding, KEY_ERROR, KEY_RAW, Part, TypedValues, VALUE_ERROR, VALUE_RAW, ValueSchema,
     output_names, output_type,
@@ -322,25 +321,15 @@ impl Projection {
         Projection { layout, ..self.with_slots(slots) }
     }
 
-    /// Returns the columns of an exported file: without `partition`, in the `Binary` layout, and with timestamps in
-    /// milliseconds instead of seconds, which Parquet does not have.
-    pub(crate) fn for_parquet(&self) -> Projection {
-        let in_millis = |data_type| match data_type {
-            DataType::Timestamp(TimeUnit::Second, zone) => DataType::Timestamp(TimeUnit::Millisecond, zone),
-            other => other,
-        };
-        let field = |field: &FieldRef| {
-            let data_type = map_types(field.data_type(), &in_millis);
-            field.as_ref().clone().with_data_type(data_type)
-        };
-        let all = self.slots.iter().zip(self.schema.fields());
-        let kept = all.filter(|(slot, _)| **slot != Slot::Record(Column::Partition));
-        let kept = kept.map(|(slot, column)| (slot.clone(), field(column)));
-        let retyped = |typed: &TypedValues| {
-            Arc::new(TypedValues { fields: typed.fields.iter().map(field).collect(), ..typed.clone() })
-        };
-        let (key, typed) = (self.typed(Part::Key).map(retyped), self.typed(Part::Value).map(retyped));
-        Projection { key, typed, ..self.with_slots(kept) }.laid_out(BytesLayout::Binary)
+    /// Adds the columns from which a record can be copied: `__key`, `__value`, `partition`, `offset` and `headers`.
+    pub fn with_records(&self) -> Projection {
+        let all = Projection::all(self.layout);
+        let names = ["__key", "__value", "partition", "offset", "headers"].into_iter();
+        let added =
+            names.filter(|name| self.schema.fields().find(name).is_none()).filter_map(|name| all.find(name));
+        let own =
+            self.slots.iter().cloned().zip(self.schema.fields().iter().map(|field| Field::clone(field)));
+        self.with_slots(own.chain(added))
     }
 
     fn with_slots(&self, slots: impl IntoIterator<Item = (Slot, Field)>) -> Projection {

@@ -52,6 +52,7 @@ pub(crate) enum Command {
     Start(commands::start::Start),
     #[command(flatten)]
     Tool(ToolCommand),
+    Export(Box<commands::export::Export>),
     Connect(commands::connect::Pipelines),
 }
 
@@ -71,7 +72,6 @@ pub(crate) enum ToolCommand {
     Quota(commands::quota::Quota),
     Produce(commands::produce::Produce),
     Consume(Box<commands::consume::Consume>),
-    Export(Box<commands::export::Export>),
     Verify(commands::verify::Verify),
     Repair(commands::repair::Repair),
 }

@@ -24,9 +24,7 @@ pub(crate) fn run(arguments: Arguments) -> Outcome {
 fn run_command(command: Command) -> Result<Outcome, Failure> {
     match command {
         Command::Connect(pipelines) => return pipelines.for_python().map(Outcome::Python),
-        Command::Tool(ToolCommand::Export(export)) if export.is_to_table() => {
-            return export.for_python().map(Outcome::Python);
-        }
+        Command::Export(export) => return export.for_python().map(Outcome::Python),
         Command::Start(start) => {
             let server = start.prepare()?;
             session::run(server.worker_threads(), async |session| server.run(session).await)?;
@@ -67,7 +65,6 @@ async fn run_tool(command: ToolCommand, session: &Session) -> Result<(), Failure
         ToolCommand::Quota(quota) => session.unless_interrupted(quota.run(session)).await,
         ToolCommand::Produce(produce) => produce.run(session).await,
         ToolCommand::Consume(consume) => consume.run(session).await,
-        ToolCommand::Export(export) => export.run(session).await,
         ToolCommand::Repair(repair) => session.unless_interrupted(repair.run(session)).await,
         ToolCommand::Verify(verify) => session.unless_interrupted(verify.run(session)).await,
     }

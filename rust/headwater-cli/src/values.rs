@@ -66,12 +66,8 @@ impl Serialize for RegistryFlags {
 }
 
 impl FormatFlags {
-    /// Returns the options of a table with all columns. Without `connect`, only a given registry is used.
-    pub(crate) fn table(
-        &self,
-        session: &Session,
-        client: Option<&ClientFlags>,
-    ) -> Result<TableOptions, Failure> {
+    /// Returns the options of a table with all columns.
+    pub(crate) fn table(&self, session: &Session, client: &ClientFlags) -> Result<TableOptions, Failure> {
         let envelope = self.envelope.as_deref().map(str::parse).transpose().map_err(Failure::usage)?;
         let (value, fields) =
             encoding(self.value_format.or(envelope.and(Some(Format::Auto))), &self.value_schema, "")?;
@@ -81,13 +77,13 @@ impl FormatFlags {
             .then(|| fields.map_or(FieldSource::Records { sample: None }, FieldSource::Chosen));
         let mut decoding =
             Decoding { value: value.unwrap_or_default(), key, key_type, envelope, registry: None };
-        let registry = match (decoding.uses_registry(), self.schema_registry.open(session)?, client) {
-            (false, Some(_), _) => {
+        let registry = match (decoding.uses_registry(), self.schema_registry.open(session)?) {
+            (false, Some(_)) => {
                 return Err(Failure::usage("`--schema-registry` needs a format with schemas")
                     .hint("add `--value-format auto`"));
             }
-            (true, Some(registry), _) => Some(registry),
-            (true, None, Some(client)) => Some(Registry::in_cluster(client.side_admin(session)?)),
+            (true, Some(registry)) => Some(registry),
+            (true, None) => Some(Registry::in_cluster(client.side_admin(session)?)),
             _ => None,
         };
         decoding.registry = registry.map(|registry| Schemas::new(registry, Handle::current()));
@@ -129,22 +125,4 @@ pub(crate) struct ValueFlags {
         conflicts_with = "value_schema"
     )]
     sample: Option<u32>,
-}
-
-impl ValueFlags {
-    /// Returns the options of a table with these `columns`, or with all if there are none.
-    pub(crate) fn table(
-        &self,
-        columns: &[String],
-        session: &Session,
-        client: Option<&ClientFlags>,
-    ) -> Result<TableOptions, Failure> {
-        let mut table = self.formats.table(session, client)?;
-        if let Some(FieldSource::Records { sample }) = &mut table.fields {
-            *sample = self.sample.map(|count| count as usize);
-        }
-        table.columns = (!columns.is_empty()).then(|| columns.to_vec());
-        table.bad_rows = self.bad_rows;
-        Ok(table)
-    }
 }

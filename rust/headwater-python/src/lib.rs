@@ -19,7 +19,6 @@ mod display;
 mod errors;
 mod hints;
 mod producer;
-mod progress;
 mod runtime;
 mod signals;
 mod tables;
@@ -59,13 +58,17 @@ mod _headwater {
     #[pymodule_export]
     use super::producer::{Producer, murmur2};
     #[pymodule_export]
+    use super::signals::set_stop_check;
+    #[pymodule_export]
+    use super::tables::export::{
+        TableColumns, TableFile, TableReader, TableRows, exchange_paths, manifest_file, manifest_text,
+    };
+    #[pymodule_export]
     use super::tables::inspect::{partition_bounds, read_records, replica_end_offset};
     #[pymodule_export]
     use super::tables::scan::{Scan, infer_schema, scan};
     #[pymodule_export]
     use super::tables::selection::offsets_at;
-    #[pymodule_export]
-    use super::tables::table_file::{TableFile, exchange_paths};
     #[pymodule_export]
     use super::tables::values::InferredSchema;
     use super::*;

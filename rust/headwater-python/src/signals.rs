@@ -13,15 +13,31 @@ use pyo3::exceptions::PyKeyboardInterrupt;
 use pyo3::prelude::*;
 
 thread_local! {
-    /// Only set on the main thread, where Python runs signal handlers and pending calls.
+    /// The exception that has interrupted the work of this thread.
     static RAISED: RefCell<Option<PyErr>> = const { RefCell::new(None) };
+    /// See [`set_stop_check`].
+    static STOP_CHECK: RefCell<Option<Py<PyAny>>> = const { RefCell::new(None) };
 }
 
-/// Returns an interrupt that runs Python's signal handlers and stops the work if one raises.
+/// Sets a function that the waits of this thread call regularly, and that ends them by raising. Other threads than the
+/// main one need this, because they get no signals.
+#[pyfunction]
+pub(crate) fn set_stop_check(check: Option<Py<PyAny>>) {
+    STOP_CHECK.replace(check);
+}
+
+/// Runs Python's signal handlers, and the stop check of this thread.
+pub(crate) fn check_stop(py: Python<'_>) -> PyResult<()> {
+    py.check_signals()?;
+    let check = STOP_CHECK.with_borrow(|check| check.as_ref().map(|check| check.clone_ref(py)));
+    check.map_or(Ok(()), |check| check.call0(py).map(drop))
+}
+
+/// Returns an interrupt that stops the work if [`check_stop`] raises.
 pub(crate) fn python_interrupt() -> Arc<dyn Interrupt> {
     Arc::new(|| {
         if !has_raised()
-            && let Some(Err(raised)) = Python::try_attach(|py| py.check_signals())
+            && let Some(Err(raised)) = Python::try_attach(check_stop)
         {
             RAISED.set(Some(raised));
             // SAFETY: needs neither the GIL nor a thread state, and `raise_pending` ignores its argument.

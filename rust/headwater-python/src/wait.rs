@@ -29,7 +29,7 @@ where
             py.detach(|| runtime.block_on(async { tokio::time::timeout(slice, future.as_mut()).await }));
         match done {
             Ok(result) => return result.map_err(|error| error.into_py_err(py)),
-            Err(_elapsed) => py.check_signals()?,
+            Err(_elapsed) => crate::signals::check_stop(py)?,
         }
     }
 }

@@ -8,12 +8,12 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from headwater._headwater import __version__
+from headwater._runtime.waits import wait_while
 from headwater.connect._connector import Context, Message
 from headwater.connect._json import dumps
 from headwater.connect._postgres.pgoutput import Relation, Values
 from headwater.connect._postgres.types import InexactError, logical, look_up, member
 from headwater.connect._sql.database import MARK, Postgres, Row, quote, quote_table
-from headwater.connect._waits import wait_while
 
 _NO_KEY = b"{}"
 _NO_KEY_WITH_SCHEMA = b'{"schema":{"type":"struct","fields":[]},"payload":{}}'

@@ -22,6 +22,7 @@ from itertools import chain, pairwise
 from typing import Any, Literal
 
 from headwater._durations import Duration
+from headwater._runtime.waits import wait_while
 from headwater.connect._connector import (
     BATCH_BYTES_MAX,
     BATCH_RECORDS_MAX,
@@ -36,7 +37,6 @@ from headwater.connect._postgres.layout import breaking_changes, other_changes, 
 from headwater.connect._postgres.pgoutput import Column, Relation, Values
 from headwater.connect._postgres.replication import Stream
 from headwater.connect._sql.database import MARK, DatabaseConnector, Postgres, await_transactions, quote_table
-from headwater.connect._waits import wait_while
 from headwater.errors import ConfigError
 
 SNAPSHOT_COMMIT_SECONDS = 600

@@ -11,6 +11,7 @@ from typing import Any
 
 from headwater._runtime.clients import Target
 from headwater._runtime.runnable import Runnable
+from headwater._runtime.waits import log, watched
 from headwater.connect._config import validate
 from headwater.connect._connector import Connector, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake
@@ -21,7 +22,6 @@ from headwater.connect._runner.topics import Cluster, position_topic, put, statu
 from headwater.connect._runner.transfer import run_sink, run_source, transactional_id
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.connect._secrets import Redactor
-from headwater.connect._waits import log, watched
 from headwater.errors import ConfigError
 
 # Also part of the name of a replication slot, which has at most 63 bytes.

@@ -10,9 +10,9 @@ from typing import Any, get_type_hints
 
 from headwater import _html
 from headwater._runtime.clients import Target
+from headwater._runtime.waits import log, watched
 from headwater.connect._config import fits
 from headwater.connect._runner.topics import Cluster, status_topic
-from headwater.connect._waits import log, watched
 from headwater.errors import AuthorizationError
 
 HEARTBEAT_SECONDS = 10

@@ -16,8 +16,8 @@ from typing import Any
 from headwater._headwater import InferredSchema, Producer, Record, infer_schema
 from headwater._runtime.clients import Clients, Target
 from headwater._runtime.topics import ensure_topic, read_to_end
+from headwater._runtime.waits import sleep, waiting
 from headwater.connect._json import dumps
-from headwater.connect._waits import sleep, waiting
 
 CLOSE_SECONDS_MAX = 5
 CLUSTER = "an answer from the cluster"

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from headwater._durations import milliseconds, seconds
 from headwater._headwater import Consumer, Record
+from headwater._runtime.waits import waiting
 from headwater.connect._connector import (
     BATCH_RECORDS_MAX,
     START_AGAIN,
@@ -27,11 +28,10 @@ from headwater.connect._json import to_bytes
 from headwater.connect._runner.identity import IDENTITY
 from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, position_topic, put
 from headwater.connect._runner.worker import TEXT_LENGTH_MAX, PipelineWorker
-from headwater.connect._waits import waiting
 from headwater.errors import AuthorizationError, BrokerError, HeadwaterError, OffsetError
 
 if TYPE_CHECKING:
-    from headwater.lake import BadRecord
+    from headwater.lake._transfer import BadRecord
 
 POLL_SECONDS = 0.2
 BUFFER_BYTES_MAX = 8 << 20

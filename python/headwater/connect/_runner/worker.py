@@ -18,13 +18,13 @@ from contextlib import closing, suppress
 from dataclasses import asdict, replace
 
 from headwater._headwater import Producer
+from headwater._runtime.waits import Waits, log
 from headwater._runtime.worker import Goal, Worker
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._runner.identity import IDENTITY, Identity
 from headwater.connect._runner.status import HEARTBEAT_SECONDS, Status
 from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, Cluster, put, status_topic
 from headwater.connect._secrets import Redactor
-from headwater.connect._waits import Waits, log
 from headwater.errors import HeadwaterError
 
 REPORT_SECONDS = 1.0
@@ -38,7 +38,6 @@ class PipelineWorker(Worker):
     Attributes:
         rounds: how often the pipeline has caught up.
         has_position: whether the pipeline has stored something, which reserves its name.
-        on_stop: is called by `stop`, in the caller's thread.
     """
 
     def __init__(
@@ -50,7 +49,6 @@ class PipelineWorker(Worker):
         self.redact = Redactor(vars(connector), cluster.clients.connection)
         runner = f"{socket.gethostname()}:{os.getpid()}"
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
-        self.on_stop: Callable[[], object] = lambda: None
         self.rounds = 0
         self.has_position = self._is_reserved = self._is_fenced = self._is_finished = False
         self._goals_of_round: list[Goal] = []
@@ -67,10 +65,6 @@ class PipelineWorker(Worker):
         self._reporter.start()
         threading.Thread(target=self._waits.watch, args=[self.ended], daemon=True).start()
         super().start()
-
-    def stop(self) -> None:
-        super().stop()
-        self.on_stop()
 
     def request(self, goal: Goal) -> None:
         super().request(goal)

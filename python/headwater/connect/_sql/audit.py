@@ -15,10 +15,10 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
+from headwater._runtime.waits import waiting
 from headwater.connect._json import loads
 from headwater.connect._sql.clock import TIME_TEXT
 from headwater.connect._sql.database import MARK, Database, Postgres, marks, quote, quote_table
-from headwater.connect._waits import waiting
 
 BUCKETS = 256
 # An audit reads the whole table, so a table of a million rows gets one every 100 s.

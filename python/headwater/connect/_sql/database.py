@@ -22,9 +22,9 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote
 
 from headwater._extras import require
+from headwater._runtime.waits import sleep, wait_while, waiting
 from headwater.connect._connector import BATCH_BYTES_MAX, Connector
 from headwater.connect._json import document, dumps
-from headwater.connect._waits import sleep, wait_while, waiting
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]

@@ -1,118 +1,142 @@
-//! One Parquet file on the environment's disk.
+//! Writes the Parquet files of a table.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use arrow_array::RecordBatch;
-use arrow_schema::SchemaRef;
+use arrow_schema::Schema;
 use headwater_env::{Disk, DiskFile, OpenMode};
 use parquet::arrow::ArrowWriter;
+use parquet::basic::{Compression, Encoding, ZstdLevel};
 use parquet::errors::ParquetError;
-use parquet::file::properties::WriterProperties;
+use parquet::file::metadata::KeyValue;
+use parquet::file::properties::{EnabledStatistics, WriterProperties, WriterPropertiesBuilder};
+use parquet::schema::types::ColumnPath;
 
-use super::ExportError;
+use super::{ExportError, TableColumns};
+use crate::Column;
+use crate::typed::VALUE_RAW;
 
-/// Size of the write buffer in bytes.
-const BUFFER_SIZE: usize = 1 << 20;
+pub(super) const MANIFEST_KEY: &str = "headwater.table";
+const ROW_GROUP_ROWS_MAX: usize = 1 << 20;
+const ROW_GROUP_BYTES_MAX: usize = 128 << 20;
 /// A row group also ends at this size as Arrow. Repeated values take almost no space in the file, but readers expand them.
 const ROW_GROUP_ARROW_BYTES_MAX: usize = 256 << 20;
 
-/// A Parquet file being written.
-pub(super) struct PartitionFile {
+/// A Parquet file being written. Its methods fail with [`ExportError::Write`].
+pub struct TableFile {
     path: PathBuf,
     writer: ArrowWriter<AppendFile>,
     /// The size of the batches that have rows in the open row group.
     arrow_bytes: usize,
 }
 
-impl PartitionFile {
-    pub(super) fn create(
+impl TableFile {
+    /// Creates the file, which must not exist. Field ids in the metadata of the columns are written too.
+    pub fn create(
         disk: &Disk,
         path: &Path,
-        schema: &SchemaRef,
-        properties: WriterProperties,
-    ) -> Result<PartitionFile, ExportError> {
-        let file = disk.open(path, OpenMode::CreateNew).map_err(|error| ExportError::write(path, error))?;
-        let file = AppendFile { file, position: 0, buffer: Vec::with_capacity(BUFFER_SIZE) };
-        let writer = ArrowWriter::try_new(file, schema.clone(), Some(properties))
-            .map_err(|error| failed(path, error))?;
-        Ok(PartitionFile { path: path.to_owned(), writer, arrow_bytes: 0 })
+        columns: &TableColumns,
+        zstd_level: i32,
+    ) -> Result<Self, ExportError> {
+        let properties = encodings(&columns.0, ZstdLevel::try_new(zstd_level)?)
+            .set_max_row_group_row_count(Some(ROW_GROUP_ROWS_MAX))
+            .set_max_row_group_bytes(Some(ROW_GROUP_BYTES_MAX));
+        let file = disk.open(path, OpenMode::CreateNew).map_err(|error| failed(path, error.into()))?;
+        let writer = ArrowWriter::try_new(
+            AppendFile { file, position: 0 },
+            columns.0.clone(),
+            Some(properties.build()),
+        )?;
+        Ok(TableFile { path: path.to_owned(), writer, arrow_bytes: 0 })
     }
 
-    pub(super) fn write(&mut self, batch: &RecordBatch) -> Result<(), ExportError> {
+    /// Appends rows, and returns the estimated size of the file in bytes.
+    pub fn write(&mut self, batch: &RecordBatch) -> Result<usize, ExportError> {
         self.writer.write(batch).map_err(|error| failed(&self.path, error))?;
         if self.writer.in_progress_rows() <= batch.num_rows() {
             self.arrow_bytes = 0;
         }
         let sizes = batch.columns().iter().flat_map(|column| column.to_data().get_slice_memory_size());
         self.arrow_bytes += sizes.sum::<usize>();
-        if self.arrow_bytes >= ROW_GROUP_ARROW_BYTES_MAX { self.end_row_group() } else { Ok(()) }
+        if self.arrow_bytes >= ROW_GROUP_ARROW_BYTES_MAX {
+            self.end_row_group()?;
+        }
+        Ok(self.writer.bytes_written() + self.writer.in_progress_size())
     }
 
-    /// Returns the bytes that were written, and an estimate for those of the open row group.
-    pub(super) fn estimated_size(&self) -> usize {
-        self.writer.bytes_written() + self.writer.in_progress_size()
-    }
-
-    pub(super) fn end_row_group(&mut self) -> Result<(), ExportError> {
+    /// Ends the row group, which frees its memory.
+    pub fn end_row_group(&mut self) -> Result<(), ExportError> {
         self.writer.flush().map_err(|error| failed(&self.path, error))
     }
 
-    /// Writes the footer and syncs the file. Returns the file's size in bytes.
-    pub(super) fn finish(self) -> Result<u64, ExportError> {
-        let PartitionFile { path, writer, .. } = self;
-        let mut file = writer.into_inner().map_err(|error| failed(&path, error))?;
-        file.flush().and_then(|()| file.file.sync()).map_err(|error| ExportError::write(&path, error))?;
-        Ok(file.position)
+    /// Writes the footer and syncs the file. Returns its size in bytes.
+    pub fn finish(&mut self) -> Result<u64, ExportError> {
+        self.writer.finish().map_err(|error| failed(&self.path, error))?;
+        self.writer.inner().file.sync().map_err(|error| failed(&self.path, error.into()))?;
+        Ok(self.writer.inner().position)
     }
 }
 
-/// Converts a Parquet error; I/O errors such as a full disk become write errors.
+/// Returns a Parquet file without rows that has `text` in its footer.
+///
+/// # Errors
+/// [`ExportError::Parquet`].
+pub fn manifest_file(columns: &TableColumns, text: String) -> Result<Vec<u8>, ExportError> {
+    let mut writer = ArrowWriter::try_new(Vec::new(), columns.0.clone(), None)?;
+    writer.append_key_value_metadata(KeyValue::new(MANIFEST_KEY.to_owned(), text));
+    Ok(writer.into_inner()?)
+}
+
+/// Returns how the columns are stored.
+///
+/// Only columns that readers filter by have statistics: partition, offset, timestamp and typed columns. Offsets and
+/// timestamps increase almost steadily, so they are stored as deltas. Values rarely repeat, so they have no dictionary.
+/// Everything else uses the writer's defaults, for compatibility with older readers.
+pub(crate) fn encodings(schema: &Schema, level: ZstdLevel) -> WriterPropertiesBuilder {
+    let mut builder = WriterProperties::builder()
+        .set_created_by(concat!("headwater version ", env!("CARGO_PKG_VERSION")).to_owned())
+        .set_compression(Compression::ZSTD(level))
+        .set_statistics_enabled(EnabledStatistics::None);
+    for column in [Column::Offset, Column::Timestamp] {
+        let path = ColumnPath::from(column.name());
+        builder = builder
+            .set_column_statistics_enabled(path.clone(), EnabledStatistics::Page)
+            .set_column_dictionary_enabled(path.clone(), false)
+            .set_column_encoding(path, Encoding::DELTA_BINARY_PACKED);
+    }
+    let names = schema.fields().iter().map(|field| field.name().as_str());
+    let typed = names.filter(|name| Column::from_name(name).is_none() && *name != VALUE_RAW);
+    for name in typed.chain([Column::Partition.name()]) {
+        builder = builder.set_column_statistics_enabled(ColumnPath::from(name), EnabledStatistics::Chunk);
+    }
+    let value = ColumnPath::from(Column::Value.name());
+    builder.set_column_dictionary_enabled(value, false)
+}
+
+/// Keeps the kind of an I/O error, such as a full disk.
 fn failed(path: &Path, error: ParquetError) -> ExportError {
-    match error {
-        ParquetError::External(inner) => match inner.downcast::<io::Error>() {
-            Ok(error) => ExportError::write(path, *error),
-            Err(inner) => {
-                ExportError::Parquet { path: path.to_owned(), source: ParquetError::External(inner) }
-            }
-        },
-        source => ExportError::Parquet { path: path.to_owned(), source },
-    }
+    let source = match error {
+        ParquetError::External(inner) => inner.downcast().map_or_else(io::Error::other, |error| *error),
+        other => io::Error::other(other),
+    };
+    ExportError::Write { path: path.to_owned(), source }
 }
 
-/// Appends to a file of the environment's disk.
+/// Appends to a file of the environment's disk. The Parquet writer buffers small writes.
 struct AppendFile {
     file: DiskFile,
     position: u64,
-    buffer: Vec<u8>,
-}
-
-impl AppendFile {
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(bytes, self.position)?;
-        self.position += bytes.len() as u64;
-        Ok(())
-    }
 }
 
 impl Write for AppendFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.buffer.len() + bytes.len() > BUFFER_SIZE {
-            self.flush()?;
-        }
-        if bytes.len() >= BUFFER_SIZE {
-            self.append(bytes)?;
-        } else {
-            self.buffer.extend_from_slice(bytes);
-        }
+        self.file.write_all_at(bytes, self.position)?;
+        self.position += bytes.len() as u64;
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let buffer = std::mem::take(&mut self.buffer);
-        let written = self.append(&buffer);
-        self.buffer = buffer;
-        self.buffer.clear();
-        written
+        Ok(())
     }
 }

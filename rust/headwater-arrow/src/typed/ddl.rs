@@ -281,7 +281,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Returns a map type with the field names that Arrow and Spark use.
-pub(super) fn map_of(key: DataType, value: Field) -> DataType {
+pub(crate) fn map_of(key: DataType, value: Field) -> DataType {
     let pair = vec![Field::new("key", key, false), value];
     DataType::Map(Arc::new(Field::new("entries", DataType::Struct(pair.into()), false)), false)
 }

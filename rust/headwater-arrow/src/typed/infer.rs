@@ -239,14 +239,6 @@ impl Inferred {
         Inferred { fields, bad: self.bad, ..Inferred::default() }.schema(coverage)
     }
 
-    /// Adds the fields of `other`, but not its counts.
-    pub(crate) fn add_fields(&mut self, other: &Inferred) {
-        self.fields.merge(other.fields.clone());
-        self.key.merge(other.key.clone());
-        let room = RECORD_TYPES_MAX.saturating_sub(self.record_types.len());
-        self.record_types.extend(other.record_types.iter().take(room).cloned());
-    }
-
     /// Returns the schema, which has no fields if no value had any.
     pub fn schema(&self, coverage: Coverage) -> ValueSchema {
         let null = if coverage == Coverage::SoFar { DataType::Null } else { DataType::Utf8 };

@@ -35,12 +35,14 @@ mod type_names;
 
 use arrow_schema::Fields;
 pub use ddl::DdlError;
+pub(crate) use ddl::map_of;
 pub(crate) use decode::{Decoded, RowsInProgress, Undecodable, ValueDecoder};
 pub use formats::{Decoding, Definition, Encoding, Envelope, Format, Part, Schemas, TextDecoder};
 pub use infer::{Coverage, InferError, Inferred};
 pub(crate) use names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, output_names, output_type};
 pub use schema::{ValueSchema, ValueSchemaError};
-pub(crate) use shape::{Guard, Objects, Shape};
+pub(crate) use shape::{Guard, Shape};
+pub(crate) use type_names::data_type as type_name;
 
 /// How to handle a value that is not a JSON object, or has fields that do not match their types.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

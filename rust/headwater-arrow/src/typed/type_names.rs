@@ -40,7 +40,7 @@ pub(super) fn of_field(field: &Field) -> String {
 }
 
 /// Returns the name of a type.
-pub(super) fn data_type(data_type: &DataType) -> String {
+pub(crate) fn data_type(data_type: &DataType) -> String {
     match data_type {
         DataType::Null => "void".to_owned(),
         DataType::Boolean => "boolean".to_owned(),

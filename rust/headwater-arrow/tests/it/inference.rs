@@ -1,19 +1,15 @@
 //! Inferred schemas on generated values: a table holds every value, or says that it does not.
 
-use std::path::Path;
-
 use arrow_array::{Array, RecordBatch};
+use headwater_arrow::export::{ExportError, TableColumns};
 use headwater_arrow::*;
-use headwater_env::crashsafe;
-use headwater_env::sim::SimDisk;
 use headwater_record::Compression;
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Value, json};
 
-use crate::export::at_every_cut;
+use crate::export::no_columns;
 use crate::typed::{cell, infer, sources_of, values};
 
 /// Objects with few field names, so that the same field often has values of different types.
@@ -45,9 +41,8 @@ fn holds(cell: &Value, value: &Value) -> bool {
         (Value::Object(cells), Value::Object(values)) => {
             cells.keys().chain(values.keys()).all(|name| holds(&cell[name], &value[name]))
         }
-        (Value::String(text), _) if !value.is_string() => {
-            serde_json::from_str(text).is_ok_and(|read: Value| read == *value)
-        }
+        (Value::String(text), _) if !value.is_string() => serde_json::from_str(text)
+            .is_ok_and(|read: Value| read == *value || read.is_number() && holds(&read, value)),
         _ => cell == value,
     }
 }
@@ -58,18 +53,13 @@ fn row_of(batch: &RecordBatch, row: usize) -> Value {
     Value::Object(fields.map(|(field, column)| (field.name().clone(), cell(column, row))).collect())
 }
 
-fn export_day(disk: &SimDisk, day: usize, values: &[Option<Vec<u8>>]) -> Result<ExportReport, ExportError> {
-    let mut table = only_values(None);
-    table.columns.get_or_insert_default().push("offset".into());
-    let options = ExportOptions { table, overwrite: true, ..ExportOptions::default() };
-    let open = || Ok(sources_of(values, Compression::None));
-    export(disk, &ScanPlan::default(), &open, Path::new(&format!("/t/day={day}")), &options, &mut |_| {})
-}
-
-fn read_day(disk: &SimDisk, day: usize) -> RecordBatch {
-    let path = format!("/t/day={day}/partition=0/part-00000.parquet");
-    let bytes = bytes::Bytes::from(crashsafe::read_file(disk, Path::new(&path), 1 << 20).unwrap());
-    ParquetRecordBatchReaderBuilder::try_new(bytes).unwrap().build().unwrap().next().unwrap().unwrap()
+/// Returns the rows with the types that are inferred from all of `objects`.
+fn scanned(objects: &[Value]) -> RecordBatch {
+    let values = encoded(objects);
+    let inferred = infer(&values, values.len()).unwrap();
+    let projection = only_values(Some(BadRows::Column)).inferred(&inferred, Coverage::All).unwrap();
+    let plan = ScanPlan { projection, ..ScanPlan::default() };
+    Scan::new(plan, sources_of(&values, Compression::None)).unwrap().next().unwrap().unwrap()
 }
 
 proptest! {
@@ -91,44 +81,17 @@ proptest! {
     }
 
     #[test]
-    fn the_parts_of_a_table_have_one_schema(days in vec(objects(), 2..4)) {
-        let disk = SimDisk::new(1);
-        let mut exported = Vec::new();
-        for (day, objects) in days.iter().enumerate() {
-            match export_day(&disk, day, &encoded(objects)) {
-                Ok(_) => exported.push(day),
-                Err(error) => prop_assert!(matches!(error, ExportError::Incompatible { .. }), "{error}"),
-            }
-        }
-        for day in exported {
-            let batch = read_day(&disk, day);
-            prop_assert_eq!(batch.schema_ref().fields().clone(), read_day(&disk, 0).schema_ref().fields().clone());
-            for (row, object) in days[day].iter().enumerate() {
+    fn a_table_widens_without_changing_a_value(first in objects(), second in objects()) {
+        let (old, new) = (scanned(&first), scanned(&[first.clone(), second].concat()));
+        let columns = no_columns().widen(old.schema_ref()).unwrap();
+        prop_assert_eq!(TableColumns::from_text(&columns.to_text()), Some(columns.clone()));
+        match columns.widen(new.schema_ref()).and_then(|wider| wider.convert(&old, &mut Vec::new())) {
+            Ok(batch) => for (row, object) in first.iter().enumerate() {
                 prop_assert!(holds(&row_of(&batch, row), object), "{} for {object}", row_of(&batch, row));
-            }
+            },
+            Err(error) => prop_assert!(matches!(&error, ExportError::Incompatible { to, .. } if to == "string"), "{error}"),
         }
     }
-}
-
-#[test]
-fn a_power_cut_while_widening_keeps_every_value() {
-    let disk = SimDisk::new(2);
-    for day in 0..2 {
-        export_day(&disk, day, &values(&[r#"{"a": 20}"#])).unwrap();
-    }
-    let wider = values(&[r#"{"a": 0.5}"#]);
-    let rows = |disk: &SimDisk| [0, 1].map(|day| row_of(&read_day(disk, day), 0));
-    let widened = [json!({"a": 20.0}), json!({"a": 20.0})];
-    at_every_cut(
-        &disk,
-        |disk| drop(export_day(disk, 2, &wider)),
-        |disk, _| {
-            assert!(rows(disk).iter().all(|row| holds(row, &json!({"a": 20}))));
-            assert!(rows(disk) == widened || !disk.exists(Path::new("/t/day=2")).unwrap());
-            export_day(disk, 2, &wider).unwrap();
-            assert_eq!(rows(disk), widened);
-        },
-    );
 }
 
 #[test]

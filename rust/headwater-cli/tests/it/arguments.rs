@@ -73,5 +73,5 @@ fn one_process_can_run_many_commands() {
 #[test]
 fn commands_in_python_need_the_wheel() {
     let done = run(&["export", "t", "--to", "table", "--follow"]);
-    assert!(done.stderr.starts_with("error: `headwater export --follow` needs the Python"), "{done:?}");
+    assert!(done.stderr.starts_with("error: `headwater export` needs the Python"), "{done:?}");
 }

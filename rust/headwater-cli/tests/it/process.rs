@@ -45,11 +45,7 @@ fn a_locked_directory_names_the_process_that_uses_it() {
     let data = directory.path().join("data");
     let data = data.to_str().unwrap();
     let pid = server.child.id().to_string();
-    for arguments in [
-        &["start", "--listen", "127.0.0.1:0", "--data", data][..],
-        &["verify", data],
-        &["export", "t", "--to", "unused", "--data", data],
-    ] {
+    for arguments in [&["start", "--listen", "127.0.0.1:0", "--data", data][..], &["verify", data]] {
         let done = run(arguments);
         assert_eq!((done.code, done.text()), (Some(1), ""), "{done:?}");
         let error = done.stderr.lines().find(|line| line.starts_with("error: ")).unwrap();

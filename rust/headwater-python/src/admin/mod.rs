@@ -4,9 +4,7 @@ pub(crate) mod access;
 pub(crate) mod settings;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
-use headwater_arrow::ExportOptions;
 use headwater_client::admin::{
     AclFilter, ConfigChange, ConfigResource, GroupDescription, ItemResults, MemberName, NewPartitions,
     NewTopic, OffsetSpec, QuotaChanges, QuotaEntity, ScramMechanism, ScramPassword, TopicDescription,
@@ -29,11 +27,6 @@ use crate::convert::tuples::{self, by_partition, make, read_partition, read_part
 use crate::errors::{ExceptionClass, IntoPyErr, choice, misuse};
 use crate::hints;
 use crate::runtime::{OwnerProcess, env};
-use crate::tables::export;
-use crate::tables::schema_registry::LastRegistry;
-use crate::tables::selection;
-use crate::tables::sources::ReadConfig;
-use crate::tables::values::TableArguments;
 use crate::wait::wait;
 
 /// Administers a cluster; see the stub for the documentation of each method.
@@ -473,65 +466,6 @@ impl Admin {
         let kind = access::read_upgrade_type(py, downgrade)?;
         let levels = levels.into_iter().map(|(name, level)| (name, (level, kind))).collect();
         all_or_error(py, wait(py, self.inner.update_features(&levels, validate_only))?).map(|_| ())
-    }
-
-    #[pyo3(
-        signature = (
-            topic, to, *, overwrite=false, widen_earlier=false, partitions=None, start=None, end=None,
-            on_data_loss="fail", isolation_level=None, progress=None, columns=None, value_format=None,
-            value_schema=None, bad_rows=None, sample=None,
-            key_format=None, key_schema=None, envelope=None, schema_registry=None
-        ),
-        text_signature = "(self, topic, to, *, overwrite=False, widen_earlier=False, partitions=None, start=None, \
-            end=None, on_data_loss='fail', isolation_level=None, progress=True, columns=None, value_format=None, \
-            value_schema=None, bad_rows=None, sample=None, \
-            key_format=None, key_schema=None, envelope=None, schema_registry=None)"
-    )]
-    #[expect(clippy::too_many_arguments, reason = "the options of an export")]
-    fn export<'py>(
-        &self,
-        py: Python<'py>,
-        topic: &str,
-        to: PathBuf,
-        overwrite: bool,
-        widen_earlier: bool,
-        partitions: Option<Vec<i32>>,
-        start: Option<&Bound<'py, PyAny>>,
-        end: Option<&Bound<'py, PyAny>>,
-        on_data_loss: &str,
-        isolation_level: Option<&str>,
-        progress: Option<&Bound<'py, PyAny>>,
-        columns: Option<Vec<String>>,
-        value_format: Option<&str>,
-        value_schema: Option<&Bound<'py, PyAny>>,
-        bad_rows: Option<&str>,
-        sample: Option<usize>,
-        key_format: Option<&str>,
-        key_schema: Option<&Bound<'_, PyAny>>,
-        envelope: Option<&str>,
-        schema_registry: Option<&Bound<'_, PyAny>>,
-    ) -> PyResult<Bound<'py, PyAny>> {
-        self.owner.check("Admin")?;
-        let (key, value) = ((key_format, key_schema), (value_format, value_schema));
-        let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample };
-        let given = crate::tables::lake::scan_options(py, &table, partitions.as_deref(), isolation_level)?;
-        let stored_options = Some(export::stored_options(&given)?);
-        let table =
-            table.read(py, |given| LastRegistry::default().get(given, self.inner.client()).map(Some))?;
-        let request = export::Request {
-            topic,
-            to: &to,
-            plan: selection::plan(py, topic, start, end, partitions, on_data_loss)?,
-            config: ReadConfig::like(py, self.inner.client(), isolation_level)?,
-            options: ExportOptions {
-                table,
-                overwrite,
-                widen_earlier,
-                stored_options,
-                ..ExportOptions::default()
-            },
-        };
-        export::run(py, &self.target, request, progress)
     }
 
     fn close(&self) {

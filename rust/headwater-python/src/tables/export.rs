@@ -1,101 +1,250 @@
-//! `Admin.export`: writes retained records to Parquet.
+//! The columns, rows and files that `headwater.lake` works with. Python passes rows on without looking into them.
 
-use std::path::Path;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
 
-use headwater_arrow::{BytesLayout, ExportError, ExportOptions, ExportReport, ScanError, ScanPlan, export};
+use arrow_array::{ArrayRef, Date32Array, RecordBatch, StringArray};
+use headwater_arrow::export::{self, BadRecord, ExportError, FileRows};
+use headwater_env::Disk;
+use headwater_env::sync::Mutex;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
+use pyo3::pybacked::PyBackedBytes;
+use pyo3::types::{PyCapsule, PyDict, PyTuple};
 
 use crate::errors::{ExceptionClass, IntoPyErr, misuse};
-use crate::hints::with_hint;
-use crate::progress::Progress;
-use crate::runtime::env;
-use crate::tables::sources::{self, ReadConfig};
-use crate::tables::values;
+use crate::signals::check_stop;
+use crate::tables::{capsule, values};
 use crate::wait::without_gil;
 
-/// The arguments of one export.
-pub(crate) struct Request<'a> {
-    pub(crate) topic: &'a str,
-    pub(crate) to: &'a Path,
-    pub(crate) plan: ScanPlan,
-    pub(crate) config: ReadConfig,
-    pub(crate) options: ExportOptions,
+/// Runs `work` without the GIL, and issues the warnings that it adds to its argument.
+fn run<T: Send>(
+    py: Python<'_>,
+    work: impl FnOnce(&mut Vec<String>) -> Result<T, ExportError> + Send,
+) -> PyResult<T> {
+    let mut warnings = Vec::new();
+    let result = without_gil(py, || work(&mut warnings)).map_err(|error| error.into_py_err(py))?;
+    values::warn(py, &warnings).map(|()| result)
 }
 
-/// Returns the form in which an export stores these arguments of `scan`.
-pub(crate) fn stored_options(options: &Bound<'_, PyDict>) -> PyResult<String> {
-    options.py().import("headwater._export_options")?.call_method1("to_json", (options,))?.extract()
+/// The columns of a table.
+#[pyclass(frozen, eq, module = "headwater._headwater")]
+#[derive(PartialEq)]
+pub(crate) struct TableColumns(export::TableColumns);
+
+#[pymethods]
+impl TableColumns {
+    #[new]
+    #[pyo3(signature = (source=None))]
+    fn new(py: Python<'_>, source: Option<&Bound<'_, PyAny>>) -> PyResult<Self> {
+        if let Some(text) = source.and_then(|source| source.extract::<String>().ok()) {
+            let columns = export::TableColumns::from_text(&text);
+            return columns.map(Self).ok_or_else(|| misuse(py, "the stored columns are damaged"));
+        }
+        let fields = source.map(capsule::schema_of).transpose()?.map(|schema| schema.fields);
+        Ok(Self(export::TableColumns::new(fields.unwrap_or_default())))
+    }
+
+    #[getter]
+    fn names(&self) -> Vec<&String> {
+        self.0.0.fields().iter().map(|field| field.name()).collect()
+    }
+
+    fn types<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
+        let types = PyDict::new(py);
+        self.0
+            .types()
+            .into_iter()
+            .try_for_each(|(path, name)| types.set_item(PyTuple::new(py, path)?, name))?;
+        Ok(types)
+    }
+
+    fn to_text(&self) -> String {
+        self.0.to_text()
+    }
+
+    fn widen(&self, py: Python<'_>, records: &Bound<'_, PyAny>) -> PyResult<Self> {
+        self.0.widen(&capsule::schema_of(records)?).map(Self).map_err(|error| error.into_py_err(py))
+    }
+
+    fn without(&self, names: Vec<String>) -> Self {
+        let kept = self.0.0.fields().iter().filter(|field| !names.contains(field.name()));
+        Self(export::TableColumns::new(Vec::from_iter(kept.cloned())))
+    }
+
+    fn __arrow_c_schema__<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyCapsule>> {
+        capsule::schema(py, &self.0.0)
+    }
 }
 
-/// Exports a topic of `target`.
-pub(crate) fn run<'py>(
-    py: Python<'py>,
-    target: &Py<PyAny>,
-    request: Request<'_>,
-    progress: Option<&Bound<'py, PyAny>>,
-) -> PyResult<Bound<'py, PyAny>> {
-    let Request { topic, to, plan, config, options } = request;
-    let mut progress = Progress::new(py, progress, topic)?;
-    let plan = ScanPlan { interrupt: progress.interrupt(), ..plan };
-    let open = || {
-        let sources = Python::attach(|py| {
-            sources::open(target.bind(py), topic, BytesLayout::Binary, &config, &plan.interrupt)
-        });
-        sources.map_err(|error| ScanError::Open(Box::new(error)))
-    };
-    let env = env()?;
-    let exported = without_gil(py, || {
-        export(env.disk(), &plan, &open, to, &options, &mut |at| {
-            progress.show(at.offsets_done, at.offsets_total)
+/// A batch of rows.
+#[pyclass(frozen, module = "headwater._headwater")]
+pub(crate) struct TableRows(RecordBatch);
+
+/// The value of a column that is stored in the name of a folder.
+#[derive(FromPyObject)]
+enum Constant {
+    Day(i32),
+    Text(String),
+}
+
+#[pymethods]
+impl TableRows {
+    fn __len__(&self) -> usize {
+        self.0.num_rows()
+    }
+
+    #[getter]
+    fn nbytes(&self) -> usize {
+        self.0.get_array_memory_size()
+    }
+
+    #[pyo3(signature = (columns, constant=None))]
+    fn convert(
+        &self,
+        py: Python<'_>,
+        columns: &TableColumns,
+        constant: Option<(String, Constant)>,
+    ) -> PyResult<Self> {
+        run(py, |warnings| {
+            let rows = columns.0.convert(&self.0, warnings)?;
+            let Some((name, value)) = constant else { return Ok(Self(rows)) };
+            let Some((index, _)) = columns.0.0.fields().find(&name) else { return Ok(Self(rows)) };
+            let (schema, mut arrays, count) = rows.into_parts();
+            arrays[index] = match value {
+                Constant::Day(day) => Arc::new(Date32Array::from_value(day, count)) as ArrayRef,
+                Constant::Text(text) => Arc::new(StringArray::new_repeated(text, count)),
+            };
+            Ok(Self(RecordBatch::try_new(schema, arrays)?))
         })
-    });
-    let exported = progress.finish(py, exported.map_err(|error| error.into_py_err(py)))?;
-    if let Some(inferred) = &exported.inferred {
-        values::print_schema(py, topic, inferred, options.table.coverage())?;
     }
-    for earlier in &exported.widened {
-        values::print_note(py, &format!("rewrote {} with the wider columns", earlier.display()))?;
+
+    fn split_bad(&self, py: Python<'_>) -> PyResult<(Self, Vec<BadRecord<'_>>)> {
+        run(py, |_| export::split_bad(&self.0)).map(|(good, bad)| (Self(good), bad))
     }
-    values::warn(py, &exported.warnings)?;
-    report(py, &exported)
+
+    #[staticmethod]
+    fn split_by_day(
+        py: Python<'_>,
+        batches: Vec<Py<Self>>,
+        column: &str,
+    ) -> PyResult<Vec<(Option<i64>, Self)>> {
+        let batches: Vec<_> = batches.iter().map(|rows| &rows.get().0).collect();
+        let days = run(py, |warnings| export::split_by_day(&batches, column, warnings))?;
+        Ok(days.into_iter().map(|(day, rows)| (day, Self(rows))).collect())
+    }
+
+    #[pyo3(signature = (_requested_schema=None, /))]
+    fn __arrow_c_array__<'py>(
+        &self,
+        py: Python<'py>,
+        _requested_schema: Option<Py<PyAny>>,
+    ) -> PyResult<Bound<'py, PyTuple>> {
+        capsule::array(py, &self.0)
+    }
 }
 
-fn report<'py>(py: Python<'py>, report: &ExportReport) -> PyResult<Bound<'py, PyAny>> {
-    let files: Vec<String> = report
-        .partitions
-        .iter()
-        .map(|partition| report.target.join(&partition.file).to_string_lossy().into_owned())
-        .collect();
-    let fields =
-        (report.rows(), report.bytes_read(), report.bytes_written(), files, report.extent.end_offsets());
-    py.import("headwater._types")?.getattr("ExportReport")?.call1(fields)
+/// Iterates over the batches of a scan or a file.
+#[pyclass(module = "headwater._headwater")]
+pub(crate) struct TableReader(Batches);
+
+enum Batches {
+    Scan(Mutex<headwater_arrow::Scan>),
+    File(Box<Mutex<FileRows>>),
+}
+
+impl From<headwater_arrow::Scan> for TableReader {
+    fn from(scan: headwater_arrow::Scan) -> Self {
+        Self(Batches::Scan(Mutex::new(scan)))
+    }
+}
+
+#[pymethods]
+impl TableReader {
+    #[new]
+    fn new(
+        py: Python<'_>,
+        size: u64,
+        read: Py<PyAny>,
+        columns: &TableColumns,
+        rows_max: usize,
+    ) -> PyResult<Self> {
+        let read = move |range: Range<u64>| {
+            let bytes = Python::attach(|py| -> PyResult<PyBackedBytes> {
+                Ok(read.bind(py).call1((range.start.min(size), range.end.min(size)))?.extract()?)
+            });
+            bytes.map(bytes::Bytes::from_owner).map_err(|error| ExportError::Read(error.into()))
+        };
+        let rows = run(py, |_| FileRows::open(size, Box::new(read), &columns.0, rows_max))?;
+        Ok(Self(Batches::File(Box::new(Mutex::new(rows)))))
+    }
+
+    fn __iter__(this: Py<Self>) -> Py<Self> {
+        this
+    }
+
+    fn __next__(&self, py: Python<'_>) -> PyResult<Option<TableRows>> {
+        check_stop(py)?;
+        let batch = match &self.0 {
+            Batches::Scan(scan) => {
+                without_gil(py, || scan.lock().next_batch()).map_err(|error| error.into_py_err(py))
+            }
+            Batches::File(file) => run(py, |_| file.lock().next_batch()),
+        };
+        Ok(batch?.map(TableRows))
+    }
+}
+
+/// A Parquet file being written.
+#[pyclass(frozen, module = "headwater._headwater")]
+pub(crate) struct TableFile(Mutex<export::TableFile>);
+
+#[pymethods]
+impl TableFile {
+    #[new]
+    fn new(py: Python<'_>, path: PathBuf, columns: &TableColumns, zstd_level: i32) -> PyResult<Self> {
+        run(py, |_| export::TableFile::create(&Disk::REAL, &path, &columns.0, zstd_level))
+            .map(Mutex::new)
+            .map(Self)
+    }
+
+    fn write(&self, py: Python<'_>, rows: &TableRows) -> PyResult<usize> {
+        run(py, |_| self.0.lock().write(&rows.0))
+    }
+
+    fn end_row_group(&self, py: Python<'_>) -> PyResult<()> {
+        run(py, |_| self.0.lock().end_row_group())
+    }
+
+    fn finish(&self, py: Python<'_>) -> PyResult<u64> {
+        run(py, |_| self.0.lock().finish())
+    }
+}
+
+/// Returns a Parquet file without rows that has `text` in its footer.
+#[pyfunction]
+pub(crate) fn manifest_file(py: Python<'_>, columns: &TableColumns, text: String) -> PyResult<Vec<u8>> {
+    run(py, |_| export::manifest_file(&columns.0, text))
+}
+
+/// Returns the text in such a file.
+#[pyfunction]
+pub(crate) fn manifest_text(file: &[u8]) -> Option<String> {
+    export::manifest_text(file.to_vec())
+}
+
+/// Exchanges two paths atomically, which Python's `os` cannot do.
+#[pyfunction]
+pub(crate) fn exchange_paths(one: PathBuf, other: PathBuf) -> PyResult<()> {
+    Ok(Disk::REAL.exchange(&one, &other)?)
 }
 
 impl IntoPyErr for ExportError {
     fn into_py_err(self, py: Python<'_>) -> PyErr {
-        let message = self.to_string();
-        match self {
-            Self::Scan(error) => error.into_py_err(py),
-            Self::Exists { .. } => {
-                let hint = format!(
-                    "{message}; pass overwrite=True to replace it, or call headwater.lake.export(topic, target, to) to \
-                     add the records that it lacks"
-                );
-                pyo3::exceptions::PyFileExistsError::new_err(hint)
-            }
-            Self::Infer(error) => error.into_py_err(py),
-            Self::Narrower { .. } => {
-                let hint =
-                    "widen_earlier=True rewrites the earlier export, and a value_schema chooses the types";
-                misuse(py, &with_hint(&message, Some(hint)))
-            }
-            Self::Incompatible { .. } => {
-                let hint = "pass it as value_schema with bad_rows=\"column\", or export into another parent directory";
-                misuse(py, &with_hint(&message, Some(hint)))
-            }
-            Self::BadLevel { .. } | Self::BadTarget { .. } | Self::Columns(_) => misuse(py, &message),
-            _ => ExceptionClass::Storage.error(py, &message, None, false, false),
+        match &self {
+            Self::Read(error) if let Some(error) = error.downcast_ref::<PyErr>() => error.clone_ref(py),
+            Self::Incompatible { .. } | Self::SameName(..) => misuse(py, &self.to_string()),
+            _ => ExceptionClass::Storage.error(py, &self.to_string(), None, false, false),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Hands the arguments of a scan or an export to `headwater.lake`, which is written in Python.
+//! Hands the arguments of a scan to `headwater.lake`, which is written in Python.
 
 use headwater_arrow::{OffsetBound, ScanBound};
 use pyo3::IntoPyObjectExt;
@@ -31,7 +31,7 @@ pub(crate) fn scan_options<'py>(
     Ok(options)
 }
 
-/// Returns the offsets of a bound (`None`, one for all partitions, `Offsets`, or text such as `-5`) and its time in ms.
+/// Returns the offsets of a bound (`None`, one for all partitions, `Offsets`, or `(5,)` for `-5`) and its time in ms.
 pub(crate) fn bound(py: Python<'_>, bound: &ScanBound) -> PyResult<(Py<PyAny>, Option<i64>)> {
     let offsets = match &bound.offsets {
         None => py.None(),
@@ -39,7 +39,8 @@ pub(crate) fn bound(py: Python<'_>, bound: &ScanBound) -> PyResult<(Py<PyAny>, O
         Some(OffsetBound::Each(offsets)) => {
             make(py, "Offsets", (offsets, bound.topic_id.map(|id| id.to_string())))?.unbind()
         }
-        Some(OffsetBound::Earliest | OffsetBound::BeforeEnd(_)) => bound.offsets_text().into_py_any(py)?,
+        Some(OffsetBound::Earliest) => 0.into_py_any(py)?,
+        Some(OffsetBound::BeforeEnd(count)) => (count,).into_py_any(py)?,
     };
     Ok((offsets, bound.time_ms))
 }

@@ -8,5 +8,4 @@ pub(crate) mod scan;
 pub(crate) mod schema_registry;
 pub(crate) mod selection;
 pub(crate) mod sources;
-pub(crate) mod table_file;
 pub(crate) mod values;

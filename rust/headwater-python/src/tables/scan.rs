@@ -19,6 +19,7 @@ use crate::hints;
 use crate::runtime::OwnerProcess;
 use crate::signals;
 use crate::tables::capsule;
+use crate::tables::export::TableReader;
 use crate::tables::lake;
 use crate::tables::selection;
 use crate::tables::sources::{self, ReadConfig};
@@ -105,6 +106,7 @@ pub(crate) fn scan(
         options.set_item("on_data_loss", on_data_loss)?;
         options.set_item("batch_size", batch_size)?;
         options.set_item("config", settings.map(Bound::as_unbound))?;
+        py.import("headwater._extras")?.call_method1("require", ("pyarrow", "lake"))?;
         let class = py.import("headwater.lake._scan")?.getattr("UnionScan")?;
         let union = Some(class.call((&topic, &target, location, catalog), Some(&options))?.unbind());
         return Ok(Scan { union, ..Scan::new(py, topic, target, plan, TableOptions::default(), config)? });
@@ -281,12 +283,27 @@ impl Scan {
         selection::with_topic_id(py, extent.end_offsets(), extent)
     }
 
-    /// Fixes the records without issuing warnings, and returns the id of the topic and the offsets.
-    fn _extent(&self, py: Python<'_>) -> PyResult<(Option<String>, Ranges)> {
+    /// Returns the times of the start and the end, and whether the start has offsets.
+    fn _bounds(&self) -> ((Option<i64>, Option<i64>), bool) {
+        ((self.plan.start.time_ms, self.plan.end.time_ms), self.plan.start.offsets.is_some())
+    }
+
+    /// Returns the batches for an export.
+    fn _rows(&self, py: Python<'_>, with_records: bool) -> PyResult<TableReader> {
+        let projection = self.projection(py)?;
+        Ok(self.begin(py, if with_records { projection.with_records() } else { projection.clone() })?.into())
+    }
+
+    /// Fixes the records, and returns the id of the topic and the offsets.
+    #[pyo3(signature = (warns=false))]
+    fn _extent(&self, py: Python<'_>, warns: bool) -> PyResult<(Option<String>, Ranges)> {
         let (target, interrupt) = (self.target.bind(py), &self.plan.interrupt);
         let mut sources = sources::open(target, &self.topic, BytesLayout::Binary, &self.config, interrupt)?;
         let extent = without_gil(py, || Extent::of(&self.plan, &mut sources));
         let extent = extent.map_err(|error| error.into_py_err(py))?;
+        if warns {
+            values::warn(py, &extent.warnings)?;
+        }
         let extent = self.extent.get_or_init(|| Arc::new(extent));
         let id = (extent.topic_id != headwater_record::Uuid::ZERO).then(|| extent.topic_id.to_string());
         let ranges = extent.partitions.iter().map(|at| (at.partition, (at.range.start, at.range.end)));

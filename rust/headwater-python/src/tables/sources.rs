@@ -39,21 +39,6 @@ impl ReadConfig {
         if given.pairs().any(|(key, _)| matches!(key, "group.id" | "group_id")) {
             return Err(misuse(py, "config has group.id, but a scan does not use a group; remove it"));
         }
-        Self::parse(py, given, isolation_level)
-    }
-
-    /// Connects in the same way as `client`.
-    pub(crate) fn like(
-        py: Python<'_>,
-        client: &Client,
-        isolation_level: Option<&str>,
-    ) -> PyResult<ReadConfig> {
-        let mut config = Self::parse(py, ClientSettings::default(), isolation_level)?;
-        config.0.client = client.config().clone();
-        Ok(config)
-    }
-
-    fn parse(py: Python<'_>, given: ClientSettings, isolation_level: Option<&str>) -> PyResult<ReadConfig> {
         let mut settings: ConsumerConfig = given.parse(py, &SCAN_SETTINGS)?;
         if let Some(level) = isolation_level {
             settings.isolation_level = choice(py, "isolation_level", level)?;

@@ -154,7 +154,7 @@ impl Consume {
     }
 
     async fn read(&self, session: &Session, consumer: &Consumer, output: &mut Output) -> Result<(), Failure> {
-        let decoders = Decoders::new(&self.formats.table(session, Some(&self.client))?, self.bad_rows)?;
+        let decoders = Decoders::new(&self.formats.table(session, &self.client)?, self.bad_rows)?;
         let reading = session.unless_interrupted(self.begin(session, consumer, decoders)).await?;
         reading.run(session, output).await
     }

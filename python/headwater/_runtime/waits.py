@@ -1,4 +1,4 @@
-"""Reports what a pipeline is waiting for, and interrupts the wait when the pipeline stops.
+"""Reports what a pipeline or an exporter is waiting for, and interrupts the wait when it stops.
 
 A thread that is blocked in a database driver can do neither. So it marks each blocking call with `waiting`, and a
 second thread watches the marks.
@@ -15,6 +15,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TypeVar
 
+from headwater._headwater import set_stop_check
 from headwater._runtime.worker import SILENT_SECONDS_MAX, Stopped
 
 log = logging.getLogger("headwater.connect")
@@ -28,14 +29,17 @@ T = TypeVar("T")
 class _Wait:
     what: str
     cancel: Callable[[], object] | None
-    since: float
+    report_at: float
     is_cancelled: bool = False
 
 
 class Waits:
     """The waits of one thread, the outermost first."""
 
-    def __init__(self, name: str, stopping: threading.Event, redact: Callable[[str], str] = str) -> None:
+    def __init__(
+        self, name: str, stopping: threading.Event, redact: Callable[[str], str] = str, log: logging.Logger = log
+    ) -> None:
+        self._log = log
         self._name, self.stopping, self._redact = name, stopping, redact
         self.open: list[_Wait] = []
 
@@ -44,7 +48,7 @@ class Waits:
         _current.set(self)
 
     def _long(self) -> list[_Wait]:
-        return [wait for wait in list(self.open) if time.monotonic() - wait.since >= SILENT_SECONDS_MAX]
+        return [wait for wait in list(self.open) if time.monotonic() >= wait.report_at]
 
     def describe(self) -> str | None:
         """Returns what the thread has been waiting for unusually long, or None."""
@@ -56,7 +60,7 @@ class Waits:
         while not ended.wait(_WATCH_SECONDS):
             logged, what = what, self.describe()
             if what not in (None, logged):
-                log.warning("%s: waiting for %s", self._name, what)
+                self._log.warning("%s: waiting for %s", self._name, what)
             if self.stopping.is_set():
                 self.cancel()
 
@@ -77,9 +81,12 @@ def _waits() -> Waits:
 
 
 @contextmanager
-def waiting(what: str, cancel: Callable[[], object] | None = None) -> Iterator[None]:
-    """Marks a call that may block. `cancel` is called from another thread, and makes the call fail."""
-    waits, wait = _waits(), _Wait(what, cancel, time.monotonic())
+def waiting(what: str, cancel: Callable[[], object] | None = None, after: float | None = None) -> Iterator[None]:
+    """Marks a call that may block. `cancel` is called from another thread, and makes the call fail.
+
+    `after` is the number of seconds that are still normal for this call.
+    """
+    waits, wait = _waits(), _Wait(what, cancel, time.monotonic() + (after or SILENT_SECONDS_MAX))
     waits.open.append(wait)
     try:
         yield
@@ -92,9 +99,19 @@ def waiting(what: str, cancel: Callable[[], object] | None = None) -> Iterator[N
 
 
 def sleep(seconds: float) -> None:
-    """Sleeps, but ends the attempt if the pipeline stops."""
+    """Sleeps, but ends the attempt if the worker stops."""
     if _waits().stopping.wait(seconds):
         raise Stopped
+
+
+@contextmanager
+def interruptible() -> Iterator[None]:
+    """Makes scans and the calls of our clients end the attempt if the worker stops."""
+    set_stop_check(lambda: sleep(0))
+    try:
+        yield
+    finally:
+        set_stop_check(None)
 
 
 def wait_while(is_blocked: Callable[[], object], what: str) -> None:
@@ -103,9 +120,9 @@ def wait_while(is_blocked: Callable[[], object], what: str) -> None:
             sleep(_POLL_SECONDS)
 
 
-def watched(name: str, action: Callable[[], T]) -> T:
+def watched(name: str, action: Callable[[], T], log: logging.Logger = log) -> T:
     """Runs `action` in another thread, so that the calling one can report its waits and receive Ctrl-C."""
-    waits, ended = Waits(name, threading.Event()), threading.Event()
+    waits, ended = Waits(name, threading.Event(), log=log), threading.Event()
     results: list[T] = []
     errors: list[BaseException] = []
 

@@ -1,0 +1,197 @@
+"""Brings a table up to date: load its offsets, scan from there, write files, commit.
+
+The caller is the worker of an exporter or of a pipeline, which retries after errors and reports the waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from headwater._headwater import Scan, TableRows
+from headwater._runtime.waits import interruptible, sleep, waiting
+from headwater.lake._columns import check_new_text, check_partitioning, retyped, warn_about_neighbours
+from headwater.lake._directory import ParquetDirectory, replacing
+from headwater.lake._files import committing
+from headwater.lake._formats import Location, open_table
+from headwater.lake._merge import merge_files
+from headwater.lake._progress import Progress
+from headwater.lake._source import Source, check_unchanged
+from headwater.lake._table import CONFLICTS_MAX, SLOW_SECONDS, ConflictError, Format, State, Table, log
+
+COMMIT_RECORDS = 2_000_000
+
+
+class BadRecord(NamedTuple):
+    """A record as it is in the topic, and the reason why it cannot be decoded."""
+
+    topic: str
+    partition: int
+    offset: int
+    key: bytes | None
+    value: bytes | None
+    headers: list[tuple[str, bytes | None]]
+    error: str
+
+
+@dataclass
+class Settings:
+    """The arguments of `Exporter`."""
+
+    source: Source
+    to: Location
+    format: Format | None
+    catalog: Any
+    partition_by: str | None
+    start: Any
+    end: Any
+    overwrite: bool
+    commit_records: int | None
+    merge: bool
+    zstd_level: int
+
+
+class Transfer:
+    """One run of an export. `set_aside` gets the bad records before the commit that skips them."""
+
+    def __init__(
+        self, settings: Settings, set_aside: Callable[[list[BadRecord]], object] | None, on_commit: Callable[[], object]
+    ) -> None:
+        self.progress = Progress()
+        self._settings, self._source, self._set_aside, self._on_commit = settings, settings.source, set_aside, on_commit
+        self._commit_records = int(settings.commit_records or COMMIT_RECORDS)
+        self._table: Table | None = None
+        # The state of a new table. It is looked up once, because positions such as "latest" move.
+        self._first: State | None = None
+        self._wanted: dict[int, range] = {}
+
+    def has_full_commit(self) -> bool:
+        """Updates the lag, and returns whether it has reached `commit_records`."""
+        assert self._table is not None
+        with interruptible():
+            self._look(self._table)
+        return (self.progress.lag or 0) >= self._commit_records
+
+    def catch_up(self, *, is_following: bool) -> None:
+        """Commits the records that exist now."""
+        settings = self._settings
+        with interruptible():
+            table = self._table = self._table or open_table(settings.to, settings.format, settings.catalog)
+            if settings.overwrite and table.state:
+                with replacing(table) as new:
+                    self._fill(new, is_following)
+                table.refresh()
+                self._check_neighbours(table)
+            else:
+                settings.overwrite = False
+                self._fill(table, is_following)
+            settings.overwrite = False
+            if settings.merge:
+                merge_files(table, settings.zstd_level, only_similar=is_following)
+
+    def _fill(self, table: Table, is_following: bool) -> None:
+        settings = self._settings
+        if self._first is None:
+            bounds = settings.start, settings.end
+            self._first, ends = self._source.begin(table.state, *bounds, settings.partition_by, is_following)
+            self._wanted = {} if settings.end is None else {at: range(end) for at, end in ends.items()}
+        state, goal = self._look(table)
+        # A single commit makes a first export complete or absent, and infers its types from all records.
+        is_whole = table.scratch and not (table.state or is_following or settings.commit_records)
+        conflicts = 0
+        while _needs_commit(table, state, ends := self._next_ends(state.offsets, goal, bool(is_whole))):
+            sleep(0)
+            try:
+                self._commit(table, state, ends)
+            except ConflictError:
+                if (conflicts := conflicts + 1) >= CONFLICTS_MAX:
+                    raise
+                log.warning("another writer has changed `%s`; continuing from its offsets", table.name)
+            before, (state, ends) = state, self._look(table)
+            goal = {partition: min(end, goal.get(partition, 0)) for partition, end in ends.items()}
+            conflicts = conflicts if state.offsets == before.offsets else 0
+
+    def _look(self, table: Table) -> tuple[State, dict[int, int]]:
+        """Loads the table, and returns the state to continue from and the ends of the partitions."""
+        assert self._first is not None
+        table.refresh()
+        table.recover()
+        state = table.state or self._first
+        check_unchanged("partition_by", state.partition_by, self._settings.partition_by)
+        for name, stored, given in zip(("start", "end"), state.times, self._first.times, strict=True):
+            check_unchanged(name, stored, given)
+        state, ends = self._source.compare(state, table.gap, self._wanted.get)
+        lag = sum(max(end - state.offsets[partition], 0) for partition, end in ends.items())
+        self.progress = self.progress._replace(lag=lag, end_offsets=self._source.end_offsets(state), uncommitted=0)
+        return state, ends
+
+    def _next_ends(self, offsets: dict[int, int], goal: dict[int, int], is_whole: bool) -> dict[int, int]:
+        """Advances all partitions by the same share of their lag, so that a commit covers few days."""
+        lags = {partition: max(goal[partition] - offset, 0) for partition, offset in offsets.items()}
+        lag_left = sum(lags.values())
+        records_left, ends = lag_left if is_whole else min(self._commit_records, lag_left), {}
+        for partition, lag in lags.items():
+            share = lag and lag * records_left // lag_left
+            ends[partition] = offsets[partition] + share
+            lag_left, records_left = lag_left - lag, records_left - share
+        return ends
+
+    def _commit(self, table: Table, before: State, ends: dict[int, int]) -> None:
+        records, state = self._source.read(before, ends, sets_bad_aside=self._set_aside is not None)
+        check_partitioning(state)
+        check_new_text(before, state)
+        old = before.columns.types()
+        changed = [f"{'.'.join(path)} {type}" for path, type in state.columns.types().items() if old.get(path) != type]
+        needs_rewrite = retyped(before.columns, state.columns) if table.has_schema else changed
+        outdated = table.files() if needs_rewrite else []
+        if changed and table.state:
+            log.info("new or wider columns: %s; files to rewrite: %d", ", ".join(changed), len(outdated))
+        elif changed and state.inference and records.value_schema:
+            log.info("value schema: %s", records.value_schema)
+        with committing(table, state, self._settings.zstd_level) as commit:
+            for file in outdated:
+                commit.rewrite([file])
+            commit.append(self._good_rows(records))
+        added, done = commit.files[len(outdated) :], self.progress
+        self.progress = done._replace(
+            records=done.records + done.uncommitted,
+            commits=done.commits + 1,
+            files=done.files + len(added),
+            bytes_written=done.bytes_written + sum(file.size for file in added),
+            lag=max((done.lag or 0) - sum(state.offsets.values()) + sum(before.offsets.values()), 0),
+            end_offsets=self._source.end_offsets(state),
+            uncommitted=0,
+        )
+        self._on_commit()
+        if changed and table is self._table:
+            self._check_neighbours(table)
+
+    def _check_neighbours(self, table: Table) -> None:
+        if isinstance(table, ParquetDirectory) and table.state:
+            warn_about_neighbours(table.name, table.state, table.neighbours())
+
+    def _good_rows(self, records: Scan) -> Iterator[TableRows]:
+        topic, reader = self._source.topic, None
+        while True:
+            with waiting(f"records of `{topic}`", after=SLOW_SECONDS):
+                reader = reader or records._rows(with_records=self._set_aside is not None)
+                if (rows := next(reader, None)) is None:
+                    return
+            rows, bad = rows.split_bad() if self._set_aside else (rows, [])
+            done = self.progress
+            if bad and self._set_aside:
+                self._set_aside([BadRecord(topic, *record) for record in bad])
+            self.progress = done._replace(
+                uncommitted=done.uncommitted + len(rows), dead_letters=done.dead_letters + len(bad)
+            )
+            if rows:
+                yield rows
+
+
+def _needs_commit(table: Table, state: State, ends: dict[int, int]) -> bool:
+    if stored := table.state:
+        return bool(table.gap) or (stored.topic_id, stored.offsets) != (state.topic_id, ends)
+    # If the options name inferred fields, the table can only be created when a record has them.
+    names_fields = "columns" in state.options or state.partition_by not in (None, "timestamp")
+    return ends != state.offsets or not (names_fields and state.is_decoded and "value_schema" not in state.options)
