@@ -45,6 +45,7 @@ __all__ = [
     "Producer",
     "Record",
     "RecordMetadata",
+    "RowDecoder",
     "Scan",
     "TableColumns",
     "TableFile",
@@ -1175,6 +1176,20 @@ def duration_seconds(name: str, duration: Duration) -> float:
 
 def error_codes() -> list[tuple[int, str, bool, str]]:
     """Returns number, name, whether it is retriable and meaning of each error code. Internal, for `headwater.kafka`."""
+
+_DecodedRow: TypeAlias = tuple[dict[str, Any], dict[str, str], str | None, tuple[str, ...], str | None]
+
+@final
+class RowDecoder:
+    """Decodes records for `headwater.connect.RowSink`. The consumer only provides the registry of its cluster."""
+
+    def __new__(
+        cls, consumer: Consumer, value_format: str, key_format: str, envelope: str | None, schema_registry: Any
+    ) -> Self: ...
+    def value(self, record: Record) -> _DecodedRow | str | None:
+        """The attributes of a `Row` after `record`, or the reason why the value is bad, or None if it is null."""
+    def key(self, record: Record) -> _DecodedRow | str | None:
+        """The same for the key."""
 
 def murmur2(data: bytes) -> int:
     """Returns the hash that chooses the partition of a key. Internal, for `headwater.kafka`."""

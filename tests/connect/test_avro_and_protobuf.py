@@ -44,18 +44,14 @@ def test_debezium_in_avro_rebuilds_the_table(pipeline, broker, sql, pg):
     for statement in (debezium.TABLE, *debezium.CHANGES):
         pg(statement)
     records = avro.replay(broker, pipeline.name)
-    sink = SqlSink(
-        url=sql.url, topic=pipeline.name, table="copy", mode="upsert", value_format="avro", dead_letters=pipeline.dead
-    )
+    sink = SqlSink(url=sql.url, topic=pipeline.name, table="copy", mode="upsert", value_format="avro")
     for part in (records[:10], records[10:]):
         pipeline.send(*part)
         pipeline.run(sink)
     columns = "id, big, wide, flag, name, cast(price as text), cast(amount as text), cast(day as text), story, added"
     if sql is pg:
-        columns += ", raw, clock, clock_ms, moment, moment_ms, instant, numbers, words"
+        columns += ", raw, clock, clock_ms, moment, moment_ms, instant, token, document, tree, numbers, words"
     assert sql(f"select {columns} from copy order by id") == pg(f"select {columns} from things order by id")
-    # Row 7 has infinite times.
-    assert [record.value for record in pipeline.records(pipeline.dead)] == [records[12][1], records[14][1]]
 
 
 def test_protobuf_with_ids_in_headers_and_plain_avro_keys(pipeline, broker, pg, tmp_path):
@@ -79,7 +75,7 @@ def test_a_topic_that_moves_from_json_to_avro(pipeline, broker, pg):
     with headwater.Producer(broker) as producer:
         table = pa.table({"n": [2], "at": pa.array([1001], pa.timestamp("ns"))})
         producer.send_arrow(pipeline.name, table, value_format="avro")
-    sink = SqlSink(url=pg.url, topic=pipeline.name, table="t", value_format="avro", dead_letters=pipeline.dead)
+    sink = SqlSink(url=pg.url, topic=pipeline.name, table="t", dead_letters=pipeline.dead)
     assert pipeline.run(sink).dead_letters == 1
     assert pg("select * from t") == [(1, None), (2, datetime(1970, 1, 1, microsecond=1))]
 

@@ -35,7 +35,7 @@ def source(pg):
 
 @pytest.fixture
 def sink(pg):
-    return SqlSink(url=pg.url, topic=f"{pg.name}.public.t", table="copy", mode="upsert")
+    return SqlSink(url=pg.url, topic=f"{pg.name}.public.t", table="copy", mode="upsert", on_truncate="delete")
 
 
 def test_rows_that_share_a_deferrable_key_are_not_lost(pipeline, pg, source, sink):
@@ -113,8 +113,8 @@ def test_truncate_empties_a_copy_once(pipeline, pg, source, sink, monkeypatch):
     with headwater.Admin(pipeline.target) as admin:
         admin.create_partitions(sink.topic, 2)
     with pytest.raises(PipelineError, match="several partitions"):
-        pipeline.run(replace(sink, table="other", on_truncate="delete"), "-other")
-    assert "several partitions" in pipeline.run(replace(sink, table="other"), "-other").warnings[0]
+        pipeline.run(replace(sink, table="other"), "-other")
+    assert "was skipped" in pipeline.run(replace(sink, table="other", on_truncate="warn"), "-other").warnings[0]
 
 
 @pytest.mark.parametrize("schemas", [True, False])

@@ -48,7 +48,10 @@ def changes(pipeline):
 
 
 def copy(pipeline, pg):
-    return pipeline.run(SqlSink(url=pg.url, topic=f"{pipeline.name}.public.t", table="copy", mode="upsert"), "-copy")
+    return pipeline.run(
+        SqlSink(url=pg.url, topic=f"{pipeline.name}.public.t", table="copy", mode="upsert", envelope="debezium"),
+        "-copy",
+    )
 
 
 @pytest.mark.parametrize("schemas", [True, False])

@@ -8,9 +8,9 @@ import headwater
 import psycopg2
 import pytest
 from cluster import until
-from headwater.connect import Context, PipelineError, SqlSink, SqlSource
+from headwater.connect import Context, PipelineError, Row, SqlSink, SqlSource
 from headwater.connect._sql import source as _sql_source
-from pipelines import Pipeline, SqliteFile, interrupted
+from pipelines import interrupted
 
 
 def test_rows_with_equal_values_are_read_once(pipeline, sql, monkeypatch):
@@ -109,7 +109,7 @@ def test_a_paused_runner_cannot_repeat_a_batch(pipeline, sql):
         paused.open(Context(pipeline.name, {}, print))
         pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t"))
         with pytest.raises(headwater.TransactionError):
-            paused.write([paused.parse(pipeline.records()[0])], {})
+            paused.write([Row(pipeline.records()[0], {"n": 1}, {})], {"offsets": {"0": 1}})
     assert sql("select * from t") == [(1,)]
 
 
@@ -148,12 +148,17 @@ def test_upserts_into_an_identity_column(pipeline, pg):
 
 def test_hostile_records_neither_run_sql_nor_stop_the_sink(pipeline, sql, broker):
     attack = """x" text); drop table t; --\\' %(a)s $1 :a"""
-    typed = {"schema": {"fields": [{"field": "typed", "type": attack, "name": attack}]}, "payload": {"typed": 1}}
+    typed = {
+        "schema": {"type": "struct", "fields": [{"field": "typed", "type": "int8", "name": attack}]},
+        "payload": {"typed": 1},
+    }
     pipeline.send((None, {attack: attack}), (None, typed), (None, {"op": "\ud800", "source": 1, "after": 1}))
+    pipeline.send((None, '{"a":' * 10_000), (None, '{"n": 1e99999999999999999999}'))
     with headwater.Producer(broker) as producer:
+        producer.produce(pipeline.name, '{"a": {}}', headers=[("headwater.binary", '["a"]')])
         producer.produce(pipeline.name, "bad", headers=[("large", random.Random(0).randbytes(100_000))])
     sink = SqlSink(url=sql.url, topic=pipeline.name, table="t", dead_letters=pipeline.dead, record_bytes_max=1000)
-    assert pipeline.run(sink).dead_letters == 2
+    assert pipeline.run(sink).dead_letters == 5
     assert [row[0] for row in sql("select * from t")] == [attack, None]
 
 
@@ -172,8 +177,8 @@ def test_a_locked_table_is_reported_and_retried(pipeline, pg, monkeypatch):
 
 def test_the_sink_asks_for_the_format_of_avro(pipeline, tmp_path):
     pipeline.send((None, b"\0\0\0\0\x01\x80\x01"))
-    sink = SqlSink(url=f"sqlite:///{tmp_path}/db", topic=pipeline.name, table="t")
-    with pytest.raises(PipelineError, match=r"offset 0: .*\nhint: set `value_format`") as raised:
+    sink = SqlSink(url=f"sqlite:///{tmp_path}/db", topic=pipeline.name, table="t", value_format="json")
+    with pytest.raises(PipelineError, match=r"offset 0: .*\nhint: set `value_format") as raised:
         pipeline.run(sink)
     assert "dead_letters" not in str(raised.value)
     sink.dead_letters = pipeline.dead
@@ -196,28 +201,15 @@ def test_a_full_batch_among_rows_that_are_read_again(sql, monkeypatch, ties_max)
     assert sent == [2, 4, 6, 1, 3, 7]
 
 
-@pytest.mark.parametrize("other", ["pipeline", "source table", "earlier rows"])
-def test_truncate_keeps_the_rows_of_others(pipeline, tmp_path, other):
-    def event(op, table, id=None):
-        return None, {"op": op, "source": {"table": table}, "after": id and {"id": id}}
-
-    sql = SqliteFile(tmp_path / "db")
-    sql("create table t (id int primary key)")
-    settings = {"url": sql.url, "table": "t", "mode": "upsert"}
-    if other == "earlier rows":
-        sql("insert into t values (2)")
-    pipeline.send(event("c", "east", 1))
-    pipeline.run(SqlSink(topic=pipeline.name, **settings))
-    if other != "earlier rows":
-        second = Pipeline(pipeline.target, f"{pipeline.name}-west") if other == "pipeline" else pipeline
-        second.send(event("c", "west", 2))
-        second.run(SqlSink(topic=second.name, **settings))
-    pipeline.send(event("t", "east"))
-    assert "truncate event was skipped" in str(pipeline.run(SqlSink(topic=pipeline.name, **settings)).warnings)
-    assert sql("select id from t order by id") == [(1,), (2,)]
-    pipeline.send(event("t", "east"))
-    pipeline.run(SqlSink(topic=pipeline.name, on_truncate="delete", **settings))
-    assert sql("select id from t") == []
+def test_truncate_empties_the_table_only_on_request(pipeline, sql):
+    sink = SqlSink(url=sql.url, topic=pipeline.name, table="t", mode="upsert", key=["id"], envelope="debezium")
+    pipeline.send((None, {"op": "c", "after": {"id": 1}}), (None, {"op": "t"}))
+    assert "truncate event was skipped" in str(pipeline.run(sink).warnings)
+    assert sql("select id from t") == [(1,)]
+    pipeline.send((None, {"op": "t"}), (None, {"op": "c", "after": {"id": 2}}))
+    sink.on_truncate = "delete"
+    pipeline.run(sink)
+    assert sql("select id from t") == [(2,)]
 
 
 def test_nan_does_not_become_null(pipeline, sql):

@@ -15,6 +15,7 @@ from headwater.connect._lake import LakeSink
 from headwater.connect._log_file import LogSource
 from headwater.connect._mqtt import MqttSource
 from headwater.connect._postgres.source import PostgresSource
+from headwater.connect._rows import Row, RowSink
 from headwater.connect._runner.runner import Runner, check, reset
 from headwater.connect._runner.status import Status, Statuses, status
 from headwater.connect._sql.sink import SqlSink
@@ -32,6 +33,8 @@ __all__ = [
     "MqttSource",
     "PipelineError",
     "PostgresSource",
+    "Row",
+    "RowSink",
     "Runner",
     "Sink",
     "Source",

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
 from headwater._durations import Duration
-from headwater._headwater import Admin, Consumer, InferredSchema, Record, infer_schema
+from headwater._headwater import Admin, Record
 from headwater._runtime.worker import is_temporary
 from headwater.errors import HeadwaterError, TransactionError
 
@@ -74,8 +74,6 @@ class Context(NamedTuple):
         name: the name of the pipeline.
         position: the position that was stored in the cluster when this attempt started; empty at first.
         warn: logs a message and shows it in the status.
-        consumer: creates a consumer of the cluster from further settings. The connector must close it.
-        infer_schema: `headwater.infer_schema` for the cluster, without the argument `target`.
         admin: the runner's client of the cluster. The connector must not close it.
         table_topic: takes the name of a topic and whether its records have keys, and creates it with settings that keep
             every row of a table. Warns if an existing topic would lose rows. Returns whether the topic is compacted.
@@ -84,8 +82,6 @@ class Context(NamedTuple):
     name: str
     position: Mapping[str, Any]
     warn: Callable[[str], None]
-    consumer: Callable[..., Consumer] = Consumer
-    infer_schema: Callable[..., InferredSchema] = infer_schema
     admin: Admin | None = None
     table_topic: Callable[[str, bool], bool] = lambda _topic, has_key: has_key
 
@@ -166,6 +162,8 @@ class Source(Connector, ABC):
 class Sink(Connector, ABC):
     """Writes the committed records of a topic to another system. Subclasses implement `write`.
 
+    Each partition keeps its order, and the partitions are interleaved by timestamp.
+
     Attributes:
         topic: the topic to read. The sink waits until it exists.
     """
@@ -190,6 +188,13 @@ class Sink(Connector, ABC):
         Raises:
             BadRecordError: nothing was stored. The runner finds the bad record by writing smaller batches.
         """
+
+    def flush(self) -> str | None:
+        """Is called at the end of the topic, to apply changes that `write` has stored for later.
+
+        Returns what the remaining ones are waiting for. The sink has caught up only if that is None.
+        """
+        return None
 
     def close(self) -> None:
         """Disconnects. Also called if `open` has failed."""

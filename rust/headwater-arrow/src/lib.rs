@@ -54,6 +54,6 @@ pub use schema::{BytesLayout, Column, Projection, ProjectionError};
 pub use table::{FieldSource, TableOptions};
 pub use times::{parse_duration, parse_time};
 pub use typed::{
-    BadRows, Coverage, DdlError, Decoding, Definition, Encoding, Envelope, Format, InferError, Inferred,
-    Part, Schemas, TextDecoder, ValueSchema, ValueSchemaError,
+    BadRows, Cell, Coverage, DdlError, DecodedRow, Decoding, Definition, Encoding, Envelope, Format,
+    InferError, Inferred, Part, RowDecoder, Schemas, SqlTypes, TextDecoder, ValueSchema, ValueSchemaError,
 };

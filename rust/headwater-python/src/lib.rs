@@ -46,6 +46,8 @@ mod _headwater {
     #[pymodule_export]
     use super::consumer::record::Record;
     #[pymodule_export]
+    use super::consumer::rows::RowDecoder;
+    #[pymodule_export]
     use super::convert::client_settings::connection_settings;
     #[pymodule_export]
     use super::convert::duration::duration_seconds;

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from headwater._headwater import InferredSchema, Producer, Record, infer_schema
+from headwater._headwater import Producer, Record
 from headwater._runtime.clients import Clients, Target
 from headwater._runtime.topics import ensure_topic, read_to_end
 from headwater._runtime.waits import sleep, waiting
@@ -75,9 +75,6 @@ class Cluster:
 
     def close(self) -> None:
         self.admin.close()
-
-    def infer_schema(self, topic: str, **options: Any) -> InferredSchema:
-        return infer_schema(topic, self.clients.target, config=self.clients.connection or None, **options)
 
     def create(self, topic: str, partitions: int | None = 1, config: Mapping[str, Any] = _COMPACTED) -> None:
         with waiting(CLUSTER):

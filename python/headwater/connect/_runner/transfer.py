@@ -12,9 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from headwater._durations import milliseconds, seconds
 from headwater._headwater import Consumer, Record
-from headwater._runtime.waits import waiting
+from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import (
-    BATCH_RECORDS_MAX,
     START_AGAIN,
     BadRecordError,
     Context,
@@ -25,7 +24,9 @@ from headwater.connect._connector import (
     place,
 )
 from headwater.connect._json import to_bytes
+from headwater.connect._rows import RowSink
 from headwater.connect._runner.identity import IDENTITY
+from headwater.connect._runner.merge import Merge
 from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, position_topic, put
 from headwater.connect._runner.worker import TEXT_LENGTH_MAX, PipelineWorker
 from headwater.errors import AuthorizationError, BrokerError, HeadwaterError, OffsetError
@@ -33,7 +34,7 @@ from headwater.errors import AuthorizationError, BrokerError, HeadwaterError, Of
 if TYPE_CHECKING:
     from headwater.lake._transfer import BadRecord
 
-POLL_SECONDS = 0.2
+_WAITING = "waiting for "
 BUFFER_BYTES_MAX = 8 << 20
 # Room for headers and framing. With the default `record_bytes_max`, the sum is Kafka's default limit.
 OVERHEAD_BYTES = 48_588
@@ -91,8 +92,6 @@ class Output:
             worker.name,
             position,
             worker.warn,
-            cluster.clients.consumer,
-            cluster.infer_schema,
             cluster.admin,
             table_topic=self._table_topic,
         )
@@ -240,7 +239,10 @@ def await_topic(worker: PipelineWorker, topic: str) -> bool:
 def run_sink(sink: Sink, worker: PipelineWorker) -> None:
     if not await_topic(worker, sink.topic):
         return
-    consumer = worker.cluster.clients.consumer(auto_offset_reset="none", fetch_max_bytes=BUFFER_BYTES_MAX)
+    # A fetch that waits for one partition delays the partition that `Merge` asks for next.
+    consumer = worker.cluster.clients.consumer(
+        auto_offset_reset="none", fetch_max_bytes=BUFFER_BYTES_MAX, fetch_max_wait_ms=100
+    )
     with consumer, closing(Output(worker)) as output, closing(sink):
         delivery = _Delivery(sink, worker, consumer, output)
         worker.progress(0)
@@ -257,40 +259,59 @@ class _Delivery:
     def __init__(self, sink: Sink, worker: PipelineWorker, consumer: Consumer, output: Output) -> None:
         self._sink, self._worker, self._consumer, self._output = sink, worker, consumer, output
         context = output.take_over()
+        if isinstance(sink, RowSink):
+            sink._create_decoder(consumer)
         stored = sink.open(context)
         self._sink_stores_position = stored is not None
         position = context.position if stored is None else stored
-        self._topic_id: str | None = position.get("topic_id")
+        self._origin: dict[str, str | None] = position.get("origin", {})
         self._offsets: dict[str, int] = dict(position.get("offsets", {}))
+        with waiting(CLUSTER):
+            self._cluster_id = worker.cluster.admin.describe_cluster().cluster_id
 
     def _assign(self) -> None:
-        """Also finds partitions that were added."""
+        """Checks that the offsets belong to this topic, and finds partitions that were added."""
         topic = self._worker.cluster.admin.describe_topic(self._sink.topic)
-        if self._topic_id not in (None, topic.topic_id):
-            raise PipelineError(
-                f"the stored offsets are of another topic, or of an earlier `{topic.name}`", hint=START_AGAIN
-            )
-        self._topic_id = topic.topic_id
+        origin = {"cluster": self._cluster_id, "topic": topic.name, "topic id": topic.topic_id}
+        for what, stored in self._origin.items():
+            if stored != origin[what]:
+                raise PipelineError(
+                    f"the stored offsets belong to another {what}: `{stored}`, not `{origin[what]}`",
+                    hint=f"if another pipeline has the same name, rename this one; otherwise {START_AGAIN}",
+                )
+        self._origin = origin
         partitions = [(topic.name, each.partition) for each in topic.partitions]
         if len(partitions) != len(self._consumer.assignment()):
             self._consumer.assign(partitions)
             for partition, start in self._consumer.beginning_offsets(partitions).items():
                 self._consumer.seek(partition, self._offsets.setdefault(str(partition.partition), start))
             self._worker.status.offsets = self._offsets
+            self._merge = Merge(self._worker.cluster.admin, self._consumer)
 
     def round(self) -> None:
         """Delivers at least the records that exist now."""
-        self._assign()
-        # High watermarks: a transaction counts as committed shortly before its markers make it readable.
-        ends = self._worker.cluster.admin.list_offsets(self._consumer.assignment())
-        while not self._worker.stopping.is_set():
-            records = self._consumer.poll(max_records=BATCH_RECORDS_MAX, timeout=POLL_SECONDS)
-            offsets = self._offsets | {str(at.partition): to.offset for at, to in self._consumer.positions().items()}
-            if offsets != self._offsets:
+        with waiting(CLUSTER):
+            self._assign()
+        for records in self._merge.batches():
+            if (offsets := self._merge.offsets()) != self._offsets:
                 self._write(self._parse(records), offsets)
-            if all(offsets[str(at.partition)] >= (end or 0) for at, end in ends.items()):
-                self._worker.end_round(0)
-                return
+        if self._flush():
+            self._worker.end_round(0)
+
+    def _flush(self) -> bool:
+        """Returns whether the sink has applied all changes. Until then, a warning says what it is waiting for."""
+        worker, what = self._worker, self._sink.flush()
+        note = what and worker.redact(_WAITING + what)[:TEXT_LENGTH_MAX]
+        if note not in worker.status.warnings:
+            worker.status.warnings = [each for each in worker.status.warnings if not each.startswith(_WAITING)]
+            if note:
+                # Another text means that the sink has made progress.
+                worker.succeeded()
+                worker.warn(note)
+        if note and worker.retries is not None:
+            hint = "run this pipeline again when the rows are there; it keeps the changes until then"
+            raise PipelineError(note, retriable=True, hint=hint)
+        return not note
 
     def _parse(self, records: Sequence[Record]) -> list[tuple[Record, Any]]:
         parsed = []
@@ -302,12 +323,15 @@ class _Delivery:
         return parsed
 
     def _reject(self, record: Record, error: BadRecordError) -> None:
-        self._output.send([dead_letter(record, str(error))])
+        if self._sink.dead_letters is None and error.hint:
+            raise PipelineError(f"{place(record)}: {error.message}", hint=error.hint)
+        self._output.send([dead_letter(record, error.message)])
 
     def _write(self, parsed: list[tuple[Record, Any]], offsets: dict[str, int]) -> None:
+        sleep(0)
         # Dead letters are committed before the position moves past them.
         self._output.commit()
-        position = {"topic_id": self._topic_id, "offsets": offsets}
+        position = {"origin": self._origin, "offsets": offsets}
         try:
             if parsed or self._sink_stores_position:
                 self._sink.write([item for _, item in parsed], position)

@@ -13,7 +13,7 @@ import re
 import sqlite3
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -23,8 +23,10 @@ from urllib.parse import parse_qsl, unquote
 
 from headwater._extras import require
 from headwater._runtime.waits import sleep, wait_while, waiting
+from headwater.connect import _rows
 from headwater.connect._connector import BATCH_BYTES_MAX, Connector
 from headwater.connect._json import document, dumps
+from headwater.connect._sql.binary import mark_binary
 from headwater.errors import ConfigError
 
 Row = dict[str, Any]
@@ -37,16 +39,13 @@ _LOCK_SECONDS_MAX = 10
 # SQLite cannot be interrupted while it waits for a lock, so it waits in short steps.
 _BUSY_SECONDS = 0.5
 _FETCH_ROWS_MAX = 500
+_DOCUMENTS = ("json", "jsonb")
 _CONNECTION = {"connect_timeout": 10, "keepalives_idle": 30, "keepalives_interval": 10, "application_name": "headwater"}
 # The text of values must not depend on the settings of the server.
 _SESSION = (
     "set timezone = 'UTC'; set datestyle = 'ISO'; set intervalstyle = 'iso_8601'; set bytea_output = 'hex';"
     "set extra_float_digits = 3"
 )
-
-
-class JsonText(str):
-    """A JSON document, as opposed to a text that becomes a JSON string."""
 
 
 def quote(*names: str) -> str:
@@ -150,12 +149,20 @@ class Database(ABC):
         return [value for _, values in self.select(table, order, f"{rest} limit 1", *parameters) for value in values]
 
     @abstractmethod
-    def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
+    def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
         """Runs a statement that has a query for `rows` between `before` and `after`; returns the changed rows."""
 
     @abstractmethod
     def rejects_data(self, error: Exception) -> bool:
         """Returns whether the values of a row have caused the error."""
+
+    @abstractmethod
+    def holds_numbers(self, kind: str) -> bool:
+        """Returns whether a column of this type converts text to numbers."""
+
+    def stored_number(self, text: str) -> str:
+        """Returns the number that a `numeric` column stores for this one."""
+        return text
 
     def column_type(self, kind: str) -> str:
         return kind
@@ -176,6 +183,8 @@ class Sqlite(Database):
         self.connection = sqlite3.connect(path, timeout=_BUSY_SECONDS, isolation_level=None)
         # Without this, a commit on macOS can stay in the drive's cache. Other systems ignore it.
         self.execute("pragma fullfsync = on")
+        # A batch stays in memory until its commit, so that only `begin` and `commit` wait for locks.
+        self.execute("pragma cache_spill = off")
 
     def execute(self, sql: str, *parameters: Any) -> Any:
         deadline = time.monotonic() + _LOCK_SECONDS_MAX
@@ -208,17 +217,28 @@ class Sqlite(Database):
                 row = dict(zip(names, values, strict=True))
                 if any(isinstance(row[name], bytes) for name in order):
                     raise ConfigError("`increasing` and `key` cannot be BLOB columns")
-                yield dumps(row), [row[name] for name in order]
+                binary = [name for name, value in row.items() if isinstance(value, bytes)]
+                yield mark_binary(dumps(row), binary), [row[name] for name in order]
 
-    def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
+    def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
         # `where` keeps the parser from reading `on conflict` as part of a join.
         query = f"select {', '.join(f'? as {quote(name)}' for name in types)} where true"
-        values = ([_for_sqlite(row.get(name)) for name in types] for row in rows)
+        values = ([_for_sqlite(row.fields.get(name)) for name in types] for row in rows)
         return int(self.connection.executemany(f"{before} {query} {after}", values).rowcount)
 
     def rejects_data(self, error: Exception) -> bool:
         is_value = isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | OverflowError | UnicodeError)
         return is_value or "too many columns" in str(error)
+
+    def holds_numbers(self, kind: str) -> bool:
+        # These are SQLite's rules of type affinity.
+        return "int" in kind.lower() or not re.search("char|clob|text|blob|^$", kind.lower())
+
+    def stored_number(self, text: str) -> str:
+        is_whole = text.lstrip("-").isdigit()
+        if math.isinf(float(text)) or (is_whole and not -(2**63) <= int(text) < 2**63):
+            raise OverflowError(f"the number {text[:50]} is too large for SQLite")
+        return text if is_whole else repr(float(text)).removesuffix(".0")
 
     def column_type(self, kind: str) -> str:
         kinds = {"bigint": "bigint", "boolean": "boolean", "numeric": "numeric", "float8": "real", "bytea": "blob"}
@@ -296,9 +316,10 @@ class Postgres(Database):
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
         texts = ", ".join(f"{quote(name)}::text" for name in order)
         sql = f"select array[row_to_json(t.*)::text, {texts}] from (select * from {quote_table(table)} {rest}) t"
+        binary = [name for name, kind in self.columns(table).items() if kind == "bytea"]
         self.execute("begin")
         try:
-            yield from ((row[0], row[1:]) for row in self.arrays(sql, *parameters))
+            yield from ((mark_binary(row[0], binary), row[1:]) for row in self.arrays(sql, *parameters))
         finally:
             if not self.connection.closed:
                 self.execute("rollback")
@@ -319,16 +340,45 @@ class Postgres(Database):
             yield from (texts for (texts,) in rows if texts is not None)
         self.execute("close arrays")
 
-    def for_rows(self, before: str, types: Mapping[str, str], rows: Iterable[Row], after: str) -> int:
-        documents = [name for name, kind in types.items() if kind in ("json", "jsonb")]
-        binary = [name for name, kind in types.items() if kind.startswith("bytea")]
-        for names, convert in ((documents, _document), (binary, _hexadecimal)):
-            if names:
-                rows = [row | {name: convert(row.get(name)) for name in names} for row in rows]
-        selected = ", ".join(f"{quote(name)}::{kind}" for name, kind in types.items())
-        defined = ", ".join(f"{quote(name)} {'text' if name in documents else kind}" for name, kind in types.items())
-        sql = f"{before} select {selected} from json_to_recordset({MARK}) as r({defined}) {after}"
-        return int(self.execute(sql, dumps(list(rows))).rowcount)
+    def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
+        return int(self.execute(f"{before} {_select(types, MARK)} {after}", dumps(for_postgres(types, rows))).rowcount)
+
+    def try_rows(
+        self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str, codes: Sequence[str]
+    ) -> tuple[int, dict[int, str]]:
+        """Works like `for_rows`, but skips the rows that fail with these codes, and returns their reasons by index."""
+        self.execute("set constraints all immediate; savepoint attempt")
+        try:
+            count = self.for_rows(before, types, rows, after)
+        except self.driver.Error as error:
+            if error.pgcode not in codes:
+                raise
+        else:
+            self.execute("release attempt")
+            return count, {}
+        # The server loops over the rows, which saves three round trips for each. A block has no parameters and no
+        # result, so a setting carries both.
+        block = f"""#variable_conflict use_column
+            declare headwater_row json; reasons text[] = '{{}}'; detail text;
+            begin
+                for headwater_row in select json_array_elements(current_setting('headwater.rows')::json) loop
+                    begin
+                        {before} {_select(types, "json_build_array(headwater_row)")} {after};
+                        reasons = array_append(reasons, '');
+                    exception when {" or ".join(f"sqlstate '{code}'" for code in codes)} then
+                        get stacked diagnostics detail = pg_exception_detail;
+                        reasons = array_append(reasons, coalesce(nullif(detail, ''), sqlerrm));
+                    end;
+                end loop;
+                perform set_config('headwater.rows', reasons::text, true);
+            end"""
+        self.execute("rollback to attempt; release attempt")
+        sql = f"set local headwater.rows = {MARK}; do {MARK}; select current_setting('headwater.rows')::text[]"
+        reasons = self.value(sql, dumps(for_postgres(types, rows)), block)
+        return reasons.count(""), {index: reason for index, reason in enumerate(reasons) if reason}
+
+    def holds_numbers(self, kind: str) -> bool:
+        return kind.startswith(("numeric", "decimal", "smallint", "integer", "bigint", "real", "double", "float8"))
 
     def rejects_data(self, error: Exception) -> bool:
         # One row changed twice, invalid value, constraint, size limit, name of a system column.
@@ -341,8 +391,30 @@ class Postgres(Database):
         return set(self.execute(sql))
 
 
-def _document(value: Any) -> str | None:
-    return value if value is None or isinstance(value, JsonText) else document(value)
+def _select(types: Mapping[str, str], rows: str) -> str:
+    """Returns a query for the result of `for_postgres`, whose JSON is the expression `rows`."""
+    selected = ", ".join(f"{quote(name)}::{kind}" for name, kind in types.items())
+    defined = ", ".join(f"{quote(name)} {'text' if kind in _DOCUMENTS else kind}" for name, kind in types.items())
+    return f"select {selected} from json_to_recordset({rows}) as r({defined})"
+
+
+def for_postgres(types: Mapping[str, str], rows: Sequence[_rows.Row]) -> list[Row]:
+    """Returns the fields of each row, with text as the values of JSON and binary columns."""
+    documents = [name for name, kind in types.items() if kind in _DOCUMENTS]
+    binary = [name for name, kind in types.items() if kind.startswith("bytea")]
+    if not documents and not binary:
+        return [row.fields for row in rows]
+    return [
+        row.fields
+        | {name: _document(row.fields.get(name), row.types.get(name)) for name in documents}
+        | {name: _hexadecimal(row.fields.get(name)) for name in binary}
+        for row in rows
+    ]
+
+
+def _document(value: Any, declared: str | None) -> str | None:
+    """Text becomes a JSON string, unless its schema declares it as a document."""
+    return value if value is None or (declared == "jsonb" and isinstance(value, str)) else document(value)
 
 
 def _hexadecimal(value: Any) -> Any:

@@ -1,30 +1,44 @@
-"""Writes records to a table, and the position to `headwater_positions` in the same transaction.
+"""Writes rows to a table, and the pipeline's state to `headwater_positions` in the same transaction.
 
-The position is only replaced if it is still the one that this runner read, so two runners never write the same batch.
+The state is only replaced if it is still the one that this runner read, so two runners never write the same batch.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from contextlib import closing
-from dataclasses import dataclass, field
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from headwater._extras import require
 from headwater._headwater import Record
-from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, Sink, place
+from headwater._runtime.waits import sleep
+from headwater.connect._connector import BadRecordError, Context, PipelineError, place
 from headwater.connect._json import dumps, loads
+from headwater.connect._rows import Row, RowSink
+from headwater.connect._sql import deferred
+from headwater.connect._sql.binary import restore_binary
 from headwater.connect._sql.database import MARK, Database, DatabaseConnector, Postgres, marks, quote, quote_table
-from headwater.connect._sql.decoding import Decoder, json_text, names_schema
-from headwater.connect._sql.rows import Parsed, Parser, inferred_type, to_row
-from headwater.errors import ConfigError, HeadwaterError, TransactionError
+from headwater.connect._sql.key_order import KeyOrder
+from headwater.connect._sql.table import Changes, Key, Table, latest
+from headwater.errors import ConfigError, TransactionError
 
-_NAME_BYTES_MAX = 63
+_POSITIONS, _DEFERRED = "headwater_positions", "headwater_deferred"
+_POSITION_COLUMNS = "pipeline text primary key, state text"
+# Error codes of PostgreSQL.
+_FOREIGN_KEY = ("23503", "23001")
+# A row whose change is deferred may still hold a unique value that a later row needs.
+_FOREIGN_OR_UNIQUE_KEY = (*_FOREIGN_KEY, "23505", "23P01")
+_RETRY_SECONDS_MIN = 1.0
+# Retrying deferred changes without success takes at most this part of the time.
+_RETRY_SHARE = 0.2
 
 
 @dataclass(kw_only=True)
-class SqlSink(DatabaseConnector, Sink):
+class SqlSink(DatabaseConnector, RowSink):
     """Writes records or Debezium's change events to a table, exactly once. Creates the table and adds columns.
+
+    It also has the settings of `RowSink`: `value_format`, `key_format`, `envelope` and `schema_registry`.
 
     Attributes:
         url: `sqlite:///relative/path`, `sqlite:////absolute/path` or `postgresql://user@host:port/database`.
@@ -32,54 +46,36 @@ class SqlSink(DatabaseConnector, Sink):
         table: the name of the table, in PostgreSQL also `schema.table`.
         mode: "append" adds a row per record, with a column `__op` for change events, and skips tombstones. "upsert"
             replaces the row with the same key, and deletes it for a tombstone or a delete event.
-        on_truncate: what a truncate event does in "upsert". "delete" deletes all rows of the table. "auto" does so if
-            the table is a copy of just that source table, and the topic has one partition; otherwise it warns. "warn"
-            always skips the event, also in "append".
         key: the key columns for "upsert"; by default the primary key of the table, or else the fields of the record
             key. Their values come from the record's value, or else its key, which may be plain text for one column.
-        value_format: the format of values that name a schema of a registry. Other values are always read as JSON.
-            Avro and Protobuf need the extra `lake`.
-        key_format: the same for keys; None is `value_format`.
-        schema_registry: as in `headwater.scan`; None is the registry of the cluster.
+        on_truncate: "warn" skips a truncate event. With "delete", "upsert" deletes all rows of the table, which needs
+            a topic with one partition, and "append" adds a row that has only `__op`.
+        on_unknown_order: what "upsert" does if a key is in several partitions, and the timestamps do not show which
+            record is newer. "fail" stops the pipeline. "warn" continues, so a row may keep an older value.
     """
 
     table: str
     mode: Literal["append", "upsert"] = "append"
-    on_truncate: Literal["auto", "delete", "warn"] = "auto"
     key: list[str] = field(default_factory=list)
-    value_format: Literal["json", "avro", "protobuf", "json-schema"] = "json"
-    key_format: Literal["json", "avro", "protobuf", "json-schema"] | None = None
-    schema_registry: str | dict[str, Any] | None = field(default=None, repr=False)
+    on_truncate: Literal["warn", "delete"] = "warn"
+    on_unknown_order: Literal["fail", "warn"] = "fail"
 
     def __post_init__(self) -> None:
         if self.key and self.mode == "append":
             raise ConfigError('`key` needs `mode = "upsert"`')
-        if self.schema_registry and not self._formats:
-            raise ConfigError('`schema_registry` needs a `value_format`, such as "avro"')
 
-    @property
-    def _formats(self) -> dict[Literal["key", "value"], str]:
-        """The parts of a record that may name a schema."""
-        formats: dict[Literal["key", "value"], str] = {
-            "key": self.key_format or self.value_format,
-            "value": self.value_format,
-        }
-        return {part: name for part, name in formats.items() if name != "json"}
-
-    @property
-    def _positions(self) -> str:
-        schema, dot, _ = self.table.rpartition(".")
-        return f"{schema}{dot}headwater_positions"
+    def is_temporary(self, error: Exception) -> bool:
+        # A truncate event has to wait until the rows of other tables no longer refer to this one.
+        return getattr(error, "pgcode", None) in _FOREIGN_KEY or super().is_temporary(error)
 
     def check(self, name: str) -> None:
-        if set(self._formats.values()) - {"json-schema"}:
-            require("pyarrow", "lake")
         if self._is_new_file():
             return
         with closing(self._connect()) as database:
             # Closing the connection rolls this back.
             database.begin()
-            self._create_positions(database)
+            _create(database, self._beside(_POSITIONS), _POSITION_COLUMNS)
+            self._read_state(database, name)
             if columns := database.columns(self.table):
                 key = self.key or database.primary_key(self.table)
                 if self.mode == "upsert" and not key:
@@ -90,261 +86,246 @@ class SqlSink(DatabaseConnector, Sink):
                 database.execute(f"insert into {table} ({names}) {database.overriding} {nothing} {conflict}")
 
     def reset(self, name: str) -> None:
-        if not self._is_new_file():
-            with closing(self._connect()) as database:
-                if database.columns(self._positions):
-                    database.execute(f"delete from {quote_table(self._positions)} where pipeline = {MARK}", name)
+        if self._is_new_file():
+            return
+        with closing(self._connect()) as database:
+            database.begin()
+            tables = [table for table in map(self._beside, (_POSITIONS, _DEFERRED)) if database.columns(table)]
+            if self._beside(_POSITIONS) in tables:
+                self._read_state(database, name)
+            for table in tables:
+                database.execute(f"delete from {quote_table(table)} where pipeline = {MARK}", name)
+            database.execute("commit")
 
-    def _create_positions(self, database: Database) -> None:
-        if not database.columns(self._positions):
-            if isinstance(database, Postgres):
-                # `if not exists` fails if another pipeline creates the table at the same time.
-                database.execute("select pg_advisory_xact_lock(hashtext('headwater_positions'))")
-            database.execute(
-                f"create table if not exists {quote_table(self._positions)} (pipeline text primary key, state text)"
+    def _beside(self, name: str) -> str:
+        """Returns the name of a table in the same schema as the target."""
+        schema, dot, _ = self.table.rpartition(".")
+        return f"{schema}{dot}{name}"
+
+    def _read_state(self, database: Database, name: str) -> str:
+        """Returns the stored state, or "" if there is none. Rejects the state of another table."""
+        sql = f"select state from {quote_table(self._beside(_POSITIONS))} where pipeline = {MARK}"
+        text = "".join(state for (state,) in database.execute(sql, name))
+        if text and (state := loads(text))["position"] and state["table"] != self.table and not self.replaces:
+            raise PipelineError(
+                f"the position of `{name}` in `{_POSITIONS}` belongs to another table, `{state['table']}`",
+                hint="give this pipeline another name",
             )
+        return text
 
     def open(self, context: Context) -> Mapping[str, Any]:
         database = self._database = self._connect(create=True)
-        self._context, self._keys, self._values = context, Parser(), Parser()
-        self._decoders = {
-            part: Decoder(context, part, name, self.schema_registry)
-            for part, name in self._formats.items()
-            if name != "json-schema"
-        }
+        self._context, self._order = context, KeyOrder()
+        self._deferred = deferred.Deferred(database, self._beside(_DEFERRED), context.name)
+        self._has_foreign_keys, self._retry_at = False, 0.0
+        self._waiting_for: str | None = None
         self._key = (self.key or database.primary_key(self.table)) if self.mode == "upsert" else []
-        positions, first = quote_table(self._positions), dumps({"table": self.table, "columns": [], "position": {}})
         database.begin()
-        self._create_positions(database)
-        database.execute(f"insert into {positions} values ({marks(2)}) on conflict do nothing", context.name, first)
-        (self._state,) = database.execute(
-            f"select state from {positions} where pipeline = {MARK}", context.name
-        ).fetchone()
+        _create(database, self._beside(_POSITIONS), _POSITION_COLUMNS)
+        sql = f"insert into {quote_table(self._beside(_POSITIONS))} values ({marks(2)}) on conflict do nothing"
+        database.execute(sql, context.name, dumps({"columns": [], "created": [], "position": {}}))
+        self._state = self._read_state(database, context.name)
         database.execute("commit")
-        state = loads(self._state)
-        if state["columns"] and (state["table"] != self.table or not database.columns(self.table)):
-            raise PipelineError(
-                f"the stored offsets are of another table, or of an earlier `{self.table}`", hint=START_AGAIN
-            )
+        with self._transaction() as (state, table):
+            if state.get("has_rows") and not table.has_rows():
+                context.warn(f"`{self.table}` was emptied, and gets only new records unless you reset the pipeline")
+            if doubt := state.pop("unknown_order", None):
+                self._report_unknown_order(doubt)
         return dict(state["position"])
 
     def close(self) -> None:
         if database := vars(self).pop("_database", None):
             database.close()
-        for decoder in vars(self).pop("_decoders", {}).values():
-            decoder.close()
 
-    def parse(self, record: Record) -> Parsed | None:
-        value = record.value
-        if value and value[0] == 0 and self.value_format == "json":
-            problem = "the value is not JSON, and seems to start with a schema id"
-            if self.dead_letters is not None:
-                raise BadRecordError(problem)
-            # Without the advice to set `dead_letters`, which would divert the whole topic.
-            raise PipelineError(
-                f'{place(record)}: {problem}\nhint: set `value_format` to "avro", "protobuf" or "json-schema"'
-            )
-        if value and self.value_format == "json-schema":
-            value = json_text(value)
-        try:
-            if "value" in self._decoders and names_schema(record, "value"):
-                parsed = to_row(*self._decoders["value"](record))
-            else:
-                parsed = Parsed({}, {}, "d") if value is None else self._values(value)
-            if parsed.op == "t" and self.on_truncate == "warn":
-                self._context.warn('a truncate event was skipped, because `on_truncate` is "warn"')
-                return None
-            if parsed.op and parsed.row and not parsed.types:
-                self._context.warn("change events without schemas: decimals and times are stored as they are encoded")
-            if self.mode == "upsert":
-                return parsed if parsed.op == "t" else self._with_key(parsed, record)
-        except HeadwaterError:
-            # Some are also a `ValueError`, but say nothing about the record.
-            raise
-        except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError, RecursionError) as error:
-            raise BadRecordError(f"cannot read the record as a row: {error}") from None
-        if value is None:
-            self._context.warn('tombstones are skipped; `mode = "upsert"` deletes their rows')
-            return None
-        if parsed.op:
-            parsed.row["__op"] = parsed.op
-        return parsed
-
-    def _with_key(self, parsed: Parsed, record: Record) -> Parsed:
-        if self._key and None not in map(parsed.row.get, self._key):
-            return parsed
-        data, key = record.key, Parsed({}, {})
-        if data is not None and "key" in self._formats and names_schema(record, "key"):
-            decoder = self._decoders.get("key")
-            content, types = decoder(record) if decoder else (loads(json_text(data).decode()), {})
-            if isinstance(content, dict):
-                key = Parsed(content, types)
-            elif len(self._key) == 1:
-                key = Parsed({self._key[0]: content}, {self._key[0]: types.get("", "")})
-        elif data is not None and data.startswith(b"{"):
-            key = self._keys(data)
-        elif data is not None and len(self._key) == 1:
-            key.row[self._key[0]] = data.decode()
-        names = self._key or list(key.row)
-        if not names:
-            raise ConfigError("the record key is not a JSON object\nhint: set `key` to the key columns")
-        row = parsed.row | {name: key.row.get(name) for name in names if parsed.row.get(name) is None}
-        if None in map(row.get, names):
-            raise ValueError(f"its key ({', '.join(names)}) is missing or null")
-        self._key = names
-        return parsed._replace(row=row, types=key.types | parsed.types)
-
-    def write(self, records: Sequence[Parsed | None], position: Mapping[str, Any]) -> None:
-        database, changes = self._database, [each for each in records if each]
-        database.begin()
-        try:
-            # First, so that it locks out other runners before the table is touched.
-            self._replace_state(self._state)
-            stored = loads(self._state)
-            table = _Table(database, self.table, self._key, stored["columns"])
-            origins = stored.get("origins", [])
-            if self.mode == "upsert":
-                # The source tables of the rows, where "" is unknown. Two are enough to tell that there are several.
-                origins = origins or ([""] if table.has_rows() else [])
-                origins = sorted({*origins, *(each.origin for each in changes if each.op != "d")})[:2]
-                changes = self._truncate(table, changes, len(origins), len(position["offsets"]))
-            table.extend([each for each in changes if each.op != "d" or self.mode == "append"])
-            is_complete = table.upsert(changes) if self.mode == "upsert" else table.insert(changes)
-            state = dumps({"table": self.table, "columns": list(table.types), "origins": origins, "position": position})
-            self._replace_state(state)
-            database.execute("commit")
-        except Exception as error:
-            if not (isinstance(error, BadRecordError | RecursionError) or database.rejects_data(error)):
-                raise
-            database.execute("rollback")
-            raise BadRecordError(str(error).partition("\n")[0]) from None
-        self._state = state
-        if not is_complete:
-            self._context.warn("large values that an event left out were stored as null; use REPLICA IDENTITY FULL")
-
-    def _truncate(self, table: _Table, changes: list[Parsed], origin_count: int, partition_count: int) -> list[Parsed]:
-        """Applies or skips the truncate events, and returns the changes that remain."""
-        if not (truncates := [at for at, each in enumerate(changes) if each.op == "t"]):
-            return changes
-        if partition_count > 1:
-            reason = "several partitions do not tell which rows came before it; rebuild the table from a new snapshot"
-            if self.on_truncate == "delete":
-                raise BadRecordError(f"cannot apply a truncate event, because {reason}")
-        elif self.on_truncate == "auto" and (origin_count > 1 or self._shares_table()):
-            reason = 'the table may have rows from elsewhere; `on_truncate = "delete"` deletes those too'
-        else:
-            table.clear()
-            return changes[truncates[-1] + 1 :]
-        self._context.warn(f"a truncate event was skipped and `{self.table}` keeps its rows, because {reason}")
-        return [each for each in changes if each.op != "t"]
-
-    def _shares_table(self) -> bool:
-        states = self._database.execute(f"select state from {quote_table(self._positions)}")
-        # They are all in one schema, whether they name it or not.
-        tables = [self._database.fold(loads(state)["table"].rpartition(".")[2]) for (state,) in states]
-        return tables.count(self._database.fold(self.table.rpartition(".")[2])) > 1
+    @contextmanager
+    def _transaction(self) -> Iterator[tuple[dict[str, Any], Table]]:
+        """Commits what the block does to the state and to the table."""
+        self._database.begin()
+        # This locks out other runners before the table is touched.
+        self._replace_state(self._state)
+        state = loads(self._state)
+        table = Table(self._database, self.table, self._key, state, self._context.warn)
+        yield state, table
+        self._replace_state(text := dumps(state | {"table": self.table}))
+        self._database.execute("commit")
+        self._state = text
 
     def _replace_state(self, state: str) -> None:
-        sql = f"update {quote_table(self._positions)} set state = {MARK} where pipeline = {MARK} and state = {MARK}"
+        positions = quote_table(self._beside(_POSITIONS))
+        sql = f"update {positions} set state = {MARK} where pipeline = {MARK} and state = {MARK}"
         if self._database.execute(sql, state, self._context.name, self._state).rowcount != 1:
             raise TransactionError("another runner has changed the position in the database")
 
+    def parse(self, record: Record) -> Row | None:
+        row: Row = super().parse(record)
+        warn = self._context.warn
+        if row.op is None:
+            restore_binary(row)
+            if self.envelope is None and (envelope := _resembled_envelope(row.fields)):
+                warn(
+                    f'records that seem to have an envelope were stored as they are; `envelope = "{envelope}"` opens it'
+                )
+        elif row.op == "t" and self.on_truncate == "warn":
+            warn(f'a truncate event was skipped, so `{self.table}` keeps its rows; `on_truncate = "delete"` applies it')
+            return None
+        elif row.fields and not row.types:
+            warn("change events without schemas: decimals and times are stored as they are encoded")
+        if self.mode == "upsert":
+            return row if row.op == "t" else self._with_key(row)
+        if row.op == "d" and not row.fields:
+            warn('tombstones are skipped; `mode = "upsert"` deletes their rows')
+            return None
+        if row.op:
+            row.fields["__op"] = row.op
+        return row
 
-class _Table:
-    """The target during one transaction.
+    def _with_key(self, row: Row) -> Row:
+        """Takes the key columns that the value lacks from the record's key."""
+        if self._key and None not in map(row.fields.get, self._key):
+            return row
+        key = self.parse_key(row.record)
+        if not (names := self._key or [name for name in key.fields if name]):
+            raise ConfigError(f"{place(row.record)}: the key has no fields", hint="set `key` to the key columns")
+        for name in [name for name in names if row.fields.get(name) is None]:
+            source = "" if len(names) == 1 and "" in key.fields else name
+            if key.fields.get(source) is None:
+                raise BadRecordError(f"the key column `{name}` is missing or null")
+            row.fields[name] = key.fields[source]
+            row.types = {name: key.types.get(source, ""), **row.types}
+        self._key = names
+        return row
 
-    `types` has the columns that the pipeline has ever written. A row that lacks one of them sets it to null, because
-    many writers leave nulls out of JSON. The other columns of the table keep their values and defaults.
-    """
+    def write(self, records: Sequence[Row | None], position: Mapping[str, Any]) -> None:
+        rows, partition_count = [row for row in records if row], len(position["offsets"])
+        truncates = [index for index, row in enumerate(rows) if row.op == "t" and self.mode == "upsert"]
+        if truncates and partition_count > 1:
+            raise PipelineError(
+                f"{place(rows[truncates[0]].record)}: cannot apply a truncate event, because several partitions do not"
+                " tell which rows came before it",
+                hint='rebuild the table from a new snapshot, or keep its rows with `on_truncate = "warn"`',
+            )
+        keyed = [(self._key_of(row), row) for row in rows[max(truncates, default=-1) + 1 :]]
+        if self._key and keyed:
+            self._check_keys(keyed, partition_count)
+        try:
+            with self._transaction() as (state, table):
+                state["position"] = position
+                if truncates:
+                    table.clear()
+                    if state.pop("deferred", False):
+                        self._deferred.clear()
+                self._apply(self._with_record_types(latest(keyed), state), state, table)
+                state["has_rows"] = table.has_rows()
+        except Exception as error:
+            if not (isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)):
+                raise
+            self._database.execute("rollback")
+            if getattr(error, "pgcode", None) not in _FOREIGN_KEY:
+                raise BadRecordError(str(error).partition("\n")[0]) from None
+            if self._has_foreign_keys:
+                raise
+            # Tolerating such errors needs savepoints, so it starts with the first one.
+            self._has_foreign_keys = True
+            self.write(records, position)
+        self._order.commit()
 
-    def __init__(self, database: Database, name: str, key: list[str], written: list[str]) -> None:
-        self._database, self._name, self._key = database, quote_table(name), key
-        self._existing = {database.fold(column): kind for column, kind in database.columns(name).items()}
-        if written and not self._existing:
-            raise PipelineError(f"the table `{name}` was dropped", hint=START_AGAIN)
-        self.types = {
-            name: self._existing[database.fold(name)]
-            for name in (*key, *written)
-            if database.fold(name) in self._existing
-        }
+    def _key_of(self, row: Row) -> Key:
+        if self._key:
+            return tuple([str(row.fields[name]) for name in self._key])
+        return str(row.record.partition), str(row.record.offset)
 
-    def has_rows(self) -> bool:
-        return bool(self._existing and self._database.execute(f"select 1 from {self._name} limit 1").fetchall())
+    def _check_keys(self, keyed: list[tuple[Key, Row]], partition_count: int) -> None:
+        """Reports the ways in which a record could replace a row that it should not."""
+        with suppress(BadRecordError):
+            fields = self.parse_key(keyed[-1][1].record).fields.keys()
+            if fields > set(self._key):
+                others = "`, `".join(sorted(fields - self._key))
+                self._context.warn(f"the table's key lacks `{others}`, so records with different keys share a row")
+        if partition_count == 1:
+            return
+        if doubt := self._order.check(((key, row.record) for key, row in keyed), partition_count):
+            if self.on_unknown_order == "fail":
+                # The next run would not know the keys of earlier batches, and would continue.
+                with self._transaction() as (state, _):
+                    state["unknown_order"] = doubt
+            self._report_unknown_order(doubt)
+        if self._order.has_moves:
+            self._context.warn("some keys are in several partitions, so their records were applied in timestamp order")
 
-    def clear(self) -> None:
-        if self._existing:
-            self._database.execute(f"delete from {self._name}")
+    def _report_unknown_order(self, doubt: str) -> None:
+        if self.on_unknown_order == "fail":
+            hint = 'continue with `on_unknown_order = "warn"`, and then send the current version of each row again'
+            raise PipelineError(doubt, hint=hint)
+        self._context.warn("the order of some keys in several partitions is unknown, so rows may have older values")
 
-    def extend(self, changes: list[Parsed]) -> None:
-        """Creates the table or adds columns. A field that has no type and was always null has to wait."""
-        database, added = self._database, []
-        for row, types, _, _, _ in changes:
-            if row.keys() <= self.types.keys():
-                continue
-            for name in [name for name in row if name not in self.types]:
-                if MARK in name or not 0 < len(name.encode()) <= _NAME_BYTES_MAX:
-                    raise BadRecordError(f"the field name {name!r} must have 1 to {_NAME_BYTES_MAX} bytes, and no NUL")
-                if database.fold(name) in map(database.fold, self.types):
-                    raise BadRecordError(f"the field `{name}` differs from another one only in case")
-                if database.fold(name) in self._existing:
-                    self.types[name] = self._existing[database.fold(name)]
-                elif kind := types.get(name) or inferred_type(row[name]):
-                    self.types[name] = database.column_type(kind)
-                    added.append(f"{quote(name)} {self.types[name]}")
-        if self._existing:
-            for column in added:
-                database.execute(f"alter table {self._name} add column {column}")
-        elif added:
-            key = f", primary key ({quote(*self._key)})" if self._key else ""
-            database.execute(f"create table {self._name} ({', '.join(added)}{key})")
+    def _with_record_types(self, changes: Changes, state: dict[str, Any]) -> Changes:
+        """Adds the field `__type` once the topic has shown more than one record type."""
+        known = state.get("record_types", [])
+        names = {row.record_type for row in changes.values() if row.record_type and not row.op}
+        state["record_types"] = sorted(names.union(known))[:2]
+        if len(state["record_types"]) < 2:
+            return changes
+        if len(known) == 1:
+            self._context.warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
+        return {key: replace(row, fields={"__type": row.record_type} | row.fields) for key, row in changes.items()}
 
-    def insert(self, changes: list[Parsed], conflict: str = "") -> bool:
-        """Returns whether all values were known."""
-        if changes and not self.types:
-            raise BadRecordError("the record has no field with a value")
-        if changes:
-            insert = f"insert into {self._name} ({quote(*self.types)}) {self._database.overriding}"
-            self._database.for_rows(insert, self.types, [each.row for each in changes], conflict)
-        return not any(each.unchanged for each in changes)
+    def _apply(self, changes: Changes, state: dict[str, Any], table: Table) -> None:
+        table.extend(changes.values())
+        table.check_numbers(changes.values())
+        state["columns"], state["created"] = list(table.types), table.created
+        tolerated: Sequence[str] = _FOREIGN_KEY if self._has_foreign_keys else ()
+        if state.get("deferred") and changes:
+            changes = latest([*self._deferred.take(changes, table.types).items(), *changes.items()])
+            tolerated = _FOREIGN_OR_UNIQUE_KEY
+        if reasons := table.apply(changes, tolerated):
+            _create(self._database, self._deferred.table, deferred.COLUMNS)
+            self._deferred.add(changes, reasons, table.types)
+            state["deferred"] = True
 
-    def upsert(self, changes: list[Parsed]) -> bool:
-        """Applies the last change of each key. Returns whether all values were known."""
-        if not changes or not self.types:
-            return True
-        latest: dict[tuple[str, ...], Parsed] = {}
-        for change in changes:
-            identity = tuple([str(change.row[name]) for name in self._key])
-            earlier = latest.get(identity)
-            latest[identity] = _merged(earlier, change) if earlier and change.unchanged else change
-        key = quote(*self._key)
-        if deleted := [each.row for each in latest.values() if each.op == "d"]:
-            types = {name: self.types[name] for name in self._key}
-            self._database.for_rows(f"delete from {self._name} where ({key}) in (", types, deleted, ")")
-        rest = [each for each in latest.values() if each.op != "d" and not self._update(each)]
-        assignments = self._assignments("excluded")
-        action = f"update set {assignments}" if assignments else "nothing"
-        return self.insert(rest, f"on conflict ({key}) do {action}")
+    def flush(self) -> str | None:
+        if not loads(self._state).get("deferred"):
+            return None
+        if time.monotonic() < self._retry_at:
+            return self._waiting_for
+        # Changing the direction resolves a chain of rows in two passes, whichever way its references point.
+        is_backwards, started = False, time.monotonic()
+        while self._retry_deferred(is_backwards):
+            is_backwards, started = not is_backwards, time.monotonic()
+        if not (count := self._deferred.count()):
+            with self._transaction() as (state, _):
+                del state["deferred"]
+            return None
+        self._retry_at = started + max(_RETRY_SECONDS_MIN, (time.monotonic() - started) / _RETRY_SHARE)
+        self._waiting_for = (
+            f"related rows: a foreign key holds back {count:,} change{'' if count == 1 else 's'} in `{_DEFERRED}`,"
+            f" first that of {self._deferred.first_reason()}"
+        )
+        return self._waiting_for
 
-    def _assignments(self, origin: str, unchanged: Sequence[str] = ()) -> str:
-        """Leaves out the key, because an identity column cannot be assigned."""
-        origins = {name: "stored" if name in unchanged else origin for name in self.types if name not in self._key}
-        return ", ".join(f"{quote(name)} = {table}.{quote(name)}" for name, table in origins.items())
-
-    def _update(self, change: Parsed) -> bool:
-        """Applies an update that leaves out values. Returns False for other changes, and if the row is missing."""
-        if not change.unchanged or change.op != "u":
-            return False
-        if not (assignments := self._assignments("event", change.unchanged)):
-            return False
-        types = {name: kind for name, kind in self.types.items() if name not in change.unchanged}
-        matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
-        update = f"update {self._name} as stored set {assignments} from ("
-        return self._database.for_rows(update, types, [change.row], f") as event where {matches}") > 0
+    def _retry_deferred(self, is_backwards: bool) -> bool:
+        """Tries each deferred change once, and returns whether any has succeeded."""
+        after, has_progress = None, False
+        while True:
+            sleep(0)
+            with self._transaction() as (_, table):
+                changes, after = self._deferred.page(after, is_backwards, table.types)
+                if applied := changes.keys() - table.apply(changes, _FOREIGN_OR_UNIQUE_KEY).keys():
+                    self._deferred.take(applied, table.types)
+                    has_progress = True
+            if after is None:
+                return has_progress
 
 
-def _merged(earlier: Parsed, change: Parsed) -> Parsed:
-    if "d" in (earlier.op, change.op):
-        return change
-    row = change.row | {name: earlier.row.get(name) for name in change.unchanged}
-    unchanged = tuple(name for name in change.unchanged if name in earlier.unchanged)
-    return Parsed(row, change.types, earlier.op, unchanged)
+def _create(database: Database, table: str, columns: str) -> None:
+    if not database.columns(table):
+        if isinstance(database, Postgres):
+            # `if not exists` fails if another pipeline creates the table at the same time.
+            database.execute(f"select pg_advisory_xact_lock(hashtext('{_POSITIONS}'))")
+        database.execute(f"create table if not exists {quote_table(table)} ({columns})")
+
+
+def _resembled_envelope(fields: Mapping[str, Any]) -> str | None:
+    """Only chooses a warning. The names of fields never decide how a record is stored."""
+    if "payload" in fields and isinstance(fields.get("schema"), dict):
+        return (isinstance(fields["payload"], dict) and _resembled_envelope(fields["payload"])) or "connect"
+    return "debezium" if "op" in fields and "after" in fields and isinstance(fields.get("source"), dict) else None

@@ -27,6 +27,7 @@ from headwater.connect._connector import (
 )
 from headwater.connect._json import loads
 from headwater.connect._sql.audit import BUCKETS, Audit, bucket, digest
+from headwater.connect._sql.binary import binary_headers
 from headwater.connect._sql.clock import Clock
 from headwater.connect._sql.database import (
     MARK,
@@ -169,7 +170,9 @@ class SqlSource(DatabaseConnector, Source):
             left, position, repeats_ties = max(0, left - len(new)), position | progress.position(), False
             keys = ({name: row[name] for name in order[1:]} for row in map(loads, new))
             yield Batch(
-                [Message(self.topic, *pair) for pair in zip(new, keys, strict=True)], {"rows": position}, lag=left
+                [Message(self.topic, row, key, binary_headers(row)) for row, key in zip(new, keys, strict=True)],
+                {"rows": position},
+                lag=left,
             )
             if not is_full:
                 return position

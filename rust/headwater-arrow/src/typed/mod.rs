@@ -37,7 +37,10 @@ use arrow_schema::Fields;
 pub use ddl::DdlError;
 pub(crate) use ddl::map_of;
 pub(crate) use decode::{Decoded, RowsInProgress, Undecodable, ValueDecoder};
-pub use formats::{Decoding, Definition, Encoding, Envelope, Format, Part, Schemas, TextDecoder};
+pub use formats::{
+    Cell, DecodedRow, Decoding, Definition, Encoding, Envelope, Format, Part, RowDecoder, Schemas, SqlTypes,
+    TextDecoder,
+};
 pub use infer::{Coverage, InferError, Inferred};
 pub(crate) use names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, output_names, output_type};
 pub use schema::{ValueSchema, ValueSchemaError};

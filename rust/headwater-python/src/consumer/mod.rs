@@ -7,6 +7,7 @@ pub(crate) mod listener;
 pub(crate) mod poll_arrow;
 pub(crate) mod poll_warning;
 pub(crate) mod record;
+pub(crate) mod rows;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headwater_arrow::Part;
 use headwater_client::{FetchedPartition, RecordFormat};
 use headwater_record::{BatchHeader, Compression, RecordView, TopicPartition};
 use pyo3::exceptions::PyBaseException;
@@ -107,6 +108,20 @@ impl Field {
 }
 
 impl Record {
+    /// Returns the key or the value. Fails if a deserializer has turned it into something other than bytes.
+    pub(super) fn bytes<'a>(&'a self, py: Python<'a>, part: Part) -> PyResult<Option<&'a [u8]>> {
+        match if part == Part::Key { &self.key } else { &self.value } {
+            Field::Raw(span) => Ok(self.batch.slice(*span)),
+            Field::Deserialized(object) => Ok(Some(object.bind(py).cast::<PyBytes>()?.as_bytes())),
+        }
+    }
+
+    pub(super) fn last_header(&self, name: &str) -> Option<&[u8]> {
+        let mut headers = self.headers.iter().flatten();
+        self.batch
+            .slice(headers.rfind(|header| self.batch.slice(header.name) == Some(name.as_bytes()))?.value)
+    }
+
     /// Returns the arguments of the constructor.
     fn fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyTuple>> {
         let Batch { topic, source, leader_epoch, timestamp_type, .. } = &*self.batch;

@@ -83,7 +83,16 @@ fn type_of(schema: &serde_json::Value, records: &mut Vec<Record>) -> Option<Type
 }
 
 pub(super) fn decode<'a>(model: &'a Model, payload: &'a [u8], progress: &mut Progress) -> Read<Datum<'a>> {
-    Decoder { model, json: Json::new(payload), progress }.value(&model.root).ok_or(MALFORMED)
+    decode_as(model, &model.root, payload, progress)
+}
+
+pub(super) fn decode_as<'a>(
+    model: &'a Model,
+    ty: &'a Type,
+    payload: &'a [u8],
+    progress: &mut Progress,
+) -> Read<Datum<'a>> {
+    Decoder { model, json: Json::new(payload), progress }.value(ty).ok_or(MALFORMED)
 }
 
 /// Recurses no deeper than the schema, which `serde_json` has limited.
@@ -98,7 +107,9 @@ impl<'a> Decoder<'a, '_> {
         self.progress.spend(1, 0).ok()?;
         let mut datum = match &ty.kind {
             _ if self.json.null() => Datum::Null,
-            Kind::Record(index) => self.record(&self.model.records[*index])?,
+            Kind::Record(index) if ty.logical.is_none() || self.json.at_object() => {
+                self.record(&self.model.records[*index])?
+            }
             Kind::List(item) => Datum::List(self.elements(|this| this.value(item))?),
             Kind::Map(pair) => Datum::map(self.entries(pair)?),
             _ => {

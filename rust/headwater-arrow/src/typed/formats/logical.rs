@@ -95,6 +95,8 @@ pub(super) enum Logical {
     Json,
     /// A list of records with a key and a value.
     Entries,
+    /// A value that stays as it is, with the name of its type in PostgreSQL.
+    Sql(&'static str),
 }
 
 impl Logical {
@@ -126,6 +128,10 @@ impl Logical {
             }
             "confluent.type.Decimal" | "io.debezium.data.VariableScaleDecimal" => Logical::VariableDecimal,
             "google.protobuf.Struct" | "google.protobuf.Value" | "google.protobuf.ListValue" => Logical::Json,
+            "io.debezium.data.Uuid" => Logical::Sql("uuid"),
+            "io.debezium.data.Json" => Logical::Sql("jsonb"),
+            "io.debezium.time.ZonedTime" => Logical::Sql("timetz"),
+            "io.debezium.time.Interval" | "io.debezium.time.MicroDuration" => Logical::Sql("interval"),
             "uuid" => Logical::Uuid,
             _ => return None,
         })
@@ -144,7 +150,7 @@ impl Logical {
                 _ => Scalar::Text,
             },
             Logical::VariableDecimal | Logical::Uuid | Logical::Json => Scalar::Text,
-            Logical::Wrapper | Logical::Entries => return None,
+            Logical::Wrapper | Logical::Entries | Logical::Sql(_) => return None,
         })
     }
 
@@ -175,6 +181,7 @@ impl Logical {
                 [20, 16, 12, 8].into_iter().for_each(|at| text.insert(at, '-'));
                 Datum::Text(text.into())
             }
+            (Logical::Sql(_), same) => std::mem::take(same),
             (Logical::Entries, Datum::List(entries)) => {
                 let pairs = entries.iter_mut().map(|entry| match entry.take("key") {
                     // Only a forged descriptor has such keys. Their text would double with each level.

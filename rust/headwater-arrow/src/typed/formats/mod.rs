@@ -10,6 +10,7 @@
 //! used: it rejects recursive schemas, loses a batch to one bad record, and trusts the lengths of arrays.
 
 mod avro;
+mod cell;
 mod connect;
 mod datum;
 mod debezium;
@@ -20,14 +21,17 @@ mod options;
 mod protobuf;
 mod reader;
 mod record_type;
+mod rows;
 mod schemas;
 mod text;
 mod writer;
 
+pub use cell::Cell;
 pub(super) use datum::{Datum, Names};
 pub(crate) use logical::Scalar;
 pub use options::{Decoding, Definition, Encoding, Envelope, Format, Part};
 pub(super) use reader::{Reader, framing_hint};
+pub use rows::{DecodedRow, RowDecoder, SqlTypes};
 pub use schemas::Schemas;
 pub use text::TextDecoder;
 pub(super) use writer::{Content, Writer};

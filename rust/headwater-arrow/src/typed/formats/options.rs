@@ -53,7 +53,7 @@ impl Part {
     }
 
     /// Returns the name of the header that may hold the schema id.
-    pub(crate) fn header(self) -> &'static str {
+    pub fn header(self) -> &'static str {
         if self == Part::Key { "__key_schema_id" } else { "__value_schema_id" }
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct Writer {
     /// Names the schema in messages.
     label: String,
     codec: Codec,
-    model: Model,
+    pub(super) model: Model,
     output: Output,
     /// The names of the row if it is flattened or wrapped.
     names: Option<Names>,

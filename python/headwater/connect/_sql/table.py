@@ -1,0 +1,151 @@
+"""The table of a SQL sink during one transaction: its columns, and the statements that change its rows."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from decimal import Decimal
+from typing import Any
+
+from headwater.connect._connector import START_AGAIN, BadRecordError, PipelineError
+from headwater.connect._rows import Row
+from headwater.connect._sql.database import MARK, Database, Postgres, quote, quote_table
+
+# The values of a row's key as text. When rows are appended, the partition and offset of the record.
+Key = tuple[str, ...]
+Changes = dict[Key, Row]
+
+_NAME_BYTES_MAX = 63
+# Whole numbers are `numeric` too, because JSON does not tell whether the next one has a fraction.
+_INFERRED = {type(None): None, bool: "boolean", str: "text", bytes: "bytea", dict: "jsonb", list: "jsonb"}
+_NUMBER = re.compile(r"\s*[+-]?((\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?|0[xXoObB]\w+|\d+_[\d_.]+)\s*", re.ASCII)
+_PLAIN_NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?", re.ASCII)
+
+
+def latest(changes: Iterable[tuple[Key, Row]]) -> Changes:
+    """Returns the last change of each key. Values that it leaves out come from the changes before it."""
+    found: Changes = {}
+    for key, row in changes:
+        if row.unchanged and (earlier := found.get(key)) and "d" not in (earlier.op, row.op):
+            fields = row.fields | {name: earlier.fields.get(name) for name in row.unchanged}
+            unchanged = tuple(name for name in row.unchanged if name in earlier.unchanged)
+            types = {**row.types, **{name: earlier.types.get(name, "") for name in row.unchanged}}
+            found[key] = replace(row, fields=fields, types=types, op=earlier.op, unchanged=unchanged)
+        else:
+            found[key] = row
+    return found
+
+
+class Table:
+    """Upserts rows if it has a key, and appends them otherwise.
+
+    Attributes:
+        types: the columns that the pipeline has ever written. A row that lacks one of them sets it to null, because
+            many writers leave nulls out of JSON. The other columns of the table keep their values and defaults.
+        created: the columns whose types the pipeline has chosen.
+    """
+
+    def __init__(
+        self, database: Database, name: str, key: list[str], state: Mapping[str, Any], warn: Callable[[str], None]
+    ) -> None:
+        self._database, self._name, self._key, self._warn = database, quote_table(name), key, warn
+        self._existing = {database.fold(column): kind for column, kind in database.columns(name).items()}
+        if state["columns"] and not self._existing:
+            raise PipelineError(f"the table `{name}` was dropped after the pipeline wrote to it", hint=START_AGAIN)
+        kinds = {column: self._existing.get(database.fold(column)) for column in (*key, *state["columns"])}
+        self.types = {column: kind for column, kind in kinds.items() if kind is not None}
+        self.created = [column for column in state["created"] if column in self.types]
+
+    def has_rows(self) -> bool:
+        return bool(self.types and self._database.execute(f"select 1 from {self._name} limit 1").fetchall())
+
+    def clear(self) -> None:
+        if self._existing:
+            self._database.execute(f"delete from {self._name}")
+
+    def extend(self, rows: Iterable[Row]) -> None:
+        """Creates the table or adds columns. A field without a declared type gets its column with its first value."""
+        database, added = self._database, []
+        for row in rows:
+            if row.fields.keys() <= self.types.keys() or (self._key and row.op == "d"):
+                continue
+            for name in [name for name in row.fields if name not in self.types]:
+                if MARK in name or not 0 < len(name.encode()) <= _NAME_BYTES_MAX:
+                    raise BadRecordError(f"the field name {name!r} must have 1 to {_NAME_BYTES_MAX} bytes, and no NUL")
+                if database.fold(name) in map(database.fold, self.types):
+                    raise BadRecordError(f"the field `{name}` differs from another one only in case")
+                if database.fold(name) in self._existing:
+                    self.types[name] = self._existing[database.fold(name)]
+                elif kind := row.types.get(name) or _INFERRED.get(type(row.fields[name]), "numeric"):
+                    self.types[name] = database.column_type(kind)
+                    self.created.append(name)
+                    added.append(f"{quote(name)} {self.types[name]}")
+        if self._existing:
+            for column in added:
+                database.execute(f"alter table {self._name} add column {column}")
+        elif added:
+            key = f", primary key ({quote(*self._key)})" if self._key else ""
+            database.execute(f"create table {self._name} ({', '.join(added)}{key})")
+
+    def check_numbers(self, rows: Collection[Row]) -> None:
+        """Rejects or reports the values that a column of numbers would change, such as the text `007`."""
+        suspects = (str,) if isinstance(self._database, Postgres) else (str, Decimal)
+        for name in [name for name, kind in self.types.items() if self._database.holds_numbers(kind)]:
+            for value in [value for row in rows if type(value := row.fields.get(name)) in suspects]:
+                self._check_number(name, value)
+
+    def _check_number(self, name: str, value: str | Decimal) -> None:
+        if not _NUMBER.fullmatch(text := str(value)):
+            return
+        stored = self._database.stored_number(text) if _PLAIN_NUMBER.fullmatch(text) or text is not value else None
+        if text is value and stored != text and name in self.created:
+            raise BadRecordError(f"the column `{name}` holds numbers, and would change the text `{text[:50]}`")
+        if stored is None:
+            self._warn(f"the column `{name}` holds numbers, so it stores text such as `007` as 7")
+        elif Decimal(stored) != Decimal(text):
+            self._warn(f"SQLite rounds the numbers in `{name}` to about 15 digits; a `text` column would keep them all")
+
+    def apply(self, changes: Changes, tolerated: Sequence[str]) -> dict[Key, str]:
+        """Returns the reason for each change that has failed with one of the `tolerated` error codes of PostgreSQL."""
+        failed: dict[Key, str] = {}
+
+        def run(before: str, names: Iterable[str], keys: list[Key], after: str) -> int:
+            if not keys:
+                return 0
+            statement = (before, {name: self.types[name] for name in names}, [changes[key] for key in keys], after)
+            if not (tolerated and isinstance(self._database, Postgres)):
+                return self._database.for_rows(*statement)
+            count, reasons = self._database.try_rows(*statement, tolerated)
+            failed.update({keys[index]: reason for index, reason in reasons.items()})
+            return count
+
+        def update(key: Key, row: Row) -> bool:
+            """Applies an update that leaves out values. Returns False if the table lacks the row."""
+            if row.op != "u" or not (assignments := self._assignments("event", row.unchanged)):
+                return False
+            matches = " and ".join(f"stored.{quote(name)} = event.{quote(name)}" for name in self._key)
+            names = [name for name in self.types if name not in row.unchanged]
+            before = f"update {self._name} as stored set {assignments} from ("
+            return run(before, names, [key], f") as event where {matches}") > 0 or key in failed
+
+        rest, conflict = list(changes), ""
+        if not self.types:
+            if changes and not self._key:
+                raise BadRecordError("the record has no field with a value")
+            return {}
+        if self._key:
+            deleted = [key for key, row in changes.items() if row.op == "d"]
+            run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, deleted, ")")
+            rest = [key for key, row in changes.items() if row.op != "d" and not (row.unchanged and update(key, row))]
+            action = f"update set {assignments}" if (assignments := self._assignments("excluded")) else "nothing"
+            conflict = f"on conflict ({quote(*self._key)}) do {action}"
+        run(f"insert into {self._name} ({quote(*self.types)}) {self._database.overriding}", self.types, rest, conflict)
+        if any(changes[key].unchanged for key in rest):
+            self._warn("large values that an event left out were stored as null; use REPLICA IDENTITY FULL")
+        return failed
+
+    def _assignments(self, origin: str, unchanged: Sequence[str] = ()) -> str:
+        """Leaves out the key, because an identity column cannot be assigned."""
+        origins = {name: "stored" if name in unchanged else origin for name in self.types if name not in self._key}
+        return ", ".join(f"{quote(name)} = {table}.{quote(name)}" for name, table in origins.items())

@@ -1,0 +1,226 @@
+"""The SQL sink stores the right rows: exact values, in the order of each key, and despite foreign keys."""
+
+import json
+import random
+import sqlite3
+from contextlib import closing
+from dataclasses import replace
+from decimal import Decimal
+
+import headwater
+import psycopg2
+import pytest
+from cluster import until
+from headwater import connect, streams
+from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
+from pipelines import Pipeline, SqliteFile
+from server import QUICK_GROUPS
+
+BATCH = "headwater.connect._runner.merge.BATCH_RECORDS_MAX"
+
+
+@pytest.fixture
+def lite(tmp_path):
+    return SqliteFile(tmp_path / "lite")
+
+
+def sink_of(pipeline, database, table="t", mode="upsert", **settings):
+    return SqlSink(url=database.url, topic=pipeline.name, table=table, mode=mode, **settings)
+
+
+def test_field_names_do_not_make_a_change_event(pipeline, lite):
+    rows = [
+        {"id": 1, "op": "update", "source": "web", "before": "a", "after": "b"},
+        {"id": 2, "op": "c", "source": {}, "before": None, "after": {"id": 9}},
+    ]
+    pipeline.send(*((None, row) for row in rows))
+    assert '`envelope = "debezium"`' in pipeline.run(sink_of(pipeline, lite, key=["id"])).warnings[0]
+    assert lite("select * from t") == [(1, "update", "web", "a", "b"), (2, "c", "{}", None, '{"id":9}')]
+
+
+def test_a_sink_of_the_user_gets_decoded_rows(pipeline):
+    seen = []
+
+    class Collect(connect.RowSink):
+        def write(self, records, position):
+            seen.extend((self.parse_key(row.record).fields, row.fields, row.op) for row in records)
+
+    pipeline.send(("007", '{"a": null, "b": [0.5, 1e-400, 9223372036854775808]}'), ({"id": 1}, None))
+    pipeline.run(Collect(topic=pipeline.name))
+    assert seen == [({"": "007"}, {"a": None, "b": [0.5, Decimal("1e-400"), 2**63]}, None), ({"id": 1}, {}, "d")]
+
+
+def test_records_of_different_types_stay_different(pipeline, lite):
+    schema = {"type": "struct", "fields": [{"field": "id", "type": "int32"}]}
+    pipeline.send(*((None, {"schema": schema | {"name": name}, "payload": {"id": 1}}) for name in ("Paid", "Refunded")))
+    pipeline.run(sink_of(pipeline, lite, mode="append"))
+    assert lite("select id, __type from t") == [(1, "Paid"), (1, "Refunded")]
+
+
+def test_text_does_not_silently_become_another_number(pipeline, sql):
+    pipeline.send(*((None, {"x": value}) for value in (1, "007", "+49", "1e3", " 5", "2")))
+    assert pipeline.run(sink_of(pipeline, sql, mode="append", dead_letters=pipeline.dead)).dead_letters == 4
+    assert sql("select x from t") == [(1,), (2,)]
+    sql("create table chosen (x real)")
+    assert "`007` as 7" in pipeline.run(sink_of(pipeline, sql, "chosen", "append"), "-chosen").warnings[0]
+
+
+def test_binary_values_stay_binary(pipeline, sql, lite):
+    kind, value = ("blob", "x'00ff'") if isinstance(sql, SqliteFile) else ("bytea", r"'\x00ff'")
+    sql(f"create table t (id int primary key, data {kind}, note text)")
+    sql(f"insert into t values (1, null, null), (2, {value}, 'AP8=')")
+    pipeline.run(SqlSource(url=sql.url, table="t", increasing="id", topic=pipeline.name))
+    pipeline.run(sink_of(pipeline, lite), "-copy")
+    assert lite("select * from t") == [(1, None, None), (2, b"\0\xff", "AP8=")]
+
+
+def test_a_postgresql_copy_has_exactly_the_same_values(pipeline, pg):
+    values = [
+        *("interval '1 month'", "interval '-1 year 2 days -00:00:00.000001'", "array[interval '1 month', null]"),
+        *("time '24:00:00'", "'24:00:00'::time(3)", "array[time '24:00:00']", "0.1::real"),
+        *(
+            f"{kind} '{day}'"
+            for kind in ("date", "timestamp", "timestamptz")
+            for day in ("-infinity", "0044-03-15 BC", "12000-01-01")
+        ),
+        *(
+            "-1e100 - 0.50",
+            "(1e100 + 0.5)::numeric(200, 3)",
+            "1e-300",
+            "array[[1.5], [2.25]]",
+            "array[[date 'infinity']]",
+        ),
+        *("""'"text"'::jsonb""", "'null'::jsonb", "gen_random_uuid()"),
+    ]
+    pg(f"create table t as select 1 as id, {', '.join(f'{value} as c{at}' for at, value in enumerate(values))}")
+    pg("alter table t add primary key (id)")
+    pipeline.run(PostgresSource(url=pg.url, tables=["t"]))
+    sink = replace(sink_of(pipeline, pg, "copy"), topic=f"{pipeline.name}.public.t")
+    assert pipeline.run(sink, "-copy").warnings == []
+    assert pg("select copy::text from copy") == pg("select t::text from t")
+
+
+def test_the_windows_of_a_job_are_separate_rows(pipeline, sql):
+    orders = Pipeline(pipeline.target, f"{pipeline.name}-orders")
+    orders.send(
+        *((None, {"shop": shop, "at": f"2024-05-{day:02}T12:00:00Z"}) for day in range(1, 21) for shop in "aab")
+    )
+    job = streams.Job(pipeline.name, pipeline.target)
+    stream = job.stream(orders.name, "shop string, at timestamp", time="at")
+    stream.key_by("shop").window("1d").agg(n=streams.count()).to(pipeline.name)
+    job.catch_up(close_windows=True)
+    assert pipeline.run(sink_of(pipeline, sql)).warnings == []
+    assert sql("select shop, count(*), sum(n) from t group by shop order by shop") == [("a", 20, 40), ("b", 20, 20)]
+    assert "`window_start`" in pipeline.run(sink_of(pipeline, sql, "last", key=["shop"]), "-last").warnings[0]
+
+
+def send_versions(pipeline, partitions, version, timestamp):
+    """Grows the topic, and sends a version of 100 rows. Each version deletes other rows."""
+    with headwater.Admin(pipeline.target) as admin:
+        if version:
+            admin.create_partitions(pipeline.name, partitions)
+        else:
+            admin.create_topic(pipeline.name, partitions=partitions, config={"retention.ms": -1})
+    with headwater.Producer(pipeline.target, transactional_id=pipeline.name) as producer, producer.transaction():
+        for id in range(100):
+            value = None if id % 10 == version else json.dumps({"version": version})
+            producer.produce(pipeline.name, value, key=json.dumps({"id": id}), timestamp=timestamp)
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+def test_a_topic_grows_while_the_sink_is_behind(pipeline, lite, monkeypatch, has_run):
+    monkeypatch.setattr(BATCH, 30)
+    for version, partitions in enumerate((2, 3, 4, 7)):
+        send_versions(pipeline, partitions, version, 1000 + version)
+        if has_run and not version:
+            pipeline.run(sink_of(pipeline, lite))
+    pipeline.run(sink_of(pipeline, lite))
+    assert lite("select id, version from t order by id") == [(id, 3) for id in range(100) if id % 10 != 3]
+
+
+@pytest.mark.parametrize("later_timestamp", [1000, 999])
+def test_timestamps_that_do_not_tell_the_order_stop_the_sink(pipeline, lite, monkeypatch, later_timestamp):
+    monkeypatch.setattr(BATCH, 30)
+    send_versions(pipeline, 2, 0, 1000)
+    send_versions(pipeline, 3, 1, later_timestamp)
+    for _ in range(2):
+        with pytest.raises(PipelineError, match="its key is also in partition"):
+            pipeline.run(sink_of(pipeline, lite))
+    assert "may have older values" in pipeline.run(sink_of(pipeline, lite, on_unknown_order="warn")).warnings[0]
+
+
+def rows(*pairs):
+    """Returns records for pairs of an id and a parent, where `...` is a deletion."""
+    return [({"id": id}, None if parent is ... else {"parent": parent}) for id, parent in pairs]
+
+
+@pytest.mark.parametrize("options", ["", "on delete restrict", "initially deferred"])
+def test_children_wait_for_their_parents_and_deletions_for_the_children(pipeline, pg, options):
+    pg("create table parents (id int primary key, parent int unique)")
+    pg(f"create table t (id int primary key, parent int references parents {options}, detail jsonb)")
+    parents = Pipeline(pipeline.target, f"{pipeline.name}-parents")
+    sinks = {
+        each.name: sink_of(each, pg, table, dead_letters=pipeline.dead)
+        for each, table in ((pipeline, "t"), (parents, "parents"))
+    }
+    pipeline.send(*rows((1, 1), (2, None), (3, 404), (4, 404)), ({"id": 5}, {"parent": 2, "detail": {"a": "%s'"}}))
+    with pytest.raises(PipelineError, match=r"holds back 4 changes.*offset 0: Key \(parent\)=\(1\)"):
+        pipeline.run(replace(sinks[pipeline.name], retries=0))
+    pipeline.send(*rows((3, ...), (4, 2)))
+    parents.send(*rows((1, 1), (2, 2)))
+    connect.Runner(sinks, pipeline.target).catch_up()
+    assert pg("select * from t order by id") == [(1, 1, None), (2, None, None), (4, 2, None), (5, 2, {"a": "%s'"})]
+
+    # The new parent needs the unique value of the deleted one.
+    parents.send(*rows((1, ...), (3, 1)))
+    with connect.Runner(sinks, pipeline.target) as runner:
+        until(lambda: "holds back 2 changes" in str(runner.progress[parents.name].warnings))
+        pipeline.send(*rows((1, ...)))
+        assert [status.warnings for status in runner.catch_up().values()] == [[], []]
+    assert pg("select id from parents order by id") == [(2,), (3,)]
+    assert pg("select * from headwater_deferred") == []
+
+
+@pytest.mark.parametrize("mode", ["append", "upsert"])
+def test_rows_that_refer_to_later_rows_of_the_same_topic(pipeline, pg, monkeypatch, mode):
+    monkeypatch.setattr(BATCH, 20)
+    monkeypatch.setattr("headwater.connect._sql.deferred.PAGE_ROWS_MAX", 30)
+    pg("create table t (id int primary key, parent int references t)")
+    chance = random.Random(0)
+    tree = [(id, chance.randrange(id) if id else None) for id in range(100)]
+    # The first and the last row refer to each other.
+    sent = [(100, 101), *chance.sample(tree, 100), (101, 100)]
+    pipeline.send(*((None, {"id": id, "parent": parent}) for id, parent in sent))
+    pipeline.run(sink_of(pipeline, pg, mode=mode, retries=0))
+    assert pg("select * from t order by id") == sorted(sent)
+    if mode == "upsert":
+        pipeline.send(*rows(*((id, ...) for id, _ in sent)))
+        pipeline.run(sink_of(pipeline, pg, retries=0))
+        assert pg("select * from t") == []
+
+
+def test_the_position_of_another_pipeline_is_rejected(pipeline, lite):
+    pipeline.send(*rows((1, 1)))
+    pipeline.run(sink := sink_of(pipeline, lite))
+    with headwater.Broker(config=QUICK_GROUPS) as broker:
+        other = Pipeline(broker, pipeline.name)
+        other.send(*rows((2, 2), (3, 3)))
+        for action in (other.run, other.reset):
+            with pytest.raises(PipelineError, match="another table"):
+                action(replace(sink, table="theirs"))
+        with pytest.raises(PipelineError, match="another cluster"):
+            other.run(sink)
+    lite("delete from t")
+    assert "was emptied" in pipeline.run(sink).warnings[0]
+
+
+def test_a_wait_for_a_lock_is_reported_and_can_be_stopped(pipeline, sql, monkeypatch):
+    monkeypatch.setattr("headwater.connect._sql.database._LOCK_SECONDS_MAX", 1000)
+    monkeypatch.setattr("headwater._runtime.waits.SILENT_SECONDS_MAX", 0.3)
+    sql("create table t (id int primary key)")
+    pipeline.send(*rows((1, 1)))
+    with closing(sqlite3.connect(sql.path) if isinstance(sql, SqliteFile) else psycopg2.connect(sql.url)) as holder:
+        holder.cursor().execute("insert into t values (1)")
+        with pipeline.start(sink_of(pipeline, sql)) as runner:
+            until(lambda: "lock" in str(runner.progress[pipeline.name].waiting_for))
+    assert pipeline.run(sink_of(pipeline, sql)).records == 1
