@@ -14,6 +14,7 @@ from headwater import connect
 from headwater.connect import Batch, Message, PipelineError
 from headwater.connect._runner import status as _status
 from headwater.connect._runner import worker as _worker
+from pipelines import SqliteFile
 
 
 @dataclass(kw_only=True)
@@ -67,6 +68,39 @@ def test_a_sink_of_your_own_with_new_partitions_takeover_and_lag(pipeline, broke
     pipeline.send((None, "c"))
     until(lambda: connect.status(broker)[pipeline.name].state == "stopped")
     assert connect.status(broker)[pipeline.name].lag == 1
+
+
+@pytest.mark.parametrize(("start", "values"), [("latest", b"d"), (-1, b"cd"), (1, b"bcd")])
+def test_start_applies_to_the_first_run(pipeline, start, values):
+    sink = Collect(topic=pipeline.name, start=start)
+    for part in ("abc", "d"):
+        pipeline.send(*((None, value) for value in part))
+        pipeline.run(sink)
+    assert b"".join(sink.values) == values
+
+
+def test_a_sink_can_continue_after_data_loss(pipeline, broker, tmp_path):
+    sql, admin = SqliteFile(tmp_path / "db"), headwater.Admin(broker)
+    sink = connect.SqlSink(url=sql.url, table="t", topic=pipeline.name, start="latest", on_data_loss="warn")
+    pipeline.send((None, {"n": 0}))
+    pipeline.run(sink)
+    pipeline.send((None, {"n": 1}), (None, {"n": 2}))
+    admin.delete_records({(pipeline.name, 0): 2})
+    assert "at offset 1, and now starts at offset 2" in pipeline.run(sink).warnings[0]
+    admin.delete_topics(pipeline.name)
+    pipeline.send((None, {"n": 3}))
+    assert "recreated" in pipeline.run(sink).warnings[0]
+    assert pipeline.run(sink).warnings == []
+    assert sql("select * from t") == [(2,), (3,)]
+
+
+def test_a_sink_that_is_behind_compaction_warns(pipeline, broker):
+    config = {"cleanup.policy": "compact", "min.compaction.lag.ms": 86_400_000}
+    headwater.Admin(broker).create_topic(pipeline.name, config=config)
+    for timestamp, warns in [(1, True), (None, False)]:
+        with headwater.Producer(broker) as producer:
+            producer.produce(pipeline.name, "a", key="a", timestamp=timestamp)
+        assert ("compaction may" in str(pipeline.run(Collect(topic=pipeline.name)).warnings)) == warns
 
 
 def test_a_secured_cluster():

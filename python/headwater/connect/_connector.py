@@ -7,11 +7,12 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple
 
 from headwater._durations import Duration
 from headwater._headwater import Admin, Record
 from headwater._runtime.worker import is_temporary
+from headwater._types import Position
 from headwater.errors import HeadwaterError, TransactionError
 
 if TYPE_CHECKING:
@@ -166,9 +167,14 @@ class Sink(Connector, ABC):
 
     Attributes:
         topic: the topic to read. The sink waits until it exists.
+        start: where the first run starts once the topic exists, as in `headwater.scan`: "earliest", "latest", an
+            offset, -5 for five before the end, or a time. Later runs continue at the stored position.
+        on_data_loss: "warn" continues with the oldest record if the next one was deleted, or the topic was recreated.
     """
 
     topic: str
+    start: Position = "earliest"
+    on_data_loss: Literal["fail", "warn"] = "fail"
 
     def open(self, context: Context) -> Mapping[str, Any] | None:
         """Connects, and returns the position that `write` stored last, or `{}` at first.

@@ -6,12 +6,13 @@ generator resume, and acknowledge the data. A sink stores its offsets in its tar
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any
 
 from headwater._durations import milliseconds, seconds
-from headwater._headwater import Consumer, Record
+from headwater._headwater import Consumer, Record, offsets_at
 from headwater._runtime.waits import sleep, waiting
 from headwater.connect._connector import (
     START_AGAIN,
@@ -246,11 +247,12 @@ def run_sink(sink: Sink, worker: PipelineWorker) -> None:
     with consumer, closing(Output(worker)) as output, closing(sink):
         delivery = _Delivery(sink, worker, consumer, output)
         worker.progress(0)
-        try:
-            while not worker.stopping.is_set():
+        while not worker.stopping.is_set():
+            try:
                 delivery.round()
-        except OffsetError as error:
-            raise PipelineError(f"the topic no longer holds the next record: {error}", hint=START_AGAIN) from None
+            except OffsetError:
+                if not delivery.skip_missing():
+                    raise
 
 
 class _Delivery:
@@ -264,22 +266,65 @@ class _Delivery:
         stored = sink.open(context)
         self._sink_stores_position = stored is not None
         position = context.position if stored is None else stored
-        self._origin: dict[str, str | None] = position.get("origin", {})
+        self._origin: Mapping[str, str | None] = position.get("origin", {})
         self._offsets: dict[str, int] = dict(position.get("offsets", {}))
         with waiting(CLUSTER):
             self._cluster_id = worker.cluster.admin.describe_cluster().cluster_id
+            self._history_ms = self._compaction_lag_ms()
+
+    def _compaction_lag_ms(self) -> int:
+        """Returns how long a compacted topic keeps every record, or 0 if that is unknown or does not matter."""
+        if getattr(self._sink, "mode", None) != "upsert":
+            with suppress(AuthorizationError):
+                config = self._worker.cluster.admin.describe_config(self._sink.topic)
+                if "compact" in (config["cleanup.policy"].value or ""):
+                    return int(config["min.compaction.lag.ms"].value or 0)
+        return 0
+
+    def _on_loss(self, problem: str) -> None:
+        if self._sink.on_data_loss == "fail":
+            raise PipelineError(problem, hint=f'`on_data_loss="warn"` continues, and {START_AGAIN}')
+        self._worker.warn(problem)
+
+    def skip_missing(self) -> bool:
+        """Moves each offset that its partition lacks to the oldest record. Returns whether the position has changed."""
+        admin, before = self._worker.cluster.admin, self._offsets
+        with waiting(CLUSTER):
+            self._assign()
+            partitions = self._consumer.assignment()
+            starts, ends = self._consumer.beginning_offsets(partitions), admin.list_offsets(partitions)
+        for at, start in starts.items():
+            if not start <= (offset := self._offsets[str(at.partition)]) <= (ends[at] or 0):
+                self._on_loss(
+                    f"partition {at.partition} of `{at.topic}` no longer holds the next record, at offset {offset}, "
+                    f"and now starts at offset {start}"
+                )
+                self._write([], self._offsets | {str(at.partition): start})
+        self._consumer.assign([])
+        return self._offsets is not before
 
     def _assign(self) -> None:
         """Checks that the offsets belong to this topic, and finds partitions that were added."""
         topic = self._worker.cluster.admin.describe_topic(self._sink.topic)
         origin = {"cluster": self._cluster_id, "topic": topic.name, "topic id": topic.topic_id}
         for what, stored in self._origin.items():
-            if stored != origin[what]:
+            if stored != origin[what] and what == "topic id":
+                self._on_loss(f"`{topic.name}` was recreated, so the stored offsets belong to another topic id")
+                self._offsets = {}
+                self._consumer.assign([])
+            elif stored != origin[what]:
                 raise PipelineError(
                     f"the stored offsets belong to another {what}: `{stored}`, not `{origin[what]}`",
                     hint=f"if another pipeline has the same name, rename this one; otherwise {START_AGAIN}",
                 )
-        self._origin = origin
+        is_first, self._origin = not self._origin, origin
+        if is_first and (sink := self._sink).start != "earliest":
+            clients = self._worker.cluster.clients
+            first = offsets_at(
+                sink.topic, clients.target, sink.start, on_data_loss=sink.on_data_loss, config=clients.for_scans
+            )
+            # Stored at once, because "latest" would mean other offsets after a restart.
+            self._write([], {str(partition): offset for partition, offset in first.items()})
         partitions = [(topic.name, each.partition) for each in topic.partitions]
         if len(partitions) != len(self._consumer.assignment()):
             self._consumer.assign(partitions)
@@ -293,6 +338,11 @@ class _Delivery:
         with waiting(CLUSTER):
             self._assign()
         for records in self._merge.batches():
+            if records and 0 < self._history_ms < time.time() * 1000 - records[0].timestamp:
+                self._worker.warn(
+                    f"reading records that are older than `min.compaction.lag.ms` of `{self._sink.topic}`, "
+                    "so compaction may have removed earlier versions of a key"
+                )
             if (offsets := self._merge.offsets()) != self._offsets:
                 self._write(self._parse(records), offsets)
         if self._flush():
