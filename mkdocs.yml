@@ -162,6 +162,7 @@ nav:
           - Errors: reference/python/errors.md
       - Command line: reference/cli.md
       - REST API: reference/rest.md
+      - Types and schemas: reference/types.md
       - Stream processing: reference/streams.md
       - Configuration: configuration.md
       - Security settings: reference/security.md

@@ -47,6 +47,13 @@ def with_confluent(address, topic, count, deserialize, getter, *, schema):
     return pa.Table.from_batches(batches), seconds
 
 
+def cpu_seconds(name, address, schema):
+    """Returns the CPU time of one scan, including that of the broker."""
+    started = time.process_time()
+    pa.table(headwater.scan(name, address, value_format=name, value_schema=schema, columns=["value"]))
+    return time.process_time() - started
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--records", type=int, default=1_000_000)
@@ -82,6 +89,9 @@ def main():
             typed = headwater.scan(name, address, value_format=name, value_schema=flights.schema, columns=["value"])
             rate = len(pa.table(typed)) / (time.perf_counter() - started)
             print(f"{name} without inference: {rate:,.0f} records/s: {rate / other:.1f}x")
+            pairs = [[cpu_seconds(name, address, schema) for schema in (flights.schema, None)] for _ in range(5)]
+            chosen, inferred = map(min, zip(*pairs, strict=True))
+            print(f"{name} with inference: {chosen / inferred:.2f} of that rate, by CPU time (aim: 0.9)")
 
 
 if __name__ == "__main__":

@@ -592,6 +592,8 @@ class Consumer:
         """Reads exactly these partitions, without group assignment."""
     def assignment(self) -> list[TopicPartition]:
         """The currently assigned partitions, sorted."""
+    def _allow_absent_fields(self) -> None:
+        """Stops `poll_arrow` from warning of misspelled fields. Internal, for `headwater.streams`."""
     def subscription(self) -> list[str]:
         """The subscribed topics, sorted."""
     def poll(self, *, max_records: int = 500, timeout: Duration | None = None) -> Records:
@@ -957,6 +959,10 @@ class Scan:
     def value_schema(self) -> InferredSchema | None:
         """The fields of the values, named as in the JSON objects; None without a `value_format`. Reads the
         records if the schema must be inferred."""
+    @property
+    def key_schema(self) -> InferredSchema | None:
+        """The type of the keys, as the one field `key`; None if the scan decodes no keys. Reads the records if the type
+        must be inferred. As the `key_schema` of a later read, it makes a key with other fields a bad record."""
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         """The stream. A requested schema can select microseconds for `timestamp`, and the large and view types of
         strings and bytes (`key` and `value` as views avoid a copy). Other requested types are ignored."""
@@ -975,7 +981,7 @@ class Scan:
 
 @final
 class InferredSchema:
-    """Fields and types of JSON values, from `infer_schema` or `Scan.value_schema`.
+    """Fields and their types, from `infer_schema`, `Scan.value_schema` or `Scan.key_schema`. It can be pickled.
 
     Pass it as `value_schema`, or to anything that reads Arrow schemas, such as `pyarrow.schema`. As a
     `value_schema` it remains a guess: a value that does not fit, for example because it has a new field, is bad.
@@ -992,7 +998,8 @@ class InferredSchema:
         """The full names of up to 64 record types, sorted. With more than one, a scan has the column `__type`."""
     @property
     def bad_records(self) -> int:
-        """The number of these whose value is not a valid JSON object; tombstones are not counted."""
+        """The number of these that inference has found bad, without tombstones. Of Avro and Protobuf with a
+        registered schema, it only checks the id."""
     def __arrow_c_schema__(self) -> object: ...
     def _repr_html_(self) -> str: ...
     def __hash__(self) -> int: ...
@@ -1070,11 +1077,13 @@ def scan(
         value_schema: the fields: a DDL string such as `"carrier string, delay long"`, a mapping of names to types
             (Arrow or Spark SQL names), or anything with `__arrow_c_schema__`, such as a `pyarrow.Schema`. None infers
             the schema from all records of the scan, as `infer_schema` does, when it is first needed, and prints it to
-            stderr. Missing fields are null; fields that are not in a schema of your own are ignored.
+            stderr. Missing fields are null; fields that are not in a schema of your own are ignored. A field
+            that looks misspelled gets a `RuntimeWarning`. With a registry, the fields are those of all versions of the
+            subject, and renames and Avro's defaults apply.
             For Avro or Protobuf without a registry: the path or text of an `.avsc` or `.proto` file (`#Name` after it
             chooses the message), or a pair of that and the fields.
         key_format: decodes the column `key`, with the same formats. Bad keys are in `key_error` and `key_raw`.
-        key_schema: an `.avsc` or `.proto` file, the type of the column `key`, or a pair of both.
+        key_schema: an `.avsc` or `.proto` file, the type of the column `key` or a `Scan.key_schema`, or a pair of both.
         envelope: "connect" reads the payload of Kafka Connect's `{"schema": …, "payload": …}`. "debezium" reads the
             changed row of a change event, and adds `__op` and `__source_ts_ms`. The default format is then "auto".
         schema_registry: `https://[user:password@]host`, or a dict with `url` and `basic.auth.user.info`,

@@ -62,13 +62,15 @@ def test_versions_become_one_table(target, orders):
     assert rows(orders, target, value_format="avro", value_schema="id string") == [{"id": "1"}, {"id": str(2**40)}]
     with headwater.Consumer(target, [orders]) as consumer:
         polls = [consumer.poll_arrow(max_records=1, value_format="avro", columns=["value"]) for _ in ORDERS]
-    assert [pa.table(poll).to_pylist() for poll in polls] == [[{"id": 1}], ORDERS[1:]]
+    assert [pa.table(poll).to_pylist() for poll in polls] == [ORDERS[:1], ORDERS[1:]]
 
 
-def test_a_version_that_inference_has_not_seen_is_bad(broker, orders):
-    schema = pickle.loads(pickle.dumps(headwater.infer_schema(orders, broker, value_format="avro", sample=1)))
+def test_a_version_that_inference_has_not_seen_is_bad(broker, registry, topic):
+    send(broker, topic, ORDERS[0], value_serializer=AvroSerializer(registry, json.dumps(FIRST)))
+    schema = pickle.loads(pickle.dumps(headwater.infer_schema(topic, broker, value_format="avro")))
+    send(broker, topic, ORDERS[1], value_serializer=AvroSerializer(registry, json.dumps(SECOND)))
     with pytest.raises(pa.ArrowException, match="offset 1 is bad: field `to` is not in the inferred schema"):
-        rows(orders, broker, value_format="avro", value_schema=schema)
+        rows(topic, broker, value_format="avro", value_schema=schema)
 
 
 def test_an_export_widens_its_earlier_rows(broker, registry, topic, tmp_path):
@@ -127,7 +129,7 @@ def test_json_schema_keeps_undeclared_fields_and_plain_json_gets_a_hint(broker, 
     send(broker, topic, {"n": 1, "day": "2024-02-29", "more": True}, value_serializer=serializer)
     assert (
         str(headwater.infer_schema(topic, broker, value_format="auto"))
-        == "n double, day date, more boolean, absent long"
+        == "n double, day date, absent long, more boolean"
     )
     assert rows(topic, broker, ["day"], value_format="json-schema") == [{"day": dt.date(2024, 2, 29)}]
     with pytest.warns(RuntimeWarning, match="begins with the schema id"):

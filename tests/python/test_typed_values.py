@@ -319,7 +319,7 @@ def test_a_bad_field_does_not_affect_the_others(broker: headwater.Broker, target
     schema = "a long, b string, c struct<d: int, e: int>"
     options: dict[str, Any] = {"value_format": "json", "value_schema": schema, "columns": ["value"]}
     bad, good = pa.table(headwater.scan(topic, target, bad_rows="column", **options)).to_pylist()
-    reason = 'field `a`: expected long, got NaN; field `c.d`: expected int, got "x"'
+    reason = 'field `a`: expected long, got NaN, field `c.d`: expected int, got "x"'
     assert bad.pop("value_raw").startswith(b'{"a": NaN')
     assert bad == {"a": None, "b": "kept", "c": {"d": None, "e": 2}, "value_error": reason}
     assert good == {"a": 1, "b": "good", "c": {"d": 1, "e": None}, "value_error": None, "value_raw": None}
@@ -519,8 +519,8 @@ def test_settings_of_the_consumer(broker: headwater.Broker, flights: str) -> Non
         ({"value_format": "json", "value_schema": {"a": 3}}, 'field "a": expects the name of a type as str, got int'),
         ({"value_format": "json", "value_schema": {"a": "x"}}, 'field "a": unknown type `x`'),
         (
-            {"value_format": "json", "value_schema": pa.schema([("s", pa.struct([("t", pa.duration("s"))]))])},
-            r"field `s\.t` has type Duration\(s\), which cannot be read from JSON\nhint: expected boolean",
+            {"value_format": "json", "value_schema": pa.schema([("s", pa.struct([("t", pa.float16())]))])},
+            r"field `s\.t` has type Float16, which cannot be read from JSON\nhint: expected boolean",
         ),
     ],
 )

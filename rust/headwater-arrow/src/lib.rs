@@ -56,4 +56,5 @@ pub use times::{parse_duration, parse_time};
 pub use typed::{
     BadRows, Cell, Coverage, DdlError, DecodedRow, Decoding, Definition, Encoding, Envelope, Format,
     InferError, Inferred, Part, RowDecoder, Schemas, SqlTypes, TextDecoder, ValueSchema, ValueSchemaError,
+    Warnings,
 };

@@ -8,7 +8,7 @@ use arrow_schema::{ArrowError, SchemaRef};
 
 use crate::partition::PartitionScan;
 use crate::source::Sources;
-use crate::{Extent, ScanError, ScanPlan};
+use crate::{Extent, Part, ScanError, ScanPlan, Warnings};
 
 /// Reads one partition after the other; each batch contains records of one partition.
 ///
@@ -19,6 +19,7 @@ pub struct Scan {
     partitions: VecDeque<PartitionScan>,
     // The offsets of the partitions that were read to their end.
     offsets_done: u64,
+    warnings: Option<Warnings>,
 }
 
 impl Scan {
@@ -42,12 +43,19 @@ impl Scan {
             let source = sources.remove(&part.partition).ok_or_else(unknown)?;
             partitions.push_back(PartitionScan::new(source, part.range.clone(), &plan));
         }
-        Ok(Scan { schema: plan.projection.schema().clone(), extent, partitions, offsets_done: 0 })
+        let typed = plan.projection.typed(Part::Value).or(plan.projection.typed(Part::Key));
+        let warnings = typed.map(|typed| typed.decoding.warnings.clone());
+        Ok(Scan { schema: plan.projection.schema().clone(), extent, partitions, offsets_done: 0, warnings })
     }
 
     /// Returns the offsets that the scan reads.
     pub fn extent(&self) -> &Arc<Extent> {
         &self.extent
+    }
+
+    /// Returns the warnings that decoding has found since the last call.
+    pub fn take_warnings(&self) -> Vec<String> {
+        self.warnings.as_ref().map(Warnings::take).unwrap_or_default()
     }
 
     /// Returns the next batch, `None` at the end. Blocking.

@@ -46,7 +46,7 @@ impl TableOptions {
     }
 
     /// Returns whether the types of this part must come from the records.
-    pub(crate) fn infers(&self, part: Part) -> bool {
+    pub fn infers(&self, part: Part) -> bool {
         match part {
             Part::Value => matches!(self.fields, Some(FieldSource::Records { .. })),
             Part::Key => self.selects(part) && self.decoding.key_type.is_none(),
@@ -77,16 +77,17 @@ impl TableOptions {
     /// # Errors
     /// [`ProjectionError`].
     pub fn inferred(&self, inferred: &Inferred, coverage: Coverage) -> Result<Projection, ProjectionError> {
-        let (values, bad_before) = match &self.fields {
-            None => (None, 0),
-            Some(FieldSource::Chosen(schema)) => (Some(schema.clone()), 0),
-            Some(FieldSource::Inferred(before)) => (Some(before.schema(Coverage::Sample)), before.bad),
-            Some(FieldSource::Records { .. }) => (Some(inferred.schema(coverage)), 0),
+        let values = match &self.fields {
+            None => None,
+            Some(FieldSource::Chosen(schema)) => Some(schema.clone()),
+            Some(FieldSource::Inferred(before)) => Some(before.schema(Coverage::Sample)),
+            Some(FieldSource::Records { .. }) => Some(inferred.schema(coverage)),
         };
         let key = self
             .selects(Part::Key)
-            .then(|| self.decoding.key_type.clone().unwrap_or_else(|| inferred.key_schema(coverage)));
-        let by_records = if inferred.bad + bad_before > 0 { BadRows::Column } else { BadRows::Fail };
+            .then(|| self.decoding.key_type.clone().unwrap_or_else(|| inferred.of_keys().schema(coverage)));
+        let has_seen_bad = values.iter().chain(&key).any(|schema| schema.has_seen_bad);
+        let by_records = if has_seen_bad { BadRows::Column } else { BadRows::Fail };
         let (bad_rows, mut names) = (self.bad_rows.unwrap_or(by_records), self.names());
         // A bad field is null, so a table that has fields must also show which rows are bad.
         if let Some(names) = names.as_mut().filter(|_| bad_rows == BadRows::Column) {

@@ -76,7 +76,7 @@ impl FormatFlags {
             .is_some()
             .then(|| fields.map_or(FieldSource::Records { sample: None }, FieldSource::Chosen));
         let mut decoding =
-            Decoding { value: value.unwrap_or_default(), key, key_type, envelope, registry: None };
+            Decoding { value: value.unwrap_or_default(), key, key_type, envelope, ..Decoding::default() };
         let registry = match (decoding.uses_registry(), self.schema_registry.open(session)?) {
             (false, Some(_)) => {
                 return Err(Failure::usage("`--schema-registry` needs a format with schemas")

@@ -98,9 +98,22 @@ impl Registry {
         self.resolve(&self.text_of_id(id).await?.json).await
     }
 
-    /// Returns the id and the schema of the newest version of `subject`.
-    pub async fn latest(&self, subject: &Subject) -> Result<(i32, Arc<Schema>)> {
-        let answer = self.text_of_version(subject, VersionId::default()).await?.json;
+    /// Returns the versions of `subject`, oldest first; none if it does not exist.
+    ///
+    /// Unlike [`list`](Self::list), this uses a call that every registry has.
+    pub async fn version_numbers(&self, subject: &Subject) -> Result<Vec<VersionId>> {
+        let mut numbers: Vec<i32> =
+            match self.call(Request::new("GET", &["subjects", &subject.0, "versions"])).await {
+                Err(error) if error.status() == 404 => Vec::new(),
+                answer => expected(&answer?)?,
+            };
+        numbers.sort_unstable();
+        Ok(numbers.into_iter().map(|number| VersionId(Some(number))).collect())
+    }
+
+    /// Returns the id and the schema of a version.
+    pub async fn version(&self, subject: &Subject, version: VersionId) -> Result<(i32, Arc<Schema>)> {
+        let answer = self.text_of_version(subject, version).await?.json;
         Ok((expected::<Registered>(&answer)?.id, self.resolve(&answer).await?))
     }
 

@@ -19,7 +19,7 @@ use headwater_record::RecordView;
 
 use crate::requested_types::cast_column;
 use crate::schema::Slot;
-use crate::typed::{Decoded, Part, RowsInProgress, Undecodable, ValueDecoder};
+use crate::typed::{Decoded, Part, Undecodable, ValueDecoder};
 use crate::{BytesLayout, Column, DecodeError, Projection};
 
 /// A batch ends with the row at which its typed columns reach this size. They can be far larger than their records.
@@ -251,13 +251,20 @@ impl Columns {
             .map(|(decoder, bytes)| Some(decoder.as_mut()?.begin(bytes.as_ref()?, headers)));
         let mut parts = [keys.transpose()?, values.transpose()?];
         let (mut end, mut bytes) = (if matches!(parts, [None, None]) { all.rows } else { start }, 0);
-        while end < all.rows && bytes < TYPED_BYTES_MAX {
-            for rows in parts.iter_mut().flatten() {
-                bytes += rows.add(end).map_err(|error| all.locate(error, rows.part(), end))?;
+        let mut run_end = 0;
+        for run in &all.runs {
+            run_end += run.rows;
+            if end < run_end && bytes < TYPED_BYTES_MAX {
+                parts.iter_mut().flatten().for_each(|rows| rows.enter(&run.topic));
             }
-            end += 1;
+            while end < run_end && bytes < TYPED_BYTES_MAX {
+                for rows in parts.iter_mut().flatten() {
+                    bytes += rows.add(end).map_err(|error| all.locate(error, rows.part(), end))?;
+                }
+                end += 1;
+            }
         }
-        let [keys, values] = parts.map(|rows| rows.map(RowsInProgress::finish).transpose());
+        let [keys, values] = parts.map(|rows| rows.map(|rows| rows.finish(start..end)).transpose());
         Ok((end - start, [keys?, values?]))
     }
 }

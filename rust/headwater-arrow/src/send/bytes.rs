@@ -65,3 +65,9 @@ impl BytesColumn {
         }
     }
 }
+
+/// Returns whether a name occurs twice. A reader would keep only one of the two values.
+pub(super) fn has_duplicates<'a>(mut names: impl Iterator<Item = &'a [u8]>) -> bool {
+    let mut seen = std::collections::HashSet::new();
+    !names.all(|name| seen.insert(name))
+}

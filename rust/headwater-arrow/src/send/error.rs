@@ -100,6 +100,9 @@ pub enum RowProblem {
         /// Whether the registry has failed or cannot be reached, so that a later attempt may succeed.
         is_outage: bool,
     },
+    /// The value cannot be represented in Avro.
+    #[error("cannot be written as Avro: {0}")]
+    NoAvro(String),
     /// The value cannot be represented in JSON.
     #[error("{reason}")]
     NoJson {

@@ -12,11 +12,11 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use arrow_array::cast::AsArray;
 use arrow_array::temporal_conversions::{as_date, as_datetime, as_time};
 use arrow_array::types::{
-    ArrowPrimitiveType, Date32Type, Date64Type, Float16Type, Float32Type, Float64Type, Time32MillisecondType,
-    Time32SecondType, Time64MicrosecondType, Time64NanosecondType, TimestampMicrosecondType,
-    TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
+    ArrowPrimitiveType, Date32Type, Date64Type, Float16Type, Float32Type, Float64Type, Int64Type,
+    Time32MillisecondType, Time32SecondType, Time64MicrosecondType, Time64NanosecondType,
+    TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
 };
-use arrow_array::{Array, ArrayAccessor, ArrayRef, PrimitiveArray, new_empty_array};
+use arrow_array::{Array, ArrayAccessor, ArrayRef, PrimitiveArray, make_array, new_empty_array};
 use arrow_buffer::OffsetBuffer;
 use arrow_json::writer::{NullableEncoder, make_encoder};
 use arrow_json::{Encoder, EncoderFactory, EncoderOptions};
@@ -24,8 +24,10 @@ use arrow_schema::{ArrowError, DataType, FieldRef, TimeUnit};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use super::bytes::is_text;
+use super::bytes::{BytesColumn, has_duplicates, is_text};
 use super::error::RowProblem;
+use crate::typed::compact_json;
+use crate::typed::encoding::{DAY, DAYS, is_json, nanos_of};
 
 /// arrow-json's own format, for the types without an encoder here.
 static PLAIN: LazyLock<EncoderOptions> = LazyLock::new(EncoderOptions::default);
@@ -42,17 +44,20 @@ pub(crate) struct Json {
 
 impl Default for Json {
     fn default() -> Self {
-        let first_error = FirstError::default();
-        let encoders = Arc::new(SparkEncoders { first_error: Arc::clone(&first_error) });
-        Self { options: EncoderOptions::default().with_encoder_factory(encoders), first_error }
+        Self::new(EncoderOptions::default(), true)
     }
 }
 
 impl Json {
-    /// Returns the format in which objects also have their null fields.
+    fn new(options: EncoderOptions, is_strict: bool) -> Self {
+        let first_error = FirstError::default();
+        let encoders = Arc::new(SparkEncoders { is_strict, first_error: Arc::clone(&first_error) });
+        Self { options: options.with_encoder_factory(encoders), first_error }
+    }
+
+    /// Returns the format of downloads, in which objects also have their null fields.
     pub(crate) fn with_nulls() -> Self {
-        let Self { options, first_error } = Self::default();
-        Self { options: options.with_explicit_nulls(true), first_error }
+        Self::new(EncoderOptions::default().with_explicit_nulls(true), false)
     }
 
     /// Checks whether a column can be written as JSON. The error is the reason.
@@ -108,6 +113,8 @@ impl JsonRows<'_> {
 /// Creates encoders for the types whose format differs from arrow-json's.
 #[derive(Debug)]
 struct SparkEncoders {
+    /// Whether to reject times that a scan would not read back. Downloads show them.
+    is_strict: bool,
     first_error: FirstError,
 }
 
@@ -119,6 +126,26 @@ impl EncoderFactory for SparkEncoders {
         options: &'a EncoderOptions,
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
         let encoder = match array.data_type() {
+            text if is_json(field) && is_text(text) => self.json_text(field, array)?,
+            DataType::Duration(unit) => duration(array, *unit)?,
+            DataType::Interval(_) => {
+                return Err(ArrowError::JsonError(
+                    "no type reads an interval back; cast it to a duration or a string".into(),
+                ));
+            }
+            DataType::Decimal32(_, ..0)
+            | DataType::Decimal64(_, ..0)
+            | DataType::Decimal128(_, ..0)
+            | DataType::Decimal256(_, ..0) => {
+                return Err(ArrowError::JsonError(
+                    "a decimal has a negative scale; cast it to the scale 0".into(),
+                ));
+            }
+            DataType::Struct(fields)
+                if has_duplicates(fields.iter().map(|field| field.name().as_bytes())) =>
+            {
+                return Err(ArrowError::JsonError("a struct has two fields with the same name".into()));
+            }
             DataType::Binary => bytes(array.as_binary::<i32>()),
             DataType::LargeBinary => bytes(array.as_binary::<i64>()),
             DataType::BinaryView => bytes(array.as_binary_view()),
@@ -179,6 +206,29 @@ fn float<'a, T: ArrowPrimitiveType>(
     }))
 }
 
+/// Returns an encoder for durations in ISO 8601.
+fn duration<'a>(array: &dyn Array, unit: TimeUnit) -> Result<Boxed<'a>, ArrowError> {
+    let counts = arrow_cast::cast(array, &DataType::Int64)?.as_primitive::<Int64Type>().clone();
+    let per_second = nanos_of(TimeUnit::Second) / nanos_of(unit);
+    Ok(encoder(move |index, out| {
+        let count = counts.value(index);
+        let nanos = count % per_second * nanos_of(unit);
+        drop(write!(out, "\"{}\"", jiff::SignedDuration::new(count / per_second, nanos as i32)));
+    }))
+}
+
+/// Returns whether a date or a time is one that a scan reads back: in the years 1 to 9999, or within a day.
+fn is_in_range(count: i64, data_type: &DataType) -> bool {
+    let day = |unit| (i128::from(count) * i128::from(nanos_of(unit))).div_euclid(DAY);
+    match data_type {
+        DataType::Date32 => DAYS.contains(&count.into()),
+        DataType::Date64 => DAYS.contains(&day(TimeUnit::Millisecond)),
+        DataType::Timestamp(unit, _) => DAYS.contains(&day(*unit)),
+        DataType::Time32(unit) | DataType::Time64(unit) => day(*unit) == 0,
+        _ => true,
+    }
+}
+
 /// Returns an encoder for dictionaries. Unlike arrow-json's, it supports nulls among the dictionary's values.
 fn dictionary<'a>(
     field: &'a FieldRef,
@@ -193,6 +243,21 @@ fn dictionary<'a>(
 }
 
 impl SparkEncoders {
+    /// Returns an encoder for strings that already are JSON.
+    fn json_text<'a>(&self, field: &'a FieldRef, array: &dyn Array) -> Result<Boxed<'a>, ArrowError> {
+        let texts = BytesColumn::new(&make_array(array.to_data()))?;
+        let (first_error, mut compact) = (Arc::clone(&self.first_error), String::new());
+        Ok(encoder(move |index, out| {
+            compact.clear();
+            match compact_json(texts.get(index).unwrap_or(b"null"), &mut compact) {
+                Ok(()) => out.extend_from_slice(compact.as_bytes()),
+                Err(reason) => {
+                    drop(first_error.set(format!("column `{}` is not JSON: {reason}", field.name())))
+                }
+            }
+        }))
+    }
+
     /// Returns an encoder for maps. Unlike arrow-json's, it keeps entries whose value is null.
     fn map<'a>(
         &self,
@@ -206,12 +271,17 @@ impl SparkEncoders {
             return Err(ArrowError::JsonError(format!("the keys of a map must be strings, not {found}")));
         }
         let mut keys = make_encoder(field, map.keys(), options)?;
-        let mut values = make_encoder(field, map.values(), options)?;
+        let mut values = make_encoder(&map.entries().fields()[1], map.values(), options)?;
+        let names = BytesColumn::new(map.keys())?;
         let offsets: &OffsetBuffer<i32> = map.offsets();
         let first_error = Arc::clone(&self.first_error);
         Ok(encoder(move |index, out| {
             out.push(b'{');
             let range = offsets[index] as usize..offsets[index + 1] as usize;
+            if has_duplicates(range.clone().filter_map(|entry| names.get(entry))) {
+                first_error
+                    .get_or_init(|| format!("column `{}` has a map with the same key twice", field.name()));
+            }
             for entry in range.clone() {
                 if entry != range.start {
                     out.push(b',');
@@ -281,10 +351,12 @@ impl SparkEncoders {
     {
         let values: &PrimitiveArray<T> = array.as_primitive::<T>();
         let first_error = Arc::clone(&self.first_error);
-        let name = field.name().clone();
+        let (name, is_strict) = (field.name().clone(), self.is_strict);
         encoder(move |index, out| {
             let value = values.value(index);
-            match moment(i64::from(value)) {
+            match moment(i64::from(value))
+                .filter(|_| !is_strict || is_in_range(value.into(), values.data_type()))
+            {
                 // chrono's Debug format is ISO 8601 with only the necessary digits. Writing to a Vec cannot fail.
                 Some(moment) => drop(write!(out, "\"{moment:?}{after}\"")),
                 None => drop(

@@ -6,7 +6,7 @@ use arrow_array::{ArrayRef, RecordBatch, StructArray, new_empty_array};
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Schema};
 use headwater_client::RecordHeader;
 
-use super::avro::AvroRows;
+use super::avro::{self, AvroRows};
 use super::bytes::{BytesColumn, is_bytes, is_text};
 use super::error::{PlanError, RowProblem};
 use super::headers::{HeadersColumn, is_headers};
@@ -100,10 +100,10 @@ impl Plan {
             .collect();
         let json = Json::default();
         let value = value_plan(schema, columns, &used, &json)?;
-        if let (ValueFormat::Avro(registry), ValuePlan::Column(_, field) | ValuePlan::Object(_, field)) =
+        if let (ValueFormat::Avro(_), ValuePlan::Column(_, field) | ValuePlan::Object(_, field)) =
             (&columns.value_format, &value)
         {
-            AvroRows::new(registry, &new_empty_array(field.data_type())).map_err(PlanError::NoAvro)?;
+            avro::check(&new_empty_array(field.data_type())).map_err(PlanError::NoAvro)?;
         }
         let (format, only_topic) = (columns.value_format.clone(), columns.topic.clone().unwrap_or_default());
         Ok(Self { topic, key, value, headers, partition, timestamp, json, format, only_topic })
@@ -265,9 +265,7 @@ impl Readers<'_> {
         Ok(match &self.value {
             ValueColumn::Bytes(column) => ValueRows::Bytes(column),
             ValueColumn::Json(column) => ValueRows::Json(column.rows()?),
-            ValueColumn::Avro(registry, array) => {
-                ValueRows::Avro(AvroRows::new(registry, array).map_err(ArrowError::CastError)?)
-            }
+            ValueColumn::Avro(registry, array) => ValueRows::Avro(AvroRows::new(registry, array)),
         })
     }
 }

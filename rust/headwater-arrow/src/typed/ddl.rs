@@ -155,6 +155,11 @@ impl<'a> Reader<'a> {
 
     /// Parses a type with its encoding.
     fn field(&mut self, name: &str, depth: usize) -> Result<Field, DdlError> {
+        let before = self.at;
+        if self.word().is_some_and(|word| word.eq_ignore_ascii_case("variant")) {
+            return Ok(encoding::json_field(name));
+        }
+        self.at = before;
         let field = Field::new(name, self.data_type(depth)?, true);
         let encoding = match field.data_type() {
             DataType::Timestamp(unit, _) if self.text[..self.at].ends_with(']') => encoding::unit_name(*unit),
@@ -204,6 +209,15 @@ impl<'a> Reader<'a> {
             "decimal64" => self.decimal(18, DataType::Decimal64),
             "decimal256" => self.decimal(76, DataType::Decimal256),
             "timestamp" if self.peek() == Some('[') => self.timestamp(),
+            "duration" | "time" | "time32" | "time64" if self.peek() == Some('[') => {
+                let unit = self.unit()?;
+                self.expect(']')?;
+                Ok(match unit {
+                    _ if word == "duration" => DataType::Duration(unit),
+                    TimeUnit::Second | TimeUnit::Millisecond => DataType::Time32(unit),
+                    _ => DataType::Time64(unit),
+                })
+            }
             _ => {
                 let Some(found) = simple(&word) else {
                     self.at = before;
@@ -255,16 +269,21 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Parses `[us]`, `[us, tz=UTC]` or `[us, UTC]`.
-    fn timestamp(&mut self) -> Result<DataType, DdlError> {
+    /// Parses `[` and a unit of time.
+    fn unit(&mut self) -> Result<TimeUnit, DdlError> {
         self.expect('[')?;
-        let unit = match self.word() {
+        Ok(match self.word() {
             Some("s") => TimeUnit::Second,
             Some("ms") => TimeUnit::Millisecond,
             Some("us" | "µs") => TimeUnit::Microsecond,
             Some("ns") => TimeUnit::Nanosecond,
             _ => return Err(self.error("expected s, ms, us or ns")),
-        };
+        })
+    }
+
+    /// Parses `[us]`, `[us, tz=UTC]` or `[us, UTC]`.
+    fn timestamp(&mut self) -> Result<DataType, DdlError> {
+        let unit = self.unit()?;
         let zone = if self.take(',') {
             self.skip_space();
             let rest = self.rest();

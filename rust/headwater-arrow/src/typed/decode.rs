@@ -1,5 +1,6 @@
 //! Decodes a column of keys or values into one column per field.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use arrow_array::builder::{ArrayBuilder, BinaryBuilder, Int32Builder, StringBuilder};
@@ -7,10 +8,12 @@ use arrow_array::cast::AsArray;
 use arrow_array::{Array, ArrayRef, BinaryArray, BinaryViewArray, ListArray};
 use arrow_schema::ArrowError;
 
-use super::formats::{Content, Datum, Part, Reader, Writer, framing_hint};
+use super::formats::{Content, Datum, Part, Reader, Resolver, framing_hint};
+use super::infer::FIELDS_MAX;
 use super::json::Json;
 use super::row::{Row, RowState, width};
-use super::shape::Comparison;
+use super::shape::{Comparison, Objects};
+use super::warnings::SAMPLE_RECORDS;
 use super::{BadRows, TypedValues};
 
 /// Maximum length of an error reason in characters: field names can be long, and a row can have many errors.
@@ -42,13 +45,22 @@ pub(crate) struct ValueDecoder {
     row: Option<Row>,
     part: Part,
     reader: Reader,
-    /// The last writer, and those of its fields that the guard rejects.
-    misfits: Option<(Arc<Writer>, Misfits)>,
+    /// For the topic of the current row.
+    resolver: Resolver,
     comparison: Comparison,
     names_schemas: bool,
 }
 
-type Misfits = Vec<(usize, String)>;
+impl<T: Into<String>> From<T> for Undecodable {
+    fn from(reason: T) -> Undecodable {
+        Undecodable::Row(reason.into())
+    }
+}
+
+fn resolver(typed: &TypedValues, topic: &Arc<str>, part: Part) -> Resolver {
+    let known = typed.lineages.clone().unwrap_or_default();
+    Resolver::new(&typed.decoding, (topic, part), &known, Some(&typed.fields), typed.guard.clone())
+}
 
 /// A sequence of nullable values.
 trait Values {
@@ -75,7 +87,7 @@ impl ValueDecoder {
             row: None,
             part,
             reader,
-            misfits: None,
+            resolver: resolver(typed, &Arc::default(), part),
             comparison: Comparison::default(),
             names_schemas: names_schemas && part == Part::Value,
         }
@@ -111,7 +123,7 @@ impl ValueDecoder {
         header: Option<&[u8]>,
         state: &mut RowState,
         types: Option<&mut StringBuilder>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Undecodable> {
         let found = self.reader.read(value, header)?;
         if let (Some(types), (content, Some(writer))) = (types, &found) {
             let name = writer.record_type(content);
@@ -130,22 +142,23 @@ impl ValueDecoder {
                     state.problems.add_others(&mut self.comparison.problems);
                 }
             }
-            (Content::Datum { datum: Datum::Record(names, fields), .. }, Some(writer)) => {
-                if let Some(guard) = &self.typed.guard {
-                    let declared = writer.fields.as_ref().ok_or("its schema has too many fields")?;
-                    self.misfits.take_if(|(last, _)| !Arc::ptr_eq(last, writer));
-                    for (index, reason) in
-                        &self.misfits.get_or_insert_with(|| (writer.clone(), guard.misfits(declared))).1
-                    {
-                        if fields.get(*index).is_some_and(|field| !field.is_null()) {
-                            state.problems.add(&names[*index], reason.clone());
-                        }
+            (Content::Datum { datum: Datum::Null, .. }, _) | (_, None) => columns.null(),
+            (Content::Datum { mut datum, .. }, Some(writer)) => {
+                let (index, _) = self.resolver.resolve(writer).map_err(Undecodable::Registry)?;
+                let resolved = self.resolver.get(index);
+                // Chosen fields can still be read by name from a schema that is too large for inference.
+                if resolved.fields.is_none() && (self.typed.guard.is_some() || writer.fields.is_some()) {
+                    return Err("its schema has too many fields".into());
+                }
+                resolved.conversion.apply(&mut datum, value.len())?;
+                let Datum::Record(names, fields) = &datum else { return Err("not a record".into()) };
+                for (name, reason) in &resolved.misfits {
+                    if names.iter().zip(fields).any(|(own, field)| !field.is_null() && own == name) {
+                        state.problems.add(name, reason.clone());
                     }
                 }
-                columns.put(names, &fields, state);
+                columns.put(names, fields, state);
             }
-            (Content::Datum { datum: Datum::Null, .. }, _) => columns.null(),
-            (Content::Datum { .. }, _) => return Err("not a record".to_owned()),
         }
         Ok(())
     }
@@ -168,6 +181,13 @@ pub(crate) struct RowsInProgress<'a> {
 impl RowsInProgress<'_> {
     pub(crate) fn part(&self) -> Part {
         self.decoder.part
+    }
+
+    /// Sets the topic of the following rows.
+    pub(crate) fn enter(&mut self, topic: &Arc<str>) {
+        if self.decoder.resolver.topic != *topic {
+            self.decoder.resolver = resolver(&self.decoder.typed, topic, self.decoder.part);
+        }
     }
 
     /// Adds the value with this index, and returns the size of its row. In [`BadRows::Fail`] mode, a bad value fails.
@@ -198,7 +218,8 @@ impl RowsInProgress<'_> {
         });
         let reason = match decoder.read(columns, value, header, state, types) {
             Ok(()) => (!state.problems.is_empty()).then(|| state.problems.to_string()),
-            Err(reason) => {
+            Err(failure @ Undecodable::Registry(_)) => return Err(failure),
+            Err(Undecodable::Row(reason)) => {
                 columns.null();
                 Some(reason)
             }
@@ -213,8 +234,44 @@ impl RowsInProgress<'_> {
         }
     }
 
-    pub(crate) fn finish(mut self) -> Result<Decoded, ArrowError> {
-        let columns = self.decoder.row.insert(self.columns).finish()?;
+    /// Warns of chosen fields that have no values in `columns`, and that the records in `rows` do not have.
+    fn check_spelling(&mut self, columns: &[ArrayRef], rows: Range<usize>) {
+        let ValueDecoder { typed, reader, resolver, part, .. } = &mut *self.decoder;
+        let mut suspects = typed.decoding.warnings.suspects(&typed.fields, columns, &[]);
+        suspects.retain(|(path, _)| !resolver.has_column(path));
+        if suspects.is_empty() {
+            return;
+        }
+        let (mut seen, mut count) = (resolver.declared.clone(), 0);
+        for (row, value) in rows.filter_map(|row| Some((row, self.values.get(row)?))).take(SAMPLE_RECORDS) {
+            match reader.read(value, self.headers.and_then(|headers| schema_header(headers, row, *part))) {
+                Ok((Content::Json(text), writer)) if seen.count() <= FIELDS_MAX => {
+                    seen.merge(writer.and_then(|writer| writer.fields.clone()).unwrap_or_default());
+                    seen.merge(Objects::read(&mut Json::new(&text), 0, &mut false).unwrap_or_default());
+                    count += 1;
+                }
+                // A schema lists all fields, so one record is enough.
+                Ok(_) => count = SAMPLE_RECORDS,
+                Err(_) => {}
+            }
+        }
+        suspects.iter().for_each(|suspect| typed.decoding.warnings.check(*part, suspect, &seen, count));
+    }
+
+    /// Ends the batch, whose values were those with the indexes `rows`.
+    pub(crate) fn finish(mut self, rows: Range<usize>) -> Result<Decoded, ArrowError> {
+        let columns = self.columns.finish()?;
+        if self.decoder.typed.lineages.is_none() && self.decoder.typed.decoding.warnings.checks_spelling() {
+            self.check_spelling(&columns, rows);
+        }
+        for name in &self.state.rounded {
+            self.decoder.typed.decoding.warnings.add(format!(
+                "values of `{name}` lose digits in the type of their column; choose a more precise type or `string` \
+                 in `{}_schema`",
+                self.decoder.part.name()
+            ));
+        }
+        self.decoder.row = Some(self.columns);
         let schemas = self
             .schemas
             .map(|(mut ids, mut types)| (Arc::new(ids.finish()) as _, Arc::new(types.finish()) as _));

@@ -20,16 +20,18 @@ use super::numbers::{integer, is_number};
 const KEY: &str = "headwater.encoding";
 /// Kafka Connect's encoding of decimals: the unscaled value in big-endian two's complement, as base64.
 pub(super) const BASE64: &str = "base64";
+/// The name of Arrow's extension type for JSON text.
+const JSON_EXTENSION: &str = "arrow.json";
 
 /// The names of the units, and their length in nanoseconds.
 const UNITS: [(&str, i128); 4] = [("s", SECOND), ("ms", 1_000_000), ("us", 1_000), ("ns", 1)];
-const SECOND: i128 = 1_000_000_000;
-const DAY: i128 = 86_400 * SECOND;
+pub(super) const SECOND: i128 = 1_000_000_000;
+pub(crate) const DAY: i128 = 86_400 * SECOND;
 /// The years 1980 to 2199. No number lies in this range in two units, and 9999-12-31, the usual stand-in for "never",
 /// lies in it in none.
 const UNAMBIGUOUS: Range<i128> = 315_532_800 * SECOND..7_258_118_400 * SECOND;
 /// The years 1 to 9999, in days since 1970.
-pub(super) const DAYS: RangeInclusive<i128> = -719_162..=2_932_896;
+pub(crate) const DAYS: RangeInclusive<i128> = -719_162..=2_932_896;
 
 /// Returns the encoding that a field declares.
 pub(super) fn of(field: &Field) -> Option<&str> {
@@ -54,6 +56,29 @@ pub(super) fn unit_name(unit: TimeUnit) -> &'static str {
 /// Returns the length of a unit in nanoseconds.
 pub(super) fn unit_nanos(name: &str) -> Option<i128> {
     UNITS.iter().find(|(unit, _)| *unit == name).map(|(_, nanos)| *nanos)
+}
+
+/// Returns the length of one of Arrow's units in nanoseconds.
+#[inline]
+pub(crate) fn nanos_of(unit: TimeUnit) -> i64 {
+    match unit {
+        TimeUnit::Second => 1_000_000_000,
+        TimeUnit::Millisecond => 1_000_000,
+        TimeUnit::Microsecond => 1_000,
+        TimeUnit::Nanosecond => 1,
+    }
+}
+
+/// Returns whether a string field holds JSON text.
+pub(crate) fn is_json(field: &Field) -> bool {
+    field.extension_type_name() == Some(JSON_EXTENSION)
+}
+
+/// Returns a field that holds JSON text.
+pub(super) fn json_field(name: &str) -> Field {
+    let metadata = [("ARROW:extension:name", JSON_EXTENSION), ("ARROW:extension:metadata", "")];
+    let metadata = metadata.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    Field::new(name, DataType::Utf8, true).with_metadata(HashMap::from(metadata))
 }
 
 /// Declares the unit of a timestamp field, so that it stays if the type changes. Microseconds are the unit of a plain

@@ -1,4 +1,8 @@
 //! Infers a value schema from records. [`super::shape`] has the rules for the types.
+//!
+//! JSON is read value by value. For Avro and Protobuf from a registry, only the schema id of each record is read, and
+//! the fields come from all versions of the subject. So inference counts a missing or unknown id as bad, but it does
+//! not see damage behind a valid id.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ValueSchema;
 use super::decode::schema_header;
-use super::formats::{Content, Part, Reader, Writer, framing_hint};
+use super::formats::{Content, Lineages, Part, Reader, Resolver, Writer, framing_hint};
 use super::json::Json;
 use super::shape::{Comparison, Guard, Objects};
 use crate::extent::listed;
@@ -44,9 +48,12 @@ pub struct Inferred {
     /// The full names of the values' record types, up to a limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub record_types: BTreeSet<String>,
+    /// Which fields of the schemas fill which columns.
+    #[serde(default, skip_serializing_if = "is_default")]
+    lineages: Lineages,
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
@@ -80,12 +87,12 @@ pub enum InferError {
 struct Examiner {
     part: Part,
     reader: Reader,
-    /// The latest writers whose fields were added, at most [`WRITERS_MAX`].
-    writers: Vec<Arc<Writer>>,
+    resolver: Resolver,
     comparison: Comparison,
+    /// Whether a value outside the range of its type makes its column text. Otherwise the value is bad: types that are
+    /// already in use must stay, and a user who sets `bad_rows` has said what to do.
+    widens: bool,
 }
-
-const WRITERS_MAX: usize = 64;
 
 impl Inferred {
     /// Adds the records that `plan` reads from `sources`, or only the first `sample` of them, and calls `progress` with
@@ -101,7 +108,8 @@ impl Inferred {
         sample: Option<usize>,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(), InferError> {
-        let (projection, mut parts) = self.begin(table)?;
+        let topic = sources.first().map(|source| source.topic().clone()).unwrap_or_default();
+        let (projection, mut parts) = self.begin(table, &topic)?;
         let mut left = sample.unwrap_or(usize::MAX);
         let defaults = BatchLimits::default();
         let limits = BatchLimits { rows: left.min(defaults.rows), bytes: BATCH_BYTES, ..defaults };
@@ -115,6 +123,14 @@ impl Inferred {
             left -= rows;
             progress(scan.offsets_done(), scan.extent().offsets());
         }
+        for examiner in &mut parts {
+            if self.of(examiner.part).0.is_empty() {
+                // Records outside a restricted scan may show which Protobuf message the topic holds.
+                examiner.resolver.add_subject(plan.whole_topic().is_none()).map_err(registry_failure)?;
+                self.merge(examiner.part, std::mem::take(&mut examiner.resolver.declared))?;
+            }
+        }
+        self.end(parts);
         Ok(())
     }
 
@@ -127,19 +143,36 @@ impl Inferred {
         table: &TableOptions,
         fetched: impl IntoIterator<Item: Into<RawRange>>,
     ) -> Result<(), InferError> {
-        let (projection, mut parts) = self.begin(table)?;
-        let batches = decode_fetched(&projection, BatchLimits::default(), fetched);
-        batches.map_err(ScanError::from)?.iter().try_for_each(|batch| self.add_batch(batch, &mut parts))
+        let fetched: Vec<RawRange> = fetched.into_iter().map(Into::into).collect();
+        if fetched.is_empty() && self.records == 0 {
+            self.begin(table, &Arc::default())?;
+        }
+        for ranges in fetched.chunk_by(|one, next| one.topic == next.topic) {
+            let (projection, mut parts) = self.begin(table, &ranges[0].topic)?;
+            let batches = decode_fetched(&projection, BatchLimits::default(), ranges.iter().cloned());
+            batches
+                .map_err(ScanError::from)?
+                .iter()
+                .try_for_each(|batch| self.add_batch(batch, &mut parts))?;
+            self.end(parts);
+        }
+        Ok(())
     }
 
     /// Adds the fields of given schemas. Returns the columns to read, which begin with one for each part.
-    fn begin(&mut self, table: &TableOptions) -> Result<(Projection, Vec<Examiner>), InferError> {
+    fn begin(
+        &mut self,
+        table: &TableOptions,
+        topic: &Arc<str>,
+    ) -> Result<(Projection, Vec<Examiner>), InferError> {
         let (mut columns, mut parts) = (Vec::new(), Vec::new());
         for (part, column) in [(Part::Value, Column::Value), (Part::Key, Column::Key)] {
             if table.infers(part) {
-                let reader = Reader::new(&table.decoding, part, true);
-                reader.given().map(|writer| self.declare(part, writer)).transpose()?;
-                parts.push(Examiner { part, reader, writers: Vec::new(), comparison: Comparison::default() });
+                let widens = table.bad_rows.is_none() && self.of(part).0.is_empty();
+                let reader = Reader::skimming(&table.decoding, part);
+                let mut resolver = Resolver::new(&table.decoding, (topic, part), &self.lineages, None, None);
+                reader.given().map(|writer| self.declare(part, writer, &mut resolver)).transpose()?;
+                parts.push(Examiner { part, reader, resolver, comparison: Comparison::default(), widens });
                 columns.push(column);
             }
         }
@@ -147,14 +180,21 @@ impl Inferred {
         Ok((Projection::of_records(&columns, Default::default()), parts))
     }
 
+    fn end(&mut self, parts: Vec<Examiner>) {
+        let lineages = parts.into_iter().map(|part| (part.resolver.subject, part.resolver.lineage));
+        self.lineages.extend(lineages.filter(|(_, lineage)| !is_default(lineage)));
+    }
+
     fn add_batch(&mut self, batch: &RecordBatch, parts: &mut [Examiner]) -> Result<(), InferError> {
         self.records += batch.num_rows() as u64;
         let headers = batch.columns().get(parts.len()).map(|headers| headers.as_list());
+        let headers = headers.filter(|headers| !headers.values().is_empty());
         let mut is_bad = vec![false; batch.num_rows()];
         for (examiner, column) in parts.iter_mut().zip(batch.columns()) {
             for (row, bytes) in column.as_binary::<i32>().iter().enumerate() {
                 let header = headers.and_then(|headers| schema_header(headers, row, examiner.part));
                 if let Some(bytes) = bytes
+                    && !examiner.reader.has_skimmed(bytes, header)
                     && let Some(note) = self.add(examiner, bytes, header)?
                 {
                     is_bad[row] = true;
@@ -175,27 +215,24 @@ impl Inferred {
         bytes: &[u8],
         header: Option<&[u8]>,
     ) -> Result<Option<String>, InferError> {
-        let Examiner { part, reader, writers, comparison } = examiner;
+        let Examiner { part, reader, resolver, comparison, widens } = examiner;
         let note = |reason: &str| format!("; the first bad {}: {reason}", part.name());
-        reader.prepare(bytes, header).map_err(|reason| ScanError::from(DecodeError::Registry(reason)))?;
+        reader.prepare(bytes, header).map_err(registry_failure)?;
         let (content, writer) = match reader.read(bytes, header) {
             Ok(found) => found,
             Err(reason) => return Ok(Some(note(&reason))),
         };
-        let bad = match &content {
-            Content::Json(text) => (!self.add_json(*part, text, comparison)?).then(|| framing_hint(text)),
-            Content::Datum { datum, has_invalid: true } => datum.invalid().map(note),
-            Content::Datum { .. } => None,
-        };
-        if let Some(writer) = writer.filter(|writer| !writers.iter().any(|known| Arc::ptr_eq(known, writer)))
-        {
-            self.declare(*part, writer)?;
-            writers.insert(0, writer.clone());
-            writers.truncate(WRITERS_MAX);
-            if let Content::Json(text) = &content {
-                self.of(*part).compare_value(text, true, comparison);
+        let index = writer.map(|writer| self.declare(*part, writer, resolver)).transpose()?;
+        let bad = match (content, index) {
+            (Content::Json(text), _) => {
+                (!self.add_json(*part, &text, comparison)?).then(|| framing_hint(&text))
             }
-        }
+            (Content::Datum { mut datum, has_invalid: true }, Some(index)) => {
+                let failure = resolver.get(index).conversion.apply(&mut datum, bytes.len()).err();
+                failure.or_else(|| self.of(*part).admit(&datum, *widens)).map(note)
+            }
+            _ => None,
+        };
         let has_invalid_time = std::mem::take(&mut comparison.has_invalid_time);
         Ok(bad.or_else(|| has_invalid_time.then(|| note("a date or timestamp is not valid"))))
     }
@@ -213,14 +250,25 @@ impl Inferred {
         }
     }
 
-    fn declare(&mut self, part: Part, writer: &Writer) -> Result<(), InferError> {
+    /// Adds the fields of a writer and of its other versions. Returns its index in the resolver.
+    fn declare(
+        &mut self,
+        part: Part,
+        writer: &Arc<Writer>,
+        resolver: &mut Resolver,
+    ) -> Result<usize, InferError> {
+        let (index, is_new) = resolver.resolve(writer).map_err(registry_failure)?;
+        if !is_new {
+            return Ok(index);
+        }
         // The branches of a union need no `__type`, because each has its own column.
         if let (Part::Value, [name]) = (part, &writer.record_types[..])
             && self.record_types.len() < RECORD_TYPES_MAX
         {
             self.record_types.extend(name.clone());
         }
-        self.merge(part, writer.fields.clone().ok_or(InferError::TooMany)?)
+        resolver.get(index).fields.as_ref().ok_or(InferError::TooMany)?;
+        self.merge(part, std::mem::take(&mut resolver.declared)).map(|()| index)
     }
 
     fn merge(&mut self, part: Part, fields: Objects) -> Result<(), InferError> {
@@ -232,11 +280,11 @@ impl Inferred {
         if part == Part::Key { &mut self.key } else { &mut self.fields }
     }
 
-    /// Returns the schema of the keys, whose one field is `key`.
-    pub(crate) fn key_schema(&self, coverage: Coverage) -> ValueSchema {
+    /// Returns what is known about the keys. Its schema has the one field `key`.
+    pub fn of_keys(&self) -> Inferred {
         let mut fields = self.key.clone();
         fields.0.entry(Part::Key.name().to_owned()).or_insert(super::Shape::Null);
-        Inferred { fields, bad: self.bad, ..Inferred::default() }.schema(coverage)
+        Inferred { fields, record_types: BTreeSet::new(), ..self.clone() }
     }
 
     /// Returns the schema, which has no fields if no value had any.
@@ -244,7 +292,12 @@ impl Inferred {
         let null = if coverage == Coverage::SoFar { DataType::Null } else { DataType::Utf8 };
         // Only the guard reports a field whose name is invalid.
         let is_guarded = coverage == Coverage::Sample || self.bad > 0;
-        ValueSchema::inferred(self.fields.fields(&null), is_guarded.then(|| Guard::new(self.fields.clone())))
+        ValueSchema {
+            fields: self.fields.fields(&null),
+            guard: is_guarded.then(|| Guard::new(self.fields.clone())),
+            lineages: Some(Arc::new(self.lineages.clone())),
+            has_seen_bad: self.bad > 0,
+        }
     }
 
     /// Returns the number of records and the schema, for a message.
@@ -272,4 +325,8 @@ impl Inferred {
     pub fn from_json(text: &str) -> Option<Inferred> {
         serde_json::from_str(text).ok()
     }
+}
+
+fn registry_failure(reason: String) -> ScanError {
+    DecodeError::Registry(reason).into()
 }

@@ -58,6 +58,12 @@ impl From<Malformed> for String {
     }
 }
 
+/// Appends a JSON value without its white space. The error says why `text` is not one.
+pub(crate) fn compact_json(text: &[u8], out: &mut String) -> Result<(), String> {
+    let mut json = Json::new(text);
+    Ok(json.copy_to(out).and_then(|()| json.end())?)
+}
+
 impl<'a> Json<'a> {
     pub(super) fn new(text: &'a [u8]) -> Json<'a> {
         let mark = if text.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 };

@@ -14,13 +14,16 @@
 //!
 //! Avro, Protobuf and envelopes fill the same columns through [`formats`].
 //!
+//! A decoded record can be far larger than its bytes, so three limits apply: to the values of a record
+//! (`formats/model.rs`), to its [`row`], and to a batch, which leaves the remaining records for the next one.
+//!
 //! Deliberately absent: writing (see [`crate::send`]).
 
 mod columns;
 mod ddl;
 mod decode;
-mod encoding;
-mod formats;
+pub(crate) mod encoding;
+pub(crate) mod formats;
 mod infer;
 mod json;
 mod names;
@@ -32,20 +35,25 @@ mod schema;
 mod shape;
 mod time_zone;
 mod type_names;
+mod warnings;
+
+use std::sync::Arc;
 
 use arrow_schema::Fields;
 pub use ddl::DdlError;
 pub(crate) use ddl::map_of;
-pub(crate) use decode::{Decoded, RowsInProgress, Undecodable, ValueDecoder};
+pub(crate) use decode::{Decoded, Undecodable, ValueDecoder};
 pub use formats::{
     Cell, DecodedRow, Decoding, Definition, Encoding, Envelope, Format, Part, RowDecoder, Schemas, SqlTypes,
     TextDecoder,
 };
 pub use infer::{Coverage, InferError, Inferred};
+pub(crate) use json::compact_json;
 pub(crate) use names::{KEY_ERROR, KEY_RAW, VALUE_ERROR, VALUE_RAW, output_names, output_type};
 pub use schema::{ValueSchema, ValueSchemaError};
 pub(crate) use shape::{Guard, Shape};
 pub(crate) use type_names::data_type as type_name;
+pub use warnings::Warnings;
 
 /// How to handle a value that is not a JSON object, or has fields that do not match their types.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -75,6 +83,8 @@ pub(crate) struct TypedValues {
     pub(crate) fields: Fields,
     pub(crate) bad_rows: BadRows,
     pub(crate) guard: Option<Guard>,
+    /// `None` if the user has chosen the fields.
+    pub(crate) lineages: Option<Arc<formats::Lineages>>,
     pub(crate) decoding: Decoding,
     /// Whether the default columns include `__type`.
     pub(crate) has_several_types: bool,
@@ -86,6 +96,7 @@ impl TypedValues {
             fields: schema.fields().clone(),
             bad_rows,
             guard: schema.guard.clone(),
+            lineages: schema.lineages.clone(),
             decoding,
             has_several_types: false,
         }

@@ -11,13 +11,15 @@
 //! | `timestamp` | ISO-8601 strings, also without seconds; without a time zone, in the column's; with one, only if the column has one, like Spark; numbers, see [`encoding`] |
 //! | `date` | `YYYY-MM-DD`; days since 1970 |
 //! | `time` | `HH:MM:SS` with an optional fraction |
+//! | `duration` | ISO-8601 strings with hours, minutes and seconds; integers in the unit of the type |
+//! | `variant` | anything, as its JSON text |
 
 use std::sync::Arc;
 
 use arrow_array::types::{
     ArrowPrimitiveType, ArrowTimestampType, Date32Type, Decimal32Type, Decimal64Type, Decimal128Type,
     Decimal256Type, DecimalType, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
-    Time64MicrosecondType, TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType,
+    Time64NanosecondType, TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType,
     TimestampSecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
 use arrow_array::{ArrayRef, BinaryArray, BooleanArray, NullArray, PrimitiveArray, StringArray};
@@ -61,7 +63,9 @@ pub(super) fn reads(data_type: &DataType) -> bool {
         | DataType::LargeBinary
         | DataType::BinaryView
         | DataType::Date32
-        | DataType::Time64(TimeUnit::Microsecond)
+        | DataType::Time32(TimeUnit::Second | TimeUnit::Millisecond)
+        | DataType::Time64(TimeUnit::Microsecond | TimeUnit::Nanosecond)
+        | DataType::Duration(_)
         | DataType::Timestamp(_, None) => true,
         DataType::Timestamp(_, Some(zone)) => Zone::parse(Some(zone)).is_ok(),
         DataType::Decimal32(_, scale)
@@ -99,12 +103,11 @@ pub(super) fn leaf(field: &Field) -> Result<Box<dyn Column>, ArrowError> {
             Value::Word(word) => encoding::date(word),
             Value::Nested(_) => None,
         }),
-        DataType::Time64(_) => primitive::<Time64MicrosecondType>(data_type, |value| match value {
-            Value::Text(text) => {
-                Time64MicrosecondType::parse(&text.resolve().ok().filter(|text| text.contains(':'))?)
-            }
-            _ => None,
-        }),
+        &DataType::Time32(unit) => {
+            primitive::<Int32Type>(data_type, move |value| time_of_day(value, unit)?.try_into().ok())
+        }
+        &DataType::Time64(unit) => primitive::<Int64Type>(data_type, move |value| time_of_day(value, unit)),
+        &DataType::Duration(unit) => primitive::<Int64Type>(data_type, move |value| duration(value, unit)),
         DataType::Timestamp(unit, zone) => {
             let zone = Zone::parse(zone.as_deref())?;
             match unit {
@@ -114,7 +117,9 @@ pub(super) fn leaf(field: &Field) -> Result<Box<dyn Column>, ArrowError> {
                 TimeUnit::Nanosecond => time::<TimestampNanosecondType>(field, zone),
             }
         }
-        DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => nullable(Strings::new(data_type)),
+        DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => {
+            nullable(Strings { is_json: encoding::is_json(field), ..Strings::new(data_type) })
+        }
         DataType::Binary | DataType::LargeBinary | DataType::BinaryView => nullable(Bytes::new(data_type)),
         other => return Err(ArrowError::SchemaError(format!("{other} cannot be read from JSON"))),
     })
@@ -213,22 +218,98 @@ fn time<P: ArrowTimestampType>(field: &Field, zone: Zone) -> Box<dyn Column> {
     nullable(Primitive::<P, _> { data_type: field.data_type().clone(), read, advice, values: Vec::new() })
 }
 
-/// Returns a decoded value if it has exactly the type of the column.
+fn time_of_day(value: &Value<'_>, unit: TimeUnit) -> Option<i64> {
+    let Value::Text(text) = value else { return None };
+    let nanos = Time64NanosecondType::parse(&text.resolve().ok().filter(|text| text.contains(':'))?)?;
+    Some(nanos / encoding::nanos_of(unit))
+}
+
+fn duration(value: &Value<'_>, unit: TimeUnit) -> Option<i64> {
+    let nanos = match value {
+        Value::Text(text) => text.resolve().ok()?.parse::<jiff::SignedDuration>().ok()?.as_nanos(),
+        other => return integer(other.source()),
+    };
+    let length = i128::from(encoding::nanos_of(unit));
+    (nanos % length == 0).then(|| (nanos / length).try_into().ok())?
+}
+
+/// Returns a decoded value in the type of the column, if that needs no detour through text.
 #[inline]
-fn native<P: ArrowPrimitiveType>(datum: &Datum<'_>, data_type: &DataType) -> Option<P::Native> {
+fn native<P: ArrowPrimitiveType>(
+    datum: &Datum<'_>,
+    data_type: &DataType,
+    state: &mut RowState,
+) -> Option<P::Native> {
     let same = |value: &dyn std::any::Any| value.downcast_ref().copied();
     match (datum, data_type) {
-        (Datum::Integer(value), DataType::Int64) | (Datum::Time(value), DataType::Time64(_)) => same(value),
+        (Datum::Integer(value), DataType::Int64) => same(value),
         (Datum::Integer(value), DataType::Int32) => same(&i32::try_from(*value).ok()?),
         (Datum::Float(value), DataType::Float32) => same(value),
         (Datum::Float(value), DataType::Float64) => same(&f64::from(*value)),
         (Datum::Double(value), DataType::Float64) => same(value),
         (Datum::Date(value), DataType::Date32) => same(value),
-        (Datum::Timestamp { count, nanos, utc }, DataType::Timestamp(unit, zone)) => {
-            let own = if *nanos { TimeUnit::Nanosecond } else { TimeUnit::Microsecond };
-            same(count).filter(|_| own == *unit && *utc == zone.is_some())
+        (&Datum::Time(count, from), DataType::Time64(to)) => same(&in_unit(count, 0, from, *to, state)?),
+        (&Datum::Timestamp { count, unit, nanos, utc }, DataType::Timestamp(to, zone))
+            if utc == zone.is_some() =>
+        {
+            same(&in_unit(count, nanos, unit, *to, state)?)
         }
         _ => None,
+    }
+}
+
+/// Converts a count, which has further `nanos`, to another unit.
+fn in_unit(count: i64, nanos: u16, from: TimeUnit, to: TimeUnit, state: &mut RowState) -> Option<i64> {
+    let (from, to, nanos) = (encoding::nanos_of(from), encoding::nanos_of(to), i64::from(nanos));
+    if from >= to {
+        state.is_rounded |= nanos % to != 0;
+        return count.checked_mul(from / to)?.checked_add(nanos / to);
+    }
+    state.is_rounded |= nanos != 0 || count % (to / from) != 0;
+    Some(count.div_euclid(to / from))
+}
+
+/// Returns the stored number of a date, a time or a decimal for a column of numbers, even if it is out of range.
+fn stored(datum: &Datum<'_>, data_type: &DataType) -> Option<Datum<'static>> {
+    match datum {
+        Datum::Invalid(invalid) if data_type.is_numeric() || matches!(data_type, DataType::Duration(_)) => {
+            let (json, text) = (str::from_utf8(&invalid.json).ok()?, invalid.text.as_deref()?);
+            if !data_type.is_numeric() {
+                return Some(Datum::Text(text.to_owned().into()));
+            }
+            [json, text]
+                .into_iter()
+                .find(|form| is_number(form.as_bytes()))
+                .map(|number| Datum::Decimal(number.into()))
+        }
+        _ if !data_type.is_integer() => None,
+        Datum::Date(days) => Some(Datum::Integer((*days).into())),
+        Datum::Time(count, _) | Datum::Timestamp { count, .. } => Some(Datum::Integer(*count)),
+        _ => None,
+    }
+}
+
+/// Returns whether a column drops digits of a value that it reads through text.
+fn is_rounded(datum: &Datum<'_>, data_type: &DataType) -> bool {
+    let places = |text: &str| {
+        let fraction =
+            text.split_once('.').and_then(|(_, rest)| rest.split(|char: char| !char.is_ascii_digit()).next());
+        fraction.unwrap_or_default().trim_end_matches('0').len()
+    };
+    match (datum, data_type) {
+        (&Datum::Integer(value), DataType::Float64) => value as f64 as i128 != i128::from(value),
+        (&Datum::Integer(value), DataType::Float32) => value as f32 as i128 != i128::from(value),
+        (Datum::Decimal(digits), DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale)) => {
+            places(digits) > *scale as usize
+        }
+        (Datum::Text(text), DataType::Timestamp(unit, _)) => {
+            places(text) + encoding::nanos_of(*unit).ilog10() as usize > 9
+        }
+        (Datum::Time(count, from), DataType::Time32(to)) => {
+            count * encoding::nanos_of(*from) % encoding::nanos_of(*to) != 0
+        }
+        (Datum::Timestamp { nanos, .. }, DataType::Int64) => *nanos != 0,
+        _ => false,
     }
 }
 
@@ -243,7 +324,11 @@ where
     F: Fn(&Value<'_>) -> Option<P::Native> + Send,
 {
     fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
-        let Some(value) = native::<P>(datum, &self.data_type) else { return self.convert(datum, state) };
+        let Some(value) = native::<P>(datum, &self.data_type, state) else {
+            self.convert(stored(datum, &self.data_type).as_ref().unwrap_or(datum), state)?;
+            state.is_rounded |= is_rounded(datum, &self.data_type);
+            return Ok(());
+        };
         self.values.push(value);
         Ok(())
     }
@@ -271,6 +356,10 @@ where
     fn finish(&mut self, nulls: Option<NullBuffer>) -> Result<ArrayRef, ArrowError> {
         let values = ScalarBuffer::from(take(&mut self.values));
         let array = PrimitiveArray::<P>::try_new(values, nulls)?;
+        if !PrimitiveArray::<P>::is_compatible(&self.data_type) {
+            // Times of day and durations are collected as integers.
+            return cast(&array, &self.data_type);
+        }
         Ok(Arc::new(array.with_data_type(self.data_type.clone())))
     }
 }
@@ -337,13 +426,15 @@ impl Values for Booleans {
 /// Strings, stored in one buffer. Converted to views or large strings at the end.
 pub(super) struct Strings {
     data_type: DataType,
+    /// Whether the column holds JSON text, in which strings keep their quotes.
+    is_json: bool,
     text: String,
     offsets: Offsets<i32>,
 }
 
 impl Strings {
     pub(super) fn new(data_type: &DataType) -> Strings {
-        Strings { data_type: data_type.clone(), text: String::new(), offsets: Offsets::new() }
+        Strings { data_type: data_type.clone(), is_json: false, text: String::new(), offsets: Offsets::new() }
     }
 
     pub(super) fn push(&mut self, text: Text<'_>) -> Result<(), String> {
@@ -368,14 +459,19 @@ impl Strings {
 
 impl Values for Strings {
     fn put(&mut self, datum: &Datum<'_>, state: &mut RowState) -> Result<(), String> {
-        match datum {
-            Datum::Text(text) => state.add_bytes(text.len()).and_then(|()| self.push_str(text)),
-            _ => self.convert(datum, state),
-        }
+        let text: &str = match datum {
+            Datum::Text(text) if !self.is_json => text,
+            Datum::Invalid(invalid) if !self.is_json => invalid.text.as_ref().ok_or(&invalid.reason)?,
+            _ => {
+                let json = datum.to_json();
+                return state.add_bytes(json.len()).and_then(|()| self.read(&mut Json::new(&json), state));
+            }
+        };
+        state.add_bytes(text.len()).and_then(|()| self.push_str(text))
     }
 
     fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
-        if !json.at_text() {
+        if self.is_json || !json.at_text() {
             json.copy_to(&mut self.text)?;
             return self.offsets.add(self.text.len());
         }

@@ -1,6 +1,6 @@
 //! Reads JSON objects and decoded records as rows of several columns.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
@@ -13,9 +13,10 @@ use super::json::{Json, Malformed, Text};
 
 /// Maximum number of problems stored per row: a list may have a million elements with one problem each.
 const PROBLEMS_MAX: usize = 8;
-/// The size that a record of any length may have as a row, per byte: that of a list of single digits.
+/// How many bytes of a row each byte of a record may always become. A list of single digits needs this many.
 const GROWTH_USUAL: usize = 8;
-/// How much larger a row may be, per byte and in all. A null of one byte takes space in every field of a struct.
+/// The further growth per byte, and its limit per row. A null needs one byte in a record, but space in every field of
+/// a struct column.
 const GROWTH_MAX: usize = 8 << 10;
 const EXTRA_BYTES_MAX: usize = 64 << 20;
 /// Longer field names count towards the size of each row, because JSON output repeats them.
@@ -37,6 +38,10 @@ pub(super) struct RowState {
     /// The size of its elements and decoded strings. Strings of JSON are no larger than the record, and do not count.
     pub(super) bytes: usize,
     bytes_max: usize,
+    /// Whether the value of the current field has lost digits.
+    pub(super) is_rounded: bool,
+    /// The names of all fields of the batch that have lost digits.
+    pub(super) rounded: BTreeSet<String>,
 }
 
 impl RowState {
@@ -105,7 +110,7 @@ impl Problems {
 impl fmt::Display for Problems {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, (path, reason)) in self.found.iter().enumerate() {
-            let between = if index == 0 { "" } else { "; " };
+            let between = if index == 0 { "" } else { ", " };
             write!(formatter, "{between}field `{path}`{reason}")?;
         }
         Ok(())
@@ -163,6 +168,9 @@ impl Row {
                     state.problems.found.truncate(known);
                     state.problems.add(name, format!(": {reason}"));
                 }
+            }
+            if std::mem::take(&mut state.is_rounded) && !state.rounded.contains(name) {
+                state.rounded.insert(name.clone());
             }
         }
         self.rows += 1;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow_schema::{DataType, Field, FieldRef, Fields, Schema};
 
+use super::formats::Lineages;
 use super::{DdlError, Guard, ddl, encoding, primitives, type_names};
 
 /// The maximum nesting depth of lists, structs and maps.
@@ -15,9 +16,13 @@ pub(super) const DEPTH_MAX: usize = 64;
 /// Its `Display` form is a DDL string that [`ValueSchema::parse`] accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValueSchema {
-    fields: Fields,
+    pub(super) fields: Fields,
     /// Only for inferred fields.
     pub(crate) guard: Option<Guard>,
+    /// Only for inferred fields.
+    pub(super) lineages: Option<Arc<Lineages>>,
+    /// Whether inference has seen a bad record.
+    pub(crate) has_seen_bad: bool,
 }
 
 /// Why a schema is not valid for JSON values.
@@ -76,11 +81,12 @@ impl ValueSchema {
         if fields.is_empty() {
             return Err(ValueSchemaError::Empty);
         }
-        Ok(ValueSchema { fields: nullable_fields(fields, "", 0)?, guard: None })
-    }
-
-    pub(super) fn inferred(fields: Fields, guard: Option<Guard>) -> ValueSchema {
-        ValueSchema { fields, guard }
+        Ok(ValueSchema {
+            fields: nullable_fields(fields, "", 0)?,
+            guard: None,
+            lineages: None,
+            has_seen_bad: false,
+        })
     }
 
     /// Returns the fields.

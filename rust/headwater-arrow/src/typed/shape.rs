@@ -10,6 +10,8 @@
 //!
 //! Shapes only grow, and the order of merging changes nothing but the order of the fields. Times stay strings, as in
 //! Spark. Exports store shapes in their files, so the serialized form is a file format.
+//!
+//! A schema that was inferred from other records has a [`Guard`], which reports values that would have changed it.
 
 use std::sync::Arc;
 
@@ -19,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::columns::mismatch;
 use super::ddl::map_of;
-use super::formats::Scalar;
+use super::formats::{Datum, Scalar};
 use super::json::{Json, Malformed, Text, Value};
 use super::numbers::{Numbers, not_finite};
 use super::primitives::date;
@@ -46,7 +48,7 @@ pub(crate) enum Shape {
     Mixed,
     List(Box<Shape>),
     Object(Objects),
-    /// Only schemas declare this and maps.
+    /// A type that a schema declares. Maps also come only from schemas.
     Declared(Scalar),
     Map(Box<Shape>),
 }
@@ -165,6 +167,15 @@ impl Objects {
         }
     }
 
+    /// Returns the reason of the first invalid value in a record that its column cannot hold. With `widens`, the column
+    /// of a value that is only out of range becomes text instead.
+    pub(super) fn admit<'a>(&mut self, record: &'a Datum<'_>, widens: bool) -> Option<&'a str> {
+        let Datum::Record(names, fields) = record else { return record.invalid() };
+        let reasons =
+            names.iter().zip(fields).map(|(name, field)| self.0.get_mut(name)?.admit(field, widens));
+        reasons.fold(None, Option::or)
+    }
+
     /// Returns the number of fields, including nested ones.
     pub(super) fn count(&self) -> usize {
         self.0.values().map(|shape| 1 + shape.inner().map_or(0, Objects::count)).sum()
@@ -248,6 +259,25 @@ impl Shape {
         }
     }
 
+    fn admit<'a>(&mut self, datum: &'a Datum<'_>, widens: bool) -> Option<&'a str> {
+        match (&mut *self, datum) {
+            (Shape::Object(fields), _) => fields.admit(datum, widens),
+            (Shape::List(item), Datum::List(items)) => {
+                items.iter().map(|value| item.admit(value, widens)).fold(None, Option::or)
+            }
+            (Shape::Map(item), Datum::Map(entries)) => {
+                entries.iter().map(|(_, value)| item.admit(value, widens)).fold(None, Option::or)
+            }
+            (_, Datum::Invalid(invalid)) if invalid.text.is_none() => datum.invalid(),
+            (Shape::Mixed | Shape::Declared(Scalar::Text), _) => None,
+            (_, Datum::Invalid(_)) if widens => {
+                *self = Shape::Mixed;
+                None
+            }
+            _ => datum.invalid(),
+        }
+    }
+
     /// Returns the type of these values in a field that a schema has `declared`.
     fn beside(&self, declared: Scalar) -> Option<Scalar> {
         match (self, declared) {
@@ -327,7 +357,7 @@ impl Shape {
         }
     }
 
-    fn inner(&self) -> Option<&Objects> {
+    pub(super) fn inner(&self) -> Option<&Objects> {
         match self.element() {
             Shape::Object(fields) => Some(fields),
             _ => None,
@@ -368,8 +398,8 @@ impl Guard {
         Guard { fields: Arc::new(fields), is_partial: true }
     }
 
-    /// Returns the indexes of the fields of a schema that the inferred types cannot hold, with the reasons.
-    pub(super) fn misfits(&self, declared: &Objects) -> Vec<(usize, String)> {
+    /// Returns the names of the fields of a schema that the inferred types cannot hold, with the reasons.
+    pub(super) fn misfits(&self, declared: &Objects) -> Vec<(String, String)> {
         let reason = |(name, shape): (&String, &Shape)| {
             let Some(known) = self.fields.0.get(name) else {
                 return (!self.is_partial).then(|| " is not in the inferred schema".to_owned());
@@ -378,13 +408,7 @@ impl Guard {
                 .map(|shape| type_names::data_type(&shape.data_type(&DataType::Null)));
             (inferred != both).then(|| format!(": expected {inferred}, got {own}"))
         };
-        declared
-            .0
-            .iter()
-            .map(reason)
-            .enumerate()
-            .filter_map(|(index, reason)| Some((index, reason?)))
-            .collect()
+        declared.0.iter().filter_map(|field| Some((field.0.clone(), reason(field)?))).collect()
     }
 
     pub(super) fn compare(&self, value: &[u8], result: &mut Comparison) {

@@ -33,6 +33,7 @@ fn name(name: &str) -> String {
 /// Returns the name of a field's type, with its encoding.
 pub(super) fn of_field(field: &Field) -> String {
     match (field.data_type(), encoding::of(field)) {
+        _ if encoding::is_json(field) => "variant".to_owned(),
         (DataType::Timestamp(unit, zone), Some(_)) => timestamp(*unit, zone.as_deref()),
         (other, Some(encoding)) => format!("{}[{encoding}]", data_type(other)),
         (other, None) => data_type(other),
@@ -61,6 +62,8 @@ pub(crate) fn data_type(data_type: &DataType) -> String {
         DataType::LargeBinary => "large_binary".to_owned(),
         DataType::BinaryView => "binary_view".to_owned(),
         DataType::Time64(TimeUnit::Microsecond) => "time".to_owned(),
+        DataType::Time32(unit) | DataType::Time64(unit) => format!("time[{}]", unit_name(*unit)),
+        DataType::Duration(unit) => format!("duration[{}]", unit_name(*unit)),
         DataType::Date32 => "date".to_owned(),
         DataType::Timestamp(TimeUnit::Microsecond, Some(zone)) if &**zone == "UTC" => "timestamp".to_owned(),
         DataType::Timestamp(TimeUnit::Microsecond, None) => "timestamp_ntz".to_owned(),

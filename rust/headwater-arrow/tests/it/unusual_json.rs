@@ -61,7 +61,7 @@ fn a_bad_value_only_affects_its_own_field() {
         (
             br#"{"a": +1, "b": 1.}"#,
             json!({}),
-            "field `a`: expected long, got +1; field `b`: expected double, got 1.",
+            "field `a`: expected long, got +1, field `b`: expected double, got 1.",
         ),
         (br#"{"a": 1-2, "d": true}"#, json!({"d": true}), "field `a`: expected long, got 1-2"),
         (br#"{"a": 9223372036854775808}"#, json!({}), "field `a`: expected long, got 9223372036854775808"),

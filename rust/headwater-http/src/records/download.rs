@@ -56,9 +56,9 @@ impl Parameters {
         let decoding = Decoding {
             value: format.unwrap_or_default().into(),
             key: parsed::<Format>("key_format", &self.key_format)?.map(Into::into),
-            key_type: None,
             envelope,
             registry: Some(super::decoders::schemas(call)),
+            ..Decoding::default()
         };
         let fields = match self.value_schema.as_deref() {
             None if format.is_none() => None,

@@ -59,6 +59,8 @@ pub(crate) struct Consumer {
     deserializers: Deserializers,
     state: Mutex<State>,
     registry: LastRegistry,
+    /// Shared by all calls of `poll_arrow`, so that each warning is issued once.
+    decoding_warnings: headwater_arrow::Warnings,
     warning: PollWarning,
     closed: AtomicBool,
     owner: OwnerProcess,
@@ -106,6 +108,7 @@ impl Consumer {
             deserializers,
             state: Mutex::default(),
             registry: LastRegistry::default(),
+            decoding_warnings: Default::default(),
             warning: PollWarning::default(),
             closed: AtomicBool::new(false),
             owner: OwnerProcess::current(),
@@ -165,6 +168,10 @@ impl Consumer {
         self.inner.assignment().iter().map(|partition| tuples::topic_partition(py, partition)).collect()
     }
 
+    fn _allow_absent_fields(&self) {
+        self.decoding_warnings.allow_absent_fields();
+    }
+
     fn subscription(&self) -> Vec<String> {
         self.inner.subscription().iter().map(ToString::to_string).collect()
     }
@@ -210,7 +217,8 @@ impl Consumer {
         self.check_open(py)?;
         let (key, value) = ((key_format, key_schema), (value_format, value_schema));
         let table = TableArguments { columns, value, key, envelope, schema_registry, bad_rows, sample: None };
-        let table = table.read(py, |given| self.registry.get(given, self.inner.client()).map(Some))?;
+        let mut table = table.read(py, |given| self.registry.get(given, self.inner.client()).map(Some))?;
+        table.decoding.warnings = self.decoding_warnings.clone();
         poll_arrow(self, py, max_records, timeout, &table)
     }
 

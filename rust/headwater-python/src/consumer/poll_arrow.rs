@@ -132,6 +132,7 @@ pub(crate) fn poll_arrow(
         let limits = BatchLimits { rows: max_records, ..BatchLimits::default() };
         let decoded = without_gil(py, || decode_fetched(&projection, limits, fetched));
         schema = projection.schema().clone();
+        values::warn(py, &table.decoding.warnings.take())?;
         decoded.map_err(|error| ScanError::from(error).into_py_err(py))
     };
     let batches = consumer.ahead.while_decoding(starts, decode).map_err(|error| error.into_py_err(py))??;

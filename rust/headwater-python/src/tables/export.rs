@@ -187,7 +187,9 @@ impl TableReader {
         check_stop(py)?;
         let batch = match &self.0 {
             Batches::Scan(scan) => {
-                without_gil(py, || scan.lock().next_batch()).map_err(|error| error.into_py_err(py))
+                let batch = without_gil(py, || scan.lock().next_batch());
+                values::warn(py, &without_gil(py, || scan.lock().take_warnings()))?;
+                batch.map_err(|error| error.into_py_err(py))
             }
             Batches::File(file) => run(py, |_| file.lock().next_batch()),
         };

@@ -217,6 +217,7 @@ impl Scan {
         if let Some(whole) = plan.whole_topic().filter(|_| inferred.records == 0) {
             add(&mut inferred, &whole, self.open(py, BytesLayout::Binary)?.1, Some(SAMPLE_IF_EMPTY))?;
         }
+        values::warn(py, &self.table.decoding.warnings.take())?;
         Ok(self.inferred.get_or_init(|| Arc::new(inferred)))
     }
 
@@ -358,6 +359,17 @@ impl Scan {
         })
     }
 
+    #[getter]
+    fn key_schema(&self, py: Python<'_>) -> PyResult<Option<InferredSchema>> {
+        if let Some(union) = &self.union {
+            return union.bind(py).call_method0("tail")?.cast_into::<Scan>()?.get().key_schema(py);
+        }
+        if self.table.infers(headwater_arrow::Part::Key) {
+            return Ok(Some(Arc::new(self.inferred(py)?.of_keys()).into()));
+        }
+        Ok(self.table.decoding.key_type.clone().map(InferredSchema::from))
+    }
+
     fn __repr__(&self, py: Python<'_>) -> PyResult<String> {
         Ok(format!("Scan({:?}, {})", self.topic, self.target.bind(py).repr()?))
     }
@@ -369,12 +381,26 @@ struct Stream {
     failure: Failure,
 }
 
+impl Stream {
+    /// Issues the warnings of the last batch. Fails if the user's filter turns one into an exception.
+    fn warn(&self) -> PyResult<()> {
+        let warnings = self.scan.take_warnings();
+        if warnings.is_empty() {
+            return Ok(());
+        }
+        Python::try_attach(|py| values::warn(py, &warnings)).unwrap_or(Ok(()))
+    }
+}
+
 impl Iterator for Stream {
     type Item = Result<RecordBatch, ArrowError>;
 
     fn next(&mut self) -> Option<Result<RecordBatch, ArrowError>> {
         let error = match self.scan.next_batch() {
-            Ok(batch) => return batch.map(Ok),
+            Ok(batch) => match self.warn() {
+                Ok(()) => return batch.map(Ok),
+                Err(raised) => ScanError::Open(Box::new(raised)),
+            },
             Err(error) => error,
         };
         if matches!(error, ScanError::Interrupted(_)) {

@@ -63,6 +63,9 @@ impl<'a, 'py> TableArguments<'a, 'py> {
             }),
         };
         let key_type = key_type.map(|given| {
+            if let Ok(known) = given.cast::<InferredSchema>() {
+                return known.get().for_keys(py);
+            }
             ValueSchema::new(&vec![field("key", &given)?].into()).map_err(|error| error.into_py_err(py))
         });
         let mut decoding = Decoding {
@@ -70,7 +73,7 @@ impl<'a, 'py> TableArguments<'a, 'py> {
             key,
             key_type: key_type.transpose()?,
             envelope,
-            registry: None,
+            ..Decoding::default()
         };
         if decoding.uses_registry() {
             decoding.registry = registry(self.schema_registry)?;
@@ -204,6 +207,15 @@ impl From<ValueSchema> for InferredSchema {
 }
 
 impl InferredSchema {
+    /// Returns the schema for the argument `key_schema`.
+    fn for_keys(&self, py: Python<'_>) -> PyResult<ValueSchema> {
+        match &self.inferred {
+            Some(inferred) => Ok(inferred.of_keys().schema(Coverage::Sample)),
+            None if self.names() == ["key"] => Ok(self.schema.clone()),
+            None => Err(misuse(py, "key_schema got a schema of values; pass `Scan.key_schema` or a type")),
+        }
+    }
+
     fn source(&self) -> FieldSource {
         self.inferred.clone().map_or_else(|| FieldSource::Chosen(self.schema.clone()), FieldSource::Inferred)
     }

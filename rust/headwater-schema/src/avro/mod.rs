@@ -142,6 +142,11 @@ impl Schema {
         if let Kind::Named(index) = ty.kind { &self.named[index].properties } else { &ty.properties }
     }
 
+    /// Returns the full name of a named type, or else a name such as `int` or `array`.
+    pub fn type_name(&self, ty: &Type) -> &str {
+        ty.kind.name(&self.named)
+    }
+
     /// Returns a text that needs no imports, because it defines each type where it is first used.
     pub fn resolved(&self) -> Result<String, InvalidSchema> {
         print::resolved(&self.text, &self.imports)

@@ -163,6 +163,9 @@ impl Printer<'_> {
         options.extend(field.default_value.as_ref().map(|default| match kind {
             Kind::String => format!("default = {}", quoted(default.as_bytes())),
             Kind::Bytes => format!("default = \"{default}\""),
+            Kind::Float | Kind::Double if let Ok(number) = default.parse::<f64>() => {
+                format!("default = {}", float(number))
+            }
             _ => format!("default = {default}"),
         }));
         let json_name = field.json_name.as_ref().filter(|name| **name != camel_case(field.name()));
@@ -248,6 +251,12 @@ impl Printer<'_> {
     }
 }
 
+/// Prints a large number with an exponent. Without one, parsers take it for an integer that is out of range.
+fn float(number: impl std::fmt::Debug) -> String {
+    let text = format!("{number:?}").to_lowercase();
+    text.strip_suffix(".0").filter(|whole| *whole != "-0").unwrap_or(&text).to_owned()
+}
+
 fn bracketed(options: &[String]) -> String {
     if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) }
 }
@@ -268,6 +277,8 @@ fn literal(value: &Value, kind: &Kind) -> String {
     match (value, kind) {
         (Value::String(text), _) => quoted(text.as_bytes()),
         (Value::Bytes(bytes), _) => quoted(bytes),
+        (Value::F32(number), _) => float(number),
+        (Value::F64(number), _) => float(number),
         (Value::EnumNumber(number), Kind::Enum(values)) => {
             values.get_value(*number).map_or_else(|| number.to_string(), |value| value.name().to_owned())
         }

@@ -1,12 +1,14 @@
 //! Decodes Avro's binary encoding.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use headwater_schema::avro;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
+use super::avro_values::Defaults;
 use super::logical::Logical;
-use super::model::{Input, Kind, Model, Progress, Read, Record, Type, nulls, text};
+use super::model::{Identity, Input, Kind, Model, Progress, Read, Record, Type, nulls, simple_name, text};
 use super::{Datum, connect};
 
 pub(super) fn model(schema: &avro::Schema) -> Model {
@@ -15,23 +17,39 @@ pub(super) fn model(schema: &avro::Schema) -> Model {
         avro::Definition::Enum { symbols, .. } => Kind::Enum(Arc::new((0..).zip(symbols.clone()).collect())),
         avro::Definition::Fixed(size) => Kind::Fixed(*size),
     });
-    let types = Types { schema, named: named.collect() };
-    let records = schema.named.iter().map(|named| match &named.definition {
-        avro::Definition::Record(fields) => {
-            fields.iter().map(|field| (field.name.clone(), types.of(&field.ty))).collect()
-        }
-        _ => Record::default(),
+    let identities = schema.named.iter().map(|named| {
+        Arc::new(Identity { key: named.name.clone(), aliases: named.aliases.clone(), default: None })
     });
-    Model { root: types.of(&schema.root), records: records.collect() }
+    let mut types = Types { schema, named: named.zip(identities).collect(), has_database_times: false };
+    let mut defaults = Defaults::new(schema);
+    let records = schema.named.iter().map(|named| {
+        let avro::Definition::Record(fields) = &named.definition else { return Record::default() };
+        let identities = fields.iter().map(|field| {
+            let default = field.default.as_ref().and_then(|default| defaults.encode(default, &field.ty));
+            Arc::new(Identity { key: field.name.clone(), aliases: field.aliases.clone(), default })
+        });
+        let record = fields.iter().map(|field| (field.name.clone(), types.of(&field.ty))).collect();
+        Record { identities: identities.collect(), ..record }
+    });
+    let (records, root) = (records.collect(), types.of(&schema.root));
+    let roots = match &root.kind {
+        Kind::Union(_, branches) => &branches.identities[..],
+        Kind::Optional(_, inner) => inner.identity.as_slice(),
+        _ => root.identity.as_slice(),
+    };
+    let type_names =
+        roots.iter().flat_map(|root| [&root.key].into_iter().chain(&root.aliases)).cloned().collect();
+    Model { root, records, row: None, type_names, has_database_times: types.has_database_times }
 }
 
 struct Types<'a> {
     schema: &'a avro::Schema,
-    named: Vec<Kind>,
+    named: Vec<(Kind, Arc<Identity>)>,
+    has_database_times: bool,
 }
 
 impl Types<'_> {
-    fn of(&self, ty: &avro::Type) -> Type {
+    fn of(&mut self, ty: &avro::Type) -> Type {
         let kind = match &ty.kind {
             avro::Kind::Null => Kind::Null,
             avro::Kind::Boolean => Kind::Boolean,
@@ -43,47 +61,54 @@ impl Types<'_> {
             avro::Kind::String => Kind::Text,
             avro::Kind::Array(item) => Kind::List(Box::new(self.of(item))),
             avro::Kind::Map(value) => Kind::Map(Box::new([Kind::Text.into(), self.of(value)])),
-            avro::Kind::Named(index) => self.named[*index].clone(),
+            avro::Kind::Named(index) => self.named[*index].0.clone(),
             avro::Kind::Union(branches) => self.union(branches),
         };
-        Type { logical: logical(self.schema.properties(ty), &kind), kind }
+        let name = self.schema.properties(ty).get("connect.name").and_then(Value::as_str);
+        self.has_database_times |= name.is_some_and(|name| name.starts_with("io.debezium.time."));
+        Type { logical: logical(self.schema, ty), kind, identity: self.identity(ty) }
     }
 
-    fn union(&self, branches: &[avro::Type]) -> Kind {
+    fn identity(&self, ty: &avro::Type) -> Option<Arc<Identity>> {
+        let promoted: &[&str] = match ty.kind {
+            avro::Kind::Union(_) => return None,
+            avro::Kind::Named(index) => return Some(self.named[index].1.clone()),
+            avro::Kind::Long => &["int"],
+            avro::Kind::Float => &["int", "long"],
+            avro::Kind::Double => &["int", "long", "float"],
+            avro::Kind::Bytes => &["string"],
+            avro::Kind::String => &["bytes"],
+            _ => &[],
+        };
+        let aliases = promoted.iter().map(|name| (*name).to_owned()).collect();
+        Some(Arc::new(Identity { key: self.schema.type_name(ty).to_owned(), aliases, default: None }))
+    }
+
+    fn union(&mut self, branches: &[avro::Type]) -> Kind {
         let is_null = |branch: &avro::Type| matches!(branch.kind, avro::Kind::Null);
         let null = branches.iter().position(is_null).map(|index| index as i64);
         let others: Vec<_> = branches.iter().filter(|branch| !is_null(branch)).collect();
         if let [only] = others[..] {
             return Kind::Optional(null, Box::new(self.of(only)));
         }
-        let short = |branch| self.name(branch).rsplit('.').next().unwrap_or_default();
-        let distinct: std::collections::HashSet<_> = others.iter().map(|branch| short(branch)).collect();
-        let fields = others.iter().map(|branch| {
-            let name = if distinct.len() == others.len() { short(branch) } else { self.name(branch) };
-            (name.to_owned(), self.of(branch))
-        });
-        Kind::Union(null, Box::new(fields.collect()))
-    }
-
-    fn name(&self, branch: &avro::Type) -> &str {
-        match &branch.kind {
-            avro::Kind::Null | avro::Kind::Union(_) => "",
-            avro::Kind::Boolean => "boolean",
-            avro::Kind::Int => "int",
-            avro::Kind::Long => "long",
-            avro::Kind::Float => "float",
-            avro::Kind::Double => "double",
-            avro::Kind::Bytes => "bytes",
-            avro::Kind::String => "string",
-            avro::Kind::Array(_) => "array",
-            avro::Kind::Map(_) => "map",
-            avro::Kind::Named(index) => &self.schema.named[*index].name,
-        }
+        let names = branch_names(self.schema, branches).into_iter().zip(branches);
+        let fields = names.filter(|(_, branch)| !is_null(branch));
+        let record: Record = fields.map(|(name, branch)| (name.to_owned(), self.of(branch))).collect();
+        let identities = record.types.iter().filter_map(|branch| branch.identity.clone()).collect();
+        Kind::Union(null, Box::new(Record { identities, ..record }))
     }
 }
 
+/// Returns the field name of each branch of a union: the name of its type, with the namespace only if it is ambiguous.
+pub(crate) fn branch_names<'a>(schema: &'a avro::Schema, branches: &[avro::Type]) -> Vec<&'a str> {
+    let (names, mut counts) = (branches.iter().map(|branch| schema.type_name(branch)), HashMap::new());
+    names.clone().for_each(|name| *counts.entry(simple_name(name)).or_insert(0) += 1);
+    names.map(|name| if counts[simple_name(name)] == 1 { simple_name(name) } else { name }).collect()
+}
+
 /// Returns the logical type. One that is unknown or does not fit the type is ignored, as the specification requires.
-fn logical(properties: &Map<String, Value>, kind: &Kind) -> Option<Logical> {
+pub(crate) fn logical(schema: &avro::Schema, ty: &avro::Type) -> Option<Logical> {
+    let properties = schema.properties(ty);
     let name = |key| properties.get(key).and_then(Value::as_str);
     let of_connect =
         name("connect.name").and_then(|name| connect::logical(name, properties.get("connect.parameters")));
@@ -97,19 +122,28 @@ fn logical(properties: &Map<String, Value>, kind: &Kind) -> Option<Logical> {
         },
         other => Logical::named(other)?,
     };
-    let fits = matches!(
-        (logical, kind),
-        (Logical::Date | Logical::Time(_), Kind::Int)
-            | (Logical::Time(_) | Logical::Timestamp(..), Kind::Long)
-            | (Logical::Decimal { .. }, Kind::Bytes | Kind::Fixed(_))
-            | (Logical::Uuid, Kind::Fixed(16))
-    );
+    let fits = match &ty.kind {
+        avro::Kind::Int => matches!(logical, Logical::Date | Logical::Time(_)),
+        avro::Kind::Long => matches!(logical, Logical::Time(_) | Logical::Timestamp(..)),
+        avro::Kind::Bytes => matches!(logical, Logical::Decimal { .. }),
+        avro::Kind::Named(index) => matches!(
+            (logical, &schema.named[*index].definition),
+            (Logical::Decimal { .. }, avro::Definition::Fixed(_))
+                | (Logical::Uuid, avro::Definition::Fixed(16))
+        ),
+        _ => false,
+    };
     fits.then_some(logical)
 }
 
-pub(super) fn decode<'a>(model: &'a Model, bytes: &'a [u8], progress: &mut Progress) -> Read<Datum<'a>> {
+pub(super) fn decode<'a>(
+    model: &'a Model,
+    ty: &'a Type,
+    bytes: &'a [u8],
+    progress: &mut Progress,
+) -> Read<Datum<'a>> {
     let mut decoder = Decoder { model, input: Input(bytes), progress };
-    let datum = decoder.value(&model.root, 0)?;
+    let datum = decoder.value(ty, 0)?;
     if decoder.input.0.is_empty() { Ok(datum) } else { Err("bytes are left after its end") }
 }
 

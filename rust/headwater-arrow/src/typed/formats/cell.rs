@@ -3,10 +3,11 @@
 //! A database holds values that Arrow's types cannot: infinite dates, the time `24:00:00`, decimals of any length, and
 //! arrays with more dimensions than their schema. The decoders keep these as they are stored, and this module reads them.
 
+use arrow_cast::parse::string_to_datetime;
 use arrow_schema::TimeUnit;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use chrono::{DateTime, Datelike};
+use chrono::{DateTime, Datelike, Utc};
 
 use super::logical::Logical;
 use super::model::{Kind, Model, Progress, Type};
@@ -80,14 +81,16 @@ impl Cell {
             Datum::Float(value) => Cell::Double(value.to_string().parse().unwrap_or(f64::from(*value))),
             Datum::Double(value) => Cell::Double(*value),
             Datum::Decimal(digits) => Cell::Decimal(digits.clone()),
+            Datum::Text(text) if let Some(Logical::Timestamp(_, utc)) = ty.logical => {
+                let time = string_to_datetime(&Utc, text).map_err(|error| error.to_string())?;
+                moment(Logical::Timestamp(TimeUnit::Microsecond, utc), time.timestamp_micros())?
+            }
             Datum::Text(text) => Cell::Text(text.to_string()),
             Datum::Bytes(bytes) => Cell::Bytes(bytes.to_vec()),
             Datum::Date(days) => moment(Logical::Date, (*days).into())?,
-            Datum::Time(micros) => moment(Logical::Time(TimeUnit::Microsecond), *micros)?,
-            &Datum::Timestamp { count, nanos, utc } => moment(
-                Logical::Timestamp(if nanos { TimeUnit::Nanosecond } else { TimeUnit::Microsecond }, utc),
-                count,
-            )?,
+            &Datum::Time(count, unit) => moment(Logical::Time(unit), count)?,
+            &Datum::Timestamp { count, unit, utc, .. } => moment(Logical::Timestamp(unit, utc), count)?,
+            Datum::Json(text) => Cell::of_json(text.as_bytes())?,
             Datum::List(items) => {
                 let item = if let Kind::List(item) = &ty.kind { item } else { unknown };
                 Cell::List(

@@ -50,7 +50,11 @@ pub(super) fn logical(name: &str, parameters: Option<&serde_json::Value>) -> Opt
 
 pub(super) fn model(schema: &[u8]) -> Option<Model> {
     let mut records = Vec::new();
-    Some(Model { root: type_of(&headwater_schema::parse_json(schema).ok()?, &mut records)?, records })
+    Some(Model {
+        root: type_of(&headwater_schema::parse_json(schema).ok()?, &mut records)?,
+        records,
+        ..Model::default()
+    })
 }
 
 fn type_of(schema: &serde_json::Value, records: &mut Vec<Record>) -> Option<Type> {
@@ -78,6 +82,7 @@ fn type_of(schema: &serde_json::Value, records: &mut Vec<Record>) -> Option<Type
     };
     Some(Type {
         kind,
+        identity: None,
         logical: schema["name"].as_str().and_then(|name| logical(name, schema.get("parameters"))),
     })
 }
@@ -114,8 +119,9 @@ impl<'a> Decoder<'a, '_> {
             Kind::Map(pair) => Datum::map(self.entries(pair)?),
             _ => {
                 let value = self.json.value().ok()?;
-                leaf(ty, value)
-                    .or_else(|| self.progress.invalid("the type of its schema", value.source().into()).ok())?
+                leaf(ty, value).or_else(|| {
+                    self.progress.invalid("the type of its schema", value.source().into(), None).ok()
+                })?
             }
         };
         self.progress.interpret(ty, &mut datum).ok()?;

@@ -6,10 +6,13 @@ use std::fmt::Display;
 use std::io::Write;
 use std::sync::Arc;
 
-use arrow_array::temporal_conversions::{date32_to_datetime, time64us_to_time};
+use arrow_array::temporal_conversions::{date32_to_datetime, time64ns_to_time};
+use arrow_schema::TimeUnit;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use chrono::DateTime;
+
+use crate::typed::encoding::{SECOND, nanos_of};
 
 /// The names of a record's fields. Columns recognize them by their address.
 pub(crate) type Names = Arc<Vec<String>>;
@@ -30,19 +33,31 @@ pub(crate) enum Datum<'a> {
     Bytes(Cow<'a, [u8]>),
     /// Days since 1970.
     Date(i32),
-    /// Microseconds since midnight.
-    Time(i64),
-    /// Microseconds or nanoseconds since 1970.
+    /// The stored count since midnight, and its unit.
+    Time(i64, TimeUnit),
+    /// The stored count since 1970. Protobuf's timestamps have microseconds, and up to 999 further `nanos`.
     Timestamp {
         count: i64,
-        nanos: bool,
+        unit: TimeUnit,
+        nanos: u16,
         utc: bool,
     },
+    /// The JSON text of a default.
+    Json(&'a str),
     List(Vec<Datum<'a>>),
     Map(Vec<(Cow<'a, str>, Datum<'a>)>),
     Record(&'a Names, Box<[Datum<'a>]>),
-    /// Why the value is not valid for its type, and its JSON text. The rest of the record is readable.
-    Invalid(Box<(String, Vec<u8>)>),
+    Invalid(Box<Invalid>),
+}
+
+/// A value that is not valid for its type. The rest of the record is readable.
+#[derive(Clone, Debug)]
+pub(crate) struct Invalid {
+    pub(crate) reason: String,
+    /// The value as it is stored.
+    pub(crate) json: Vec<u8>,
+    /// What a string column gets, if the value only lies outside the range of its logical type.
+    pub(crate) text: Option<String>,
 }
 
 impl<'a> Datum<'a> {
@@ -81,7 +96,7 @@ impl<'a> Datum<'a> {
     /// Returns the reason of the first invalid value inside.
     pub(crate) fn invalid(&self) -> Option<&str> {
         match self {
-            Datum::Invalid(invalid) => Some(&invalid.0),
+            Datum::Invalid(invalid) => Some(&invalid.reason),
             Datum::List(items) => items.iter().find_map(Datum::invalid),
             Datum::Record(_, fields) => fields.iter().find_map(Datum::invalid),
             Datum::Map(entries) => entries.iter().find_map(|(_, value)| value.invalid()),
@@ -99,7 +114,8 @@ impl<'a> Datum<'a> {
     fn write(&self, out: &mut Vec<u8>) {
         match self {
             Datum::Null => word(out, "null"),
-            Datum::Invalid(invalid) => out.extend_from_slice(&invalid.1),
+            Datum::Invalid(invalid) => out.extend_from_slice(&invalid.json),
+            Datum::Json(text) => out.extend_from_slice(text.as_bytes()),
             Datum::Boolean(value) => word(out, value),
             Datum::Integer(value) => word(out, value),
             Datum::Decimal(digits) => word(out, digits),
@@ -110,12 +126,13 @@ impl<'a> Datum<'a> {
             Datum::Text(value) => text(out, value),
             Datum::Bytes(bytes) => word(out, format_args!("\"{}\"", Base64Display::new(bytes, &STANDARD))),
             Datum::Date(days) => moment(out, date32_to_datetime(*days).map(|time| time.date()), "", days),
-            Datum::Time(micros) => moment(out, time64us_to_time(*micros), "", micros),
-            &Datum::Timestamp { count, nanos, utc } => {
-                let time = match nanos {
-                    true => Some(DateTime::from_timestamp_nanos(count)),
-                    false => DateTime::from_timestamp_micros(count),
-                };
+            Datum::Time(count, unit) => moment(out, time64ns_to_time(count * nanos_of(*unit)), "", count),
+            &Datum::Timestamp { count, unit, nanos, utc } => {
+                let nanos = i128::from(count) * i128::from(nanos_of(unit)) + i128::from(nanos);
+                let time = DateTime::from_timestamp(
+                    nanos.div_euclid(SECOND) as i64,
+                    nanos.rem_euclid(SECOND) as u32,
+                );
                 moment(out, time.map(|time| time.naive_utc()), if utc { "Z" } else { "" }, count);
             }
             Datum::List(items) => nested(out, b"[]", items.iter().map(|item| (None, item))),

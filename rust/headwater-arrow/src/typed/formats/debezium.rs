@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::connect::members;
-use super::model::Model;
+use super::model::{Identity, Kind, Model, Record};
 use super::{Datum, Names, Scalar};
 use crate::typed::shape::Shape;
 
@@ -13,13 +13,17 @@ const TIME: &str = "__source_ts_ms";
 pub(super) const NO_EVENT: &str =
     "not a Debezium change event: expected `op`, and a row in `before` or `after`";
 
-/// Returns the names of the flat fields; `None` if the schema is not that of change events.
-pub(super) fn names(model: &Model) -> Option<Names> {
+/// Returns the flat fields; `None` if the schema is not that of change events.
+pub(super) fn flat_record(model: &Model) -> Option<Record> {
     let event = model.record(&model.root)?;
     let field = |name| event.names.iter().position(|known| known == name);
-    let row = |name| Some(&model.record(&event.types[field(name)?])?.names);
-    let after = field("op").and(row("after")).filter(|after| row("before") == Some(after))?;
-    Some(Arc::new(after.iter().cloned().chain([OPERATION, TIME].map(String::from)).collect()))
+    let row = |name| model.record(&event.types[field(name)?]);
+    let (before, mut flat) = (field("op").and(row("before"))?, row("after")?.clone());
+    let is_same = before.names == flat.names;
+    Arc::make_mut(&mut flat.names).extend([OPERATION, TIME].map(String::from));
+    flat.types.extend([Kind::Text.into(), Kind::Long.into()]);
+    flat.identities.extend([OPERATION, TIME].map(Identity::of));
+    is_same.then_some(flat)
 }
 
 pub(super) fn flat_shape(event: Shape) -> Shape {

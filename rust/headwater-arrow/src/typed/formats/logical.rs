@@ -7,11 +7,15 @@ use chrono::{NaiveDate, Utc};
 use serde::{Deserialize, Serialize};
 
 use super::Datum;
-use crate::typed::encoding::{DAYS, unscaled};
+use crate::typed::encoding::{DAYS, SECOND, nanos_of, unscaled};
 
 const DAY_MICROS: i64 = 86_400_000_000;
 /// The most digits of Arrow's `decimal256`.
 const PRECISION_MAX: u8 = 76;
+/// The most digits of `decimal128`, which is the widest decimal of Spark, Polars, DuckDB, Iceberg and Delta.
+const PORTABLE_PRECISION_MAX: u8 = 38;
+/// Debezium stores PostgreSQL's infinite timestamps as counts of at least this size, in any unit.
+const INFINITE_COUNT_MIN: u64 = 9_223_372_036_825_200_000;
 /// The largest scale of a decimal that becomes text.
 const SCALE_MAX: u64 = 255;
 
@@ -36,7 +40,8 @@ pub(crate) enum Scalar {
 }
 
 impl Scalar {
-    /// Returns the type that holds the values of both.
+    /// Returns the type that holds the values of both. Two `decimal128` stay one, so a value that has too many digits
+    /// at the larger scale is bad.
     pub(crate) fn merge(self, other: Scalar) -> Option<Scalar> {
         use Scalar::{Bytes, Decimal, Double, Float, Int, Long, Text, Timestamp};
         match (self.min(other), self.max(other)) {
@@ -47,8 +52,9 @@ impl Scalar {
             (Decimal(digits, scale), Decimal(other_digits, other_scale)) => {
                 let whole = digits.saturating_sub(scale).max(other_digits.saturating_sub(other_scale));
                 let scale = scale.max(other_scale);
-                let digits = whole.saturating_add(scale);
-                (digits <= PRECISION_MAX).then_some(Decimal(digits, scale))
+                let is_portable = digits.max(other_digits) <= PORTABLE_PRECISION_MAX;
+                let digits_max = if is_portable { PORTABLE_PRECISION_MAX } else { PRECISION_MAX };
+                Some(Decimal(whole.saturating_add(scale).min(digits_max), scale))
             }
             (Timestamp { utc: one, .. }, finer @ Timestamp { utc, .. }) if one == utc => Some(finer),
             _ => None,
@@ -77,7 +83,7 @@ impl Scalar {
 
 /// The meaning of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Logical {
+pub(crate) enum Logical {
     Date,
     Time(TimeUnit),
     /// With `true`, an instant; otherwise a local time.
@@ -161,20 +167,15 @@ impl Logical {
                 Datum::Date(days as i32)
             }
             (Logical::Time(unit), Datum::Integer(count)) => {
-                Datum::Time(micros(*count, unit).filter(|micros| (0..DAY_MICROS).contains(micros))?)
+                micros(*count, unit).filter(|micros| (0..DAY_MICROS).contains(micros))?;
+                Datum::Time(*count, unit)
             }
-            (Logical::Timestamp(unit, utc), &mut Datum::Integer(count)) => {
-                // Python cannot show other years. Debezium uses them for infinity.
-                let micros =
-                    micros(count, unit).filter(|time| DAYS.contains(&time.div_euclid(DAY_MICROS).into()))?;
-                let nanos = unit == TimeUnit::Nanosecond;
-                Datum::Timestamp { count: if nanos { count } else { micros }, nanos, utc }
+            (Logical::Timestamp(unit, utc), &mut Datum::Integer(count)) => timestamp(count, unit, 0, utc)?,
+            // The text stays, so that a string column gets the stored offset and digits.
+            (Logical::Timestamp(..), Datum::Text(text)) => {
+                timestamp(string_to_datetime(&Utc, text).ok()?.timestamp(), TimeUnit::Second, 0, true)?;
+                Datum::Text(std::mem::take(text))
             }
-            (Logical::Timestamp(_, utc), Datum::Text(text)) => Datum::Timestamp {
-                count: string_to_datetime(&Utc, text).ok()?.timestamp_micros(),
-                nanos: false,
-                utc,
-            },
             (Logical::Decimal { precision, scale }, Datum::Bytes(bytes)) => decimal(bytes, precision, scale)?,
             (Logical::Uuid, Datum::Bytes(bytes)) => {
                 let mut text = format!("{:032x}", u128::from_be_bytes((**bytes).try_into().ok()?));
@@ -202,6 +203,40 @@ impl Logical {
         })
     }
 
+    /// Returns the text of a value that [`Logical::apply`] has rejected, such as `24:00:00` or `infinity`.
+    pub(super) fn exact_text(self, stored: &Datum<'_>) -> String {
+        let infinity = |count: i64| if count < 0 { "-infinity" } else { "infinity" }.to_owned();
+        let json = match (self, stored) {
+            (_, Datum::Text(text)) => return text.to_string(),
+            (Logical::Time(unit), &Datum::Integer(count)) => {
+                let nanos = i128::from(count.unsigned_abs()) * i128::from(nanos_of(unit));
+                let (sign, seconds) = (if count < 0 { "-" } else { "" }, nanos / SECOND);
+                let fraction = format!(".{:09}", nanos % SECOND);
+                let fraction = fraction.trim_end_matches("000").trim_end_matches('.');
+                return format!(
+                    "{sign}{:02}:{:02}:{:02}{fraction}",
+                    seconds / 3600,
+                    seconds / 60 % 60,
+                    seconds % 60
+                );
+            }
+            (Logical::Date, &Datum::Integer(days)) => match i32::try_from(days) {
+                Ok(i32::MIN | i32::MAX) => return infinity(days),
+                Ok(days) => Datum::Date(days).to_json(),
+                Err(_) => stored.to_json(),
+            },
+            (Logical::Timestamp(unit, utc), &Datum::Integer(count)) => match count.unsigned_abs() {
+                INFINITE_COUNT_MIN.. => return infinity(count),
+                _ => Datum::Timestamp { count, unit, nanos: 0, utc }.to_json(),
+            },
+            (Logical::Decimal { scale, .. }, Datum::Bytes(bytes)) => {
+                decimal(bytes, u64::MAX, scale).as_ref().unwrap_or(stored).to_json()
+            }
+            _ => stored.to_json(),
+        };
+        String::from_utf8_lossy(&json).trim_matches('"').to_owned()
+    }
+
     fn of_fields(self, fields: &[Datum<'_>]) -> Option<Datum<'static>> {
         use Datum::{Bytes, Integer};
         let count = match (self, fields) {
@@ -223,13 +258,21 @@ impl Logical {
                 Logical::Time(_),
                 &[Integer(hours @ 0..24), Integer(minutes @ 0..60), Integer(seconds @ 0..60), Integer(nanos)],
             ) => (((hours * 60 + minutes) * 60 + seconds) * 1_000_000_000).checked_add(nanos)?,
-            (Logical::Timestamp(..), &[Integer(seconds), Integer(nanos)]) => {
-                micros(seconds, TimeUnit::Second)?.checked_add(nanos / 1000)?
+            (Logical::Timestamp(unit, utc), &[Integer(seconds), Integer(nanos)]) => {
+                let count = micros(seconds, TimeUnit::Second)?.checked_add(nanos.div_euclid(1000))?;
+                return timestamp(count, unit, nanos.rem_euclid(1000) as u16, utc);
             }
             _ => return None,
         };
         self.apply(&mut Integer(count))
     }
+}
+
+/// Returns a timestamp in the years 1 to 9999. Python cannot show other years.
+fn timestamp(count: i64, unit: TimeUnit, nanos: u16, utc: bool) -> Option<Datum<'static>> {
+    let day = micros(count, unit)?.div_euclid(DAY_MICROS);
+    let is_valid = DAYS.contains(&day.into()) && count.unsigned_abs() < INFINITE_COUNT_MIN;
+    is_valid.then_some(Datum::Timestamp { count, unit, nanos, utc })
 }
 
 fn micros(count: i64, unit: TimeUnit) -> Option<i64> {

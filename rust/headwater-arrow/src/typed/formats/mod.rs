@@ -6,32 +6,41 @@
 //!                                                                       └─> Datum or JSON: a row, or text
 //! ```
 //!
-//! Each record is decoded with the schema that wrote it, and its fields find their columns by name. `arrow-avro` is not
-//! used: it rejects recursive schemas, loses a batch to one bad record, and trusts the lengths of arrays.
+//! Each record is decoded with the schema that wrote it. The [`Resolver`] then gives its fields the names of their
+//! columns, and adds the defaults of other versions. `arrow-avro` is not used: it rejects recursive schemas, loses a
+//! batch to one bad record, and trusts the lengths of arrays.
 
 mod avro;
+pub(crate) mod avro_values;
 mod cell;
 mod connect;
+mod conversion;
 mod datum;
 mod debezium;
 mod json_schema;
+mod lineage;
 mod logical;
 mod model;
 mod options;
 mod protobuf;
 mod reader;
 mod record_type;
+mod resolver;
 mod rows;
 mod schemas;
 mod text;
 mod writer;
 
+pub(crate) use avro::{branch_names, logical as avro_logical};
 pub use cell::Cell;
 pub(super) use datum::{Datum, Names};
-pub(crate) use logical::Scalar;
+pub(super) use lineage::Lineages;
+pub(crate) use logical::{Logical, Scalar};
 pub use options::{Decoding, Definition, Encoding, Envelope, Format, Part};
 pub(super) use reader::{Reader, framing_hint};
+pub(super) use resolver::Resolver;
 pub use rows::{DecodedRow, RowDecoder, SqlTypes};
 pub use schemas::Schemas;
+pub(crate) use schemas::Version;
 pub use text::TextDecoder;
 pub(super) use writer::{Content, Writer};

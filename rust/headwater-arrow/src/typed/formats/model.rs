@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::datum::Invalid;
 use super::logical::Logical;
 use super::{Datum, Names, Scalar};
 use crate::typed::infer::FIELDS_MAX;
@@ -22,6 +23,30 @@ const CELLS_MAX: usize = 4 << 20;
 pub(super) struct Type {
     pub(super) kind: Kind,
     pub(super) logical: Option<Logical>,
+    /// Identifies an Avro type as the branch of a union.
+    pub(super) identity: Option<Arc<Identity>>,
+}
+
+/// How other versions of a schema recognize a field, or a branch of a union.
+#[derive(Debug, Default)]
+pub(super) struct Identity {
+    /// The name of an Avro field, the full name of an Avro type, or the number of a Protobuf field.
+    pub(super) key: String,
+    /// Other keys whose values it reads.
+    pub(super) aliases: Vec<String>,
+    /// The default of an Avro field, encoded like a value.
+    pub(super) default: Option<Vec<u8>>,
+}
+
+impl Identity {
+    pub(super) fn of(key: &str) -> Arc<Identity> {
+        Arc::new(Identity { key: key.to_owned(), ..Identity::default() })
+    }
+}
+
+/// Returns a name without its namespace.
+pub(super) fn simple_name(name: &str) -> &str {
+    name.rsplit('.').next().unwrap_or(name)
 }
 
 #[derive(Clone, Debug, Default)]
@@ -51,7 +76,7 @@ pub(super) enum Kind {
 
 impl From<Kind> for Type {
     fn from(kind: Kind) -> Type {
-        Type { kind, logical: None }
+        Type { kind, ..Type::default() }
     }
 }
 
@@ -59,6 +84,8 @@ impl From<Kind> for Type {
 pub(super) struct Record {
     pub(super) names: Names,
     pub(super) types: Vec<Type>,
+    /// One for each field; empty for Kafka Connect, whose fields only have names.
+    pub(super) identities: Vec<Arc<Identity>>,
     pub(super) cells: usize,
 }
 
@@ -68,7 +95,7 @@ impl FromIterator<(String, Type)> for Record {
         let fields = fields.into_iter().map(|(name, ty)| (name.replace('\0', "\u{fffd}"), ty));
         let (names, types): (Vec<String>, _) = fields.unzip();
         let cells = names.iter().map(|name| 1 + name.len() / CELL_BYTES).sum();
-        Record { names: Arc::new(names), types, cells }
+        Record { names: Arc::new(names), types, identities: Vec::new(), cells }
     }
 }
 
@@ -77,6 +104,12 @@ impl FromIterator<(String, Type)> for Record {
 pub(super) struct Model {
     pub(super) root: Type,
     pub(super) records: Vec<Record>,
+    /// The type of the rows of Avro and Protobuf: the root, unless it is flattened or wrapped.
+    pub(super) row: Option<Type>,
+    /// The full names and the aliases of the root, or of its branches.
+    pub(super) type_names: Vec<String>,
+    /// Whether it has time types of Debezium. Databases store values in them that Arrow's types cannot hold.
+    pub(super) has_database_times: bool,
 }
 
 impl Model {
@@ -94,7 +127,7 @@ impl Model {
     }
 }
 
-/// Writes out shared records, of which a small schema can describe exponentially many.
+/// Expands shared records to a tree. It has a budget, because a small schema can describe a huge tree.
 struct Expansion<'a> {
     model: &'a Model,
     enclosing: Vec<usize>,
@@ -185,7 +218,11 @@ impl Progress {
     fn apply(&mut self, logical: Logical, datum: &mut Datum<'_>) -> Read<()> {
         let Some(applied) = logical.apply(datum) else {
             let expected = logical.scalar().unwrap_or(Scalar::Text).data_type();
-            *datum = self.invalid(&type_names::data_type(&expected), datum.to_json())?;
+            *datum = self.invalid(
+                &type_names::data_type(&expected),
+                datum.to_json(),
+                Some(logical.exact_text(datum)),
+            )?;
             return Ok(());
         };
         *datum = applied;
@@ -193,11 +230,22 @@ impl Progress {
     }
 
     #[cold]
-    pub(super) fn invalid(&mut self, expected: &str, json: Vec<u8>) -> Read<Datum<'static>> {
+    pub(super) fn invalid(
+        &mut self,
+        expected: &str,
+        json: Vec<u8>,
+        text: Option<String>,
+    ) -> Read<Datum<'static>> {
         self.has_invalid = true;
-        let reason = format!("expected {expected}, got {:.100}", String::from_utf8_lossy(&json));
-        self.spend((size_of::<(String, Vec<u8>)>() + reason.len() + json.len()).div_ceil(CELL_BYTES), 0)?;
-        Ok(Datum::Invalid(Box::new((reason, json))))
+        let reason = match &text {
+            Some(text) => {
+                format!("expected {expected}, got {text:.100} (a `string` column holds this value)")
+            }
+            None => format!("expected {expected}, got {:.100}", String::from_utf8_lossy(&json)),
+        };
+        let bytes = size_of::<Invalid>() + reason.len() + json.len() + text.as_ref().map_or(0, String::len);
+        self.spend(bytes.div_ceil(CELL_BYTES), 0)?;
+        Ok(Datum::Invalid(Box::new(Invalid { reason, json, text })))
     }
 }
 

@@ -10,7 +10,7 @@ use headwater_schema::prost_reflect::MessageDescriptor;
 use headwater_schema::{Format as Language, Import, Schema};
 
 use super::Schemas;
-use crate::ValueSchema;
+use crate::{ValueSchema, Warnings};
 
 /// The largest schema file.
 const FILE_BYTES_MAX: usize = 16 << 20;
@@ -28,9 +28,15 @@ pub struct Decoding {
     pub envelope: Option<Envelope>,
     /// Where schema ids are looked up.
     pub registry: Option<Schemas>,
+    /// Receives the warnings that arise while records are decoded.
+    pub warnings: Warnings,
 }
 
 impl Decoding {
+    pub(super) fn encoding(&self, part: Part) -> Encoding {
+        if part == Part::Key { self.key.clone().unwrap_or_default() } else { self.value.clone() }
+    }
+
     /// Returns whether records may name schemas of a registry.
     pub fn uses_registry(&self) -> bool {
         self.key.iter().chain([&self.value]).any(|encoding| encoding.format != Format::Json)

@@ -9,7 +9,7 @@ use indexmap::IndexMap;
 
 use super::Datum;
 use super::logical::Logical;
-use super::model::{Input, Kind, Model, Progress, Read, Type, nulls, text};
+use super::model::{Identity, Input, Kind, Model, Progress, Read, Record, Type, nulls, text};
 
 // The wire types.
 const VARINT: u64 = 0;
@@ -35,17 +35,30 @@ struct Field {
 
 pub(super) fn model(root: &MessageDescriptor) -> (Model, Layout) {
     let mut types = Types::default();
-    let mut model = Model { root: types.message(root), records: Vec::new() };
+    let mut model = Model {
+        root: types.message(root),
+        type_names: vec![root.full_name().to_owned()],
+        ..Model::default()
+    };
     let mut layout = Vec::new();
     while let Some((_, message)) = types.messages.get_index(layout.len()) {
         let mut fields: Vec<_> = message.fields().collect();
         fields.sort_by_key(FieldDescriptor::number);
-        model
-            .records
-            .push(fields.iter().map(|field| (field.name().to_owned(), types.field(field))).collect());
+        let record = fields.iter().map(|field| (field.name().to_owned(), types.field(field))).collect();
+        model.records.push(Record { identities: fields.iter().map(identity).collect(), ..record });
         layout.push(fields.iter().map(Field::new).collect());
     }
     (model, Layout(layout))
+}
+
+/// Identifies a field by its number. With another wire type or in another message, the number is an unrelated field.
+fn identity(field: &FieldDescriptor) -> Arc<Identity> {
+    Identity::of(&format!(
+        "{}#{}/{}",
+        field.parent_message().name(),
+        field.number(),
+        field.kind().wire_type() as u8
+    ))
 }
 
 #[derive(Default)]
@@ -61,7 +74,11 @@ impl Types {
             "google/protobuf/wrappers.proto" => Some(Logical::Wrapper),
             _ => Logical::named(name).filter(|_| name.contains('.')),
         };
-        Type { kind: Kind::Record(self.messages.insert_full(name.to_owned(), message.clone()).0), logical }
+        Type {
+            kind: Kind::Record(self.messages.insert_full(name.to_owned(), message.clone()).0),
+            logical,
+            identity: None,
+        }
     }
 
     fn field(&mut self, field: &FieldDescriptor) -> Type {
@@ -93,7 +110,11 @@ impl Types {
         if !field.is_list() && !field.is_map() {
             return single;
         }
-        Type { kind: Kind::List(Box::new(single)), logical: field.is_map().then_some(Logical::Entries) }
+        Type {
+            kind: Kind::List(Box::new(single)),
+            logical: field.is_map().then_some(Logical::Entries),
+            identity: None,
+        }
     }
 }
 

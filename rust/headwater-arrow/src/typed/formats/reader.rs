@@ -12,7 +12,7 @@ use headwater_schema::Schema;
 use super::model::Input;
 use super::schemas::{CACHED_BYTES_MAX, CACHED_MAX, is_full};
 use super::writer::{Content, Output, Writer};
-use super::{Datum, Decoding, Encoding, Envelope, Format, Part, Schemas, connect};
+use super::{Datum, Decoding, Encoding, Format, Part, Schemas, connect};
 
 /// The most unknown ids that a reader asks a registry for. Bytes of another format can name billions.
 const UNKNOWN_MAX: usize = 1000;
@@ -21,7 +21,10 @@ const USUAL_ID_MAX: i32 = 1 << 20;
 /// The deepest nesting of a Protobuf message in its file.
 const INDEXES_MAX: i64 = 100;
 /// What each field of a writer adds to the size of the cache: a short text can describe thousands.
-const FIELD_BYTES: usize = 128;
+pub(super) const FIELD_BYTES: usize = 128;
+
+/// How many frames a reader that skims compares with each record.
+const SKIMMED_MAX: usize = 8;
 
 /// Decodes the keys or the values of records.
 pub(crate) struct Reader {
@@ -37,6 +40,8 @@ pub(crate) struct Reader {
     writers: Writers,
     /// Whether the last valid record had a frame.
     had_frame: Option<bool>,
+    /// For a reader that skims, the frames of the latest records that it did not decode.
+    skimmed: Option<Vec<Vec<u8>>>,
 }
 
 /// A schema id, and the bytes that follow it.
@@ -80,10 +85,7 @@ impl Writers {
 impl Reader {
     /// Creates a reader. With `is_row`, every content has fields.
     pub(crate) fn new(decoding: &Decoding, part: Part, is_row: bool) -> Reader {
-        let encoding =
-            if part == Part::Key { decoding.key.clone().unwrap_or_default() } else { decoding.value.clone() };
-        let flattens = part == Part::Value && decoding.envelope == Some(Envelope::Debezium);
-        let output = Output { part, flattens, is_row };
+        let (encoding, output) = (decoding.encoding(part), Output::new(decoding, part, is_row));
         let given = encoding.definition.as_ref().map(|given| {
             let message = given.message.clone().or_else(|| message(&given.schema, &[]));
             Writer::of_schema(&given.schema, message, "the given schema".to_owned(), output).map(Arc::new)
@@ -100,7 +102,22 @@ impl Reader {
             unknown,
             writers,
             had_frame: None,
+            skimmed: None,
         }
+    }
+
+    /// Creates a reader for inference. If a registered schema decides the columns, it returns the writer with a null
+    /// instead of decoding the record. With a given schema it decodes all records, to find out which have a frame.
+    pub(crate) fn skimming(decoding: &Decoding, part: Part) -> Reader {
+        let reader = Reader::new(decoding, part, true);
+        Reader { skimmed: reader.given.is_none().then(Vec::new), ..reader }
+    }
+
+    /// Returns whether a record has the same schema as one that was skimmed.
+    #[inline]
+    pub(crate) fn has_skimmed(&self, bytes: &[u8], header: Option<&[u8]>) -> bool {
+        let start = header.unwrap_or(bytes);
+        self.skimmed.as_ref().is_some_and(|frames| frames.iter().any(|frame| start.starts_with(frame)))
     }
 
     pub(crate) fn given(&self) -> Option<&Arc<Writer>> {
@@ -111,7 +128,7 @@ impl Reader {
     #[inline]
     fn frame<'a>(&self, bytes: &'a [u8], header: Option<&'a [u8]>) -> Result<Option<Frame<'a>>, SchemaId> {
         let frame = schema_id(header.unwrap_or(bytes)).filter(|_| self.encoding.format != Format::Json);
-        // Avro without a frame can begin like one.
+        // The first fields of an Avro record without a frame can look like a frame.
         let (Some((id, rest)), None, Some(given)) = (frame, header, self.given()) else { return Ok(frame) };
         let is_known = self.had_frame == Some(true) && matches!(self.schemas.get(&id), Some(Ok(_)));
         if is_known || given.decode(bytes).is_err() {
@@ -186,19 +203,29 @@ impl Reader {
             return Err(format!("schema {id} has the format `{}`, not `{}`", format.name(), expected.name()));
         }
         let (mut rest, mut indexes) = (Input(rest), Vec::new());
-        if format == Format::Protobuf && !rest.0.is_empty() {
+        let has_more = !rest.0.is_empty();
+        if format == Format::Protobuf && has_more {
             indexes =
                 message_indexes(&mut rest).ok_or("the message indexes after the schema id are invalid")?;
         }
         let frame = header.unwrap_or(bytes);
-        let writer = self.writers.get(&frame[..frame.len() - rest.0.len()], schema.source_bytes(), || {
-            Writer::of_schema(
-                schema,
-                message(schema, &indexes),
-                format!("{stands_in}schema {id}"),
-                self.output,
-            )
+        let frame = &frame[..frame.len() - rest.0.len()];
+        let writer = self.writers.get(frame, schema.source_bytes(), || {
+            let label = format!("{stands_in}schema {id}");
+            let mut writer = Writer::of_schema(schema, message(schema, &indexes), label, self.output)?;
+            writer.is_registered = stands_in.is_empty();
+            Ok(writer)
         });
+        if let (Some(frames), Ok(writer)) = (&mut self.skimmed, writer)
+            && writer.declares_all()
+        {
+            // A Protobuf frame without indexes is also the start of the frames of all other messages.
+            if has_more || format != Format::Protobuf {
+                frames.insert(0, frame.to_vec());
+                frames.truncate(SKIMMED_MAX);
+            }
+            return Ok((Content::Datum { datum: Datum::Null, has_invalid: false }, Some(writer)));
+        }
         decode(writer, if header.is_some() { bytes } else { rest.0 }).inspect(|_| self.had_frame = Some(true))
     }
 

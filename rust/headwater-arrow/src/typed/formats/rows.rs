@@ -143,7 +143,7 @@ impl Layout {
         let root = model.record(&model.root);
         let nested = |name| model.record(&root?.types[root?.names.iter().position(|known| known == name)?]);
         let is_declared = matches!(&writer.record_types[..], [Some(name)] if name.ends_with(".Envelope"))
-            && debezium::names(model).is_some()
+            && debezium::flat_record(model).is_some()
             && nested("source").is_some();
         let is_event = envelope.map_or(is_declared, |envelope| envelope == Envelope::Debezium);
         let fields = match if is_event { nested("after") } else { root } {

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use arrow_array::cast::AsArray;
 use headwater_env::sync::Mutex;
-use headwater_registry::{Candidate, Registry, SchemaId};
-use headwater_schema::{Format, Schema};
+use headwater_registry::{Candidate, Error, Registry, SchemaId};
+use headwater_schema::Schema;
 use tokio::runtime::Handle;
 
+use super::lineage::Lineage;
 use crate::send::RowProblem;
 use crate::source::Sources;
 use crate::{Column, Interrupt, Projection, Scan, ScanError, ScanPlan, Uninterrupted};
@@ -20,6 +21,12 @@ pub(super) const CACHED_MAX: usize = 1024;
 pub(super) const CACHED_BYTES_MAX: usize = 16 << 20;
 /// How often a wait checks the interrupt.
 const WAIT_SLICE: Duration = Duration::from_millis(100);
+
+/// The most lineages in the cache.
+const LINEAGES_MAX: usize = 64;
+
+/// A version of a subject: the id and the schema.
+pub(crate) type Version = (i32, Arc<Schema>);
 
 /// The schemas of a registry. Clones share the cache.
 #[derive(Clone)]
@@ -32,8 +39,10 @@ struct Shared {
     registry: Registry,
     runtime: Handle,
     by_id: Mutex<HashMap<SchemaId, Arc<Schema>>>,
-    /// By subject and text.
-    registered: Mutex<HashMap<(String, String), i32>>,
+    /// The versions that rows are written with, by subject.
+    writable: Mutex<HashMap<String, Vec<Version>>>,
+    /// The lineages for chosen schemas, by subject and by whether change events are flattened.
+    lineages: Mutex<HashMap<(String, bool), Lineage>>,
 }
 
 impl std::fmt::Debug for Schemas {
@@ -45,7 +54,13 @@ impl std::fmt::Debug for Schemas {
 impl Schemas {
     /// Creates an empty cache for `registry`, whose requests run on `runtime`.
     pub fn new(registry: Registry, runtime: Handle) -> Schemas {
-        let shared = Shared { registry, runtime, by_id: Mutex::default(), registered: Mutex::default() };
+        let shared = Shared {
+            registry,
+            runtime,
+            by_id: Mutex::default(),
+            writable: Mutex::default(),
+            lineages: Mutex::default(),
+        };
         Schemas { shared: Arc::new(shared), interrupt: Arc::new(Uninterrupted) }
     }
 
@@ -82,7 +97,7 @@ impl Schemas {
         }
     }
 
-    pub(super) async fn get(&self, id: SchemaId) -> Result<Arc<Schema>, headwater_registry::Error> {
+    pub(super) async fn get(&self, id: SchemaId) -> Result<Arc<Schema>, Error> {
         if let Some(known) = self.shared.by_id.lock().get(&id) {
             return Ok(known.clone());
         }
@@ -95,25 +110,74 @@ impl Schemas {
         Ok(schema)
     }
 
-    /// Registers an Avro schema and returns its id. Blocking.
-    pub(crate) fn register(&self, subject: &str, text: &str) -> Result<i32, RowProblem> {
-        let key = (subject.to_owned(), text.to_owned());
-        if let Some(id) = self.shared.registered.lock().get(&key) {
-            return Ok(*id);
+    /// Returns the versions of a subject, oldest first: none if it does not exist, and only the newest ones if they do
+    /// not fit into a cache. The outer error is an interruption. Blocking.
+    pub(super) fn versions(&self, subject: &str) -> Result<Result<Vec<Version>, Error>, String> {
+        self.wait(async {
+            let (registry, subject, mut versions) = (&self.shared.registry, subject.parse()?, Vec::new());
+            for number in registry.version_numbers(&subject).await?.into_iter().rev() {
+                match registry.version(&subject, number).await {
+                    // Records that name such a version are reported as bad.
+                    Err(error) if error.is_not_found() || error.is_invalid_schema() => {}
+                    version => versions.push(version?),
+                }
+                if is_full(versions.iter().map(|(_, schema)| schema)) {
+                    break;
+                }
+            }
+            versions.reverse();
+            Ok(versions)
+        })
+    }
+
+    pub(super) fn lineage(&self, subject: &str, is_flat: bool) -> Option<Lineage> {
+        self.shared.lineages.lock().get(&(subject.to_owned(), is_flat)).cloned()
+    }
+
+    pub(super) fn keep_lineage(&self, subject: &str, is_flat: bool, lineage: Lineage) {
+        let mut lineages = self.shared.lineages.lock();
+        if lineages.len() >= LINEAGES_MAX {
+            lineages.clear();
         }
-        let failed =
-            |reason, is_outage| RowProblem::NotRegistered { subject: subject.to_owned(), reason, is_outage };
-        let schema = Candidate { format: Format::Avro, text: text.to_owned(), ..Candidate::default() };
-        let answer = self.wait(async { self.shared.registry.register(&subject.parse()?, &schema).await });
-        let answer = answer.map_err(|interrupted| failed(interrupted, false))?;
-        let id = answer.map_err(|error| failed(error.to_string(), error.status() >= 500))?.value.id;
-        let mut registered = self.shared.registered.lock();
-        if registered.len() >= CACHED_MAX {
-            registered.clear();
+        lineages.insert((subject.to_owned(), is_flat), lineage);
+    }
+
+    /// Returns the versions of a subject from the last [`Schemas::refresh`], and those that were registered since.
+    pub(crate) fn writable(&self, subject: &str) -> Vec<Version> {
+        self.shared.writable.lock().get(subject).cloned().unwrap_or_default()
+    }
+
+    /// Reads the versions that rows can be written with. Blocking.
+    pub(crate) fn refresh(&self, subject: &str) -> Result<Vec<Version>, RowProblem> {
+        let versions = match self.versions(subject) {
+            // A producer may be allowed to register schemas, but not to list them.
+            Ok(Err(error)) if error.status() == 403 => self.writable(subject),
+            other => for_writer(subject, other)?,
+        };
+        let mut writable = self.shared.writable.lock();
+        if writable.len() >= CACHED_MAX || is_full(writable.values().flatten().map(|(_, schema)| schema)) {
+            writable.clear();
         }
-        registered.insert(key, id);
+        writable.insert(subject.to_owned(), versions.clone());
+        Ok(versions)
+    }
+
+    /// Registers a schema and returns its id. Blocking.
+    pub(crate) fn register(&self, subject: &str, schema: Schema) -> Result<i32, RowProblem> {
+        let candidate =
+            Candidate { format: schema.format(), text: schema.text().to_owned(), ..Candidate::default() };
+        let answer = self.wait(async { self.shared.registry.register(&subject.parse()?, &candidate).await });
+        let id = for_writer(subject, answer)?.value.id;
+        self.shared.writable.lock().entry(subject.to_owned()).or_default().push((id, Arc::new(schema)));
         Ok(id)
     }
+}
+
+fn for_writer<T>(subject: &str, answer: Result<Result<T, Error>, String>) -> Result<T, RowProblem> {
+    let failed =
+        |reason, is_outage| RowProblem::NotRegistered { subject: subject.to_owned(), reason, is_outage };
+    let answer = answer.map_err(|interrupted| failed(interrupted, false))?;
+    answer.map_err(|error| failed(error.to_string(), error.status() >= 500))
 }
 
 pub(super) fn is_full<'a>(cache: impl Iterator<Item = &'a Arc<Schema>>) -> bool {

@@ -1,14 +1,13 @@
 //! A schema that has written records, prepared for decoding them.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use headwater_schema::Schema;
 use headwater_schema::prost_reflect::MessageDescriptor;
 
-use super::model::{Model, Progress};
+use super::model::{Identity, Kind, Model, Progress, Record};
 use super::record_type::{self, RecordTypes};
-use super::{Datum, Names, Part, avro, connect, debezium, json_schema, protobuf};
+use super::{Datum, Decoding, Envelope, Names, Part, avro, connect, debezium, json_schema, protobuf};
 use crate::typed::json::Json;
 use crate::typed::shape::{Objects, Shape};
 
@@ -33,6 +32,14 @@ pub(super) struct Output {
 }
 
 impl Output {
+    pub(super) fn new(decoding: &Decoding, part: Part, is_row: bool) -> Output {
+        Output {
+            part,
+            flattens: part == Part::Value && decoding.envelope == Some(Envelope::Debezium),
+            is_row,
+        }
+    }
+
     pub(super) fn json(self, text: &[u8], wraps: bool) -> Result<Content<'_>, String> {
         Ok(Content::Json(if self.flattens {
             debezium::flat_json(text).ok_or(debezium::NO_EVENT)?.into()
@@ -61,6 +68,8 @@ pub(crate) struct Writer {
     label: String,
     codec: Codec,
     pub(super) model: Model,
+    /// Whether the schema comes from the registry.
+    pub(super) is_registered: bool,
     output: Output,
     /// The names of the row if it is flattened or wrapped.
     names: Option<Names>,
@@ -110,32 +119,52 @@ impl Writer {
     fn new(
         codec: Codec,
         mut shape: Option<Shape>,
-        model: Model,
+        mut model: Model,
         record_types: RecordTypes,
         label: String,
         output: Output,
     ) -> Result<Writer, String> {
-        let (mut names, is_json, name) = (None, matches!(codec, Codec::Json), output.part.name().to_owned());
+        let (mut row, is_json, name) = (None, matches!(codec, Codec::Json), output.part.name().to_owned());
         if output.flattens {
             shape = shape.map(debezium::flat_shape);
-            names = if is_json { None } else { Some(debezium::names(&model).ok_or(debezium::NO_EVENT)?) };
+            row = if is_json { None } else { Some(debezium::flat_record(&model).ok_or(debezium::NO_EVENT)?) };
         }
         let fields = match (output.part, shape) {
             (Part::Value, Some(Shape::Object(fields))) => Some(fields),
             (Part::Value, Some(Shape::Null)) => Some(Objects::default()),
             (Part::Value, None) => None,
             (_, shape) => {
-                names = output.is_row.then(|| Arc::new(vec![name.clone()]));
+                let record = [(name.clone(), model.root.clone())].into_iter().collect();
+                row = output.is_row.then(|| Record { identities: vec![Identity::of(&name)], ..record });
                 shape.map(|shape| vec![(name, shape)].into())
             }
         };
-        Ok(Writer { fields, record_types, label, codec, model, output, names })
+        let names = row.as_ref().map(|row| row.names.clone());
+        if matches!(codec, Codec::Avro | Codec::Protobuf(_)) {
+            model.row = Some(if row.is_some() {
+                Kind::Record(model.records.len()).into()
+            } else {
+                model.root.clone()
+            });
+            model.records.extend(row);
+        }
+        Ok(Writer { fields, record_types, label, codec, model, is_registered: false, output, names })
+    }
+
+    /// Returns a name that tells this writer from the other versions and messages of its subject.
+    pub(super) fn version(&self) -> String {
+        format!("{} {}", self.label, self.model.type_names.first().map_or("", |name| name))
+    }
+
+    /// Returns whether the schema alone decides the columns, so that inference does not have to decode the records.
+    pub(super) fn declares_all(&self) -> bool {
+        self.model.row.is_some() && !self.model.has_database_times
     }
 
     pub(super) fn decode<'a>(&'a self, bytes: &'a [u8]) -> Result<Content<'a>, String> {
         let mut progress = Progress::new(&self.model, bytes);
         let datum = match &self.codec {
-            Codec::Avro => avro::decode(&self.model, bytes, &mut progress),
+            Codec::Avro => avro::decode(&self.model, &self.model.root, bytes, &mut progress),
             Codec::Protobuf(layout) => protobuf::decode(&self.model, layout, bytes, &mut progress),
             Codec::Connect => connect::decode(&self.model, bytes, &mut progress),
             Codec::Json => return self.output.json(bytes, self.names.is_some()),

@@ -1,0 +1,163 @@
+//! Derives an Avro schema from columns.
+//!
+//! To be compatible with the subject's latest version, the schema keeps its record names, and its types where they
+//! hold the values. A new field is nullable with the default null.
+
+use arrow_array::cast::AsArray;
+use arrow_array::{Array, ArrayRef, StructArray};
+use arrow_schema::{DataType, Field, TimeUnit};
+use headwater_schema::avro::{Definition, Kind, Schema, Type};
+use serde_json::{Value, json};
+
+use super::encode::{encoder, plain};
+use crate::send::bytes::{is_bytes, is_text};
+
+/// Returns the schema for a column, as the version that follows `latest`. The error says why there is none.
+pub(super) fn schema(array: &ArrayRef, latest: Option<&Schema>) -> Result<Schema, String> {
+    let mut json = type_of(array, "headwater", latest.map(|schema| (schema, &schema.root)))?;
+    if let Some(latest) = latest.filter(|latest| matches!(latest.root.kind, Kind::Named(_)))
+        && let Some(namespace) = json.get_mut("namespace")
+    {
+        *namespace = latest.type_name(&latest.root).rsplit_once('.').unwrap_or_default().0.into();
+    }
+    Schema::parse(&json.to_string(), &[]).map_err(|error| error.to_string())
+}
+
+/// The type that the latest version has at the same position.
+type Earlier<'a> = Option<(&'a Schema, &'a Type)>;
+
+/// Returns the type of the values that are not null. `path` is the namespace of a named type, which makes it unique.
+fn type_of(array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, String> {
+    use DataType as T;
+    let array = &plain(array)?;
+    if let Some(kept) = earlier.and_then(|(schema, ty)| kept(schema, ty, array, path)) {
+        return Ok(kept);
+    }
+    let items = earlier.and_then(|(schema, ty)| match &ty.kind {
+        Kind::Array(item) | Kind::Map(item) => Some((schema, &**item)),
+        _ => None,
+    });
+    Ok(match array.data_type() {
+        T::Null => "null".into(),
+        T::Boolean => "boolean".into(),
+        T::Int8 | T::Int16 | T::Int32 | T::UInt8 | T::UInt16 => "int".into(),
+        T::Int64 | T::UInt32 | T::UInt64 => "long".into(),
+        T::Float16 | T::Float32 => "float".into(),
+        T::Float64 => "double".into(),
+        T::Decimal256(precision, scale) if (0..=*precision as i8).contains(scale) => {
+            json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale})
+        }
+        T::Date32 | T::Date64 => json!({"type": "int", "logicalType": "date"}),
+        T::Time32(_) | T::Time64(_) => json!({"type": "long", "logicalType": "time-micros"}),
+        T::Timestamp(unit, zone) => {
+            let unit = match unit {
+                TimeUnit::Second | TimeUnit::Millisecond => "millis",
+                TimeUnit::Microsecond => "micros",
+                TimeUnit::Nanosecond => "nanos",
+            };
+            let local = if zone.is_none() { "local-" } else { "" };
+            json!({"type": "long", "logicalType": format!("{local}timestamp-{unit}")})
+        }
+        T::List(item) => {
+            json!({"type": "array", "items": nullable(item, array.as_list::<i32>().values(), path, items)?})
+        }
+        T::Map(..) if is_text(array.as_map().key_type()) => {
+            let maps = array.as_map();
+            json!({"type": "map", "values": nullable(&maps.entries().fields()[1], maps.values(), path, items)?})
+        }
+        T::Struct(_) => record(array.as_struct(), path, earlier)?,
+        text if is_text(text) => "string".into(),
+        bytes if is_bytes(bytes) => "bytes".into(),
+        other => return Err(format!("Avro has no type for {other}; cast the column")),
+    })
+}
+
+/// Returns an earlier type without nested fields if it holds all values. A time type stays even if it does not: the
+/// registry would accept another unit, but other readers would then misread the records of one of the two versions.
+fn kept(schema: &Schema, ty: &Type, array: &ArrayRef, path: &str) -> Option<Value> {
+    let name = simple_name(schema, ty);
+    let mut json = match ty.kind {
+        Kind::Array(_) | Kind::Map(_) | Kind::Union(_) | Kind::Null => return None,
+        Kind::Named(index) => match &schema.named[index].definition {
+            Definition::Record(_) => return None,
+            Definition::Enum { symbols, .. } => {
+                json!({"type": "enum", "namespace": path, "name": name, "symbols": symbols})
+            }
+            Definition::Fixed(size) => {
+                json!({"type": "fixed", "namespace": path, "name": name, "size": size})
+            }
+        },
+        _ => json!({"type": name}),
+    };
+    json.as_object_mut()?.extend(schema.properties(ty).clone());
+    let (write, nulls, mut out) = (encoder(schema, ty, array).ok()?, array.logical_nulls(), Vec::new());
+    let fits = |row| {
+        out.clear();
+        nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) || write(row, &mut out).is_ok()
+    };
+    (array.data_type().is_temporal() || (0..array.len()).all(fits)).then_some(json)
+}
+
+fn simple_name<'a>(schema: &'a Schema, ty: &Type) -> &'a str {
+    schema.type_name(ty).rsplit('.').next().unwrap_or_default()
+}
+
+/// Returns the type of a field or an element, as a union with null if it needs one.
+fn nullable(field: &Field, array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, String> {
+    let (is_nullable, earlier) = match earlier {
+        None => (field.is_nullable(), None),
+        Some((schema, Type { kind: Kind::Union(branches), .. })) => {
+            (true, branches.iter().find(|branch| branch.kind != Kind::Null).map(|branch| (schema, branch)))
+        }
+        Some((_, ty)) => {
+            (ty.kind == Kind::Null || field.is_nullable() && array.logical_null_count() > 0, earlier)
+        }
+    };
+    let ty = type_of(array, path, earlier)?;
+    Ok(if is_nullable && ty != "null" { json!(["null", ty]) } else { ty })
+}
+
+fn record(array: &StructArray, path: &str, earlier: Earlier<'_>) -> Result<Value, String> {
+    let earlier = earlier.and_then(|(schema, ty)| match ty.kind {
+        Kind::Named(index) if let Definition::Record(fields) = &schema.named[index].definition => {
+            Some((schema, simple_name(schema, ty), fields))
+        }
+        _ => None,
+    });
+    let mut fields = Vec::new();
+    for (field, column) in array.fields().iter().zip(array.columns()) {
+        let name = field.name();
+        if !name.starts_with(|first: char| !first.is_ascii_digit())
+            || name.contains(|char: char| !char.is_ascii_alphanumeric() && char != '_')
+        {
+            return Err(format!(
+                "rename `{name}`: an Avro name has only letters, digits and `_`, and no digit first"
+            ));
+        }
+        let before = earlier
+            .and_then(|(schema, _, fields)| Some((schema, fields.iter().find(|old| old.name == *name)?)));
+        let is_new = earlier.is_some() && before.is_none();
+        let field = Field::clone(field).with_nullable(field.is_nullable() || is_new);
+        let ty = nullable(
+            &field,
+            column,
+            &format!("{path}.{name}"),
+            before.map(|(schema, old)| (schema, &old.ty)),
+        )
+        .map_err(|reason| format!("`{name}`: {reason}"))?;
+        let mut json = json!({"name": name, "type": ty});
+        if let Some(default) = before.and_then(|(_, old)| old.default.clone()).filter(|old| !old.is_null()) {
+            // A default has the type of a union's first branch.
+            json["type"].as_array_mut().into_iter().for_each(|branches| branches.reverse());
+            json["default"] = default;
+        } else if ty.is_array() || ty == "null" {
+            json["default"] = Value::Null;
+        }
+        if let Some((_, old)) = before.filter(|(_, old)| !old.aliases.is_empty()) {
+            json["aliases"] = json!(old.aliases);
+        }
+        fields.push(json);
+    }
+    let name = earlier.map_or("Row", |(_, name, _)| name);
+    Ok(json!({"type": "record", "namespace": path, "name": name, "fields": fields}))
+}

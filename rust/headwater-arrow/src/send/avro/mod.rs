@@ -1,0 +1,113 @@
+//! Encodes rows as Avro behind the id of a schema of the subject `TOPIC-value`.
+//!
+//! A row is written with the newest version that holds its values exactly. Only if there is none, a schema is derived
+//! from the columns and registered.
+
+mod derive;
+mod encode;
+
+use std::collections::HashMap;
+
+use arrow_array::{Array, ArrayRef};
+use arrow_buffer::NullBuffer;
+use encode::Write;
+use headwater_schema::Schema;
+
+use super::error::RowProblem;
+use crate::Schemas;
+use crate::typed::formats::Version;
+
+/// Checks whether Avro has types for a column. The error is the reason.
+pub(super) fn check(array: &ArrayRef) -> Result<(), String> {
+    derive::schema(array, None).map(drop)
+}
+
+/// The values of one batch.
+pub(super) struct AvroRows<'a> {
+    registry: &'a Schemas,
+    array: ArrayRef,
+    nulls: Option<NullBuffer>,
+    /// The subject of the last row, and those of the other topics.
+    current: Subject,
+    others: HashMap<Vec<u8>, Subject>,
+    buffer: Vec<u8>,
+}
+
+/// The versions of one subject.
+#[derive(Default)]
+struct Subject {
+    topic: Vec<u8>,
+    /// The ids and encoders of those whose types fit the columns, newest first.
+    encoders: Vec<(i32, Write)>,
+    /// Those that no row has needed yet, oldest first.
+    untried: Vec<Version>,
+}
+
+impl Subject {
+    /// Writes a row with the first version that holds it, and returns whether there is one.
+    fn write(&mut self, array: &ArrayRef, row: usize, out: &mut Vec<u8>) -> bool {
+        let mut attempt = |(id, write): &(i32, Write)| {
+            out.clear();
+            out.push(0);
+            out.extend(id.to_be_bytes());
+            write(row, out).is_ok()
+        };
+        let mut is_written = self.encoders.iter().any(&mut attempt);
+        while !is_written && let Some((id, schema)) = self.untried.pop() {
+            if let Schema::Avro(schema) = &*schema
+                && let Ok(write) = encode::encoder(schema, &schema.root, array)
+            {
+                self.encoders.push((id, write));
+                is_written = self.encoders.last().is_some_and(&mut attempt);
+            }
+        }
+        is_written
+    }
+}
+
+impl<'a> AvroRows<'a> {
+    pub(super) fn new(registry: &'a Schemas, array: &ArrayRef) -> Self {
+        let (current, others, buffer) = Default::default();
+        Self { registry, array: array.clone(), nulls: array.logical_nulls(), current, others, buffer }
+    }
+
+    pub(super) fn of(&mut self, row: usize, topic: &[u8]) -> Result<Option<&[u8]>, RowProblem> {
+        if self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) {
+            return Ok(None);
+        }
+        let subject = || format!("{}-value", String::from_utf8_lossy(topic));
+        if self.current.topic != topic {
+            let next = self.others.remove(topic).unwrap_or_else(|| Subject {
+                topic: topic.to_vec(),
+                encoders: Vec::new(),
+                untried: self.registry.writable(&subject()),
+            });
+            let last = std::mem::replace(&mut self.current, next);
+            self.others.insert(last.topic.clone(), last);
+        }
+        if !self.current.write(&self.array, row, &mut self.buffer) {
+            self.write_with_new_version(row, &subject())?;
+        }
+        Ok(Some(&self.buffer))
+    }
+
+    /// Writes a row with a version that someone else has registered meanwhile, or else registers one.
+    fn write_with_new_version(&mut self, row: usize, subject: &str) -> Result<(), RowProblem> {
+        let versions = self.registry.refresh(subject)?;
+        (self.current.encoders, self.current.untried) = (Vec::new(), versions.clone());
+        if self.current.write(&self.array, row, &mut self.buffer) {
+            return Ok(());
+        }
+        let latest = versions.last().and_then(|(_, schema)| match &**schema {
+            Schema::Avro(schema) => Some(schema),
+            _ => None,
+        });
+        let schema = derive::schema(&self.array, latest).map_err(RowProblem::NoAvro)?;
+        let write = encode::encoder(&schema, &schema.root, &self.array).map_err(RowProblem::NoAvro)?;
+        write(row, &mut Vec::new()).map_err(RowProblem::NoAvro)?;
+        let id = self.registry.register(subject, Schema::Avro(schema))?;
+        self.current.encoders.insert(0, (id, write));
+        self.current.write(&self.array, row, &mut self.buffer);
+        Ok(())
+    }
+}

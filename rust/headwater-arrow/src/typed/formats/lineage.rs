@@ -1,0 +1,456 @@
+//! Which fields of different schema versions are the same column.
+//!
+//! A [`Lineage`] is a tree with one member per column. It recognizes a field by its Protobuf number, by its Avro name
+//! or aliases, or by the full name of a union's branch. Adding a writer returns the [`Conversion`] of its records.
+//!
+//! Columns follow renames only while the versions of a subject are added for the first time. After that their names
+//! stay, so a table that stores its lineage keeps its columns. The serialized form is part of the state of an export.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use arrow_schema::{DataType, Fields};
+use serde::{Deserialize, Serialize};
+
+use super::conversion::{Constant, Conversion};
+use super::model::{Identity, Kind, Model, Progress, Record, Type, simple_name};
+use super::{Datum, Writer, avro};
+use crate::typed::infer::is_default;
+use crate::typed::shape::{Objects, Shape};
+
+/// The maximum size of the names and defaults of a lineage, and of those that one writer brings.
+const BYTES_MAX: usize = 16 << 20;
+/// What each name costs in addition to its text.
+const ENTRY_BYTES: usize = 64;
+
+/// Lineages by the name of their subject.
+pub(crate) type Lineages = BTreeMap<String, Lineage>;
+
+/// Numbers the versions of one record type. Field numbers, aliases and defaults only apply within a family, because
+/// a topic can hold unrelated types.
+type Family = usize;
+
+/// The columns of a topic's keys or values, across all versions of their schemas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lineage {
+    /// The labels of the registered schemas that were added.
+    versions: BTreeSet<String>,
+    families: BTreeMap<String, Family>,
+    root: Place,
+    bytes: usize,
+}
+
+/// What the versions have stored at one position of a row.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Place {
+    #[serde(skip_serializing_if = "is_default")]
+    form: Form,
+    /// Whether a version of this Protobuf field is repeated.
+    #[serde(skip_serializing_if = "is_default")]
+    is_repeated: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    members: Vec<Member>,
+    /// The elements of an Avro array or map.
+    #[serde(skip_serializing_if = "is_default")]
+    items: Option<Box<Place>>,
+}
+
+/// Whether the first version had a union. Later versions are converted to that form.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Form {
+    #[default]
+    Unknown,
+    /// One Avro type, with the names that it has had.
+    Single(Vec<String>),
+    Union,
+}
+
+/// A field of a record, or a branch of a union.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Member {
+    column: String,
+    /// Its names in all versions, oldest first. The next two lists have the same order.
+    names: Vec<String>,
+    keys: Vec<(Family, String)>,
+    #[serde(skip_serializing_if = "is_default")]
+    aliases: Vec<(Family, String)>,
+    #[serde(skip_serializing_if = "is_default")]
+    defaults: BTreeMap<Family, Constant>,
+    place: Place,
+}
+
+/// Where a writer comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// A subject that is read for the first time. Its names and defaults replace those of older versions.
+    NewSubject,
+    /// A subject whose columns are already in use.
+    KnownSubject,
+    Record,
+}
+
+impl Lineage {
+    pub(super) fn has_version(&self, writer: &Writer) -> bool {
+        self.versions.contains(&writer.version())
+    }
+
+    /// Returns whether no schema was added yet.
+    pub(super) fn is_empty(&self) -> bool {
+        self.versions.is_empty()
+    }
+
+    /// Adds a writer. Returns its fields under their column names, and its conversion; `None` if a limit is reached.
+    pub(super) fn add(&mut self, writer: &Writer, origin: Origin) -> Option<(Objects, Conversion)> {
+        let (fields, model) = (writer.fields.as_ref()?, &writer.model);
+        if self.versions.insert(writer.version()) {
+            grow(&mut self.bytes, &writer.version())?;
+        }
+        let Some(row) = &model.row else { return Some((fields.clone(), Conversion::Keep)) };
+        let mut walk = Walk {
+            model,
+            family: self.family(&model.type_names, origin)?,
+            renames: origin == Origin::NewSubject,
+            bytes: &mut self.bytes,
+            work: 0,
+        };
+        Some(match walk.value(&mut self.root, row, &Shape::Object(fields.clone()))? {
+            (Shape::Object(columns), conversion) => (columns, conversion),
+            _ => (fields.clone(), Conversion::Keep),
+        })
+    }
+
+    fn family(&mut self, names: &[String], origin: Origin) -> Option<Family> {
+        // The versions of a subject may move to another namespace.
+        let moved = || {
+            let simple = simple_name(names.first().filter(|_| origin != Origin::Record)?);
+            self.families.iter().find_map(|(name, family)| (simple_name(name) == simple).then_some(family))
+        };
+        let known = names.iter().find_map(|name| self.families.get(name)).or_else(moved);
+        let family = known.copied().unwrap_or(self.families.len());
+        for name in names {
+            if !self.families.contains_key(name) {
+                grow(&mut self.bytes, name)?;
+                self.families.insert(name.clone(), family);
+            }
+        }
+        Some(family)
+    }
+
+    /// Gives the columns the names in `chosen`, which may be those of any version.
+    pub(super) fn name_as(&mut self, chosen: &Fields) {
+        self.root.name_as(&DataType::Struct(chosen.clone()));
+    }
+
+    /// Returns whether any version has the column at this path.
+    pub(super) fn has_column(&self, path: &[&str]) -> bool {
+        let found = path.iter().try_fold(&self.root, |mut place, name| {
+            while let Some(items) = &place.items {
+                place = items;
+            }
+            place.members.iter().find(|member| member.column == *name).map(|member| &member.place)
+        });
+        found.is_some()
+    }
+}
+
+impl Place {
+    fn name_as(&mut self, chosen: &DataType) {
+        let item = match chosen {
+            DataType::List(item) | DataType::LargeList(item) => Some(item),
+            DataType::Map(entries, _) if let DataType::Struct(pair) = entries.data_type() => pair.last(),
+            _ => None,
+        };
+        let is_repeated = self.is_repeated && item.is_some();
+        match (item, &mut self.items, chosen) {
+            (Some(item), Some(items), _) => items.name_as(item.data_type()),
+            (Some(item), None, _) => self.name_as(item.data_type()),
+            (None, _, DataType::Struct(fields)) => self.name_members_as(fields),
+            _ => {}
+        }
+        self.is_repeated = is_repeated;
+    }
+
+    fn name_members_as(&mut self, fields: &Fields) {
+        let chosen: HashMap<_, _> = fields.iter().map(|field| (field.name(), field.data_type())).collect();
+        let mut taken: HashSet<_> = self.members.iter().map(|member| member.column.clone()).collect();
+        for member in &mut self.members {
+            let others = member.keys.iter().chain(&member.aliases).map(|(_, name)| name);
+            let mut names = member.names.iter().rev().chain(others).filter(|name| chosen.contains_key(name));
+            if !chosen.contains_key(&member.column)
+                && let Some(name) = names.find(|name| taken.insert((*name).clone()))
+            {
+                member.column = name.clone();
+            }
+            if let Some(data_type) = chosen.get(&member.column) {
+                member.place.name_as(data_type);
+            }
+        }
+    }
+}
+
+/// Counts a text towards [`BYTES_MAX`].
+fn grow(bytes: &mut usize, text: &str) -> Option<()> {
+    *bytes += ENTRY_BYTES + text.len();
+    (*bytes <= BYTES_MAX).then_some(())
+}
+
+/// The name of a field or a branch, and how it is recognized.
+type Entry<'a> = (&'a str, &'a Identity);
+
+fn entries(record: &Record) -> Vec<Entry<'_>> {
+    record.names.iter().zip(&record.identities).map(|(name, identity)| (&**name, &**identity)).collect()
+}
+
+/// Adds one writer. It follows the writer's shape, whose size and depth are already limited.
+struct Walk<'a> {
+    model: &'a Model,
+    family: Family,
+    renames: bool,
+    bytes: &'a mut usize,
+    work: usize,
+}
+
+impl Walk<'_> {
+    fn value(&mut self, place: &mut Place, ty: &Type, shape: &Shape) -> Option<(Shape, Conversion)> {
+        match (&ty.kind, shape, &mut place.form, ty.identity.as_deref()) {
+            (_, Shape::Null, ..) => Some((Shape::Null, Conversion::Keep)),
+            (Kind::Optional(_, inner), ..) => self.value(place, inner, shape),
+            (Kind::Union(_, branches), Shape::Object(shapes), Form::Single(names), _) => {
+                let own = own_branch(branches, names);
+                self.union_as_single(place, branches, shapes, own)
+            }
+            (Kind::Union(_, branches), Shape::Object(shapes), ..) => {
+                place.form = Form::Union;
+                self.record(place, branches, shapes)
+            }
+            (_, _, Form::Union, Some(identity)) => {
+                let index = self.members(place, &[(simple_name(&identity.key), identity)], false)?[0];
+                self.branch(&mut place.members[index], ty, shape)
+            }
+            (_, _, form, Some(identity)) => {
+                let mut names =
+                    if let Form::Single(names) = std::mem::take(form) { names } else { Vec::new() };
+                self.remember(&mut names, identity.key.clone(), &identity.key)?;
+                *form = Form::Single(names);
+                self.contents(place, ty, shape)
+            }
+            // Only Avro's types have an identity, so the remaining lists are Protobuf's repeated fields.
+            (Kind::List(item), Shape::List(shape), ..) => {
+                place.is_repeated = true;
+                let (shape, conversion) = self.contents(place, item, shape)?;
+                Some((Shape::List(Box::new(shape)), conversion.for_items()))
+            }
+            _ if place.is_repeated => {
+                let (shape, conversion) = self.contents(place, ty, shape)?;
+                Some((Shape::List(Box::new(shape)), Conversion::Repeat(Box::new(conversion))))
+            }
+            _ => self.contents(place, ty, shape),
+        }
+    }
+
+    fn contents(&mut self, place: &mut Place, ty: &Type, shape: &Shape) -> Option<(Shape, Conversion)> {
+        let model = self.model;
+        let (item, inner, around): (_, _, fn(_) -> _) = match (&ty.kind, shape) {
+            (Kind::Record(index), Shape::Object(shapes)) if ty.logical.is_none() => {
+                return self.record(place, &model.records[*index], shapes);
+            }
+            (Kind::List(item), Shape::List(inner)) => (&**item, inner, Shape::List),
+            (Kind::List(entry), Shape::Map(inner)) => (model.record(entry)?.types.last()?, inner, Shape::Map),
+            (Kind::Map(pair), Shape::Map(inner)) => (&pair[1], inner, Shape::Map),
+            _ => return Some((shape.clone(), Conversion::Keep)),
+        };
+        let (inner, conversion) = self.value(place.items.get_or_insert_default(), item, inner)?;
+        Some((around(Box::new(inner)), conversion.for_items()))
+    }
+
+    fn record(
+        &mut self,
+        place: &mut Place,
+        record: &Record,
+        shapes: &Objects,
+    ) -> Option<(Shape, Conversion)> {
+        let (entries, renames) = (entries(record), self.renames && place.form != Form::Union);
+        let indexes = self.members(place, &entries, renames)?;
+        let (mut columns, mut fields) = (Objects::default(), Vec::new());
+        for (((name, identity), ty), index) in entries.into_iter().zip(&record.types).zip(&indexes) {
+            let member = &mut place.members[*index];
+            let (shape, conversion) = self.value(&mut member.place, ty, shapes.0.get(name)?)?;
+            if (self.renames || !member.defaults.contains_key(&self.family))
+                && let Some(default) = self.default_of(identity, ty, &conversion)
+            {
+                grow(&mut self.work, default.text())?;
+                if member.defaults.get(&self.family) != Some(&default) {
+                    grow(self.bytes, default.text())?;
+                    member.defaults.insert(self.family, default);
+                }
+            }
+            columns.0.insert(member.column.clone(), shape);
+            fields.push(conversion);
+        }
+        let (mut names, mut defaults) = (Vec::from_iter(columns.0.keys().cloned()), Vec::new());
+        for member in place.members.iter().filter(|member| !columns.0.contains_key(&member.column)) {
+            if let Some(default) = member.defaults.get(&self.family).filter(|one| **one != Constant::Null) {
+                names.push(member.column.clone());
+                defaults.push(default.clone());
+            }
+        }
+        let is_same = names == *record.names && fields.iter().all(|field| matches!(field, Conversion::Keep));
+        let conversion = if is_same {
+            Conversion::Keep
+        } else {
+            Conversion::Record { names: Arc::new(names), fields, defaults }
+        };
+        Some((Shape::Object(columns), conversion))
+    }
+
+    fn default_of(&self, field: &Identity, ty: &Type, conversion: &Conversion) -> Option<Constant> {
+        let bytes = field.default.as_ref()?;
+        let mut datum = avro::decode(self.model, ty, bytes, &mut Progress::new(self.model, bytes)).ok()?;
+        conversion.apply(&mut datum, bytes.len()).ok()?;
+        Some(match datum {
+            Datum::Null => Constant::Null,
+            Datum::Text(text) => Constant::Text(text.into_owned()),
+            other => Constant::Json(String::from_utf8(other.to_json()).ok()?),
+        })
+    }
+
+    /// Converts a value to a record whose only field is `member`.
+    fn branch(&mut self, member: &mut Member, ty: &Type, shape: &Shape) -> Option<(Shape, Conversion)> {
+        let ((shape, conversion), name) = (self.value(&mut member.place, ty, shape)?, member.column.clone());
+        let conversion = Conversion::Wrap(Arc::new(vec![name.clone()]), Box::new(conversion));
+        Some((Shape::Object(vec![(name, shape)].into()), conversion))
+    }
+
+    /// Converts a union to the single type that it has replaced. The branch `own` continues that type. If that is a
+    /// record, each other branch becomes one more field. Otherwise the column gets a type that holds all branches.
+    fn union_as_single(
+        &mut self,
+        place: &mut Place,
+        branches: &Record,
+        shapes: &Objects,
+        own: Option<usize>,
+    ) -> Option<(Shape, Conversion)> {
+        let mut others = entries(branches);
+        if let Some(own) = own {
+            others.remove(own);
+        }
+        let is_record = !place.members.is_empty()
+            || own.is_some_and(|own| matches!(shapes.0.get_index(own), Some((_, Shape::Object(_)))));
+        let mut members =
+            if is_record { self.members(place, &others, false)? } else { Vec::new() }.into_iter();
+        let (mut all, mut conversions) = (Shape::Null, Vec::new());
+        for (index, (ty, shape)) in branches.types.iter().zip(shapes.0.values()).enumerate() {
+            let (shape, conversion) = if own == Some(index) {
+                self.value(place, ty, shape)?
+            } else if let Some(member) = members.next() {
+                self.branch(&mut place.members[member], ty, shape)?
+            } else {
+                (shape.clone(), Conversion::Keep)
+            };
+            all = all.merge(shape);
+            conversions.push(conversion);
+        }
+        Some((all, Conversion::Unwrap(conversions)))
+    }
+
+    /// Returns the index of each entry's member, after adding those that are new.
+    fn members(&mut self, place: &mut Place, entries: &[Entry<'_>], renames: bool) -> Option<Vec<usize>> {
+        let (family, mut indexes, mut unnamed) = (self.family, Vec::new(), Vec::new());
+        for (found, &(name, identity)) in matching(&place.members, entries, family).into_iter().zip(entries) {
+            let index = found.unwrap_or(place.members.len());
+            place.members.extend(found.is_none().then(Member::default));
+            let member = &mut place.members[index];
+            self.remember(&mut member.names, name.to_owned(), name)?;
+            self.remember(&mut member.keys, (family, identity.key.clone()), &identity.key)?;
+            for alias in &identity.aliases {
+                self.remember(&mut member.aliases, (family, alias.clone()), alias)?;
+            }
+            if found.is_none() || renames && member.keys.iter().all(|(owner, _)| *owner == family) {
+                member.column.clear();
+                unnamed.push((index, name.to_owned(), &*identity.key));
+            }
+            indexes.push(index);
+        }
+        if renames {
+            // A removed field gives up its name if a current field now has it.
+            let wanted: HashSet<_> = unnamed.iter().map(|(_, name, _)| name.clone()).collect();
+            let outdated =
+                place.members.iter_mut().enumerate().filter(|(_, member)| wanted.contains(&member.column));
+            unnamed.extend(outdated.map(|(index, member)| (index, std::mem::take(&mut member.column), "")));
+        }
+        let mut taken: HashSet<_> = place.members.iter().map(|member| member.column.clone()).collect();
+        for (index, name, key) in unnamed {
+            let full_name = (simple_name(key) == name).then(|| key.to_owned());
+            let numbered = (2..).map(|number| format!("{name}_{number}"));
+            let mut names = [name.clone()].into_iter().chain(full_name).chain(numbered);
+            place.members[index].column = names.find(|name| taken.insert(name.clone()))?;
+        }
+        Some(indexes)
+    }
+
+    /// Adds an item, whose size is that of `text`, to a list that does not have it yet.
+    fn remember<T: PartialEq>(&mut self, list: &mut Vec<T>, item: T, text: &str) -> Option<()> {
+        self.work += list.len();
+        grow(&mut self.work, text)?;
+        if !list.contains(&item) {
+            grow(self.bytes, text)?;
+            list.push(item);
+        }
+        Some(())
+    }
+}
+
+/// Returns the member of each entry: by key, else by an alias on either side, else by name. Older members choose
+/// first, so that a later version cannot change the result for an earlier one.
+fn matching(members: &[Member], entries: &[Entry<'_>], family: Family) -> Vec<Option<usize>> {
+    let (mut keys, mut aliases, mut names) = (HashMap::new(), HashMap::new(), HashMap::new());
+    for (index, (name, identity)) in entries.iter().enumerate().rev() {
+        keys.insert(&*identity.key, index);
+        aliases.extend(identity.aliases.iter().map(|alias| (&**alias, index)));
+        names.insert(*name, index);
+    }
+    let look_up = |known: &[(Family, String)], index: &HashMap<&str, usize>| -> Vec<usize> {
+        let own = known.iter().rev().filter(|(owner, _)| *owner == family);
+        own.filter_map(|(_, key)| index.get(&**key).copied()).collect()
+    };
+    let by_name = |member: &Member| {
+        member
+            .names
+            .last()
+            .into_iter()
+            .chain([&member.column])
+            .filter_map(|name| names.get(&**name).copied())
+            .collect()
+    };
+    let (mut found, mut is_matched) = (vec![None; entries.len()], vec![false; members.len()]);
+    let mut pass = |candidates: &dyn Fn(&Member) -> Vec<usize>| {
+        for (index, member) in members.iter().enumerate() {
+            if !is_matched[index]
+                && let Some(entry) = candidates(member).into_iter().find(|entry| found[*entry].is_none())
+            {
+                (found[entry], is_matched[index]) = (Some(index), true);
+            }
+        }
+    };
+    pass(&|member| look_up(&member.keys, &keys));
+    pass(&|member| look_up(&member.keys, &aliases));
+    pass(&|member| look_up(&member.aliases, &keys));
+    pass(&by_name);
+    found
+}
+
+/// Returns the branch that reads a type with one of these names, by Avro's rules.
+fn own_branch(branches: &Record, names: &[String]) -> Option<usize> {
+    let rules: [fn(&Identity, &String) -> bool; 3] = [
+        |branch, name| branch.key == *name,
+        |branch, name| branch.aliases.contains(name),
+        |branch, name| simple_name(&branch.key) == simple_name(name),
+    ];
+    let identities = &branches.identities;
+    rules
+        .iter()
+        .find_map(|rule| identities.iter().position(|branch| names.iter().any(|name| rule(branch, name))))
+}

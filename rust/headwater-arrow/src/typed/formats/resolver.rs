@@ -1,0 +1,214 @@
+//! Reads the subject of a topic, and finds the columns of each writer in its [`Lineage`].
+//!
+//! Inference builds the lineage and stores it in the schema, so decoding with an inferred schema needs no subject.
+//! Decoding with a chosen schema builds the lineage itself, and keeps it in the registry's cache between polls.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use arrow_schema::Fields;
+use headwater_schema::Schema;
+use headwater_schema::prost_reflect::MessageDescriptor;
+
+use super::conversion::Conversion;
+use super::lineage::{Lineage, Lineages, Origin};
+use super::schemas::Version;
+use super::writer::Output;
+use super::{Decoding, Format, Part, Writer};
+use crate::typed::shape::{Guard, Objects};
+
+/// The maximum number of writers whose conversions are kept, and their maximum number of fields together.
+const WRITERS_MAX: usize = 1024;
+const WRITER_FIELDS_MAX: usize = 1 << 17;
+
+/// How the records of one writer become rows.
+pub(crate) struct Resolved {
+    writer: Arc<Writer>,
+    /// The writer's fields under their column names; `None` if there are too many.
+    pub(crate) fields: Option<Objects>,
+    pub(crate) conversion: Conversion,
+    /// The columns that the guard rejects, with the reasons.
+    pub(crate) misfits: Vec<(String, String)>,
+}
+
+/// Resolves the writers of the keys or the values of one topic. Its calls block.
+pub(crate) struct Resolver {
+    decoding: Decoding,
+    output: Output,
+    pub(crate) topic: Arc<str>,
+    pub(crate) subject: String,
+    pub(crate) lineage: Lineage,
+    /// The fields that the user has chosen, and the lineage under their names.
+    chosen: Option<(Fields, Lineage)>,
+    guard: Option<Guard>,
+    /// The record types whose subject was read.
+    looked_up: HashSet<Option<String>>,
+    resolved: Vec<Resolved>,
+    field_count: usize,
+    /// The fields of all versions and writers since inference has last taken them.
+    pub(crate) declared: Objects,
+}
+
+impl Resolver {
+    /// Continues the topic's lineage in `known`. Without one, a decoder's columns get the names of its `fields`.
+    pub(crate) fn new(
+        decoding: &Decoding,
+        (topic, part): (&Arc<str>, Part),
+        known: &Lineages,
+        fields: Option<&Fields>,
+        guard: Option<Guard>,
+    ) -> Resolver {
+        let subject = format!("{topic}-{}", part.name());
+        let (output, known) = (Output::new(decoding, part, true), known.get(&subject));
+        let cached = || fields.and(decoding.registry.as_ref())?.lineage(&subject, output.flattens);
+        Resolver {
+            lineage: known.cloned().or_else(cached).unwrap_or_default(),
+            chosen: fields.filter(|_| known.is_none()).map(|fields| (fields.clone(), Lineage::default())),
+            decoding: decoding.clone(),
+            topic: topic.clone(),
+            output,
+            subject,
+            guard,
+            looked_up: HashSet::new(),
+            resolved: Vec::new(),
+            field_count: 0,
+            declared: Objects::default(),
+        }
+    }
+
+    /// Returns the index of a writer for [`Resolver::get`], and whether it is new. Fails if the registry does.
+    #[inline]
+    pub(crate) fn resolve(&mut self, writer: &Arc<Writer>) -> Result<(usize, bool), String> {
+        match self.resolved.iter().rposition(|known| Arc::ptr_eq(&known.writer, writer)) {
+            Some(index) => Ok((index, false)),
+            None => self.add(writer).map(|()| (self.resolved.len() - 1, true)),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, index: usize) -> &Resolved {
+        &self.resolved[index]
+    }
+
+    /// Returns whether any version has the chosen field at this path.
+    pub(crate) fn has_column(&self, path: &[&str]) -> bool {
+        self.chosen.as_ref().is_some_and(|(_, lineage)| lineage.has_column(path))
+    }
+
+    #[cold]
+    fn add(&mut self, writer: &Arc<Writer>) -> Result<(), String> {
+        // JSON has no renames or defaults, so only inference needs its other versions.
+        let needs_subject = writer.is_registered && (self.chosen.is_none() || writer.model.row.is_some());
+        let is_new = needs_subject && !self.lineage.has_version(writer);
+        if is_new && self.looked_up.insert(writer.model.type_names.first().cloned()) {
+            self.add_subject_of(writer)?;
+        }
+        let mut added = self.lineage.add(writer, Origin::Record);
+        if let Some((fields, named)) = &mut self.chosen {
+            if let Some(registry) = self.decoding.registry.as_ref().filter(|_| is_new) {
+                registry.keep_lineage(&self.subject, self.output.flattens, self.lineage.clone());
+            }
+            named.clone_from(&self.lineage);
+            named.name_as(fields);
+            added = named.add(writer, Origin::Record);
+        }
+        let (fields, conversion) =
+            added.map_or((None, Conversion::Keep), |(fields, how)| (Some(fields), how));
+        let misfits =
+            self.guard.iter().zip(&fields).flat_map(|(guard, fields)| guard.misfits(fields)).collect();
+        if self.resolved.len() >= WRITERS_MAX || self.field_count > WRITER_FIELDS_MAX {
+            (self.resolved, self.field_count) = Default::default();
+        }
+        self.field_count += fields.as_ref().map_or(0, Objects::count) + conversion.size();
+        self.declare(fields.clone());
+        self.resolved.push(Resolved { writer: writer.clone(), fields, conversion, misfits });
+        Ok(())
+    }
+
+    fn declare(&mut self, fields: Option<Objects>) {
+        // Inference fails beyond this limit, and a decoder does not need more.
+        if self.declared.count() <= crate::typed::infer::FIELDS_MAX {
+            self.declared.merge(fields.unwrap_or_default());
+        }
+    }
+
+    /// Adds the subject that has the writer's record type, under any of Confluent's three naming strategies.
+    fn add_subject_of(&mut self, writer: &Writer) -> Result<(), String> {
+        let name = writer.model.type_names.first();
+        let by_type = name.into_iter().flat_map(|name| [format!("{}-{name}", self.topic), name.clone()]);
+        for subject in Vec::from_iter([self.subject.clone()].into_iter().chain(by_type)) {
+            let versions = self.versions(&subject)?;
+            let mut writers = versions.iter().rev().filter_map(|version| self.compile(version, name));
+            if writers.any(|version| version.record_types == writer.record_types) {
+                self.add_versions(&versions, name);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the subject of a topic whose records have named no schema. If a Protobuf file has several messages that
+    /// could be the records, this adds nothing, unless it `may_guess` the first one.
+    pub(crate) fn add_subject(&mut self, may_guess: bool) -> Result<(), String> {
+        let versions = self.versions(&self.subject)?;
+        let messages = versions.last().map(|(_, schema)| outer_messages(schema)).unwrap_or_default();
+        if may_guess || messages.len() <= 1 {
+            self.add_versions(&versions, messages.first());
+        }
+        Ok(())
+    }
+
+    /// Returns the versions of a subject that have the expected format.
+    fn versions(&self, subject: &str) -> Result<Vec<Version>, String> {
+        let expected = self.decoding.encoding(self.output.part).format;
+        let Some(registry) = self.decoding.registry.as_ref().filter(|_| expected != Format::Json) else {
+            return Ok(Vec::new());
+        };
+        let mut versions = match registry.versions(subject)? {
+            Err(error) if error.status() == 403 => {
+                self.decoding.warnings.add(format!(
+                    "the columns come only from the records, because the subject `{subject}` cannot be read: {error}"
+                ));
+                Vec::new()
+            }
+            other => {
+                other.map_err(|error| format!("cannot get subject `{subject}` from the registry: {error}"))?
+            }
+        };
+        versions.retain(|(_, schema)| expected == Format::Auto || expected == Format::of(schema));
+        Ok(versions)
+    }
+
+    fn add_versions(&mut self, versions: &[Version], message: Option<&String>) {
+        // The first pass settles the names, and the second collects the fields under these names.
+        let first = if self.lineage.is_empty() { Origin::NewSubject } else { Origin::KnownSubject };
+        for origin in [first, Origin::Record] {
+            for version in versions {
+                let added =
+                    self.compile(version, message).and_then(|writer| self.lineage.add(&writer, origin));
+                self.declare(added.filter(|_| origin == Origin::Record).map(|(fields, _)| fields));
+            }
+        }
+    }
+
+    /// Returns the writer of a version; `None` if it lacks the Protobuf `message`, or the envelope.
+    fn compile(&self, (id, schema): &Version, message: Option<&String>) -> Option<Writer> {
+        let message = match &**schema {
+            Schema::Protobuf(schema) => schema.file.parent_pool().get_message_by_name(message?),
+            _ => None,
+        };
+        Writer::of_schema(schema, message, format!("schema {id}"), self.output).ok()
+    }
+}
+
+/// Returns the full names of the top-level messages of a Protobuf file that are not the type of another one's field.
+fn outer_messages(schema: &Schema) -> Vec<String> {
+    let Schema::Protobuf(schema) = schema else { return Vec::new() };
+    let name = |message: &MessageDescriptor| message.full_name().to_owned();
+    let mut inner = HashSet::new();
+    for message in schema.file.parent_pool().all_messages() {
+        let types = message.fields().filter_map(|field| field.kind().as_message().map(name));
+        inner.extend(types.filter(|used| used != message.full_name()));
+    }
+    schema.file.messages().map(|message| name(&message)).filter(|name| !inner.contains(name)).collect()
+}
