@@ -108,7 +108,7 @@ def test_truncate_empties_a_copy_once(pipeline, pg, source, sink, monkeypatch):
         pipeline.run(interrupted(source, 2))
         pipeline.run(sink, "-copy")
     assert pg("select * from copy") == [(3,)]
-    pipeline.run(replace(sink, table="history", mode="append"), "-history")
+    pipeline.run(replace(sink, table="history", mode="append", on_truncate=None), "-history")
     assert pg("select * from history") == [(1, "r"), (2, "c"), (None, "t"), (3, "c")]
     with headwater.Admin(pipeline.target) as admin:
         admin.create_partitions(sink.topic, 2)

@@ -100,7 +100,7 @@ def test_a_postgresql_copy_has_exactly_the_same_values(pipeline, pg):
     assert pg("select copy::text from copy") == pg("select t::text from t")
 
 
-def test_the_windows_of_a_job_are_separate_rows(pipeline, sql):
+def test_the_windows_of_a_job_are_separate_rows(pipeline, lite):
     orders = Pipeline(pipeline.target, f"{pipeline.name}-orders")
     orders.send(
         *((None, {"shop": shop, "at": f"2024-05-{day:02}T12:00:00Z"}) for day in range(1, 21) for shop in "aab")
@@ -109,9 +109,9 @@ def test_the_windows_of_a_job_are_separate_rows(pipeline, sql):
     stream = job.stream(orders.name, "shop string, at timestamp", time="at")
     stream.key_by("shop").window("1d").agg(n=streams.count()).to(pipeline.name)
     job.catch_up(close_windows=True)
-    assert pipeline.run(sink_of(pipeline, sql)).warnings == []
-    assert sql("select shop, count(*), sum(n) from t group by shop order by shop") == [("a", 20, 40), ("b", 20, 20)]
-    assert "`window_start`" in pipeline.run(sink_of(pipeline, sql, "last", key=["shop"]), "-last").warnings[0]
+    assert pipeline.run(sink_of(pipeline, lite)).warnings == []
+    assert lite("select shop, count(*), sum(n) from t group by shop order by shop") == [("a", 20, 40), ("b", 20, 20)]
+    assert "`window_start`" in pipeline.run(sink_of(pipeline, lite, "last", key=["shop"]), "-last").warnings[0]
 
 
 def send_versions(pipeline, partitions, version, timestamp):

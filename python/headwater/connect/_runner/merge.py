@@ -61,6 +61,8 @@ class Merge:
             queue = self._queues[number]
             batch.append(record := queue.popleft())
             size += len(record.value or b"") + len(record.key or b"")
+            for name, value in record.headers:
+                size += len(name) + len(value or b"")
             if queue:
                 heapq.heapreplace(self._heads, (queue[0].timestamp, number))
             else:

@@ -80,6 +80,8 @@ class Runner(Runnable[PipelineWorker, Statuses]):
             PipelineWorker(Cluster(self._target, self._config), name, connector, _transfer(connector))
             for name, connector in _validated(self._pipelines).items()
         ]
+        for worker in workers:
+            worker.peers = workers
         return sorted(workers, key=lambda worker: not isinstance(worker.connector, Source))
 
     @property

@@ -358,7 +358,10 @@ class _Delivery:
                 # Another text means that the sink has made progress.
                 worker.succeeded()
                 worker.warn(note)
-        if note and worker.retries is not None:
+        if note and worker.retries is not None and worker.open_goals():
+            # `catch_up` must end, but not while the missing rows may still be on their way.
+            if worker.have_peers_advanced():
+                worker.succeeded()
             hint = "run this pipeline again when the rows are there; it keeps the changes until then"
             raise PipelineError(note, retriable=True, hint=hint)
         return not note

@@ -37,6 +37,7 @@ class PipelineWorker(Worker):
 
     Attributes:
         rounds: how often the pipeline has caught up.
+        peers: all pipelines of the runner.
         has_position: whether the pipeline has stored something, which reserves its name.
     """
 
@@ -49,7 +50,8 @@ class PipelineWorker(Worker):
         self.redact = Redactor(vars(connector), cluster.clients.connection)
         runner = f"{socket.gethostname()}:{os.getpid()}"
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
-        self.rounds = 0
+        self.rounds = self._peer_records = 0
+        self.peers = [self]
         self.has_position = self._is_reserved = self._is_fenced = self._is_finished = False
         self._goals_of_round: list[Goal] = []
         self._topic = status_topic(name)
@@ -107,6 +109,12 @@ class PipelineWorker(Worker):
         if records:
             self.has_position = True
             self.succeeded()
+
+    def have_peers_advanced(self) -> bool:
+        """Returns whether another pipeline has worked on its backlog since the last call."""
+        before = self._peer_records
+        self._peer_records = sum(peer.status.records for peer in self.peers if peer is not self and peer.status.lag)
+        return self._peer_records != before
 
     def warn(self, text: str) -> None:
         text = self.redact(text)[:TEXT_LENGTH_MAX]

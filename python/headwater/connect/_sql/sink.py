@@ -48,8 +48,8 @@ class SqlSink(DatabaseConnector, RowSink):
             replaces the row with the same key, and deletes it for a tombstone or a delete event.
         key: the key columns for "upsert"; by default the primary key of the table, or else the fields of the record
             key. Their values come from the record's value, or else its key, which may be plain text for one column.
-        on_truncate: "warn" skips a truncate event. With "delete", "upsert" deletes all rows of the table, which needs
-            a topic with one partition, and "append" adds a row that has only `__op`.
+        on_truncate: "warn" skips a truncate event. "delete" lets "upsert" delete all rows of the table, which needs a
+            topic with one partition. By default, "upsert" warns, and "append" adds a row that has only `__op`.
         on_unknown_order: what "upsert" does if a key is in several partitions, and the timestamps do not show which
             record is newer. "fail" stops the pipeline. "warn" continues, so a row may keep an older value.
     """
@@ -57,7 +57,7 @@ class SqlSink(DatabaseConnector, RowSink):
     table: str
     mode: Literal["append", "upsert"] = "append"
     key: list[str] = field(default_factory=list)
-    on_truncate: Literal["warn", "delete"] = "warn"
+    on_truncate: Literal["warn", "delete"] | None = None
     on_unknown_order: Literal["fail", "warn"] = "fail"
 
     def __post_init__(self) -> None:
@@ -165,7 +165,7 @@ class SqlSink(DatabaseConnector, RowSink):
                 warn(
                     f'records that seem to have an envelope were stored as they are; `envelope = "{envelope}"` opens it'
                 )
-        elif row.op == "t" and self.on_truncate == "warn":
+        elif row.op == "t" and (self.on_truncate == "warn" or (not self.on_truncate and self.mode == "upsert")):
             warn(f'a truncate event was skipped, so `{self.table}` keeps its rows; `on_truncate = "delete"` applies it')
             return None
         elif row.fields and not row.types:

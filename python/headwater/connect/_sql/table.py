@@ -92,7 +92,7 @@ class Table:
         """Rejects or reports the values that a column of numbers would change, such as the text `007`."""
         suspects = (str,) if isinstance(self._database, Postgres) else (str, Decimal)
         for name in [name for name, kind in self.types.items() if self._database.holds_numbers(kind)]:
-            for value in [value for row in rows if type(value := row.fields.get(name)) in suspects]:
+            for value in [row.fields[name] for row in rows if type(row.fields.get(name)) in suspects]:
                 self._check_number(name, value)
 
     def _check_number(self, name: str, value: str | Decimal) -> None:
