@@ -11,7 +11,11 @@ import warnings
 from headwater.errors import ConfigError, HeadwaterError, MisuseError
 
 FAILED, USAGE, INTERRUPTED = 1, 2, 130
-_FLAGS = {"config": "client-config", "target": "bootstrap"}
+_FLAGS = {
+    "config": "client-config",
+    "target": "bootstrap",
+    "basic.auth.user.info": "schema-registry-config basic.auth.user.info=USER:PASSWORD",
+}
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 

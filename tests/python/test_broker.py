@@ -75,7 +75,7 @@ def test_the_file_size_limit_is_like_a_full_disk() -> None:
     assert done.returncode == 0, done.stderr
     write_error, start_error = done.stdout.replace("\nhint:", " hint:").splitlines()
     assert "out of disk space or file descriptors while writing " in write_error
-    assert start_error.endswith("; free some disk space, or use another directory")
+    assert start_error.endswith("hint: free some disk space, or use another directory")
 
 
 def test_without_listen_there_is_no_port(tmp_path: Path) -> None:

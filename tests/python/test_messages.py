@@ -262,7 +262,7 @@ CASES: dict[str, tuple[Case, list[str]]] = {
     "fewer partitions": (lambda b: headwater.Admin(b).create_partitions("orders", 1), ["must be higher"]),
     "partition that does not exist": (
         lambda b: headwater.Producer(b).produce("orders", b"", partition=9),
-        ["orders has 2 partitions", "leave partition out"],
+        ["orders has 2 partitions", "give no partition"],
     ),
     "record too large": (
         lambda b: headwater.Producer(b).produce("orders", os.urandom(2_000_000)),

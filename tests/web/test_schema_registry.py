@@ -8,8 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
 import headwater
+import pyarrow as pa
 import pytest
 import requests
+import tomllib
 from cluster import Cluster, until
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
@@ -151,6 +153,13 @@ def test_acls_of_the_topic_decide():
         assert register(alice, "orders", "a") == 1
         alice.fails(403, "DELETE", "/subjects/orders")
         trust = f"--schema-registry-config=ssl.ca.location={settings['ssl_cafile']}"
+        # As in the file of a pipeline, where the dots create nested tables.
+        registry = tomllib.loads(f"url = '{url}'\nssl.ca.location = '{settings['ssl_cafile']}'")
+        with headwater.Producer(broker) as producer:
+            with pytest.raises(headwater.HeadwaterError, match="needs a valid login"):
+                producer.send_arrow("t", pa.table({"n": [1]}), value_format="avro", schema_registry=registry)
+            registry["basic_auth_user_info"] = ":".join(logins[0])
+            assert producer.send_arrow("t", pa.table({"n": [1]}), value_format="avro", schema_registry=registry) == 1
         url = url.replace("://", "://alice:long-secret@")
         assert b"orders" in command("schema", "list", "--schema-registry", url, trust).stdout
 

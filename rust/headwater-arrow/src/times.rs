@@ -6,6 +6,9 @@ use jiff::civil::{DateTime, Time};
 use jiff::fmt::temporal::Pieces;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 
+/// About 30,000 years. A deadline that is much later would overflow.
+const DURATION_MAX: Duration = Duration::from_secs(1_000_000_000_000);
+
 /// Parses `@MILLISECONDS`, a date, or a date with a time and an optional UTC offset (default `Z`). Returns the time
 /// since 1970.
 pub fn parse_time(text: &str) -> Option<SignedDuration> {
@@ -32,5 +35,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     };
     let duration =
         text.parse().map_or_else(|_| with_units(), |seconds| Duration::try_from_secs_f64(seconds).ok());
-    duration.ok_or("expects seconds ≥ 0, or a duration like `500ms`, `30s`, `1h30m` or `7d`")
+    duration
+        .filter(|duration| *duration <= DURATION_MAX)
+        .ok_or("expects seconds ≥ 0, or a duration like `500ms`, `30s`, `1h30m` or `7d`")
 }

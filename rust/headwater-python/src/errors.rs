@@ -153,9 +153,9 @@ impl IntoPyErr for ProduceError {
                 let code = other.code().map(|code| code.name());
                 let hint = match &other {
                     Self::RecordTooLarge { .. } => Some("send a smaller record, or raise that setting"),
-                    Self::NoSuchPartition { .. } => Some(
-                        "leave partition out to choose one automatically, or add some with Admin.create_partitions()",
-                    ),
+                    Self::NoSuchPartition { .. } => {
+                        Some("give no partition to have one chosen, or add partitions to the topic")
+                    }
                     _ => None,
                 };
                 let message = hints::with_hint(&other.to_string(), hint);

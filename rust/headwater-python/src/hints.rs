@@ -13,8 +13,9 @@ use crate::broker::embedded;
 
 /// The arguments that other interfaces spell differently. Short names such as `start` are missing, because a message
 /// may also quote a column of that name.
-const ARGUMENTS: [&str; 8] = [
+const ARGUMENTS: [&str; 9] = [
     "bad_rows",
+    "basic.auth.user.info",
     "isolation_level",
     "key_format",
     "key_schema",

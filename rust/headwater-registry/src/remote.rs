@@ -103,7 +103,9 @@ async fn send(env: &Env, api: &Api, request: &Request) -> Result<Value> {
     let answer = parse_json(&body).unwrap_or_default();
     let message = match (status, answer["message"].as_str()) {
         (200..300, _) if !answer.is_null() => return Ok(answer),
-        (401, _) => format!("{name} needs a valid login; set `basic.auth.user.info` to USER:PASSWORD"),
+        (401, _) => {
+            format!("{name} needs a valid login; give the user and password with `basic.auth.user.info`")
+        }
         (_, Some(message)) if answer["error_code"] != 404 => message.to_owned(),
         _ => format!("unexpected answer with HTTP status {status} from {name}; check the URL"),
     };

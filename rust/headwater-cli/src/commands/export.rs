@@ -67,7 +67,6 @@ pub(crate) struct Export {
     #[arg(
         short,
         long,
-        visible_alias = "partition",
         value_name = "N[,N…]",
         value_delimiter = ',',
         value_parser = clap::value_parser!(i32).range(0..)

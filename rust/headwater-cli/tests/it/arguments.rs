@@ -21,7 +21,7 @@ fn invalid_arguments_are_explained() {
         (&["produce", "t", "-X", "acks.all=1"], "unknown setting acks.all"),
         (&["consume", "t", "--format", "%x"], "there is no placeholder `%x`"),
         (&["consume", "t", "--start", "somewhere"], "expected an offset, earliest, latest"),
-        (&["consume", "t", "--group", "g", "--partition", "0"], "cannot be used with"),
+        (&["consume", "t", "--group", "g", "--partitions", "0"], "cannot be used with"),
         (&["consume", "t", "--group", "g", "--start", "7"], "can only be `earliest` or `latest`"),
         (&["consume", "t", "--bootstrap", "nowhere"], "`--bootstrap` expects HOST:PORT, got `nowhere`"),
         (&["export", "t"], "--to <DIR>"),

@@ -7,12 +7,16 @@ use headwater_client::{Admin, AdminConfig, Client};
 use headwater_env::sync::Mutex;
 use headwater_registry::Registry;
 use pyo3::prelude::*;
+use pyo3::types::PyDict;
 
 use crate::convert::client_settings::merged;
-use crate::convert::config::text_map;
+use crate::convert::config::text;
 use crate::errors::misuse;
 use crate::runtime::{env, runtime};
 use crate::signals::python_interrupt;
+
+/// More than any setting has. It ends the search in a dict that contains itself.
+const NAME_BYTES_MAX: usize = 100;
 
 type Settings = BTreeMap<String, String>;
 
@@ -52,10 +56,26 @@ fn cached(registry: Registry) -> PyResult<Schemas> {
 fn settings(given: &Bound<'_, PyAny>) -> PyResult<Settings> {
     match (given.extract(), merged(given.py(), Some(given), None)) {
         (Ok(url), _) => Ok(Settings::from([("url".to_owned(), url)])),
-        (_, Ok(settings)) => text_map(Some(&settings)),
+        (_, Ok(settings)) => flattened(&settings),
         _ => Err(misuse(
             given.py(),
             "`schema_registry` expects a URL, or a dict with \"url\" and other settings",
         )),
     }
+}
+
+/// Joins the names of nested dicts, because TOML reads `ssl.ca.location = …` as three tables.
+fn flattened(given: &Bound<'_, PyDict>) -> PyResult<Settings> {
+    let mut settings = Settings::new();
+    let mut unread: Vec<_> = given.iter().map(|(name, value)| (name.to_string(), value)).collect();
+    while let Some((name, value)) = unread.pop() {
+        match value.cast::<PyDict>() {
+            Ok(nested) if name.len() < NAME_BYTES_MAX => {
+                unread.extend(nested.iter().map(|(part, value)| (format!("{name}.{part}"), value)));
+            }
+            _ if value.is_none() => {}
+            _ => _ = settings.insert(name.clone(), text(&name, &value)?),
+        }
+    }
+    Ok(settings)
 }

@@ -73,7 +73,7 @@ pub(crate) struct Consume {
     /// Partitions to read [default: all]
     #[arg(
         short,
-        long = "partition",
+        long,
         value_name = "N[,N…]",
         value_delimiter = ',',
         value_parser = clap::value_parser!(i32).range(0..),
