@@ -215,7 +215,9 @@ class PostgresSource(DatabaseConnector, Source):
         self._oids = context.position["tables"]
         if sorted(self._oids) != self._tables:
             earlier = ", ".join(self._oids)
-            raise PipelineError(f"`tables` was {earlier} at first; use a second pipeline for others", hint=START_AGAIN)
+            raise PipelineError(
+                f"`tables` was {earlier} at first", hint=f"use a second pipeline for others, or {START_AGAIN}"
+            )
         _release_slot(database, slot)
         confirmed = database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT} and wal_status <> 'lost'", slot)
         if confirmed is None:

@@ -82,7 +82,7 @@ def require_columns(schema: pl.Schema, names: Iterable[str]) -> None:
         if not isinstance(name, str):
             raise MisuseError(f"expected the name of a column, got `{name}`", hint="compute it with `with_columns`")
         if name not in schema:
-            raise MisuseError(f"unknown column `{name}`; the columns are {', '.join(schema)}")
+            raise MisuseError(f"unknown column `{name}`", hint=f"the columns are {', '.join(schema)}")
 
 
 def empty(schema: pl.Schema) -> pl.DataFrame:

@@ -77,7 +77,7 @@ pub enum InferError {
     Scan(#[from] ScanError),
     /// The objects have too many fields.
     #[error(
-        "no schema can be inferred: the values have more than {FIELDS_MAX} different fields; specify a value schema, \
+        "no schema can be inferred: the values have more than {FIELDS_MAX} different fields; set `value_schema`, \
          with `map<string, …>` for objects with arbitrary keys"
     )]
     TooMany,
