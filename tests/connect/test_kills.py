@@ -59,8 +59,10 @@ def write_numbers(folder, mqtt, mqtt_is_up, done):
 
 
 def kill_mosquitto(mqtt):
-    # Mosquitto acknowledges a message before it saves it. Once it has served another client, it has done both.
-    publish.single("other", qos=1, hostname="127.0.0.1", port=mqtt.port)
+    # A message in flight does not make Mosquitto save its state, but a retained one does. It acknowledges a message
+    # before it saves, so only the second acknowledgement shows that the state is on disk.
+    for _ in range(2):
+        publish.single("other", "save", qos=1, retain=True, hostname="127.0.0.1", port=mqtt.port)
     mqtt.kill()
     mqtt.start()
 

@@ -180,7 +180,12 @@ def test_truncate_equals_that_of_debezium(pg, broker, tmp_path, monkeypatch):
     ours = PostgresSource(url=pg.url, tables=["things"], topic_prefix="shop")
     monkeypatch.setattr(debezium, "CHANGES", ["truncate things"])
     monkeypatch.setattr(debezium, "RECORD_COUNT", 2)
-    debezium.capture(tmp_path, pg, broker, debezium.source(pg, schemas=True) | {"skipped.operations": "none"})
+    debezium.capture(
+        tmp_path,
+        pg,
+        broker,
+        debezium.source(pg, schemas=True) | {"skipped.operations": "none", "interval.handling.mode": "string"},
+    )
     pipeline = Pipeline(broker, pg.name)
     for _ in range(2):
         pipeline.run(ours)
