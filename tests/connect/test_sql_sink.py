@@ -222,5 +222,5 @@ def test_a_wait_for_a_lock_is_reported_and_can_be_stopped(pipeline, sql, monkeyp
     with closing(sqlite3.connect(sql.path) if isinstance(sql, SqliteFile) else psycopg2.connect(sql.url)) as holder:
         holder.cursor().execute("insert into t values (1)")
         with pipeline.start(sink_of(pipeline, sql)) as runner:
-            until(lambda: "lock" in str(runner.progress[pipeline.name].waiting_for))
+            until(lambda: "lock" in str(runner.progress[pipeline.name].blocked_by))
     assert pipeline.run(sink_of(pipeline, sql)).records == 1

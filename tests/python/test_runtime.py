@@ -12,6 +12,7 @@ import pytest
 from cluster import until
 from headwater import BrokerError, ClosedError, TimedOutError
 from headwater._runtime.runnable import Runnable
+from headwater._runtime.waits import wait_while
 from headwater._runtime.worker import Worker
 
 # Makes an attempt commit something before its next error.
@@ -40,7 +41,7 @@ class ScriptedWorker(Worker):
             if (error := self.script.errors.pop(0)) is not COMMIT:
                 raise error
             self.succeeded()
-        self.wait_until(lambda: not self.script.is_locked, "the lock")
+        wait_while(lambda: self.script.is_locked, "the lock")
         while not self.stopping.is_set():
             for goal in self.open_goals():
                 goal.is_reached = True
@@ -68,7 +69,7 @@ class Script(Runnable[ScriptedWorker, Report]):
 @pytest.fixture(autouse=True)
 def _no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("headwater._runtime.worker.BACKOFF_SECONDS_MIN", 0)
-    monkeypatch.setattr("headwater._runtime.worker.SILENT_SECONDS_MAX", 0)
+    monkeypatch.setattr("headwater._runtime.waits.SILENT_SECONDS_MAX", 0)
 
 
 @pytest.fixture

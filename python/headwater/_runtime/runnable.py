@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from headwater._durations import Duration, seconds
 from headwater._runtime.progress import Display, R
-from headwater._runtime.worker import SILENT_SECONDS_MAX, Goal, Worker
+from headwater._runtime.waits import SILENT_SECONDS_MAX
+from headwater._runtime.worker import Goal, Worker
 from headwater.errors import ClosedError, TimedOutError
 
 if TYPE_CHECKING:
@@ -104,7 +105,7 @@ class Runnable(ABC, Generic[W, R]):
     def _is_running(self) -> bool:
         return any(not worker.ended.is_set() for worker in self._workers)
 
-    def _start(self, *, is_watched: bool, retries: int | None = None) -> bool:
+    def _start(self, *, is_watched: bool, is_following: bool = True) -> bool:
         """Returns False if the workers were already running."""
         with self._starting:
             if self._is_running and not all(worker.stopping.is_set() for worker in self._workers):
@@ -114,7 +115,9 @@ class Runnable(ABC, Generic[W, R]):
             for worker in self._workers:
                 # With several workers, the caller only raises an error after the others have ended too.
                 worker.is_watched = is_watched and len(self._workers) == 1
-                worker.retries = retries if worker.retries is None else worker.retries
+                worker.is_following = is_following
+                if not is_following and worker.retries is None:
+                    worker.retries = _CATCH_UP_RETRIES
                 worker.start()
             return True
 
@@ -123,7 +126,7 @@ class Runnable(ABC, Generic[W, R]):
     ) -> R:
         deadline = math.inf if timeout is None else time.monotonic() + seconds("timeout", timeout)
         with self._display(shown) as display:
-            has_started = self._start(is_watched=True, retries=_CATCH_UP_RETRIES)
+            has_started = self._start(is_watched=True, is_following=False)
             try:
                 reached = [self._pursue(worker, new_goal(), deadline, display) for worker in self._workers]
             finally:

@@ -1,4 +1,4 @@
-"""Reports what a pipeline or an exporter is waiting for, and interrupts the wait when it stops.
+"""Reports what a worker is waiting for, and interrupts the wait when it stops.
 
 A thread that is blocked in a database driver can do neither. So it marks each blocking call with `waiting`, and a
 second thread watches the marks.
@@ -16,13 +16,16 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from headwater._headwater import set_stop_check
-from headwater._runtime.worker import SILENT_SECONDS_MAX, Stopped
 
-log = logging.getLogger("headwater.connect")
-
+# A shorter wait is normal, and is not logged.
+SILENT_SECONDS_MAX = 2.0
 _WATCH_SECONDS = 0.25
 _POLL_SECONDS = 0.05
 T = TypeVar("T")
+
+
+class Stopped(BaseException):
+    """Ends an attempt from inside a wait, after `stop`. Like `KeyboardInterrupt`, it passes `except Exception`."""
 
 
 @dataclass
@@ -37,7 +40,7 @@ class Waits:
     """The waits of one thread, the outermost first."""
 
     def __init__(
-        self, name: str, stopping: threading.Event, redact: Callable[[str], str] = str, log: logging.Logger = log
+        self, name: str, log: logging.Logger, stopping: threading.Event, redact: Callable[[str], str] = str
     ) -> None:
         self._log = log
         self._name, self.stopping, self._redact = name, stopping, redact
@@ -77,7 +80,7 @@ _current: ContextVar[Waits] = ContextVar("waits")
 
 
 def _waits() -> Waits:
-    return _current.get(None) or Waits("", threading.Event())
+    return _current.get(None) or Waits("", logging.getLogger("headwater"), threading.Event())
 
 
 @contextmanager
@@ -120,9 +123,9 @@ def wait_while(is_blocked: Callable[[], object], what: str) -> None:
             sleep(_POLL_SECONDS)
 
 
-def watched(name: str, action: Callable[[], T], log: logging.Logger = log) -> T:
+def watched(name: str, action: Callable[[], T], log: logging.Logger) -> T:
     """Runs `action` in another thread, so that the calling one can report its waits and receive Ctrl-C."""
-    waits, ended = Waits(name, threading.Event(), log=log), threading.Event()
+    waits, ended = Waits(name, log, threading.Event()), threading.Event()
     results: list[T] = []
     errors: list[BaseException] = []
 

@@ -9,23 +9,16 @@ from __future__ import annotations
 import atexit
 import logging
 import threading
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from headwater._runtime.waits import Stopped, Waits
 from headwater.errors import HeadwaterError
 
 BACKOFF_SECONDS_MIN = 0.2
 BACKOFF_SECONDS_MAX = 30.0
-# A shorter wait is normal, and is not logged.
-SILENT_SECONDS_MAX = 2.0
-_POLL_SECONDS = 0.02
 _EXIT_SECONDS_MAX = 15
-
-
-class Stopped(BaseException):
-    """Ends an attempt from inside a wait, after `stop`. Like `KeyboardInterrupt`, it passes `except Exception`."""
 
 
 @dataclass(eq=False)
@@ -45,13 +38,18 @@ class Worker(ABC):
 
     Attributes:
         retries: the limit for failed attempts in a row; None for no limit.
+        is_following: False if `catch_up` has started the worker, and will stop it.
         error: what has ended the thread.
         goals: the requests of callers that wait in `catch_up`.
     """
 
-    def __init__(self, name: str, log: logging.Logger, *, retries: int | None = None) -> None:
+    def __init__(
+        self, name: str, log: logging.Logger, *, retries: int | None = None, redact: Callable[[str], str] = str
+    ) -> None:
         self.name, self.log, self.retries = name, log, retries
         self.stopping, self.ended = threading.Event(), threading.Event()
+        self.waits = Waits(name, log, self.stopping, redact)
+        self.is_following = True
         self.error: BaseException | None = None
         self.goals: list[Goal] = []
         # Whether a caller is waiting who will raise `error`, so that it need not be logged.
@@ -79,6 +77,7 @@ class Worker(ABC):
     def start(self) -> None:
         atexit.register(self._stop_at_exit)
         threading.Thread(target=self._run, name=f"headwater-{self.name}", daemon=True).start()
+        threading.Thread(target=self.waits.watch, args=[self.ended], daemon=True).start()
 
     def stop(self) -> None:
         """Asks the thread to end after its current commit, and returns at once."""
@@ -107,17 +106,8 @@ class Worker(ABC):
         with self._wake:
             self._wake.wait_for(lambda: self.stopping.is_set() or self.open_goals(), seconds)
 
-    def wait_until(self, is_done: Callable[[], object], what: str) -> None:
-        """Polls `is_done`, and logs `what` it waits for if that takes long. Raises `Stopped` after `stop`."""
-        report_at: float | None = time.monotonic() + SILENT_SECONDS_MAX
-        while not is_done():
-            if report_at is not None and time.monotonic() >= report_at:
-                report_at = None
-                self.log.warning("%s: waiting for %s", self.name, what)
-            if self.stopping.wait(_POLL_SECONDS):
-                raise Stopped
-
     def _run(self) -> None:
+        self.waits.attach()
         for step in (self._retry, self.close):
             try:
                 step()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,7 +12,7 @@ from headwater._durations import Duration, seconds
 from headwater._runtime.clients import Clients
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.topics import ensure_topic
-from headwater._runtime.waits import Waits, waiting
+from headwater._runtime.waits import waiting
 from headwater._runtime.worker import Worker
 from headwater._types import Position, Target
 from headwater.errors import HeadwaterError, MisuseError, OffsetError
@@ -140,31 +139,20 @@ class _ExportWorker(Worker):
         self._exporter = exporter
         set_aside = exporter._send_dead_letters if exporter._dead_letters else None
         self.transfer = Transfer(exporter._settings, set_aside, on_commit=self.succeeded)
-        self._waits = Waits(self.name, self.stopping, log=log)
-
-    @property
-    def _is_following(self) -> bool:
-        # Only `catch_up` limits the retries.
-        return self.retries is None
-
-    def start(self) -> None:
-        threading.Thread(target=self._waits.watch, args=[self.ended], daemon=True).start()
-        super().start()
 
     def attempt(self) -> None:
-        if self._is_following and not self._exporter._can_follow:
+        if self.is_following and not self._exporter._can_follow:
             raise MisuseError("an export with `end`, or from a stopped broker, cannot follow", hint="call `catch_up`")
-        self._waits.attach()
         due = 0.0
         while not self.stopping.is_set():
             goals, now = self.open_goals(), time.monotonic()
-            if goals or (self._is_following and (now >= due or self.transfer.has_full_commit())):
-                self.transfer.catch_up(is_following=self._is_following)
+            if goals or (self.is_following and (now >= due or self.transfer.has_full_commit())):
+                self.transfer.catch_up(is_following=self.is_following)
                 self.succeeded()
                 due = now + self._exporter._commit_seconds
             for goal in goals:
                 goal.is_reached = True
-            self.pause(min(due - time.monotonic(), LAG_SECONDS) if self._is_following else LAG_SECONDS)
+            self.pause(min(due - time.monotonic(), LAG_SECONDS) if self.is_following else LAG_SECONDS)
 
     def is_temporary(self, error: Exception) -> bool:
         is_accepted = isinstance(error, OffsetError) and self._exporter._settings.source.on_data_loss == "warn"

@@ -11,13 +11,13 @@ from typing import Any
 
 from headwater._runtime.clients import Target
 from headwater._runtime.runnable import Runnable
-from headwater._runtime.waits import log, watched
+from headwater._runtime.waits import watched
 from headwater.connect._config import validate
 from headwater.connect._connector import Connector, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake
 from headwater.connect._postgres.source import PostgresSource
 from headwater.connect._runner.identity import IDENTITY, Identity
-from headwater.connect._runner.status import Statuses
+from headwater.connect._runner.status import Statuses, log
 from headwater.connect._runner.topics import Cluster, position_topic, put, status_topic
 from headwater.connect._runner.transfer import run_sink, run_source, transactional_id
 from headwater.connect._runner.worker import PipelineWorker
@@ -108,7 +108,7 @@ def _problem(
         action(cluster, name, connector)
 
     try:
-        watched(name, run)
+        watched(name, run, log)
     except Exception as error:
         return Redactor(vars(connector)).error(error)
     return None
@@ -126,7 +126,7 @@ def check(
     """
     pipelines = _validated(pipelines)
     with closing(Cluster(target, config)) as cluster:
-        topics: set[str | None] = set(watched("check", cluster.topics))
+        topics: set[str | None] = set(watched("check", cluster.topics, log))
         problems = {name: _problem(_check, cluster, name, connector) for name, connector in pipelines.items()}
     for name, connector in pipelines.items():
         topics.add(connector.dead_letters)

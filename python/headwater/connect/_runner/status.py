@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from collections.abc import Mapping
 from contextlib import closing
@@ -10,10 +11,12 @@ from typing import Any, get_type_hints
 
 from headwater import _html
 from headwater._runtime.clients import Target
-from headwater._runtime.waits import log, watched
+from headwater._runtime.waits import watched
 from headwater.connect._config import fits
 from headwater.connect._runner.topics import Cluster, status_topic
 from headwater.errors import AuthorizationError
+
+log = logging.getLogger("headwater.connect")
 
 HEARTBEAT_SECONDS = 10
 _LOST_SECONDS = 3 * HEARTBEAT_SECONDS
@@ -34,7 +37,7 @@ class Status:
         topic: the topic that a sink reads.
         offsets: the next offset that a sink reads in each partition.
         error: why the pipeline has failed or is retrying.
-        waiting_for: what the pipeline has been waiting for, if that takes more than 2 s.
+        blocked_by: what the pipeline has been waiting for, if that takes more than 2 s.
         warnings: the latest warnings of this runner.
         updated_ms: when the runner reported, in milliseconds since the epoch.
     """
@@ -50,7 +53,7 @@ class Status:
     topic: str | None = None
     offsets: dict[str, int] | None = None
     error: str | None = None
-    waiting_for: str | None = None
+    blocked_by: str | None = None
     warnings: list[str] = field(default_factory=list)
     updated_ms: int = 0
 
@@ -59,7 +62,7 @@ class Status:
         return self.state in ("starting", "running", "retrying")
 
     def _notes(self) -> list[str]:
-        notes = (self.error, self.waiting_for and f"waiting for {self.waiting_for}", *self.warnings)
+        notes = (self.error, self.blocked_by and f"waiting for {self.blocked_by}", *self.warnings)
         return [f"{self.name}: {note}" for note in notes if note]
 
 
@@ -82,7 +85,7 @@ class Statuses(dict[str, Status]):
         return done, done + sum(each.lag or 0 for each in self.values() if each.lag_unit in ("records", "rows"))
 
     def _line(self) -> str:
-        states = (f"waiting for {each.waiting_for}" if each.waiting_for else each.state for each in self.values())
+        states = (f"waiting for {each.blocked_by}" if each.blocked_by else each.state for each in self.values())
         pairs = zip(self.values(), states, strict=True)
         return "; ".join(f"{each.name} {state}, {each.records:,} records" for each, state in pairs)
 
@@ -117,7 +120,7 @@ def status(target: Target, *, config: Mapping[str, Any] | None = None) -> Status
         with closing(Cluster(target, config)) as cluster:
             return Statuses({name: each for name in cluster.pipelines() if (each := _last_report(cluster, name))})
 
-    return watched("status", read_all)
+    return watched("status", read_all, log)
 
 
 def _last_report(cluster: Cluster, name: str) -> Status | None:

@@ -18,11 +18,10 @@ from contextlib import closing, suppress
 from dataclasses import asdict, replace
 
 from headwater._headwater import Producer
-from headwater._runtime.waits import Waits, log
 from headwater._runtime.worker import Goal, Worker
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._runner.identity import IDENTITY, Identity
-from headwater.connect._runner.status import HEARTBEAT_SECONDS, Status
+from headwater.connect._runner.status import HEARTBEAT_SECONDS, Status, log
 from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, Cluster, put, status_topic
 from headwater.connect._secrets import Redactor
 from headwater.errors import HeadwaterError
@@ -33,7 +32,7 @@ TEXT_LENGTH_MAX = 2000
 
 
 class PipelineWorker(Worker):
-    """Calls `transfer` for each attempt. Two more threads publish the status and watch for long waits.
+    """Calls `transfer` for each attempt. A second thread publishes the status.
 
     Attributes:
         rounds: how often the pipeline has caught up.
@@ -44,10 +43,10 @@ class PipelineWorker(Worker):
     def __init__(
         self, cluster: Cluster, name: str, connector: Connector, transfer: Callable[[PipelineWorker], None]
     ) -> None:
-        super().__init__(name, log, retries=connector.retries)
+        self.redact = Redactor(vars(connector), cluster.clients.connection)
+        super().__init__(name, log, retries=connector.retries, redact=self.redact)
         self.cluster, self.connector, self._transfer = cluster, connector, transfer
         self.identity = Identity(name, connector)
-        self.redact = Redactor(vars(connector), cluster.clients.connection)
         runner = f"{socket.gethostname()}:{os.getpid()}"
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
         self.rounds = self._peer_records = 0
@@ -59,13 +58,11 @@ class PipelineWorker(Worker):
         # The status topic has no other claim before this offset.
         self._checked_offset = 0
         self._published: Status | None = None
-        self._waits = Waits(name, self.stopping, self.redact)
         self._closing = threading.Event()
         self._reporter = threading.Thread(target=self._report, name=f"headwater-{name}-status", daemon=True)
 
     def start(self) -> None:
         self._reporter.start()
-        threading.Thread(target=self._waits.watch, args=[self.ended], daemon=True).start()
         super().start()
 
     def request(self, goal: Goal) -> None:
@@ -74,7 +71,6 @@ class PipelineWorker(Worker):
             goal.is_reached = True
 
     def attempt(self) -> None:
-        self._waits.attach()
         if self._claim is None:
             self.cluster.create(self._topic)
             self.identity.check_status(self.cluster.read(self._topic, self.warn))
@@ -123,7 +119,7 @@ class PipelineWorker(Worker):
             self.status.warnings = [*self.status.warnings, text][-WARNINGS_MAX:]
 
     def current_status(self) -> Status:
-        return replace(self.status, waiting_for=self._waits.describe())
+        return replace(self.status, blocked_by=self.waits.describe())
 
     def is_temporary(self, error: Exception) -> bool:
         return self.connector.is_temporary(error)

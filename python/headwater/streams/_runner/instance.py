@@ -13,7 +13,8 @@ from functools import partial
 
 from headwater import errors
 from headwater._headwater import Consumer
-from headwater._runtime.worker import Goal, Stopped, Worker
+from headwater._runtime.waits import Stopped
+from headwater._runtime.worker import Goal, Worker
 from headwater._types import TopicPartition
 from headwater.streams._errors import log
 from headwater.streams._operators.inputs import Repartition, Source

@@ -41,7 +41,7 @@ function toRow(name, text) {
   }
   const hasEnded = ["stopped", "failed"].includes(report.state);
   const isLost = !hasEnded && Date.now() - report.updated_ms > LOST_MS;
-  const warnings = [...(report.waiting_for ? [`waiting for ${report.waiting_for}`] : []), ...report.warnings];
+  const warnings = [...(report.blocked_by ? [`waiting for ${report.blocked_by}`] : []), ...report.warnings];
   // Without a runner, nothing updates the lag.
   const lag = hasEnded || isLost ? null : report.lag;
   return { ...report, name, state: isLost ? "lost" : report.state, lag, warnings };
