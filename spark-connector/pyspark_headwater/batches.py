@@ -1,7 +1,7 @@
 """Runs on executors: reads ranges of offsets as Arrow batches.
 
 `headwater.scan` fails if records of a range were deleted before it read them. This module then asks the brokers what is
-left, and either reports the loss or reads the rest.
+left, reports the loss, and with `failOnDataLoss=false` reads the rest.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import Any
 import pyarrow as pa
 
 from pyspark_headwater.cluster import Cluster
-from pyspark_headwater.errors import DataLossError, import_headwater, without_traceback
+from pyspark_headwater.errors import SourceError, import_headwater, without_traceback
+from pyspark_headwater.loss import retained
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.planning import OffsetRange, Task
 from pyspark_headwater.schema import Layout
+from pyspark_headwater.zones import instants, session_zone
 
-__all__ = ["LOSS_HINT", "read_task"]
-
-LOSS_HINT = "set the option failOnDataLoss to false to read the remaining records"
+__all__ = ["read_task"]
 
 
 def read_task(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.RecordBatch]:
@@ -35,7 +35,7 @@ def read_task(task: Task, layout: Layout, read: ReadOptions) -> Iterator[pa.Reco
         parts = {part.partition: part for part in of_topic}
         # Open connections only here: the worker is a forked process and must not use inherited ones.
         with without_traceback(f"reading {_named(topic, parts)}"):
-            for batch in _read_retained(topic, parts, task, layout, read):
+            for batch in _read_retained(parts, task, layout, read):
                 yield layout.to_spark(batch)
 
 
@@ -46,71 +46,53 @@ def _named(topic: str, parts: dict[int, OffsetRange]) -> str:
 
 
 def _read_retained(
-    topic: str, parts: dict[int, OffsetRange], task: Task, layout: Layout, read: ReadOptions
+    parts: dict[int, OffsetRange], task: Task, layout: Layout, read: ReadOptions
 ) -> Iterator[pa.RecordBatch]:
     """Reads the ranges. Without `failOnDataLoss`, skips records that are deleted before it reads them."""
     headwater = import_headwater()
+    zone = read.time_zone or session_zone(layout.default_zone)
     left = dict(parts)
     while left:
         try:
-            for batch in _scan(topic, left, task, layout, read):
+            for batch in _scan(replace(task, ranges=tuple(left.values())), layout, read, zone or "UTC"):
                 # A batch never contains two partitions.
-                number, last = batch.column("partition")[0].as_py(), batch.column("offset")[-1].as_py()
-                left[number] = replace(left[number], start=last + 1)
+                number, end = batch.column("partition")[0].as_py(), batch.column("offset")[-1].as_py() + 1
+                if zone is None and layout.uses_zone:
+                    _reject_local_times(batch, replace(task, ranges=(replace(left[number], end=end),)), layout, read)
+                left[number] = replace(left[number], start=end)
                 yield batch
             return
         except (headwater.OffsetError, headwater.StorageError, headwater.BrokerError, headwater.MisuseError):
             unread = {number: part for number, part in left.items() if part.size > 0}
-            left = _retained(topic, unread, read)
+            with Cluster(read.bootstrap, read.settings, first=False) as cluster:
+                left = {part.partition: part for part in retained(unread.values(), cluster, read)}
             if left == unread:
                 raise
 
 
-def _retained(topic: str, parts: dict[int, OffsetRange], read: ReadOptions) -> dict[int, OffsetRange]:
-    """Returns the parts of the ranges that still exist.
-
-    Raises:
-        DataLossError: something is missing, and `failOnDataLoss` is true.
-    """
-    with Cluster(read.bootstrap, read.settings, first=False) as cluster:
-        existing = [(topic, number) for number in cluster.partitions_of(topic) or () if number in parts]
-        begins, ends = cluster.beginning(existing), cluster.end(existing)
-    retained = {}
-    for number, part in parts.items():
-        begin, end = begins.get((topic, number), 0), ends.get((topic, number), 0)
-        if read.fail_on_data_loss and part.start < begin:
-            raise DataLossError(
-                f"{topic}-{number} now begins at offset {begin}, the records from offset {part.start} were deleted "
-                f"before they were read; {LOSS_HINT}"
-            )
-        if read.fail_on_data_loss and end < part.end:
-            raise DataLossError(
-                f"{topic}-{number} ends at offset {end}, but the query was planned up to {part.end}: the log was "
-                f"truncated, or the topic was deleted or recreated; {LOSS_HINT}"
-            )
-        retained[number] = replace(part, start=max(part.start, begin), end=min(part.end, end))
-    return {number: part for number, part in retained.items() if part.size > 0}
+def _reject_local_times(batch: pa.RecordBatch, task: Task, layout: Layout, read: ReadOptions) -> None:
+    """Reads the records of a batch again in another time zone, and fails if that changes a timestamp."""
+    first, again = pa.Table.from_batches([batch]), list(_scan(task, layout, read, "+01:00"))
+    if not again or instants(first) != instants(pa.Table.from_batches(again)):
+        raise SourceError(
+            f"{task.ranges[0]} has a time without a zone, and Spark does not tell a Python source the time zone of the "
+            "session when it is read as an RDD",
+            hint='add `.option("timeZone", spark.conf.get("spark.sql.session.timeZone"))`, or use `timestamp_ntz`',
+        )
 
 
-def _scan(
-    topic: str, parts: dict[int, OffsetRange], task: Task, layout: Layout, read: ReadOptions
-) -> Iterator[pa.RecordBatch]:
+def _scan(task: Task, layout: Layout, read: ReadOptions, zone: str) -> Iterator[pa.RecordBatch]:
+    """Reads ranges of one topic. `zone` applies to times without a time zone."""
     more: dict[str, Any] = {}
-    values = layout.value_schema()
-    key = (
-        layout.arrow.types[layout.sources.index("key")]
-        if read.decoding.key_format and "key" in layout.sources
-        else None
-    )
-    if values is not None or key is not None:
-        more = {**read.decoding.arguments(read.value_format, values, key), "bad_rows": layout.bad_rows}
+    if read.value_format is not None:
+        more = {**read.decoding.arguments(read.value_format, *layout.schemas(zone)), "bad_rows": layout.bad_rows}
     since, until = (None if ms is None else f"@{ms}" for ms in (task.since_ms, task.until_ms))
     scan = import_headwater().scan(
-        topic,
+        task.ranges[0].topic,
         read.bootstrap,
-        start=({number: part.start for number, part in parts.items()}, since),
-        end=({number: part.end for number, part in parts.items()}, until),
-        partitions=list(parts),
+        start=({part.partition: part.start for part in task.ranges}, since),
+        end=({part.partition: part.end for part in task.ranges}, until),
+        partitions=[part.partition for part in task.ranges],
         columns=layout.columns,
         config=read.scan_settings,
         **more,

@@ -61,6 +61,11 @@ class Cluster:
             raise
         return sorted(partition.partition for partition in described.partitions)
 
+    def existing(self, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
+        """Returns those of the partitions that exist."""
+        numbers = {topic: set(self.partitions_of(topic) or ()) for topic in {topic for topic, _ in partitions}}
+        return [(topic, number) for topic, number in partitions if number in numbers[topic]]
+
     def subscribed(self, subscription: Subscription, *, gone: Collection[str] | None = ()) -> list[TopicPartition]:
         """Returns the partitions that currently match a subscription, sorted.
 

@@ -1,4 +1,4 @@
-"""Errors that users see in the driver, as one sentence without a traceback.
+"""Errors and warnings: one sentence, a hint on a second line, and no traceback.
 
 Spark sends the text of a worker's exception to the driver, by default with the worker's traceback, which does not help
 users. `without_traceback` wraps every entry point that Spark calls: errors that the user can fix (an option, an unknown
@@ -10,31 +10,40 @@ from __future__ import annotations
 import os
 import socket
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import ModuleType
 
-__all__ = ["DataLossError", "MissingWheelError", "OptionError", "SourceError", "import_headwater", "without_traceback"]
+__all__ = [
+    "DataLossError",
+    "MissingWheelError",
+    "OptionError",
+    "SourceError",
+    "import_headwater",
+    "warn",
+    "without_traceback",
+]
 
-#: The hints in errors of `headwater` speak of its Python API. These are their equivalents in Spark.
+#: The options for arguments of `headwater`, unless they only differ by camel case.
+_OPTIONS = {
+    "isolation_level": "kafka.isolation.level",
+    "on_data_loss": "failOnDataLoss",
+    "sample": "valueSample",
+    "schema_registry": "schemaRegistry.url",
+}
+#: Hints by error code, where the hint of `headwater` suggests one of its Python classes.
 _HINTS = {
-    '`bad_rows="column"` keeps': "the option badRows=column keeps",
-    "specify a value schema": "set the option valueSchema",
-    " or headwater.Broker(listen=…)": "",
-    "Admin.list_topics() lists the topics, Admin.create_topic() creates one": (
-        "`headwater topic list` lists the topics, `headwater topic create` creates one"
-    ),
-    "leave partition out to choose one automatically, or add some with Admin.create_partitions()": (
-        "set the column partition to null to choose one automatically"
-    ),
-    "max_request_size of the Producer": "the option kafka.max.request.size",
-    '`on_data_loss="warn"`': "failOnDataLoss=false",
-    "seek() past it, or run": "run",
+    "MESSAGE_TOO_LARGE": "write smaller records, or raise max.message.bytes of the topic and kafka.max.request.size",
+    "UNKNOWN_TOPIC_OR_PARTITION": "`headwater topic list` lists the topics, `headwater topic create` creates one",
 }
 
 
 class SourceError(Exception):
-    """An error that the user can fix; the message is one sentence."""
+    """An error that the user can fix. Not a `HeadwaterError`, because the `headwater` wheel may be missing."""
+
+    def __init__(self, message: str, *, hint: str | None = None) -> None:
+        super().__init__(_with_hint(message, hint))
 
 
 class OptionError(SourceError):
@@ -62,8 +71,8 @@ def import_headwater() -> ModuleType:
     except ImportError as error:
         raise MissingWheelError(
             f"the Spark worker on {socket.gethostname()} runs {sys.executable}, which cannot import headwater "
-            f"({error}): install it there, or set PYSPARK_PYTHON to the interpreter that has it before you create the "
-            "Spark session"
+            f"({error})",
+            hint="install it there, or set PYSPARK_PYTHON to an interpreter that has it before you create the session",
         ) from None
     return headwater
 
@@ -84,10 +93,36 @@ def without_traceback(operation: str) -> Iterator[None]:
         if not _is_headwater_error(error):
             raise
         _hide_traceback()
-        message = str(error).removeprefix("External error: ")
-        for python, spark in _HINTS.items():
-            message = message.replace(python, spark)
-        raise SourceError(f"{operation}: {message}") from None
+        raise SourceError(f"{operation}: {_in_spark_terms(error)}") from None
+
+
+def warn(message: str, *, hint: str | None = None) -> None:
+    """Writes a warning in the format of Spark's log. Spark copies a worker's stderr to that of its driver or executor.
+
+    The module `warnings` would show a text only once in a worker, which Spark reuses for many queries.
+    """
+    sys.stderr.write(f"{time.strftime('%y/%m/%d %H:%M:%S')} WARN headwater: {_with_hint(message, hint)}\n")
+    sys.stderr.flush()
+
+
+def _with_hint(message: str, hint: str | None) -> str:
+    return f"{message}\nhint: {hint}" if hint else message
+
+
+def _in_spark_terms(error: Exception) -> str:
+    if not isinstance(error, import_headwater().HeadwaterError):
+        return str(error).removeprefix("External error: ")
+    if "`basic.auth.user.info`" in (error.hint or ""):  # not an option, because Spark would print it
+        return _with_hint(error.message, "set `schemaRegistry.user` and `schemaRegistry.password`")
+    return _with_hint(error.message, _HINTS[error.code]) if error.code in _HINTS else str(error.describe(_option))
+
+
+def _option(argument: str, value: str | None) -> str:
+    first, *rest = argument.split("_")
+    name = _OPTIONS.get(argument, first + "".join(word.title() for word in rest))
+    if argument == "on_data_loss" and value is not None:
+        value = "true" if value == "fail" else "false"
+    return name if value is None else f"{name}={value}"
 
 
 def _is_headwater_error(error: Exception) -> bool:

@@ -6,14 +6,21 @@ import re
 from dataclasses import dataclass, field
 from typing import Any
 
-__all__ = ["FORMATS", "Decoding", "is_definition"]
+__all__ = ["FORMATS", "OPTIONAL_COLUMNS", "Decoding", "is_definition", "key_type"]
 
 FORMATS = ("json", "avro", "protobuf", "json-schema", "auto")
+#: The columns that a typed read has on request.
+OPTIONAL_COLUMNS = ("__key", "__value", "__tombstone", "__schema_id", "__type")
 
 
 def is_definition(schema: str) -> bool:
     """Returns whether a schema is the path or the text of an `.avsc` or `.proto` file, and not a list of fields."""
     return re.search(r'[{"]|\.(avsc|proto)\b', re.sub("`[^`]*`", "", schema)) is not None
+
+
+def key_type(schema: str) -> str:
+    """Returns the type of the column `key` for a type such as `long`, or for fields such as `id long`."""
+    return f"struct<{schema}>" if re.match(r"\s*(`|\w+[\s:]+\w)", schema) else schema
 
 
 @dataclass(frozen=True)
@@ -24,15 +31,15 @@ class Decoding:
     key_format: str | None
     key_definition: str | None
     envelope: str | None
-    registry: str | None = field(repr=False)  # may hold a password
+    registry: dict[str, str] | None = field(repr=False)  # may hold a password
 
-    def arguments(self, value_format: str | None, fields: Any = None, key_type: Any = None) -> dict[str, Any]:
-        """Returns the keyword arguments of `headwater.scan`. It infers `fields` and `key_type` if they are None."""
+    def arguments(self, value_format: str | None, fields: Any = None, keys: Any = None) -> dict[str, Any]:
+        """Returns the keyword arguments of `headwater.scan`. It infers `fields` and `keys` if they are None."""
         return {
             "value_format": value_format,
             "value_schema": (self.value_definition, fields) if self.value_definition else fields,
             "key_format": self.key_format,
-            "key_schema": (self.key_definition, key_type) if self.key_definition else key_type,
+            "key_schema": (self.key_definition, keys) if self.key_definition else keys,
             "envelope": self.envelope,
             "schema_registry": self.registry,
         }

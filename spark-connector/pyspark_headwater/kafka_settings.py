@@ -153,11 +153,13 @@ def _pick(
         if not option.lower().startswith(PREFIX) or name == "bootstrap.servers":
             continue
         if name in rejected:
-            raise OptionError(f"option {PREFIX}{name} is not supported: {rejected[name]}")
+            raise OptionError(f"option {PREFIX}{name} is not supported", hint=rejected[name])
         if _is_among(name, known):
             settings[name.replace(".", "_")] = value
         elif name not in WITHOUT_EFFECT and name not in others:
-            raise OptionError(f"option {PREFIX}{name} is unknown to Headwater's client: remove it or correct its name")
+            raise OptionError(
+                f"option {PREFIX}{name} is unknown to Headwater's client", hint="remove it or correct its name"
+            )
     return settings
 
 

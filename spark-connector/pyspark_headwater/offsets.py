@@ -26,6 +26,7 @@ __all__ = [
     "Earliest",
     "Latest",
     "Offsets",
+    "check_partitions",
     "from_checkpoint",
     "named",
     "partition_numbers",
@@ -130,30 +131,27 @@ def partition_numbers(option: str, text: str, *, minimum: int) -> dict[TopicPart
 
 
 def resolve(bound: Bound, partitions: Collection[TopicPartition], brokers: Brokers) -> Offsets:
-    """Returns the current offsets of a bound.
+    """Returns the current offsets of a bound, in some of the partitions that `check_partitions` has accepted.
 
     Raises:
-        OptionError: the bound does not name exactly the partitions that are read, or there is no record at or after the
-            given time.
+        OptionError: there is no record at or after the given time.
     """
     if isinstance(bound, Earliest):
         return brokers.beginning(partitions)
     if isinstance(bound, Latest):
         return brokers.end(partitions)
     if isinstance(bound, AtOffsets):
-        _check_same_partitions(bound.option, bound.offsets, partitions)
-        return _resolve_special(bound.offsets, brokers)
+        return _resolve_special({partition: bound.offsets[partition] for partition in partitions}, brokers)
     if isinstance(bound, AtTime):
         times: Mapping[TopicPartition, int] = dict.fromkeys(partitions, bound.ms)
     else:
-        _check_same_partitions(bound.option, bound.times, partitions)
-        times = bound.times
+        times = {partition: bound.times[partition] for partition in partitions}
     found = brokers.at_times(times)
     late = [partition for partition, offset in found.items() if offset is None]
     if late and not bound.fallback:
         raise OptionError(
-            f"option {bound.option}: {named(late[0])} has no record at or after {times[late[0]]} ms; choose an earlier "
-            "time, or set startingOffsetsByTimestampStrategy=latest to start at the end of such partitions"
+            f"option {bound.option}: {named(late[0])} has no record at or after {times[late[0]]} ms",
+            hint="choose an earlier time, or set startingOffsetsByTimestampStrategy=latest to start at its end",
         )
     return {**brokers.end(late), **{partition: offset for partition, offset in found.items() if offset is not None}}
 
@@ -171,7 +169,11 @@ def _resolve_special(offsets: Mapping[TopicPartition, int], brokers: Brokers) ->
     return {**offsets, **brokers.beginning(first), **brokers.end(last)}
 
 
-def _check_same_partitions(option: str, given: Iterable[TopicPartition], read: Iterable[TopicPartition]) -> None:
+def check_partitions(bound: Bound, read: Iterable[TopicPartition]) -> None:
+    """Raises an `OptionError` if a bound names partitions, but not exactly those that are read."""
+    if not isinstance(bound, (AtOffsets, AtTimes)):
+        return
+    option, given = bound.option, bound.offsets if isinstance(bound, AtOffsets) else bound.times
     missing, unread = sorted(set(read) - set(given)), sorted(set(given) - set(read))
     if missing:
         raise OptionError(f"option {option} must name every partition that is read, {named(missing[0])} is missing")

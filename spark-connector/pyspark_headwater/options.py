@@ -9,11 +9,11 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, Flag, auto
 
 from pyspark_headwater.errors import OptionError
-from pyspark_headwater.formats import FORMATS, Decoding, is_definition
+from pyspark_headwater.formats import FORMATS, OPTIONAL_COLUMNS, Decoding, is_definition, key_type
 from pyspark_headwater.kafka_settings import PREFIX, consumer_settings, producer_settings
 from pyspark_headwater.offsets import (
     EARLIEST,
@@ -27,6 +27,7 @@ from pyspark_headwater.offsets import (
     partition_numbers,
 )
 from pyspark_headwater.planning import SHARED_TASK_RECORDS
+from pyspark_headwater.secrets import REGISTRY, registry_settings
 from pyspark_headwater.subscription import Subscription, subscription
 
 __all__ = ["OPTIONS", "Option", "ReadOptions", "Relation", "Use", "WriteOptions"]
@@ -184,7 +185,7 @@ OPTIONS = (
         "maxTriggerDelay",
         Use.STREAM,
         "`15m`",
-        "Maximum wait for `minOffsetsPerTrigger`, with a unit: `ms`, `s`, `m`, `h` or `d`.",
+        "Maximum wait for `minOffsetsPerTrigger`, such as `30s` or `1h30m`. A number is milliseconds.",
         Relation.DIFFERENT,
         "Needs Spark 4.2.",
     ),
@@ -193,7 +194,7 @@ OPTIONS = (
         Use.READ,
         "`true`",
         "Whether a query fails if records were deleted before it read them (retention, a deleted topic, offsets out of "
-        "range). With `false` it reads the remaining records.",
+        "range). With `false` it logs a warning with the offsets, and reads the remaining records.",
     ),
     Option(
         "includeHeaders",
@@ -302,26 +303,68 @@ OPTIONS = (
         Use.READ,
         "inferred",
         "The fields of the values, such as `carrier string, delay long`. Without it and without `.schema(…)`, they are "
-        "inferred from the records of the topic whenever a DataFrame is created. A value that arrives later and does "
+        "inferred from the registered schemas and the records of all topics at `load()`. A later value that does "
         "not fit the inferred fields, for example because it has a new one, is bad. For records without a registry: "
         "the text of an `.avsc` or `.proto` file, or its path on all machines.",
         Relation.ADDED,
     ),
     Option("keyFormat", Use.READ, "none", "Decodes the column `key`, with the same formats.", Relation.ADDED),
-    Option("keySchema", Use.READ, "none", "An `.avsc` or `.proto` for the keys.", Relation.ADDED),
+    Option(
+        "keySchema",
+        Use.READ,
+        "inferred",
+        "Like `valueSchema`, for the keys. It can also be a single type, such as `long`.",
+        Relation.ADDED,
+    ),
+    Option(
+        "includeColumns",
+        Use.READ,
+        "`__type` if there are several record types",
+        "[Optional columns](#columns) to add, separated by commas.",
+        Relation.ADDED,
+    ),
+    Option(
+        "timeZone",
+        Use.READ,
+        "that of the session",
+        "The zone of [times without a zone](#time-zones), such as `Asia/Tokyo`.",
+        Relation.ADDED,
+    ),
     Option("envelope", Use.READ, "none", "`connect` or `debezium`: reads the row inside each value.", Relation.ADDED),
     Option(
-        "schemaRegistry",
+        "schemaRegistry.url",
         Use.READ | Use.WRITE,
-        "that of the cluster",
-        "`https://[USER:PASSWORD@]HOST` of another schema registry.",
+        "the registry of the cluster",
+        "The URL of another schema registry.",
+        Relation.ADDED,
+    ),
+    Option(
+        "schemaRegistry.user, schemaRegistry.password",
+        Use.READ | Use.WRITE,
+        "none",
+        "The login at that registry.",
+        Relation.ADDED,
+    ),
+    Option(
+        "schemaRegistry.bearer.auth.token",
+        Use.READ | Use.WRITE,
+        "none",
+        "A token for that registry, instead of a password.",
+        Relation.ADDED,
+    ),
+    Option(
+        "schemaRegistry.ssl.*",
+        Use.READ | Use.WRITE,
+        "the system's CAs",
+        "[TLS settings](reference/security.md) for that registry, such as `schemaRegistry.ssl.ca.location` for its own "
+        "CA. Files must exist on the driver and on every executor.",
         Relation.ADDED,
     ),
     Option(
         "valueSample",
         Use.READ,
         "all records",
-        "The number of records to infer the fields from.",
+        "The number of records of each topic to infer the fields from.",
         Relation.ADDED,
     ),
     Option(
@@ -336,7 +379,13 @@ OPTIONS = (
 
 #: Options that Spark itself adds.
 _SPARK_OPTIONS = {"checkpointlocation", "queryname"}
-_KNOWN = {option.name.lower(): option for option in OPTIONS}
+_KNOWN = {name.lower(): replace(option, name=name) for option in OPTIONS for name in option.name.split(", ")}
+#: The prefixes of the options that Headwater's clients check.
+_PASSED_ON = (PREFIX, f"{REGISTRY}ssl.", f"{REGISTRY}bearer.auth.")
+_NEED_A_FORMAT = (
+    *("valueSchema", "valueSample", "badRows", "keyFormat", "keySchema"),
+    *("envelope", "includeColumns", "timeZone", "schemaRegistry.url"),
+)
 
 
 @dataclass(frozen=True)
@@ -357,6 +406,9 @@ class ReadOptions:
     max_trigger_delay_ms: int
     value_format: str | None
     value_schema: str | None
+    key_schema: str | None
+    include_columns: tuple[str, ...]
+    time_zone: str | None
     value_sample: int | None
     bad_rows: str | None
     decoding: Decoding
@@ -376,10 +428,13 @@ class ReadOptions:
         Raises:
             OptionError: an option is missing, unknown, not supported or has an invalid value.
         """
+        from pyspark_headwater.zones import checked_zone  # needs pyarrow, which importing this package must not
+
         _check_known(options, use)
         strategy = _one_of(options, "startingOffsetsByTimestampStrategy", ("error", "latest"))
         default_start: Bound = Latest() if Use.STREAM in use else Earliest()
         definition = options["valueSchema"] if is_definition(options.get("valueSchema", "")) else None
+        keys = options.get("keySchema", "")
         read = cls(
             bootstrap=_bootstrap(options),
             settings=consumer_settings(options),
@@ -396,14 +451,17 @@ class ReadOptions:
             max_trigger_delay_ms=_duration_ms(options, "maxTriggerDelay", "15m"),
             value_format=_one_of(options, "valueFormat", FORMATS),
             value_schema=None if definition else options.get("valueSchema"),
+            key_schema=key_type(keys) if keys and not is_definition(keys) else None,
+            include_columns=_some_of(options, "includeColumns", OPTIONAL_COLUMNS),
+            time_zone=checked_zone(options["timeZone"]) if "timeZone" in options else None,
             value_sample=_count(options, "valueSample"),
             bad_rows=_one_of(options, "badRows", ("fail", "column")),
             decoding=Decoding(
                 value_definition=definition,
                 key_format=_one_of(options, "keyFormat", FORMATS),
-                key_definition=options.get("keySchema"),
+                key_definition=keys if is_definition(keys) else None,
                 envelope=_one_of(options, "envelope", ("connect", "debezium")),
-                registry=options.get("schemaRegistry"),
+                registry=registry_settings(options),
             ),
         )
         read._validate(options, use)
@@ -415,9 +473,11 @@ class ReadOptions:
             raise OptionError(
                 f"option minOffsetsPerTrigger ({minimum}) must not exceed maxOffsetsPerTrigger ({maximum})"
             )
-        for name in ("valueSchema", "valueSample", "badRows", "keyFormat", "keySchema", "envelope", "schemaRegistry"):
+        for name in _NEED_A_FORMAT:
             if self.value_format is None and name in options:
                 raise OptionError(f"option {name} needs valueFormat=json or another format")
+        if "keySchema" in options and self.decoding.key_format is None:
+            raise OptionError("option keySchema needs keyFormat=json or another format")
         if self.value_schema is not None and self.value_sample is not None:
             raise OptionError("option valueSample has no effect with valueSchema")
         if use == Use.BATCH:
@@ -425,7 +485,9 @@ class ReadOptions:
 
     def _validate_batch(self) -> None:
         if isinstance(self.start, Latest):
-            raise OptionError("option startingOffsets=latest leaves a batch nothing to read; it is only for streams")
+            raise OptionError(
+                "option startingOffsets=latest leaves a batch nothing to read", hint="use it with `readStream`"
+            )
         if isinstance(self.end, Earliest):
             raise OptionError("option endingOffsets=earliest leaves a batch nothing to read")
         _check_not_empty(self.start, LATEST)
@@ -442,7 +504,7 @@ class WriteOptions:
     settings: Mapping[str, str] = field(repr=False)  # may hold passwords
     topic: str | None
     value_format: str | None
-    registry: str | None = field(repr=False)
+    registry: dict[str, str] | None = field(repr=False)
 
     @classmethod
     def parse(cls, options: Mapping[str, str]) -> WriteOptions:
@@ -459,7 +521,7 @@ class WriteOptions:
             settings=producer_settings(options),
             topic=None if topic is None else topic.strip(),
             value_format=_one_of(options, "valueFormat", ("json", "avro")),
-            registry=options.get("schemaRegistry"),
+            registry=registry_settings(options),
         )
 
 
@@ -467,12 +529,12 @@ def _check_known(options: Mapping[str, str], use: Use) -> None:
     if "provider" in {name.lower() for name in options}:
         # Spark sets this option only for catalog tables. Without this check, the error would be about missing options.
         raise OptionError(
-            "catalog tables are not supported, because Spark passes their options only when the table is created; use "
-            "CREATE TEMPORARY VIEW … USING headwater OPTIONS (…)"
+            "catalog tables are not supported, because Spark passes their options only when the table is created",
+            hint="use CREATE TEMPORARY VIEW … USING headwater OPTIONS (…)",
         )
     for name in options:
         lower = name.lower()
-        if lower in _SPARK_OPTIONS or lower.startswith(PREFIX):
+        if lower in _SPARK_OPTIONS or lower.startswith(_PASSED_ON):
             continue
         if lower == "path":
             raise OptionError("set the topic with the option subscribe (reading) or topic (writing), not with a path")
@@ -482,9 +544,9 @@ def _check_known(options: Mapping[str, str], use: Use) -> None:
             hint = (
                 f"did you mean {_KNOWN[similar[0]].name}?" if similar else "see docs/spark-options.md for all options"
             )
-            raise OptionError(f"option {name} is unknown; {hint}")
+            raise OptionError(f"option {name} is unknown", hint=hint)
         if use == Use.STREAM and use not in option.use and option.use & Use.BATCH:
-            raise OptionError(f"option {option.name} is for batch reads; a stream has no end")
+            raise OptionError(f"option {option.name} is for batch reads, because a stream has no end")
 
 
 def _bootstrap(options: Mapping[str, str]) -> str:
@@ -550,12 +612,25 @@ def _one_of(options: Mapping[str, str], name: str, allowed: tuple[str, ...]) -> 
     return text.strip().lower()
 
 
-_UNITS_MS = {"us": 0.001, "ms": 1, "": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
+def _some_of(options: Mapping[str, str], name: str, allowed: tuple[str, ...]) -> tuple[str, ...]:
+    chosen = tuple(dict.fromkeys(options.get(name, "").lower().replace(",", " ").split()))
+    if not set(chosen) <= set(allowed):
+        raise OptionError(f'option {name} expects some of {", ".join(allowed)}, got "{options[name]}"')
+    return chosen
+
+
+#: The units that only spark-sql-kafka has. There, a number without a unit is milliseconds.
+_SPARK_UNITS_MS = {"": 1, "us": 0.001, "min": 60_000}
 
 
 def _duration_ms(options: Mapping[str, str], name: str, default: str) -> int:
+    from headwater._durations import milliseconds
+
     text = options.get(name, default)
-    found = re.fullmatch(r"(\d+)\s*([a-z]*)", text.strip().lower())
-    if found is None or found[2] not in _UNITS_MS:
-        raise OptionError(f'option {name} expects a time with a unit, such as 30s or 15m, got "{text}"')
-    return int(int(found[1]) * _UNITS_MS[found[2]])
+    compact = text.lower().replace(" ", "")
+    if found := re.fullmatch(r"(\d+(?:\.\d+)?)(|us|min)", compact):
+        return int(float(found[1]) * _SPARK_UNITS_MS[found[2]])
+    try:
+        return milliseconds(name, compact)
+    except ValueError:
+        raise OptionError(f'option {name} expects a time with a unit, such as 30s or 15m, got "{text}"') from None

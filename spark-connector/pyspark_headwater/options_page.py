@@ -37,12 +37,57 @@ of record columns refer to the record, all others to fields of the value. The sc
 another query: its metadata stores the original names of renamed fields. A null value (a tombstone) becomes a row of
 nulls.
 
-Times without a time zone are in the session's zone (`spark.sql.session.timeZone`), as with `from_json`, including
-daylight saving time. A column of type `timestamp_ntz` only accepts times without a time zone, and keeps them unchanged.
+A typed read can have these optional columns. Name them in `includeColumns` or in `.schema(…)`:
+
+| column | type | content |
+|---|---|---|
+| `__key`, `__value` | binary | the bytes of the key and the value |
+| `__tombstone` | boolean | whether the value is null |
+| `__schema_id` | int | the id of the value's schema |
+| `__type` | string | the full name of the value's record type; added by default if inference finds several |
+
+Inferred columns are fixed at `load()`. A later key or value with a new field is a bad record, and a second record type
+stops a query without `__type`. Call `load()` again, or restart the stream, to get the new columns.
 
 Writes use the columns `value` (string or binary, required), `key` (string or binary), `topic` (string), `partition`
 (int) and `headers`, and ignore other columns. With `valueFormat=json` a column `value` of any type is written as JSON;
 without a column `value`, all other columns are written as one JSON object per row.
+With `valueFormat=avro`, rows use a registered schema of the topic if they fit one. Otherwise a version is added.
+
+## Types
+
+A DataFrame that was written with `valueFormat` has the same values when you read it with its `.schema(…)`. Types that
+cannot be stored are rejected before anything is written. These rules also apply inside arrays, maps and structs.
+
+| Spark type | JSON | Avro |
+|---|---|---|
+| boolean, numbers, decimal, string, binary, date, time, timestamp, timestamp_ntz, void | yes | yes |
+| array, struct, map with string keys | yes | yes |
+| user-defined types, such as ML vectors | as their SQL type | as their SQL type |
+| variant | as its JSON value | rejected; use `to_json` |
+| intervals of days to seconds | as ISO 8601 text | rejected |
+| other intervals, geometry, geography, maps with other keys, empty structs | rejected | rejected |
+
+A variant keeps only JSON's types: dates and bytes in it become strings, and a variant that is JSON's `null` is read as
+SQL's. Variants are converted row by row in Python, so `to_json` and `parse_json` on the column `value` are faster.
+
+Inferred times of day and decimals of more than 38 digits become strings. Timestamps are cut to microseconds.
+
+## Time zones
+
+If you give a field the type `timestamp`, a time without a zone is in the zone of the option `timeZone`. The default is
+the session's zone (`spark.sql.session.timeZone`), as with `from_json`. A column of type `timestamp_ntz` only accepts
+times without a zone, and keeps them unchanged.
+
+Set `timeZone` if you use `.rdd`, `foreach` or `toJSON`. Spark does not pass the session's zone to a Python source for
+these calls. Without the option, they read the records twice to find times without a zone, and fail if there is one.
+
+## Secrets
+
+Spark shows options in plans, errors, its UI and its event log, unless the name or the value contains `url`, `password`,
+`secret` or `token`. This hides the registry's URL and login, `kafka.sasl.jaas.config`, and all passwords. It does not
+hide a private key in `kafka.ssl.keystore.key` or `kafka.ssl.key.pem`, so these options get a warning. Use a key file,
+or `kafka.config.file`.
 
 ## Other differences
 
@@ -52,8 +97,11 @@ without a column `value`, all other columns are written as one JSON object per r
   `foreachBatch(lambda rows, _: rows.write.format("headwater").mode("append").options(**options).save())`.
 - In SQL, use a temporary view: `CREATE TEMPORARY VIEW … USING headwater OPTIONS (…)`. Catalog tables are not supported,
   because Spark passes their options to a Python source only when the table is created, not when it is read.
-- Spark plans a DataFrame of a Python source only once: all actions on it read the same offsets. Call `load()` again to
-  read new records.
+- Each action reads the current records, as in spark-sql-kafka, but the first action on a DataFrame fixes its tasks. The
+  last task of a partition reads all newer records, and one task reads all new partitions. Call `load()` again to
+  balance the tasks.
+- Warnings go to the standard error of the driver, not through Log4j. If records are deleted after a batch was planned,
+  the warning is in the standard error of the executor.
 - Spark reads all columns of a Python source, even if a query uses only some of them.
 - Filters are not pushed down, as in spark-sql-kafka. To read less, set `assign`, `startingOffsets`, `endingOffsets`
   or `startingTimestamp`.

@@ -32,8 +32,9 @@ def _rebuild(module: str, name: str, state: bytes, planner: str) -> Any:
         os.environ["SPARK_HIDE_TRACEBACK"] = "1"
         raise RuntimeError(
             f"the Spark worker on {socket.gethostname()} runs {sys.executable}, which cannot import "
-            f"{error.name or 'headwater'} ({error}), while the query was planned by {planner}: install headwater-spark "
-            "on every executor, or set PYSPARK_PYTHON to an interpreter that has it before you create the session"
+            f"{error.name or 'headwater'} ({error}), while the query was planned by {planner}\n"
+            "hint: install headwater-spark on every executor, or set PYSPARK_PYTHON to an interpreter that has it "
+            "before you create the session"
         ) from None
     instance = kind.__new__(kind)
     instance.__dict__.update(pickle.loads(state))

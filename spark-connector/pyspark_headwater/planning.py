@@ -83,16 +83,9 @@ def split(
     return [piece for part, count in zip(found, parts, strict=True) for piece in _cut(part, count)]
 
 
-def tasks(
-    offset_ranges: Iterable[OffsetRange], *, count_min: int | None, size_max: int | None, share: bool = False
-) -> list[Task]:
-    """Returns the tasks of a batch.
-
-    Args:
-        count_min, size_max: as in `split`.
-        share: whether small partitions may share a task if neither `count_min` nor `size_max` is given.
-    """
-    if share and count_min is None and size_max is None:
+def tasks(offset_ranges: Iterable[OffsetRange], *, count_min: int | None, size_max: int | None) -> list[Task]:
+    """Returns the tasks of a micro-batch. Small partitions share a task, unless an argument of `split` is given."""
+    if count_min is None and size_max is None:
         return [Task(tuple(shared)) for shared in _shared(offset_ranges)]
     return [Task((piece,)) for piece in split(offset_ranges, count_min=count_min, size_max=size_max)]
 

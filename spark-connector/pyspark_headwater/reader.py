@@ -1,29 +1,45 @@
-"""Batch reads. The ranges of offsets are fixed when the query is planned.
+"""Batch reads. Each action reads the records that exist when it runs, as with spark-sql-kafka.
 
-Deliberately absent: filter pushdown. Spark keeps one plan for each `load()` of a Python source. A pushed filter
-replaces that plan, so a later query without a filter would miss rows.
+Spark plans a Python source once for each `load()`, and uses that plan for every later query. So the plan only divides
+the work, and each task looks up its own offsets. For the same reason there is no filter pushdown: a pushed filter
+replaces the plan, so a later query without the filter would miss rows.
 """
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterator
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from pyspark.sql.datasource import DataSourceReader, InputPartition
 
-from pyspark_headwater.batches import LOSS_HINT, read_task
+from pyspark_headwater.batches import read_task
 from pyspark_headwater.cluster import Cluster
-from pyspark_headwater.errors import DataLossError, OptionError, without_traceback
-from pyspark_headwater.offsets import AtOffsets, AtTime, AtTimes, Offsets, named, resolve, time_of
+from pyspark_headwater.errors import OptionError, warn, without_traceback
+from pyspark_headwater.loss import held, report_loss
+from pyspark_headwater.offsets import AtOffsets, AtTime, AtTimes, Offsets, check_partitions, named, resolve, time_of
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
-from pyspark_headwater.planning import Task, ranges, tasks
+from pyspark_headwater.planning import OffsetRange, Task, ranges, split
 from pyspark_headwater.schema import Layout
+from pyspark_headwater.subscription import Pattern, TopicPartition
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
 __all__ = ["BatchReader"]
+
+
+@dataclass(frozen=True)
+class Share(InputPartition):
+    """The records that one task is responsible for. Together, the shares cover all present and future records."""
+
+    #: The first share of a partition starts at 0, and its last one has no limit. None if there were no records.
+    limits: OffsetRange | None
+    #: Only in the last share: the partitions that have shares. This task also reads all others, which were empty or did
+    #: not exist when Spark planned the read.
+    planned: frozenset[TopicPartition] | None = None
 
 
 class BatchReader(SentToWorkers, DataSourceReader):
@@ -37,27 +53,69 @@ class BatchReader(SentToWorkers, DataSourceReader):
         """Returns one task per partition, or more according to `minPartitions` and `maxRecordsPerPartition`."""
         read = self.read_options
         with without_traceback("planning the read"), Cluster(read.bootstrap, read.settings) as cluster:
-            partitions = cluster.subscribed(read.subscription)
-            start, end = self._bounds(partitions, cluster)
-            offset_ranges = ranges(start, end)
-        planned = tasks(offset_ranges, count_min=read.min_partitions, size_max=read.max_records_per_partition)
-        return [self._with_times(task) for task in planned]
-
-    def _with_times(self, task: Task) -> Task:
-        (part,) = task.ranges
-        since_ms = time_of(self.read_options.start, (part.topic, part.partition))
-        until_ms = time_of(self.read_options.end, (part.topic, part.partition))
-        return Task(task.ranges, since_ms, None if until_ms is None else max(until_ms, since_ms or 0))
+            current = self._ranges(self._subscribed(cluster), cluster)
+        wholes = {(part.topic, part.partition): part for part in current}
+        shares = []
+        for piece in split(current, count_min=read.min_partitions, size_max=read.max_records_per_partition):
+            whole = wholes[piece.topic, piece.partition]
+            start = 0 if piece.start == whole.start else piece.start
+            shares.append(Share(replace(piece, start=start, end=sys.maxsize if piece.end == whole.end else piece.end)))
+        return [*shares[:-1], Share(shares[-1].limits if shares else None, frozenset(wholes))]
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
-        """Reads the records of one task. Spark passes another kind of partition if there are no tasks."""
-        if isinstance(partition, Task):
-            yield from read_task(partition, self.layout, self.read_options)
+        """Reads the records of one task."""
+        assert isinstance(partition, Share)
+        read, limits, planned = self.read_options, partition.limits, partition.planned
+        operation = f"reading {limits.topic}-{limits.partition}" if limits else "looking for new records"
+        with without_traceback(operation), Cluster(read.bootstrap, read.settings, first=False) as cluster:
+            parts = self._within(limits, cluster) if limits else []
+            if planned is not None:
+                subscribed = self._subscribed(cluster, gone={topic for topic, _ in planned})
+                parts += self._ranges(set(subscribed) - planned, cluster)
+        for part in parts:
+            since_ms, until_ms = (time_of(bound, (part.topic, part.partition)) for bound in (read.start, read.end))
+            task = Task((part,), since_ms, None if until_ms is None else max(until_ms, since_ms or 0))
+            yield from read_task(task, self.layout, read)
 
-    def _bounds(self, partitions: Collection[tuple[str, int]], cluster: Cluster) -> tuple[Offsets, Offsets]:
+    def _subscribed(self, cluster: Cluster, gone: Collection[str] = ()) -> list[TopicPartition]:
         read = self.read_options
-        start = resolve(read.start, partitions, cluster)
-        end = resolve(read.end, partitions, cluster)
+        partitions = cluster.subscribed(read.subscription, gone=gone)
+        check_partitions(read.start, partitions)
+        check_partitions(read.end, partitions)
+        return partitions
+
+    def _within(self, limits: OffsetRange, cluster: Cluster) -> list[OffsetRange]:
+        """Returns the range that the options now select within the limits of a share, unless it is empty."""
+        read, partition = self.read_options, (limits.topic, limits.partition)
+        if not cluster.existing([partition]):
+            deleted = f"{named(partition)} was deleted after the first query of this DataFrame"
+            if isinstance(read.subscription, Pattern):
+                warn(deleted)
+            else:
+                report_loss(deleted, read)
+            return []
+        start, end = (offsets[partition] for offsets in self._bounds([partition], cluster, limits.start))
+        if 0 < limits.start < start and not isinstance(read.start, AtOffsets):
+            # If this happened during the action, an earlier share may have been read, and the result has a gap.
+            warn(f"{named(partition)} is read from offset {start}, the records from offset {limits.start} were deleted")
+        return ranges({partition: max(start, limits.start)}, {partition: min(end, limits.end)})
+
+    def _ranges(self, partitions: Collection[TopicPartition], cluster: Cluster) -> list[OffsetRange]:
+        return ranges(*self._bounds(partitions, cluster))
+
+    def _bounds(
+        self, partitions: Collection[TopicPartition], cluster: Cluster, skip: int = 0
+    ) -> tuple[Offsets, Offsets]:
+        """Returns the offsets that the options now select, and reports those that are missing.
+
+        Args:
+            skip: the offsets before this one belong to other tasks, so their deletion is no loss for this task.
+        """
+        read = self.read_options
+        start, end = resolve(read.start, partitions, cluster), resolve(read.end, partitions, cluster)
+        if isinstance(read.end, (AtTime, AtTimes)):
+            # A record from before that time can follow anywhere, so the tasks compare the timestamps.
+            end = cluster.end(partitions)
         if isinstance(read.start, AtOffsets) and isinstance(read.end, AtOffsets):
             for partition, first in start.items():
                 if first > end[partition]:
@@ -65,24 +123,5 @@ class BatchReader(SentToWorkers, DataSourceReader):
                         f"option {read.start.option}: {named(partition)} would start at offset {first}, after its end "
                         f"at {end[partition]}"
                     )
-        begins, ends = cluster.beginning(partitions), cluster.end(partitions)
-        if isinstance(read.end, (AtTime, AtTimes)):
-            # A record from before that time can follow anywhere, so the tasks compare the timestamps.
-            end = ends
-        if read.fail_on_data_loss:
-            for bound, offsets in ((read.start, start), (read.end, end)):
-                if isinstance(bound, AtOffsets):
-                    _within(bound.option, offsets, begins, ends)
-        return (
-            {partition: max(offset, begins[partition]) for partition, offset in start.items()},
-            {partition: min(offset, ends[partition]) for partition, offset in end.items()},
-        )
-
-
-def _within(option: str, offsets: Offsets, begins: Offsets, ends: Offsets) -> None:
-    for partition, offset in sorted(offsets.items()):
-        if not begins[partition] <= offset <= ends[partition]:
-            raise DataLossError(
-                f"option {option}: {named(partition)} has no offset {offset}, it holds {begins[partition]} to "
-                f"{ends[partition]}; {LOSS_HINT}"
-            )
+        start = {partition: max(offset, skip) for partition, offset in start.items()}
+        return held(read.start, start, cluster, read), held(read.end, end, cluster, read)

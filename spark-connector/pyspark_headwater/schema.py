@@ -6,17 +6,16 @@ all columns nullable. Buffers are passed on without a copy wherever the types ma
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, cast
 
 import pyarrow as pa
 import pyarrow.compute as pc
-from pyspark.sql.pandas.types import from_arrow_schema, to_arrow_schema
 from pyspark.sql.types import (
     ArrayType,
     BinaryType,
+    BooleanType,
     DataType,
     IntegerType,
     LongType,
@@ -27,10 +26,12 @@ from pyspark.sql.types import (
     TimestampType,
 )
 
-from pyspark_headwater.errors import OptionError
-from pyspark_headwater.zones import driver_zone, in_zone, session_zone
+from pyspark_headwater.conversion import arrow_schema, convert, headwater_field, spark_schema
+from pyspark_headwater.errors import OptionError, SourceError, warn
+from pyspark_headwater.zones import driver_zone, in_zone
 
 if TYPE_CHECKING:
+    from pyspark_headwater.inference import Fields
     from pyspark_headwater.options import ReadOptions
 
 __all__ = ["HEADERS", "Layout", "fixed_schema", "typed_schema"]
@@ -48,6 +49,14 @@ _RECORD: dict[str, tuple[str, DataType]] = {
     "timestampType": ("timestamp_type", IntegerType()),
     "headers": ("headers", HEADERS),
 }
+#: The columns that a typed read has on request.
+_OPTIONAL: dict[str, DataType] = {
+    "__key": BinaryType(),
+    "__value": BinaryType(),
+    "__tombstone": BooleanType(),
+    "__schema_id": IntegerType(),
+    "__type": StringType(),
+}
 #: The columns that report bad values.
 _BAD_ROWS: dict[str, DataType] = {"value_error": StringType(), "value_raw": BinaryType()}
 _BAD_KEYS: dict[str, DataType] = {"key_error": StringType(), "key_raw": BinaryType()}
@@ -58,6 +67,7 @@ _RESERVED = {name for name, _ in _RECORD.values()} | _BAD_ROWS.keys() | _BAD_KEY
 _JSON_NAME = "headwater.json.name"
 #: The columns by lower-case name, because Spark compares names without case.
 _BY_LOWER_NAME = {name.lower(): column for name, column in _RECORD.items()}
+_BY_LOWER_NAME |= {name: (name, kind) for name, kind in _OPTIONAL.items()}
 
 
 def fixed_schema(*, headers: bool) -> StructType:
@@ -65,34 +75,28 @@ def fixed_schema(*, headers: bool) -> StructType:
     return StructType([StructField(name, kind) for name, (_, kind) in _RECORD.items() if headers or name != "headers"])
 
 
-def typed_schema(values: pa.Schema, fields: Any, read: ReadOptions, keys: pa.Schema) -> StructType:
-    """Returns the columns of a read with `valueFormat` and without a schema from the user.
-
-    Args:
-        values: the columns that `headwater.scan` creates from the values.
-        fields: the `headwater.InferredSchema` of the same columns, named as in the JSON objects.
-        keys: the columns that it creates from the keys.
-    """
-    found = []
-    for record_column in fixed_schema(headers=read.include_headers):
-        if record_column.name == "value":
-            columns = _spark(values)
-            for column, field in zip(columns, _spark(pa.schema(fields)), strict=True):
-                name = _rename_timestamp_type(column.name, columns.names)
-                found.append(_with_json_names(StructField(name, column.dataType), field, _default_json_name(name)))
-        elif record_column.name == "key":
-            found += _spark(keys).fields
-        else:
-            found.append(record_column)
-    if read.bad_rows == "column" or (read.bad_rows is None and (fields.bad_records or len(keys) > 1)):
+def typed_schema(fields: Fields, read: ReadOptions) -> StructType:
+    """Returns the columns of a read with `valueFormat` and without a schema from the user."""
+    keeps_bad_rows = read.bad_rows == "column" or (read.bad_rows is None and fields.has_bad_records)
+    key, *columns = spark_schema(fields.columns)
+    found = [key if fields.keys is None else _with_json_names(key, spark_schema(pa.schema(fields.keys))[0], "key")]
+    if keeps_bad_rows and fields.keys is not None:
+        found += [StructField(name, kind) for name, kind in _BAD_KEYS.items()]
+    for column, original in zip(columns, spark_schema(pa.schema(fields.values)), strict=True):
+        name = _rename_timestamp_type(column.name, fields.columns)
+        found.append(_with_json_names(StructField(name, column.dataType), original, _default_json_name(name)))
+    by_default = ["__type"] if len(fields.values.record_types) > 1 else []
+    found += [StructField(name, _OPTIONAL[name]) for name in dict.fromkeys([*by_default, *read.include_columns])]
+    found += [column for column in fixed_schema(headers=read.include_headers) if column.name not in ("key", "value")]
+    if keeps_bad_rows:
         found += [StructField(name, kind) for name, kind in _BAD_ROWS.items()]
     return StructType(found)
 
 
-def _rename_timestamp_type(name: str, names: list[str]) -> str:
+def _rename_timestamp_type(name: str, columns: pa.Schema) -> str:
     """Renames a field called `timestampType`. A scan does not, because its own column is called `timestamp_type`."""
     if name.lower() == "timestamptype":
-        taken = {other.lower() for other in names}
+        taken = {other.lower() for other in columns.names}
         while name.lower() in taken:
             name = f"value_{name}"
     return name
@@ -135,23 +139,24 @@ class Layout:
     arrow: pa.Schema
     #: For each column of `arrow`: its name in `headwater.scan`, or the index of its field in `values`.
     sources: tuple[str | int, ...]
-    #: The fields of the values, named as in the JSON objects; None if the values are not decoded.
-    values: pa.Schema | None
+    #: The fields of the values, named as in the records; None if they are not decoded. Chosen fields are a `pa.Schema`.
+    #: Inferred ones are a `headwater.InferredSchema`, with which a scan reports the values that do not fit.
+    values: Any = None
+    #: The same for the keys, with the one field `key`.
+    keys: Any = None
     #: How `headwater.scan` treats bad values.
     bad_rows: str = "fail"
-    #: Whether `values` comes from Spark's types, and not from the option `valueSchema` or from inference.
-    has_spark_types: bool = True
-    #: The `headwater.InferredSchema` of inferred fields, with which a scan reports values that do not fit them.
-    inferred: Any = None
+    #: The only record type that inference found, unless the DataFrame has the column `__type`.
+    only_type: str | None = None
     #: The session's time zone, unless it is configured.
     default_zone: str = field(default_factory=driver_zone)
 
     @classmethod
-    def of(cls, schema: StructType, read: ReadOptions, known: Any = None) -> Layout:
+    def of(cls, schema: StructType, read: ReadOptions, known: Fields | None = None) -> Layout:
         """Returns the layout of a DataFrame.
 
         Args:
-            known: the `headwater.InferredSchema` that `schema` was made from, if any.
+            known: the fields that `schema` was made from, if any.
 
         Raises:
             OptionError: the user's schema has columns that do not exist, or none for bad values.
@@ -159,10 +164,8 @@ class Layout:
         if read.value_format is None:
             fixed = fixed_schema(headers=read.include_headers)
             if [(field.name, field.dataType) for field in schema] != [(field.name, field.dataType) for field in fixed]:
-                raise OptionError(
-                    "a schema can only be given with the option valueFormat=json; without it the columns are fixed"
-                )
-            return cls(_arrow(schema), tuple(_RECORD[name][0] for name in schema.names), None)
+                raise OptionError("a schema can only be given with the option valueFormat=json or another format")
+            return cls(arrow_schema(schema), tuple(_RECORD[name][0] for name in schema.names))
         sources: list[str | int] = []
         fields: list[StructField] = []
         for column in schema:
@@ -178,90 +181,81 @@ class Layout:
         has_reports = any(name in sources for name in _BAD_ROWS)
         if read.bad_rows == "column" and not has_reports:
             raise OptionError(
-                "option badRows=column needs a place for the bad values: add `value_error string, value_raw binary` to "
-                "the schema"
+                "option badRows=column needs columns for the bad values",
+                hint="add `value_error string, value_raw binary` to the schema",
             )
         bad_rows = read.bad_rows or ("column" if has_reports else "fail")
         if bad_rows == "column" and read.decoding.key_format and "key" in sources and "key_error" not in sources:
-            raise OptionError("bad keys need a place too: add `key_error string, key_raw binary` to the schema")
-        if known is not None:
-            inferred = known if read.value_schema is None else None
-            return cls(_arrow(schema), tuple(sources), pa.schema(known), bad_rows, False, inferred)
-        values = _arrow(StructType(fields)) if fields or has_reports else None
-        return cls(_arrow(schema), tuple(sources), values, bad_rows)
+            raise OptionError(
+                "the schema has no columns for bad keys", hint="add `key_error string, key_raw binary` to the schema"
+            )
+        only_type = None
+        if known is None:
+            if read.value_schema or read.key_schema or read.value_sample or set(read.include_columns) - set(sources):
+                warn("`.schema(…)` overrides includeColumns, valueSample, and the types in valueSchema and keySchema")
+            values = pa.schema(map(headwater_field, fields)) if fields or has_reports else None
+            keys = _key_schema(schema[sources.index("key")]) if read.decoding.key_format and "key" in sources else None
+        else:
+            values = known.values if read.value_schema is None else pa.schema(known.values)
+            keys = known.keys if read.key_schema is None else pa.schema(known.keys)
+            only_type = None if "__type" in sources else next(iter(known.values.record_types), None)
+        return cls(arrow_schema(schema), tuple(sources), values, keys, bad_rows, only_type)
 
     @property
     def columns(self) -> list[str]:
         """The columns to request from `headwater.scan`. Includes partition and offset, to continue after a gap."""
         names = [name for name in self.sources if isinstance(name, str) and name not in _BAD_ROWS]
         names += [name for name in ("partition", "offset") if name not in names]
+        names += ["__type"] if self.only_type else []
         # `value` selects all fields in order, followed by the columns for bad values.
         return names if self.values is None else [*names, "value"]
 
-    def value_schema(self) -> Any:
-        """Returns the fields to decode, with timestamps in the session's time zone. For use in tasks."""
-        if self.inferred is not None or self.values is None:
-            return self.inferred
-        zone = session_zone(self.default_zone)
-        return pa.schema([field.with_type(in_zone(field.type, zone)) for field in self.values])
+    @property
+    def uses_zone(self) -> bool:
+        """Whether a column reads times without a zone in the zone of the session."""
+        return self.schemas("UTC") != self.schemas("+01:00")
+
+    def schemas(self, zone: str) -> tuple[Any, Any]:
+        """Returns `value_schema` and `key_schema` for `headwater.scan`, with the chosen timestamps in `zone`."""
+        values, keys = self.values, self.keys
+        if isinstance(values, pa.Schema):
+            values = pa.schema(in_zone(pa.struct(values), zone))
+        return values, in_zone(keys.types[0], zone) if isinstance(keys, pa.Schema) else keys
 
     def to_spark(self, batch: pa.RecordBatch) -> pa.RecordBatch:
         """Converts a batch from `headwater.scan` to the schema that Spark expects."""
+        if self.only_type and (others := set(batch.column("__type").unique().to_pylist()) - {self.only_type, None}):
+            raise SourceError(
+                f"a record has the type `{min(others)}`, but the columns were inferred for `{self.only_type}`",
+                hint="call `load()` again, or set `includeColumns=__type` to tell the types apart",
+            )
         first_field = len(self.columns) - 1
         arrays = []
-        for column, kind in zip(self.sources, self.arrow.types, strict=True):
-            if isinstance(column, int):
-                array = batch.column(first_field + column)
-                # Spark's own types only differ in names of nested fields and in time zones, so the data stays.
-                arrays.append(array.view(kind) if self.has_spark_types else _cast(array, kind))
-            elif column == "headers":
-                arrays.append(_headers(batch.column(column), kind))
-            else:
-                arrays.append(_cast(batch.column(column), kind))
+        for source, column in zip(self.sources, self.arrow, strict=True):
+            array = batch.column(first_field + source if isinstance(source, int) else source)
+            arrays.append(_headers(array, column.type) if source == "headers" else convert(array, column))
         return pa.RecordBatch.from_arrays(arrays, schema=self.arrow)
 
 
-def _spark(schema: pa.Schema) -> StructType:
-    return from_arrow_schema(pa.schema(map(_supported, schema)), prefer_timestamp_ntz=True)
-
-
-def _supported(column: pa.Field) -> pa.Field:
-    """Replaces the types that Spark lacks with strings: times of day, and decimals of more than 38 digits."""
-    kind = column.type
-    if pa.types.is_struct(kind):
-        kind = pa.struct(map(_supported, kind))
-    elif pa.types.is_map(kind):
-        kind = pa.map_(kind.key_field, _supported(kind.item_field))
-    elif pa.types.is_list(kind):
-        kind = pa.list_(_supported(kind.value_field))
-    elif pa.types.is_time(kind) or (pa.types.is_decimal(kind) and kind.precision > 38):
-        kind = pa.string()
-    return column.with_type(kind)
-
-
-def _arrow(schema: StructType) -> pa.Schema:
-    # Spark 4.1 and later require the time zone; earlier versions always use UTC.
-    zone: dict[str, Any] = {"timezone": "UTC"} if "timezone" in inspect.signature(to_arrow_schema).parameters else {}
-    return to_arrow_schema(schema, **zone)
+def _key_schema(column: StructField) -> pa.Schema:
+    if column.dataType.typeName() == "variant":
+        raise OptionError("column `key` cannot be a variant", hint="read it as a string, and use `parse_json`")
+    return pa.schema([headwater_field(_json_field(column, "key"))])
 
 
 def _record_column(field: StructField) -> str:
     scan_name, kind = _BY_LOWER_NAME[field.name.lower()]
     if scan_name == "value":
         raise OptionError(
-            "valueFormat=json replaces the `value` column with its fields: remove value from the schema, or use the "
-            "name value_value to select a field called value"
+            "valueFormat=json replaces the `value` column with its fields",
+            hint="use `__value` for its bytes, or `value_value` to select a field called value",
         )
     if field.dataType != kind:
         raise OptionError(
-            f"column `{field.name}` of the schema is a record column with the type {kind.simpleString()}: use the "
-            f"name value_{field.name} to select a field of the value called {field.name}"
+            f"column `{field.name}` of the schema is a record column with the type {kind.simpleString()}",
+            hint=f"use the name value_{field.name} to select a field of the value called {field.name}",
         )
     return scan_name
-
-
-def _cast(array: pa.Array, kind: pa.DataType) -> pa.Array:
-    return array if array.type == kind else pc.cast(array, options=pc.CastOptions(kind, allow_time_truncate=True))
 
 
 def _headers(array: pa.ListArray, kind: pa.ListType) -> pa.Array:

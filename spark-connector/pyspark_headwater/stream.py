@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from pyspark.sql.datasource import DataSourceStreamReader, InputPartition
 
-from pyspark_headwater.batches import LOSS_HINT, read_task
+from pyspark_headwater.batches import read_task
 from pyspark_headwater.cluster import Cluster
-from pyspark_headwater.errors import DataLossError, OptionError, SourceError, without_traceback
-from pyspark_headwater.offsets import START, AtOffsets, Offsets, from_checkpoint, named, resolve, to_checkpoint
+from pyspark_headwater.errors import OptionError, SourceError, without_traceback
+from pyspark_headwater.loss import held, report_loss, retained
+from pyspark_headwater.offsets import START, Offsets, check_partitions, from_checkpoint, named, resolve, to_checkpoint
 from pyspark_headwater.options import ReadOptions
 from pyspark_headwater.pickling import SentToWorkers
 from pyspark_headwater.planning import Task, prorate, ranges, tasks
@@ -43,6 +44,9 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         self._target: Offsets | None = None
         self._latest_seen: Offsets | None = None
         self._last_batch_at: float | None = None
+        #: Spark plans each batch several times. These two keep its warnings from being repeated.
+        self._checked_end: dict[str, Any] | None = None
+        self._reported: set[str] = set()
 
     def initialOffset(self) -> dict[str, Any]:
         """Returns the placeholder for the start of the query."""
@@ -63,8 +67,12 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                 if offset < first[partition]:
                     self._loss(f"{named(partition)} moved back from offset {first[partition]} to {offset}")
             offset_ranges = ranges(first, last)
+            if not read.fail_on_data_loss and end != self._checked_end:
+                # The tasks warn too, but in the logs of the executors, where few users look.
+                retained(offset_ranges, self._brokers(), read)
+                self._checked_end = end
         size_max = read.max_records_per_partition
-        return list(tasks(offset_ranges, count_min=read.min_partitions, size_max=size_max, share=True))
+        return list(tasks(offset_ranges, count_min=read.min_partitions, size_max=size_max))
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
         """Reads the records of one task."""
@@ -72,7 +80,8 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
             yield from read_task(partition, self.layout, self.read_options)
 
     def commit(self, end: dict[str, Any]) -> None:
-        """Does nothing: offsets are stored in the checkpoint."""
+        """Forgets the warnings of a finished batch. Spark itself stores the offsets."""
+        self._reported.clear()
 
     def stop(self) -> None:
         """Closes the connections."""
@@ -103,17 +112,8 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
     def _beginning(self) -> Offsets:
         read, cluster = self.read_options, self._brokers()
         partitions = cluster.subscribed(read.subscription)
-        start = resolve(read.start, partitions, cluster)
-        if isinstance(read.start, AtOffsets):
-            begins, ends = cluster.beginning(partitions), cluster.end(partitions)
-            for partition, offset in start.items():
-                if not begins[partition] <= offset <= ends[partition]:
-                    self._loss(
-                        f"option {read.start.option}: {named(partition)} has no offset {offset}, it holds "
-                        f"{begins[partition]} to {ends[partition]}"
-                    )
-                    start[partition] = min(max(offset, begins[partition]), ends[partition])
-        return start
+        check_partitions(read.start, partitions)
+        return held(read.start, resolve(read.start, partitions, cluster), cluster, read)
 
     def _latest(self, first: Offsets) -> Offsets:
         cluster = self._brokers()
@@ -144,6 +144,11 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
         first = self._with_added(first, last)
         if offsets_min is not None and self._target is None and self._too_early(first, last, offsets_min):
             return {partition: offset for partition, offset in first.items() if partition in last}
+        if not read.fail_on_data_loss:
+            # Deleted offsets do not count, or a large gap would take many empty batches, each with a warning.
+            first = {
+                partition: max(begin, first[partition]) for partition, begin in self._brokers().beginning(last).items()
+            }
         return last if offsets_max is None else prorate(offsets_max, first, last)
 
     def _too_early(self, first: Offsets, last: Offsets, offsets_min: int) -> bool:
@@ -177,8 +182,9 @@ class StreamReader(SentToWorkers, DataSourceStreamReader):
                 )
 
     def _loss(self, what: str) -> None:
-        if self.read_options.fail_on_data_loss:
-            raise DataLossError(f"{what}: records may have been missed; {LOSS_HINT}")
+        if what not in self._reported:
+            report_loss(what, self.read_options)
+            self._reported.add(what)
 
     def _brokers(self) -> Cluster:
         # Keep the connections: the process that plans a query runs as long as the query.
@@ -203,7 +209,8 @@ class UnlimitedStreamReader(StreamReader):
         ):
             if value is not None:
                 raise OptionError(
-                    f"option {option} needs Spark 4.2 or later: remove it to read all available records in each batch"
+                    f"option {option} needs Spark 4.2 or later",
+                    hint="remove it to read all available records in each batch",
                 )
 
     def latestOffset(self) -> dict[str, Any]:  # type: ignore[override]

@@ -127,7 +127,8 @@ def _java_regex(text: str) -> re.Pattern[str]:
             found = "(?P<"
         elif in_class and (token["both"] or found == "["):
             raise OptionError(
-                f'option subscribePattern: "{text}" combines character classes, which is not supported; use one class'
+                f'option subscribePattern: "{text}" combines character classes, which is not supported',
+                hint="use one class",
             )
         elif token["bracket"]:
             in_class = found == "["

@@ -37,11 +37,11 @@ def check_workers() -> None:
     advice = f"set PYSPARK_PYTHON to {sys.executable}{again}"
     found = shutil.which(python)
     if found is None:
-        raise MissingWheelError(f"Spark would start its workers with {python}, which does not exist: {advice}")
+        raise MissingWheelError(f"Spark would start its workers with {python}, which does not exist", hint=advice)
     if found == sys.executable:
         return
     done = subprocess.run([found, "-c", _CHECK], capture_output=True, text=True, check=False, timeout=_SECONDS_MAX)
     if done.returncode != 0:
         # `_CHECK` exits with the name of the missing package, which is the last line of stderr.
         missing = done.stderr.strip().splitlines()[-1:] or ["headwater"]
-        raise MissingWheelError(f"Spark starts its workers with {found}, which does not have {missing[0]}: {advice}")
+        raise MissingWheelError(f"Spark starts its workers with {found}, which does not have {missing[0]}", hint=advice)

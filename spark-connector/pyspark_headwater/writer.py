@@ -6,21 +6,21 @@ records are written twice.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+import pyarrow as pa
 from pyspark.sql import datasource
 from pyspark.sql.datasource import DataSourceArrowWriter, DataSourceStreamWriter, DataSourceWriter, WriterCommitMessage
 from pyspark.sql.types import ArrayType, BinaryType, DataType, IntegerType, StringType, StructType
 
-from pyspark_headwater.errors import OptionError, SourceError, import_headwater, without_traceback
+from pyspark_headwater.conversion import convert, headwater_field
+from pyspark_headwater.errors import OptionError, SourceError, import_headwater, warn, without_traceback
 from pyspark_headwater.options import WriteOptions
 from pyspark_headwater.pickling import SentToWorkers
-from pyspark_headwater.schema import HEADERS
-
-if TYPE_CHECKING:
-    import pyarrow as pa
+from pyspark_headwater.schema import HEADERS, fixed_schema
 
 __all__ = ["Written", "new_stream_writer", "new_writer"]
 
@@ -41,6 +41,8 @@ class Columns:
     value: str | None
     partition: str | None
     headers: str | None
+    #: The columns that `valueFormat` encodes, with the types that `send_arrow` needs.
+    encoded: tuple[pa.Field, ...]
 
     @classmethod
     def of(cls, schema: StructType, write: WriteOptions) -> Columns:
@@ -57,7 +59,7 @@ class Columns:
             raise OptionError("option `topic` is required if there is no `topic` column")
         if value is None and not encodes:
             raise OptionError(
-                "a `value` column is required; to write all columns as a JSON object, set valueFormat=json"
+                "a `value` column is required", hint="to write all columns as a JSON object, set valueFormat=json"
             )
         return cls(
             topic=topic if write.topic is None else None,
@@ -65,7 +67,22 @@ class Columns:
             value=value,
             partition=_column(schema, "partition", (IntegerType(),)),
             headers=_column(schema, "headers", (HEADERS,)),
+            encoded=_encoded(schema, write.value_format) if write.value_format else (),
         )
+
+
+def _encoded(schema: StructType, value_format: str) -> tuple[pa.Field, ...]:
+    if twice := [name for name, count in Counter(schema.names).items() if count > 1]:
+        raise OptionError(f"there are several columns called `{twice[0]}`", hint="rename or drop all but one")
+    if "value" in schema.names:
+        if ignored := sorted(set(schema.names) - set(fixed_schema(headers=True).names)):
+            warn(
+                f"the column `value` is the whole value, so these columns are not written: {', '.join(ignored)}",
+                hint="to write them, make `value` a struct of all fields",
+            )
+        return (headwater_field(schema["value"], value_format),)
+    roles = ("topic", "key", "partition", "headers")
+    return tuple(headwater_field(column, value_format) for column in schema if column.name not in roles)
 
 
 def _column(schema: StructType, name: str, allowed: tuple[DataType, ...]) -> str | None:
@@ -110,9 +127,13 @@ class _Write(SentToWorkers):
     def _send(self, producer: Any, batch: pa.RecordBatch) -> int:
         columns, topic = self.columns, self.write_options.topic
         if columns.topic is not None and batch.column(columns.topic).null_count:
-            raise SourceError("column `topic` has nulls: fill them, or set option `topic`")
-        if columns.topic is None and "topic" in batch.schema.names and columns.value is None:
-            batch = batch.drop_columns(["topic"])
+            raise SourceError("column `topic` has nulls", hint="fill them, or set option `topic`")
+        encoded = {field.name: field for field in columns.encoded}
+        used = {columns.topic, columns.key, columns.value, columns.partition, columns.headers, *encoded}
+        batch = batch.select([index for index, name in enumerate(batch.schema.names) if name in used])
+        if encoded:
+            schema = pa.schema(encoded.get(field.name, field) for field in batch.schema)
+            batch = pa.RecordBatch.from_arrays(list(map(convert, batch.columns, schema)), schema=schema)
         return int(
             producer.send_arrow(
                 topic,

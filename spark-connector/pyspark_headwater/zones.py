@@ -1,15 +1,22 @@
-"""The time zone of the Spark session. As in `from_json`, it applies to times in JSON values without a zone."""
+"""The time zone of the Spark session. As in `from_json`, it applies to times in JSON values without a zone.
+
+A Python source learns the settings of the session only from the properties of a task. Spark leaves them out if the
+DataFrame is read as an RDD (`.rdd`, `foreach`, `toJSON`). The zone is then unknown, and is never guessed.
+"""
 
 from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pyarrow as pa
 from pyspark import TaskContext
 
-__all__ = ["driver_zone", "in_zone", "session_zone"]
+from pyspark_headwater.errors import OptionError, import_headwater
+
+__all__ = ["checked_zone", "driver_zone", "in_zone", "instants", "session_zone"]
 
 #: Java's short names (`ZoneId.SHORT_IDS`), which Spark accepts in addition to those of the IANA database.
 _SHORT_NAMES = {
@@ -47,21 +54,39 @@ _OFFSET = re.compile(r"(?:UTC|GMT|UT)?([+-])(\d{1,2})(?::?(\d{1,2}))?(?::?(\d{2}
 
 def driver_zone() -> str:
     """Returns the local time zone, which is Spark's default for a session. Call it on the driver's machine."""
-    local = os.environ.get("TZ", "").removeprefix(":")
+    variables = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "SPARK_SUBMIT_OPTS", "_JAVA_OPTIONS")
+    local = _jvm_zone(map(os.environ.get, variables)) or os.environ.get("TZ", "").removeprefix(":")
     return local or str(Path("/etc/localtime").resolve()).partition("/zoneinfo/")[2] or "UTC"
 
 
-def session_zone(default: str) -> str:
-    """Returns the time zone of the session that started the current task, as named by Arrow.
+def session_zone(default: str) -> str | None:
+    """Returns the time zone of the session that started the current task, as named by Arrow; None if unknown.
 
     Args:
         default: the result of `driver_zone` on the driver.
     """
     task = TaskContext.get()
-    # Spark sends the session's settings with every task, but only explicitly set ones.
-    settings = (lambda name: None) if task is None else task.getLocalProperty
-    jvm_zone = re.search(r"-Duser\.timezone=([^\s'\"]+)", settings("spark.driver.extraJavaOptions") or "")
-    return arrow_zone_name(settings("spark.sql.session.timeZone") or (jvm_zone[1] if jvm_zone else default))
+    if task is None or task.getLocalProperty("spark.sql.execution.id") is None:
+        return None
+    # The properties contain only the settings that were set explicitly.
+    jvm_zone = _jvm_zone(task.getLocalProperty(f"spark.driver.{kind}JavaOptions") for kind in ("default", "extra"))
+    return arrow_zone_name(task.getLocalProperty("spark.sql.session.timeZone") or jvm_zone or default)
+
+
+def _jvm_zone(options: Iterable[str | None]) -> str | None:
+    found = re.findall(r"-Duser\.timezone=['\"]?([^\s'\"]+)", " ".join(filter(None, options)))
+    return found[-1] if found else None
+
+
+def checked_zone(zone: str) -> str:
+    """Returns Arrow's name for the option `timeZone`, or raises an `OptionError`."""
+    headwater, name = import_headwater(), arrow_zone_name(zone.strip())
+    try:
+        # A scan connects on first use, so this only checks the type.
+        headwater.scan("-", "127.0.0.1:9092", value_format="json", value_schema={"at": pa.timestamp("us", name or "?")})
+    except headwater.MisuseError:
+        raise OptionError(f'option timeZone expects a zone such as Asia/Tokyo or +09:00, got "{zone}"') from None
+    return name
 
 
 def arrow_zone_name(zone: str) -> str:
@@ -89,3 +114,18 @@ def in_zone(kind: pa.DataType, zone: str) -> pa.DataType:
     if pa.types.is_list(kind):
         return pa.list_(inside(kind.value_field))
     return kind
+
+
+def instants(table: pa.Table) -> list[pa.Array]:
+    """Returns all timestamps of a table as numbers, including nested ones."""
+
+    def inside(array: pa.Array) -> Iterator[pa.Array]:
+        if pa.types.is_timestamp(array.type):
+            yield array.cast(pa.int64())
+        elif pa.types.is_struct(array.type):
+            for child in array.flatten():
+                yield from inside(child)
+        elif pa.types.is_nested(array.type):
+            yield from inside(array.values)
+
+    return [found for column in table.columns for found in inside(column.combine_chunks())]

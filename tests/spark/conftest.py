@@ -19,6 +19,7 @@ from spark_session import WITH_SPARK_SQL_KAFKA, local_session
 
 WITH_BOTH_SOURCES = [
     "test_option_table.py",
+    "test_random_queries.py",
     "test_source_apache_kafka.py",
     "test_spark_sql_kafka.py",
     "test_spark_sql_kafka_streams.py",

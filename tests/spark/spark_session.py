@@ -34,11 +34,14 @@ os.environ["SPARK_LOCAL_IP"] = "127.0.0.1"
 QUICK_JVM = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 
 
-def local_session(work: Path, *, memory: str = "1g", quick: bool = False) -> SparkSession:
+def local_session(
+    work: Path, *, memory: str = "1g", quick: bool = False, settings: dict[str, str] | None = None
+) -> SparkSession:
     """Starts Spark with its files below `work`, and with spark-sql-kafka if its jars match this version.
 
     Args:
         quick: for tests with many small queries: the JVM and workers start faster but run slower.
+        settings: override the defaults.
     """
     builder = (
         SparkSession.builder.master("local[2]")
@@ -61,7 +64,7 @@ def local_session(work: Path, *, memory: str = "1g", quick: bool = False) -> Spa
         jars = sorted(JARS.glob("*.jar"))
         assert jars, f"no jars in {JARS}: run `make spark-jars` first"
         builder = builder.config("spark.jars", ",".join(map(str, jars)))
-    session = builder.getOrCreate()
+    session = builder.config(map=settings or {}).getOrCreate()
     session.sparkContext.setLogLevel("ERROR")
     return session
 

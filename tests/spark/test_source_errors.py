@@ -55,7 +55,7 @@ def test_invalid_options_are_reported_by_load(spark: SparkSession, bootstrap: st
     source = spark.read.format("headwater").option("kafka.bootstrap.servers", bootstrap)
     with pytest.raises(AnalysisException, match="exactly one of the options subscribe, subscribePattern and assign"):
         source.load()
-    with pytest.raises(AnalysisException, match="option startingofsets is unknown; did you mean startingOffsets"):
+    with pytest.raises(AnalysisException, match="option startingofsets is unknown\nhint: did you mean startingOffsets"):
         source.option("subscribe", "t").option("startingOfsets", "earliest").load()
 
 
@@ -66,7 +66,9 @@ def test_invalid_options_of_a_stream_are_reported_at_its_start(
     stream = Stream(
         spark, tmp_path, {"kafka.bootstrap.servers": bootstrap, "subscribe": topic, "endingOffsets": "latest"}
     )
-    with pytest.raises(StreamingQueryException, match="option endingOffsets is for batch reads; a stream has no end"):
+    with pytest.raises(
+        StreamingQueryException, match="option endingOffsets is for batch reads, because a stream has no end"
+    ):
         stream.run()
 
 
@@ -87,7 +89,7 @@ def test_a_broker_that_stops_after_planning(spark: SparkSession, own_server: Ser
     own_server.kill()
     with pytest.raises(PythonException) as error:
         frame.collect()
-    assert re.search("reading gone-[012] from offset 0 to 1: ", str(error.value))
+    assert re.search("reading gone-[012]: ", str(error.value))
     assert own_server.bootstrap in str(error.value)
     assert "Traceback" not in str(error.value)
     with pytest.raises(AnalysisException) as unplanned:
@@ -129,7 +131,9 @@ def test_check_workers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bare.write_text(f'#!/bin/sh\nexec {sys.executable} -I -S "$@"\n')
     bare.chmod(0o755)
     monkeypatch.setenv("PYSPARK_PYTHON", str(bare))
-    message = f"{bare}, which does not have headwater and pyspark_headwater: set PYSPARK_PYTHON to {sys.executable}"
+    message = (
+        f"{bare}, which does not have headwater and pyspark_headwater\nhint: set PYSPARK_PYTHON to {sys.executable}"
+    )
     with pytest.raises(MissingWheelError, match=re.escape(message)):
         check_workers()
     monkeypatch.setenv("PYSPARK_PYTHON", "/nowhere/python")
@@ -144,10 +148,11 @@ def test_unpickling_without_headwater(tmp_path: Path) -> None:
     assert pickle.loads(sent.read_bytes()).options == {"subscribe": "t"}
     code = f"import pickle, sys; sys.modules['headwater'] = None; pickle.loads(open({str(sent)!r}, 'rb').read())"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False, timeout=60)
-    last = done.stderr.strip().splitlines()[-1]
+    *_, last, hint = done.stderr.strip().splitlines()
     assert last.startswith("RuntimeError: the Spark worker on ")
     assert f"runs {sys.executable}, which cannot import headwater" in last
-    assert f"planned by {sys.executable}: install headwater-spark on every executor, or set PYSPARK_PYTHON" in last
+    assert f"planned by {sys.executable}" in last
+    assert hint.startswith("hint: install headwater-spark on every executor, or set PYSPARK_PYTHON")
 
 
 @pytest.mark.slow

@@ -42,8 +42,8 @@ def test_retention_between_two_runs_of_a_stream(
     with pytest.raises(StreamingQueryException) as error:
         stream.run()
     assert (
-        f"{topic}-1 now begins at offset 15, the records from offset 10 were deleted before they were read; set the "
-        "option failOnDataLoss to false to read the remaining records"
+        f"{topic}-1 now begins at offset 15, the records from offset 10 were deleted before they were read\n"
+        "hint: `failOnDataLoss=false` reads the remaining records"
     ) in str(error.value)
     assert "Traceback" not in str(error.value)
     assert [progress["numInputRows"] for progress in stream.run(failOnDataLoss="false")] == [25]
@@ -54,13 +54,16 @@ def test_retention_between_planning_and_reading(
     spark: SparkSession, bootstrap: str, topic: str, admin: headwater.Admin
 ) -> None:
     write_events(bootstrap, topic, range(60))
-    frame, lenient = batch(spark, bootstrap, topic), batch(spark, bootstrap, topic, failOnDataLoss="false")
+    start = json.dumps({topic: {"0": 0, "1": 0, "2": 0}})
+    frame, lenient = (
+        batch(spark, bootstrap, topic, startingOffsets=start, failOnDataLoss=fail) for fail in ("true", "false")
+    )
     # Spark plans each frame once, here.
     assert frame.rdd.getNumPartitions() == lenient.rdd.getNumPartitions() == 3
     admin.delete_records({(topic, 0): 20})
     with pytest.raises(PythonException) as error:
         frame.collect()
-    assert f"{topic}-0 now begins at offset 20, the records from offset 0 were deleted" in str(error.value)
+    assert f"{topic}-0 has no offset 0, it holds 20 to 20" in str(error.value)
     assert lenient.count() == 40
 
 
@@ -113,7 +116,9 @@ def test_offsets_out_of_range(spark: SparkSession, bootstrap: str, topic: str, a
         assert batch(spark, bootstrap, topic, **options, failOnDataLoss="false").count() == expected
 
 
-def test_records_deleted_while_a_task_reads(bootstrap: str, topic: str, admin: headwater.Admin) -> None:
+def test_records_deleted_while_a_task_reads(
+    bootstrap: str, topic: str, admin: headwater.Admin, capsys: pytest.CaptureFixture[str]
+) -> None:
     with headwater.Producer(bootstrap) as producer:
         for partition in range(3):
             producer.produce_many(topic, ["v"] * 10, partition=partition)
@@ -132,3 +137,4 @@ def test_records_deleted_while_a_task_reads(bootstrap: str, topic: str, admin: h
     with pytest.raises(DataLossError, match=f"{topic}-2 now begins at offset 6, the records from offset 0 were"):
         list(strict)
     assert [batch["offset"].to_pylist() for batch in lenient] == [list(range(10)), [6, 7, 8, 9]]
+    assert f"may have been lost: {topic}-2 now begins at offset 6, the records from offset 0" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""Tests without a Spark session or broker: options, Java's regular expressions, planning, filters."""
+"""Tests without a Spark session or broker: options, Java's regular expressions, planning."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ READ = {"kafka.bootstrap.servers": "localhost:9092", "subscribe": "t"}
         ({"kafka.bootstrap.servers": ""}, "option kafka.bootstrap.servers is required, for example localhost:9092"),
         ({"assign": '{"t": [0]}'}, "exactly one of .* is expected, got subscribe and assign"),
         ({"subscribe": " , "}, 'option subscribe expects topics separated by commas, got ","'),
-        ({"startingoffset": "earliest"}, "option startingoffset is unknown; did you mean startingOffsets"),
-        ({"rowsPerSecond": "5"}, "option rowsPerSecond is unknown; see docs/spark-options.md"),
+        ({"startingoffset": "earliest"}, "option startingoffset is unknown\nhint: did you mean startingOffsets"),
+        ({"rowsPerSecond": "5"}, "option rowsPerSecond is unknown\nhint: see docs/spark-options.md"),
         ({"path": "flights"}, "set the topic with the option subscribe"),
         ({"startingOffsets": "begin"}, 'option startingOffsets expects .*, got "begin"'),
         ({"startingOffsets": '{"t": {"0": "5"}}'}, 'option startingOffsets .* got "0": "5" for topic t'),
@@ -57,12 +57,24 @@ READ = {"kafka.bootstrap.servers": "localhost:9092", "subscribe": "t"}
         ),
         ({"maxTriggerDelay": "soon"}, 'option maxTriggerDelay expects a time with a unit, .* got "soon"'),
         ({"failOnDataLoss": "no"}, 'option failOnDataLoss expects true or false, got "no"'),
+        ({"timeZone": "Mars/Olympus"}, 'option timeZone expects a zone .* got "Mars/Olympus"'),
+        ({"includeColumns": "type"}, "option includeColumns expects some of __key, "),
+        ({"valueFormat": "json", "keySchema": "long"}, "option keySchema needs keyFormat"),
+        ({"schemaRegistry.user": "a"}, "option schemaRegistry.user needs schemaRegistry.url"),
+        ({"schemaRegistry.url": "http://a", "schemaRegistry.user": "a"}, "must be set together"),
+        ({"schemaRegistry.pasword": "a"}, "did you mean schemaRegistry.password"),
         ({"valueFormat": "xml"}, "option valueFormat expects json"),
         ({"valueSchema": "a long"}, "option valueSchema needs valueFormat=json"),
         ({"badRows": "column"}, "option badRows needs valueFormat=json"),
-        ({"kafka.auto.offset.reset": "latest"}, "option kafka.auto.offset.reset is not supported: .* startingOffsets"),
-        ({"kafka.key.deserializer": "x"}, "option kafka.key.deserializer is not supported: keys are binary"),
-        ({"kafka.value.deserializer": "x"}, "option kafka.value.deserializer is not supported: values are binary"),
+        (
+            {"kafka.auto.offset.reset": "latest"},
+            "option kafka.auto.offset.reset is not supported\nhint: .* startingOffsets",
+        ),
+        ({"kafka.key.deserializer": "x"}, "option kafka.key.deserializer is not supported\nhint: keys are binary"),
+        (
+            {"kafka.value.deserializer": "x"},
+            "option kafka.value.deserializer is not supported\nhint: values are binary",
+        ),
         ({"kafka.enable.auto.commit": "true"}, "option kafka.enable.auto.commit is not supported"),
         ({"kafka.interceptor.classes": "x"}, "option kafka.interceptor.classes is not supported"),
         (
@@ -77,24 +89,27 @@ READ = {"kafka.bootstrap.servers": "localhost:9092", "subscribe": "t"}
 def test_invalid_options_of_a_read(options: dict[str, str], message: str) -> None:
     with pytest.raises(OptionError, match=message) as error:
         ReadOptions.parse(READ | options, Use.BATCH)
-    assert "\n" not in str(error.value)
+    assert "\n" not in str(error.value).replace("\nhint: ", "", 1)
 
 
 @pytest.mark.parametrize("name", ["endingOffsets", "endingOffsetsByTimestamp", "endingTimestamp"])
 def test_a_stream_has_no_end(name: str) -> None:
-    with pytest.raises(OptionError, match=f"option {name} is for batch reads; a stream has no end"):
+    with pytest.raises(OptionError, match=f"option {name} is for batch reads, because a stream has no end"):
         ReadOptions.parse(READ | {name: "latest"}, Use.STREAM)
 
 
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"kafka.key.serializer": "x"}, "option kafka.key.serializer is not supported: cast the column key"),
+        ({"kafka.key.serializer": "x"}, "option kafka.key.serializer is not supported\nhint: cast the column key"),
         ({"kafka.value.serializer": "x"}, "option kafka.value.serializer is not supported"),
-        ({"kafka.partitioner.class": "x"}, "option kafka.partitioner.class is not supported: .* column partition"),
+        (
+            {"kafka.partitioner.class": "x"},
+            "option kafka.partitioner.class is not supported\nhint: .* column partition",
+        ),
         ({"kafka.transactional.id": "x"}, "option kafka.transactional.id is not supported"),
         ({"kafka.acks": "some"}, "a kafka.* option cannot be used: acks expects"),
-        ({"topics": "t"}, "option topics is unknown; did you mean topic"),
+        ({"topics": "t"}, "option topics is unknown\nhint: did you mean topic"),
     ],
 )
 def test_invalid_options_of_a_write(options: dict[str, str], message: str) -> None:
@@ -173,13 +188,12 @@ def test_small_partitions_share_a_task() -> None:
     limit = SHARED_TASK_RECORDS
     end = {("a", 0): 5, ("a", 1): limit - 5, ("b", 0): 1, ("b", 1): limit + 1, ("b", 2): limit, ("b", 3): 7}
     unsplit = ranges(dict.fromkeys(end, 0), end)
-    shared = tasks(unsplit, count_min=None, size_max=None, share=True)
+    shared = tasks(unsplit, count_min=None, size_max=None)
     assert [sizes(list(task.ranges)) for task in shared] == [[5, limit - 5], [1], [limit + 1], [limit], [7]]
     assert [part for task in shared for part in task.ranges] == unsplit
     for planned in (
-        tasks(unsplit, count_min=None, size_max=None),
-        tasks(unsplit, count_min=6, size_max=None, share=True),
-        tasks(unsplit, count_min=None, size_max=2 * limit, share=True),
+        tasks(unsplit, count_min=6, size_max=None),
+        tasks(unsplit, count_min=None, size_max=2 * limit),
     ):
         assert [task.ranges for task in planned] == [(part,) for part in unsplit]
 
@@ -246,7 +260,12 @@ def test_the_time_zone_of_a_session(monkeypatch: pytest.MonkeyPatch) -> None:
     settings: dict[str, str] = {}
     monkeypatch.setattr(TaskContext, "get", lambda: SimpleNamespace(getLocalProperty=settings.get))
     monkeypatch.setenv("TZ", ":Asia/Seoul")
+    assert session_zone(driver_zone()) is None
+    settings["spark.sql.execution.id"] = "0"
     assert session_zone(driver_zone()) == "Asia/Seoul"
+    monkeypatch.setenv("JAVA_TOOL_OPTIONS", "-Duser.timezone=Asia/Dhaka")
+    assert session_zone(driver_zone()) == "Asia/Dhaka"
+    monkeypatch.delenv("JAVA_TOOL_OPTIONS")
     settings["spark.driver.extraJavaOptions"] = "-Xmx1g -Duser.timezone=Asia/Tokyo -ea"
     assert session_zone("UTC") == "Asia/Tokyo"
     for zone, name in {"Europe/Berlin": "Europe/Berlin", "PST": "America/Los_Angeles", "GMT+5": "+05:00"}.items():
@@ -254,3 +273,8 @@ def test_the_time_zone_of_a_session(monkeypatch: pytest.MonkeyPatch) -> None:
         assert session_zone("UTC") == name
     monkeypatch.delenv("TZ")
     assert driver_zone()
+
+
+@pytest.mark.parametrize(("text", "ms"), [("250", 250), ("2min", 120_000), ("30 S", 30_000), ("1h30m", 5_400_000)])
+def test_durations(text: str, ms: int) -> None:
+    assert ReadOptions.parse(READ | {"maxTriggerDelay": text}, Use.STREAM).max_trigger_delay_ms == ms

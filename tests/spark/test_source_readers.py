@@ -5,10 +5,12 @@ from __future__ import annotations
 import headwater
 import pytest
 from pyspark_headwater.batches import read_task
+from pyspark_headwater.errors import DataLossError
 from pyspark_headwater.options import ReadOptions, Use
 from pyspark_headwater.planning import OffsetRange, Task
 from pyspark_headwater.schema import Layout, fixed_schema
 from pyspark_headwater.stream import BEGINNING, new_stream_reader
+from without_jvm import Frame
 
 PARTITIONS = 3
 COUNT = 300
@@ -63,3 +65,49 @@ def test_available_now_on_a_topic_that_grows(bootstrap: str, topic: str, admin: 
     produce(bootstrap, topic, 1)
     assert reader.latestOffset({topic: end[topic]}, streaming.ReadAllAvailable()) == {topic: end[topic]}
     reader.stop()
+
+
+@pytest.mark.parametrize("count", [0, 10])
+@pytest.mark.parametrize("more", [{}, {"maxRecordsPerPartition": "3"}])
+def test_a_plan_reads_the_current_records(
+    bootstrap: str, topic: str, admin: headwater.Admin, count: int, more: dict[str, str]
+) -> None:
+    produce(bootstrap, topic, count)
+    frame = Frame(bootstrap, subscribe=topic, **more)
+    produce(bootstrap, topic, 12 - count)
+    admin.delete_records({(topic, 0): 7})
+    admin.create_partitions(topic, 4)
+    with headwater.Producer(bootstrap) as producer:
+        producer.produce(topic, "v", partition=3)
+    held = [range(7, 12), range(12), range(12), range(1)]
+    assert frame.rows("partition", "offset") == [(number, offset) for number in range(4) for offset in held[number]]
+
+
+def test_a_topic_is_deleted_under_a_plan(
+    bootstrap: str, topic: str, admin: headwater.Admin, capsys: pytest.CaptureFixture[str]
+) -> None:
+    produce(bootstrap, topic, 1)
+    strict, lenient = (Frame(bootstrap, subscribe=topic, failOnDataLoss=fail) for fail in ("true", "false"))
+    admin.delete_topics(topic)
+    with pytest.raises(DataLossError, match=f"{topic}-0 was deleted"):
+        strict.rows("offset")
+    assert lenient.rows("offset") == []
+    assert f"{topic}-2 was deleted" in capsys.readouterr().err
+
+
+def test_the_planner_of_a_stream_warns_once(
+    bootstrap: str, topic: str, admin: headwater.Admin, capsys: pytest.CaptureFixture[str]
+) -> None:
+    pytest.importorskip("pyspark.sql.streaming.datasource")
+    produce(bootstrap, topic, 100)
+    admin.delete_records({(topic, 1): 90})
+    read = options(bootstrap, topic, Use.STREAM, failOnDataLoss="false", maxOffsetsPerTrigger="4")
+    reader = new_stream_reader(layout(read), read)
+    start = {topic: {"0": 100, "1": 5, "2": 100}, "gone": {"0": 3}}
+    end = reader.latestOffset(start, reader.getDefaultReadLimit())
+    assert end == {topic: {"0": 100, "1": 94, "2": 100}}
+    assert reader.partitions(start, end) == reader.partitions(start, end)
+    reader.stop()
+    gone, deleted = (line for line in capsys.readouterr().err.splitlines() if "WARN" in line)
+    assert "gone-0 is no longer available" in gone
+    assert f"{topic}-1 now begins at offset 90, the records from offset 5 were deleted" in deleted

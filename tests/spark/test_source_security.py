@@ -5,11 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 import headwater
+import pyarrow as pa
 import pytest
 from pyspark.sql import SparkSession
+from pyspark.sql.types import StructType
 from pyspark_headwater.cluster import Cluster
+from pyspark_headwater.errors import OptionError, SourceError
 from pyspark_headwater.options import ReadOptions, Use, WriteOptions
 from secured_kafka import MODULES, PASSWORD, make_keys, secured_kafka
+from without_jvm import Frame, source
 
 JAAS = f'{MODULES}.scram.ScramLoginModule required username="alice" password="{PASSWORD}";'
 
@@ -27,6 +31,44 @@ def test_plans_show_no_secrets(
     assert "headwater" in plans
     parsed = [ReadOptions.parse(options | {"subscribe": topic}, Use.BATCH), WriteOptions.parse(options)]
     assert PASSWORD not in plans + repr(parsed)
+
+
+def test_the_plan_of_a_stream_hides_the_login_of_the_registry(
+    spark: SparkSession, bootstrap: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    secret = "hunter2"  # Spark also hides every value that contains a word such as "secret"
+    login = {"url": f"http://a:{secret}@host", "user": "a", "password": secret, "bearer.auth.token": secret}
+    options = {f"schemaRegistry.{name}": value for name, value in login.items()}
+    options |= {"kafka.bootstrap.servers": bootstrap, "subscribe": "t", "valueFormat": "avro"}
+    spark.readStream.format("headwater").schema("id long").options(**options).load().explain(True)
+    plans = capsys.readouterr().out
+    assert "schemaregistry.url" in plans.lower()
+    assert secret not in plans + repr([ReadOptions.parse(options, Use.STREAM), WriteOptions.parse(options)])
+
+
+def test_options_that_spark_would_print(bootstrap: str, capsys: pytest.CaptureFixture[str]) -> None:
+    for name in ("schemaRegistry", "schemaRegistry.basic.auth.user.info", "schemaRegistry.ssl.key.pem"):
+        with pytest.raises(OptionError, match="\nhint: ") as error:
+            source(bootstrap, **{name: PASSWORD})
+        assert PASSWORD not in str(error.value)
+    source(bootstrap, **{"kafka.ssl.keystore.key": PASSWORD})
+    assert "Spark prints the secret in the option kafka.ssl.keystore.key" in capsys.readouterr().err
+
+
+def test_a_registry_with_a_login_and_its_own_ca(bootstrap: str, topic: str) -> None:
+    with headwater.Broker(secure=True) as registry:
+        login = registry.client_settings()
+        options = {"valueFormat": "avro", "schemaRegistry.url": registry.schema_registry_url}
+        options |= {"schemaRegistry.user": "admin", "schemaRegistry.password": login["sasl_plain_password"]}
+        trusting = options | {"schemaRegistry.ssl.ca.location": login["ssl_cafile"]}
+        writer = source(bootstrap, topic=topic, **trusting).writer(StructType().add("id", "long"), overwrite=False)
+        writer.write(iter([pa.record_batch({"id": [1]})]))
+        assert Frame(bootstrap, subscribe=topic, **trusting).rows("id") == [(1,)]
+        with pytest.raises(SourceError, match="certificate"):
+            Frame(bootstrap, subscribe=topic, **options)
+        with pytest.raises(SourceError, match=r"needs a valid login.*\nhint: .*schemaRegistry.password") as error:
+            Frame(bootstrap, subscribe=topic, **trusting | {"schemaRegistry.password": "hunter2"})
+        assert "hunter2" not in str(error.value)
 
 
 def test_planning_uses_the_security_settings(bootstrap: str, tmp_path: Path) -> None:

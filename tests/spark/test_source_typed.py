@@ -136,6 +136,22 @@ def test_times_match_from_json(
             assert frame.where("offset >= 9").orderBy("offset").selectExpr(*ours).collect() == expected, zone
 
 
+@pytest.mark.every_spark
+def test_an_rdd_never_guesses_the_time_zone(
+    read: Read, bootstrap: str, topic: str, zoned: Callable[[str], None]
+) -> None:
+    produce(bootstrap, topic, ['{"local": [{"at": "2026-07-01T12:00:00"}], "utc": "2026-07-01T03:00:00Z", "x": NaN}'])
+    zoned("Asia/Tokyo")
+    local = "local array<map<string, timestamp>>"
+    noon = [("2026-07-01 12:00:00",)]
+    frame = read(f"{local}, value_error string").selectExpr("string(local[0].at)").dropna()
+    assert frame.collect() == noon
+    with pytest.raises(PythonException, match=r'has a time without a zone.*\nhint: add `.option\("timeZone"'):
+        frame.rdd.collect()
+    assert read(local, timeZone="JST").selectExpr("string(local[0].at)").dropna().rdd.collect() == noon
+    assert read("utc timestamp, x double").selectExpr("string(utc)").dropna().rdd.collect() == noon
+
+
 def test_timestamp_ntz_keeps_local_times(read: Read, bootstrap: str, topic: str, zoned: Callable[[str], None]) -> None:
     produce(bootstrap, topic, [json.dumps({"at": time}) for time in TIMES])
     zoned("Asia/Tokyo")
@@ -188,7 +204,7 @@ def test_bad_rows_fail_or_are_reported_in_a_column(read: Read, bootstrap: str, t
     assert f"{topic}-1" in str(error.value)
     assert "offset 9" in str(error.value)
     assert "Traceback" not in str(error.value)
-    assert "the option badRows=column keeps" in str(error.value)
+    assert "\nhint: `badRows=column` keeps" in str(error.value)
     rows = (
         read("offset long, delay long, value_error string", badRows="column")
         .where("offset >= 8")

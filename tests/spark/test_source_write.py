@@ -137,7 +137,9 @@ def test_more_rows_than_a_batch(spark: SparkSession, bootstrap: str, topic: str,
     ("columns", "options", "message"),
     [
         (["'v' value"], {}, "option `topic` is required if there is no `topic` column"),
-        (["'k' key"], {"topic": "t"}, "a `value` column is required; .* set valueFormat=json"),
+        (["'k' key"], {"topic": "t"}, "a `value` column is required\nhint: .* set valueFormat=json"),
+        (["1 a", "2 a"], {"topic": "t", "valueFormat": "json"}, "several columns called `a`"),
+        (["interval 1 day a"], {"topic": "t", "valueFormat": "avro"}, "`a` has the type interval day, which cannot"),
         (["1 value"], {"topic": "t"}, "column `value` has the type int, expected string or binary"),
         (
             ["'v' value", "1.5 key"],
@@ -195,3 +197,9 @@ def test_written_json_can_be_read_with_types(spark: SparkSession, bootstrap: str
     source = spark.read.format("headwater").option("kafka.bootstrap.servers", bootstrap).option("subscribe", topic)
     back = source.option("valueFormat", "json").schema(frame.schema).load()
     assert sorted(back.collect()) == sorted(frame.collect())
+
+
+def test_columns_beside_an_encoded_value_are_reported(spark: SparkSession, capsys: pytest.CaptureFixture[str]) -> None:
+    options = {"kafka.bootstrap.servers": "localhost:9092", "topic": "t", "valueFormat": "json"}
+    Columns.of(spark.sql("select 'k' key, 'a' sensor, 1.5 value").schema, WriteOptions.parse(options))
+    assert "these columns are not written: sensor\nhint: " in capsys.readouterr().err

@@ -1,0 +1,194 @@
+"""Converts types and Arrow arrays between Spark and Headwater.
+
+Reads and writes use the same mapping, `headwater_field`, so a type that can be written can also be read. All other
+types are rejected when the query is planned. A variant passes through Headwater as JSON text.
+"""
+
+from __future__ import annotations
+
+import base64
+import datetime as dt
+import decimal
+import inspect
+import json
+import math
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from pyspark.sql.pandas.types import from_arrow_schema, is_variant, to_arrow_schema, to_arrow_type
+from pyspark.sql.types import (
+    ArrayType,
+    DataType,
+    DayTimeIntervalType,
+    MapType,
+    StringType,
+    StructField,
+    StructType,
+    UserDefinedType,
+    VariantType,
+    VariantVal,
+)
+
+from pyspark_headwater.errors import OptionError, SourceError
+
+__all__ = ["arrow_schema", "convert", "headwater_field", "spark_schema"]
+
+#: The metadata of a string field that contains JSON text.
+_JSON = {b"ARROW:extension:name": b"arrow.json"}
+#: The Spark types for which Spark and Headwater use the same Arrow type.
+_UNCHANGED = {
+    *("boolean", "byte", "short", "integer", "long", "float", "double", "decimal"),
+    *("string", "binary", "date", "timestamp", "timestamp_ntz", "void"),
+}
+#: The Spark type for an unsigned integer, by its number of bits.
+_SIGNED = {8: pa.int16(), 16: pa.int32(), 32: pa.int64(), 64: pa.decimal128(20, 0)}
+
+
+def arrow_schema(schema: StructType) -> pa.Schema:
+    """Returns the schema of the batches that Spark expects."""
+    # Spark 4.1 and later require the time zone; earlier versions always use UTC.
+    zone: dict[str, Any] = {"timezone": "UTC"} if "timezone" in inspect.signature(to_arrow_schema).parameters else {}
+    return to_arrow_schema(schema, **zone)
+
+
+def spark_schema(schema: pa.Schema) -> StructType:
+    """Returns the Spark types for columns of Headwater."""
+    return from_arrow_schema(pa.schema(map(_supported, schema)), prefer_timestamp_ntz=True)
+
+
+def _supported(column: pa.Field) -> pa.Field:
+    """Replaces the types that Spark lacks."""
+    kind = column.type
+    if _is_json(column):
+        kind = to_arrow_type(VariantType())
+    elif pa.types.is_struct(kind):
+        kind = pa.struct(map(_supported, kind))
+    elif pa.types.is_map(kind):
+        kind = pa.map_(kind.key_field, _supported(kind.item_field))
+    elif pa.types.is_list(kind):
+        kind = pa.list_(_supported(kind.value_field))
+    elif pa.types.is_unsigned_integer(kind):
+        kind = _SIGNED[kind.bit_width]
+    elif pa.types.is_time(kind) or (pa.types.is_decimal(kind) and kind.precision > 38):
+        kind = pa.string()
+    return column.with_type(kind)
+
+
+def headwater_field(column: StructField, written_as: str | None = None, around: str = "") -> pa.Field:
+    """Returns the field with which Headwater reads or writes a Spark column.
+
+    Args:
+        written_as: the `valueFormat` of a write; None for a read.
+        around: the path of the enclosing field, with a dot at its end.
+
+    Raises:
+        OptionError: the type is not supported.
+    """
+    kind, path = column.dataType, around + column.name
+    while isinstance(kind, UserDefinedType):
+        kind = kind.sqlType()
+
+    def inside(name: str, inner: DataType, nullable: bool) -> pa.Field:
+        return headwater_field(StructField(name, inner, nullable), written_as, f"{path}.")
+
+    if isinstance(kind, VariantType) and written_as != "avro":
+        return pa.field(column.name, pa.string(), column.nullable, _JSON)
+    if isinstance(kind, StructType) and 0 < len(kind) == len(set(kind.names)):
+        arrow = pa.struct([inside(field.name, field.dataType, field.nullable) for field in kind])
+    elif isinstance(kind, ArrayType):
+        arrow = pa.list_(inside("element", kind.elementType, kind.containsNull))
+        if written_as:
+            # The JSON encoder takes the metadata of a list's items from the field of the list.
+            return pa.field(column.name, arrow, column.nullable, arrow.value_field.metadata)
+    elif isinstance(kind, MapType) and isinstance(kind.keyType, StringType):
+        arrow = pa.map_(pa.string(), inside("value", kind.valueType, kind.valueContainsNull))
+    elif kind.typeName() == "time" and getattr(kind, "precision", 0) <= 6:
+        arrow = pa.time64("us")
+    elif kind.typeName() == "void" and written_as is None:
+        arrow = pa.string()  # accepts any value, so that `convert` can report it
+    elif kind.typeName() in _UNCHANGED or (isinstance(kind, DayTimeIntervalType) and written_as != "avro"):
+        arrow = arrow_schema(StructType([StructField("", kind)])).types[0]
+    else:
+        use = f"written as {written_as}" if written_as else "read"
+        raise OptionError(
+            f"column `{path}` has the type {kind.simpleString()}, which cannot be {use}", hint=_instead(kind)
+        )
+    return pa.field(column.name, arrow, column.nullable or pa.types.is_null(arrow))
+
+
+def _instead(kind: DataType) -> str:
+    return {
+        "variant": "convert it with `to_json`, or set `valueFormat=json`",
+        "struct": "give the struct at least one field, and each field its own name",
+        "map": "use strings as keys, or an array of structs as from `map_entries`",
+        "geometry": "use binary, as from `st_asbinary`",
+        "geography": "use binary, as from `st_asbinary`",
+    }.get(kind.typeName(), "use a string, and `cast` it")
+
+
+def convert(array: pa.Array, to: pa.Field, around: str = "", parent_nulls: int = 0) -> pa.Array:
+    """Converts a column in either direction. Nested fields match by position, and unchanged buffers are not copied.
+
+    Args:
+        parent_nulls: how many values are null because the enclosing struct is null.
+
+    Raises:
+        SourceError: the field cannot hold a value.
+    """
+    kind, path = to.type, around + to.name
+    if not to.nullable and array.null_count > parent_nulls:
+        raise SourceError(f"column `{path}` is not nullable, but a record has no value for it", hint="make it nullable")
+    if array.type == kind:
+        return array
+    if _is_json(to) and pa.types.is_string(kind):
+        array = _variants_to_json(array)
+    elif pa.types.is_struct(kind) and is_variant(kind):
+        variants = (None if text is None else VariantVal.parseJson(text) for text in array.to_pylist())
+        array = pa.array([found and {"value": found.value, "metadata": found.metadata} for found in variants], kind)
+    elif pa.types.is_struct(kind):
+        pairs = zip(array.flatten(), kind, strict=True)
+        children = [convert(child, field, f"{path}.", array.null_count) for child, field in pairs]
+        array = pa.StructArray.from_arrays(
+            children, fields=list(kind), mask=array.is_null() if array.null_count else None
+        )
+    elif pa.types.is_list(kind) or pa.types.is_map(kind):
+        items = convert(array.values, kind.field(0), f"{path}.")
+        array = pa.Array.from_buffers(kind, len(array), array.buffers()[:2], offset=array.offset, children=[items])
+    elif pa.types.is_null(kind):
+        if array.null_count < len(array):
+            raise SourceError(f"column `{path}` has the type void, but a record has a value", hint="give it a type")
+        array = pa.nulls(len(array))
+    else:
+        # Spark's timestamps have no nanoseconds.
+        array = pc.cast(array, options=pc.CastOptions(kind, allow_time_truncate=pa.types.is_timestamp(kind)))
+    return array
+
+
+def _is_json(field: pa.Field) -> bool:
+    # pyarrow 19 and later turn the metadata of an imported field into an extension type.
+    return getattr(field.type, "extension_name", "") == "arrow.json" or _JSON.items() <= (field.metadata or {}).items()
+
+
+def _variants_to_json(array: pa.Array) -> pa.Array:
+    # pyspark computes decimals in the current context, which by default rounds them to 28 digits.
+    with decimal.localcontext(decimal.Context(prec=38)):
+        texts = [parts and _json_text(VariantVal(**parts).toPython()) for parts in array.to_pylist()]
+    return pa.array(texts, pa.string())
+
+
+def _json_text(value: Any) -> str:
+    """Encodes a value as `send_arrow` does. `VariantVal.toJson` would write `nan` and `inf`, which are not JSON."""
+    if isinstance(value, dict):
+        return "{" + ",".join(f"{_json_text(name)}:{_json_text(item)}" for name, item in value.items()) + "}"
+    if isinstance(value, list):
+        return "[" + ",".join(map(_json_text, value)) + "]"
+    if isinstance(value, decimal.Decimal):
+        return f"{value:f}"
+    if isinstance(value, bytes):
+        value = base64.b64encode(value).decode()
+    elif isinstance(value, dt.date):
+        value = value.isoformat().replace("+00:00", "Z")
+    elif isinstance(value, float) and not math.isfinite(value):
+        value = json.dumps(value)
+    return json.dumps(value, ensure_ascii=False)

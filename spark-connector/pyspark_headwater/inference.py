@@ -1,0 +1,52 @@
+"""Finds the types of keys and values for a DataFrame without `.schema(…)`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import pyarrow as pa
+
+from pyspark_headwater.cluster import Cluster
+from pyspark_headwater.errors import OptionError, import_headwater
+from pyspark_headwater.options import ReadOptions
+
+__all__ = ["Fields", "find_fields"]
+
+
+@dataclass(frozen=True)
+class Fields:
+    """The schemas behind the columns of a DataFrame, which Spark's types cannot fully express."""
+
+    #: The `headwater.InferredSchema` of the values, with the names that the records use.
+    values: Any
+    #: The same for the keys, with the one field `key`; None without `keyFormat`.
+    keys: Any
+    #: The columns that `headwater.scan` makes of them: `key`, and one for each field of the values.
+    columns: pa.Schema
+
+    @property
+    def has_bad_records(self) -> bool:
+        """Whether inference found a key or a value that cannot be decoded."""
+        return any(schema is not None and schema.bad_records for schema in (self.values, self.keys))
+
+
+def find_fields(read: ReadOptions) -> Fields:
+    """Returns the types in `valueSchema` and `keySchema`, and infers the missing ones from all topics of the query."""
+    topics = ["-"]  # a scan with known types does not look at its topic
+    if read.value_schema is None or (read.decoding.key_format and read.key_schema is None):
+        with Cluster(read.bootstrap, read.settings) as cluster:
+            topics = sorted({topic for topic, _ in cluster.subscribed(read.subscription)})
+    if not topics:
+        raise OptionError(
+            "no topic matches subscribePattern, so the types cannot be inferred",
+            hint=f"list the types in the option {'valueSchema' if read.value_schema is None else 'keySchema'}",
+        )
+    formats = read.decoding.arguments(read.value_format, read.value_schema, read.key_schema)
+    options = {"columns": ["key", "value"], "sample": read.value_sample, "bad_rows": read.bad_rows, **formats}
+    so_far = None
+    for topic in topics:
+        scan = import_headwater().scan(topic, read.bootstrap, config=read.scan_settings, **options)
+        so_far = scan._infer_after(so_far)
+    columns = list(pa.schema(scan))[: 1 + len(scan.value_schema.names)]
+    return Fields(scan.value_schema, scan.key_schema, pa.schema(columns))
