@@ -23,18 +23,21 @@ def run(module: str, arguments: str) -> int:
     """Calls `main` of `module` with the JSON `arguments` that are not null, and returns the exit code."""
     for number in _SIGNALS:
         signal.signal(number, signal.default_int_handler)
-    warnings.showwarning = lambda message, *_, **__: print(f"warning: {_text(message)}", file=sys.stderr)
+    # Our warnings report lost records, so `PYTHONWARNINGS` must not hide them.
+    warnings.simplefilter("default", RuntimeWarning)
+    warnings.showwarning = lambda message, *_, **__: print(f"warning: {with_flags(message)}", file=sys.stderr)
     given = {name: value for name, value in json.loads(arguments).items() if value is not None}
     try:
         return int(importlib.import_module(module).main(**given))
     except KeyboardInterrupt:
         return INTERRUPTED
     except (HeadwaterError, OSError, ImportError) as error:
-        print(f"error: {_text(error)}", file=sys.stderr)
+        print(f"error: {with_flags(error)}", file=sys.stderr)
         return USAGE if isinstance(error, ConfigError | MisuseError) else FAILED
 
 
-def _text(problem: object) -> str:
+def with_flags(problem: object) -> str:
+    """Returns the text of an error or a warning, with options instead of Python's arguments."""
     return problem.describe(as_flag) if isinstance(problem, HeadwaterError) else str(problem)
 
 

@@ -84,7 +84,11 @@ def test_errors_name_the_flags(directory: Lake) -> None:
     headwater.Admin(directory.target).delete_records({(directory.topic, 0): 2})
     assert "`--on-data-loss warn` accepts the gap" in run(directory, code=1).stderr
     assert "created without `--partition-by`" in run(directory, "--partition-by", "timestamp", code=2).stderr
-    assert f"warning: {directory.topic}-0: offsets 0 to 1" in run(directory, "--on-data-loss", "warn").stderr
+    accepted = run(directory, "--on-data-loss", "warn", "--json")
+    assert f"warning: {directory.topic}-0: offsets 0 to 1" in accepted.stderr
+    assert "offsets 0 to 1" in json.loads(accepted.stdout)["warnings"][-1]
+    directory.topic = "missing"
+    assert "does not exist\nhint: `headwater topic list`" in run(directory, "--overwrite", code=1).stderr
 
 
 def test_a_missing_package_names_its_extra(directory: Lake, monkeypatch: pytest.MonkeyPatch) -> None:

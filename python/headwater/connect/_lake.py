@@ -84,6 +84,7 @@ def run_lake(sink: LakeSink, worker: PipelineWorker) -> None:
 
 def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[BadRecord]], None] | None) -> None:
     """Runs the exporter's transfer in the pipeline's thread, which retries after errors."""
+    clients, counted = worker.cluster.clients, 0
 
     def report() -> None:
         nonlocal counted
@@ -92,7 +93,6 @@ def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[Ba
         worker.status.offsets = {str(partition): offset for partition, offset in progress.end_offsets.items()}
         counted = progress.records
 
-    clients, counted = worker.cluster.clients, 0
     options: dict[str, Any] = {"config": clients.for_scans, **sink.options}
     transfer = Transfer(lake.Exporter(sink.topic, clients.target, sink.to, **options)._settings, set_aside, report)
     while await_topic(worker, sink.topic):

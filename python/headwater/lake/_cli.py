@@ -4,17 +4,30 @@ from __future__ import annotations
 
 import logging
 import sys
+import warnings
 from json import dumps
 from pathlib import Path
 from typing import Any
 
+from headwater._command import with_flags
+from headwater.errors import BrokerError
 from headwater.lake._exporter import Exporter
 from headwater.lake._progress import Progress
 from headwater.lake._table import log
 
+WARNINGS_MAX = 100
+
 
 class _Notes(logging.Handler):
+    """Prints messages, and keeps the latest warnings for the summary."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.warnings: list[str] = []
+
     def emit(self, record: logging.LogRecord) -> None:
+        if record.levelno > logging.INFO:
+            self.warnings = [*self.warnings, record.getMessage()][-WARNINGS_MAX:]
         # Erases the line of progress.
         erase = "\x1b[K" if sys.stderr.isatty() else ""
         print(f"{erase}{'warning: ' if record.levelno > logging.INFO else ''}{record.getMessage()}", file=sys.stderr)
@@ -41,19 +54,25 @@ def main(
     data: str | None = None,
     **options: Any,
 ) -> int:
-    log.addHandler(_Notes())
+    log.addHandler(notes := _Notes())
+    warnings.showwarning = lambda message, *_, **__: log.warning("%s", with_flags(message))
     log.setLevel(logging.WARNING if quiet else logging.INFO)
     # Kafka's default of one minute is too long at a terminal.
     config = {"default.api.timeout.ms": 15_000} | config
     exporter = Exporter(target=Path(data) if data else target, config=config, **options)
-    if follow:
-        progress = exporter.run(progress=not quiet if sys.stderr.isatty() else _CommitLines())
-    else:
-        progress = exporter.catch_up(progress=not quiet)
+    try:
+        if follow:
+            progress = exporter.run(progress=not quiet if sys.stderr.isatty() else _CommitLines())
+        else:
+            progress = exporter.catch_up(progress=not quiet)
+    except BrokerError as error:
+        if error.code == "UNKNOWN_TOPIC_OR_PARTITION":
+            raise BrokerError(error.message, hint="`headwater topic list` shows the topics") from None
+        raise
     if json:
         summary = {"to": options["to"], **progress._asdict(), "end_offsets": progress.end_offsets.text}
         del summary["uncommitted"]
-        print(dumps(summary, indent=2))
+        print(dumps(summary | {"warnings": notes.warnings}, indent=2))
     else:
         log.info("%s; the next export to `%s` continues from here", progress, options["to"])
     return 0

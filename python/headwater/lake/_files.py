@@ -97,7 +97,7 @@ class Commit:
     def _write(self, day: date | None, rows: TableRows) -> int:
         file = self._file(day)
         file.rows += len(rows)
-        constant = day and (str(self._state.day_column), (day - EPOCH).days)
+        constant = (str(self._state.day_column), (day - EPOCH).days) if day else None
         return file.writer.write(rows.convert(self._columns, constant))
 
     def _finish(self, day: date | None, replaces: Sequence[DataFile] = ()) -> None:

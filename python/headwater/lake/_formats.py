@@ -53,7 +53,9 @@ def open_table(location: Location, format: Format | None, catalog: Any) -> Table
     """Returns the loaded table, which may not exist yet."""
     name = os.fspath(location)
     if format not in (None, *get_args(Format)):
-        raise MisuseError(f'format expects "parquet", "iceberg" or "delta", got {format!r}')
+        raise MisuseError(
+            f"`format` expects `parquet`, `iceberg` or `delta`, got {format!r}", arguments={"format": None}
+        )
     if catalog is not None and (format not in (None, "iceberg") or "." not in name or "/" in name):
         raise MisuseError(f"a catalog needs the format iceberg and a name like `NAMESPACE.TABLE`, got `{name}`")
     table = _in_store(store_at(name), format) if catalog is None else _iceberg(name, catalog)
