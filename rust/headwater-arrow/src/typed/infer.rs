@@ -20,8 +20,8 @@ use super::shape::{Comparison, Guard, Objects};
 use crate::extent::listed;
 use crate::source::Sources;
 use crate::{
-    BatchLimits, Column, DecodeError, Projection, RawRange, Scan, ScanError, ScanPlan, TableOptions,
-    decode_fetched,
+    BatchLimits, BytesLayout, Column, DecodeError, Projection, RawRange, Scan, ScanError, ScanPlan,
+    TableOptions, decode_fetched,
 };
 
 /// The maximum number of fields, including nested ones: more indicate objects that are used as maps.
@@ -177,7 +177,8 @@ impl Inferred {
             }
         }
         columns.extend(table.decoding.uses_registry().then_some(Column::Headers));
-        Ok((Projection::of_records(&columns, Default::default()), parts))
+        // Views avoid a copy of the records, of which often only the first bytes are read.
+        Ok((Projection::of_records(&columns, BytesLayout::View), parts))
     }
 
     fn end(&mut self, parts: Vec<Examiner>) {
@@ -189,22 +190,22 @@ impl Inferred {
         self.records += batch.num_rows() as u64;
         let headers = batch.columns().get(parts.len()).map(|headers| headers.as_list());
         let headers = headers.filter(|headers| !headers.values().is_empty());
-        let mut is_bad = vec![false; batch.num_rows()];
+        let mut bad_rows = BTreeSet::new();
         for (examiner, column) in parts.iter_mut().zip(batch.columns()) {
-            for (row, bytes) in column.as_binary::<i32>().iter().enumerate() {
+            for (row, bytes) in column.as_binary_view().iter().enumerate() {
                 let header = headers.and_then(|headers| schema_header(headers, row, examiner.part));
                 if let Some(bytes) = bytes
                     && !examiner.reader.has_skimmed(bytes, header)
                     && let Some(note) = self.add(examiner, bytes, header)?
                 {
-                    is_bad[row] = true;
+                    bad_rows.insert(row);
                     if self.first_bad.is_empty() {
                         self.first_bad = note.replace('\0', "");
                     }
                 }
             }
         }
-        self.bad += is_bad.into_iter().map(u64::from).sum::<u64>();
+        self.bad += bad_rows.len() as u64;
         Ok(())
     }
 

@@ -117,7 +117,8 @@ impl Reader {
     #[inline]
     pub(crate) fn has_skimmed(&self, bytes: &[u8], header: Option<&[u8]>) -> bool {
         let start = header.unwrap_or(bytes);
-        self.skimmed.as_ref().is_some_and(|frames| frames.iter().any(|frame| start.starts_with(frame)))
+        let Some([latest, earlier @ ..]) = self.skimmed.as_deref() else { return false };
+        start.starts_with(latest) || earlier.iter().any(|frame| start.starts_with(frame))
     }
 
     pub(crate) fn given(&self) -> Option<&Arc<Writer>> {

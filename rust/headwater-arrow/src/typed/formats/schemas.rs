@@ -101,13 +101,16 @@ impl Schemas {
         if let Some(known) = self.shared.by_id.lock().get(&id) {
             return Ok(known.clone());
         }
-        let schema = self.shared.registry.schema(id).await?;
+        Ok(self.keep(id, self.shared.registry.schema(id).await?))
+    }
+
+    fn keep(&self, id: SchemaId, schema: Arc<Schema>) -> Arc<Schema> {
         let mut by_id = self.shared.by_id.lock();
         if is_full(by_id.values()) {
             by_id.clear();
         }
         by_id.insert(id, schema.clone());
-        Ok(schema)
+        schema
     }
 
     /// Returns the versions of a subject, oldest first: none if it does not exist, and only the newest ones if they do
@@ -119,7 +122,10 @@ impl Schemas {
                 match registry.version(&subject, number).await {
                     // Records that name such a version are reported as bad.
                     Err(error) if error.is_not_found() || error.is_invalid_schema() => {}
-                    version => versions.push(version?),
+                    version => {
+                        let (id, schema) = version?;
+                        versions.push((id, self.keep(SchemaId::Number(id), schema)));
+                    }
                 }
                 if is_full(versions.iter().map(|(_, schema)| schema)) {
                     break;
