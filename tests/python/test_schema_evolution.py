@@ -445,6 +445,7 @@ def test_arrow_types_make_the_round_trip(subject, value_format):
     if value_format == "json":
         columns += [pa.array([-(2**63), 0], pa.duration(unit)) for unit in ("s", "ms", "ns")]
         columns += [pa.array(['{"a":1}', '"x"'], pa.json_()), pa.array([1, None], pa.time64("ns"))]
+        columns += [pa.ListArray.from_arrays([0, 2, 2], pa.array(["1", "{}"], pa.json_()))]
     subject.write(table := pa.table({f"c{n}": column for n, column in enumerate(columns)}), value_format)
     for schema in (table.schema, str(subject.scan(value_schema=table.schema).value_schema)):
         assert pa.table(subject.scan(value_schema=schema)).equals(table)

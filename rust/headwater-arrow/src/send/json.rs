@@ -127,6 +127,16 @@ impl EncoderFactory for SparkEncoders {
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
         let encoder = match array.data_type() {
             text if is_json(field) && is_text(text) => self.json_text(field, array)?,
+            // arrow-json encodes the items with the field of their list, which lacks the extension type.
+            DataType::List(item)
+            | DataType::LargeList(item)
+            | DataType::FixedSizeList(item, _)
+            | DataType::ListView(item)
+            | DataType::LargeListView(item)
+                if is_json(item) && !is_json(field) =>
+            {
+                return make_encoder(item, array, options).map(Some);
+            }
             DataType::Duration(unit) => duration(array, *unit)?,
             DataType::Interval(_) => {
                 return Err(ArrowError::JsonError(
