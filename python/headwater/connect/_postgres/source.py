@@ -216,7 +216,7 @@ class PostgresSource(DatabaseConnector, Source):
         if sorted(self._oids) != self._tables:
             earlier = ", ".join(self._oids)
             raise PipelineError(
-                f"`tables` was {earlier} at first", hint=f"use a second pipeline for others, or {START_AGAIN}"
+                f"`tables` was {earlier} at first", hint=f"use a second pipeline for others; {START_AGAIN}"
             )
         _release_slot(database, slot)
         confirmed = database.value(f"select confirmed_flush_lsn - '0/0' {_OUR_SLOT} and wal_status <> 'lost'", slot)
