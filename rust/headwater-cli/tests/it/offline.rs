@@ -1,21 +1,9 @@
 //! `verify` and `repair`.
 
-use std::path::{Path, PathBuf};
-
 use rustix::process::Signal;
 use serde_json::json;
 
 use crate::support::{run, server};
-
-fn files(directory: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(directory).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
-    }
-    found.sort();
-    found
-}
 
 #[test]
 fn verify_reports_file_and_position_of_damage() {
