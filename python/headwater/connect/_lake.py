@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 from collections.abc import Callable
 from contextlib import closing
@@ -12,11 +11,11 @@ from typing import Any
 
 from headwater import lake
 from headwater._durations import Duration, seconds
-from headwater._headwater import scan
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._runner.transfer import Output, await_topic, dead_letter
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import ConfigError
+from headwater.lake._exporter import option_names
 from headwater.lake._transfer import BadRecord, Transfer
 
 
@@ -60,9 +59,7 @@ class LakeSink(Connector):
 
 
 def _check_options(options: dict[str, Any]) -> None:
-    parameters = [*inspect.signature(lake.Exporter).parameters.values(), *inspect.signature(scan).parameters.values()]
-    known = {each.name for each in parameters if each.kind is each.KEYWORD_ONLY}
-    known -= {"end", "lake", "overwrite", "dead_letters", "commit_interval"}
+    known = option_names() - {"end", "lake", "overwrite", "dead_letters", "commit_interval"}
     if unknown := options.keys() - known:
         raise ConfigError(f"unknown option `{min(unknown)}`", hint=f"the options are {', '.join(sorted(known))}")
 

@@ -42,7 +42,12 @@ def check_partitioning(state: State) -> None:
     if name is None:
         return
     if name not in names:
-        raise MisuseError(f"cannot partition by the unknown column `{name}`", hint=f"choose from {', '.join(names)}")
+        hint = f"choose a column with times from {', '.join(names)}"
+        if not state.options.get("value_format"):
+            hint += ", or set `value_format` to make the fields of the values columns"
+        raise MisuseError(
+            f"cannot partition by the unknown column `{name}`", hint=hint, arguments={"value_format": None}
+        )
     if str(state.day_column).lower() in map(str.lower, names):
         raise MisuseError(f"partitioning adds the column `{state.day_column}`, but the records have one with this name")
     type = state.columns.types()[name,]

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from difflib import get_close_matches
 from typing import Any
 
 from headwater._durations import Duration, seconds
+from headwater._headwater import scan
 from headwater._runtime.clients import Clients
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.topics import ensure_topic
@@ -89,10 +92,17 @@ class Exporter(Runnable["_ExportWorker", Progress]):
         config: dict[str, Any] | None = None,
         **options: Any,
     ) -> None:
+        for name, is_valid in [("topic", isinstance(topic, str)), ("to", isinstance(to, str | os.PathLike))]:
+            if not is_valid:
+                raise MisuseError(
+                    f"`{name}` has the wrong type", hint="pass the topic, the cluster, and then the directory"
+                )
+        _check_names(options)
         super().__init__(topic)
         is_stopped_broker = isinstance(target, os.PathLike)
         for name, is_wrong, problem in [
             ("commit_records", commit_records is not None and not commit_records >= 1, "must be at least 1"),
+            ("partition_by", not isinstance(partition_by, str | None), "must be the name of one column with times"),
             ("zstd_level", zstd_level not in range(1, 23), "must be a number from 1 to 22"),
             ("bad_rows", dead_letters and options.get("bad_rows"), "does not apply together with `dead_letters`"),
             ("dead_letters", dead_letters in (topic, ""), "must name another topic than the exported one"),
@@ -131,6 +141,25 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             finally:
                 with suppress(HeadwaterError):
                     producer.close(0)
+
+
+def option_names() -> set[str]:
+    """Returns the keyword arguments of an exporter, including those that it passes to `scan`."""
+    parameters = [*inspect.signature(Exporter).parameters.values(), *inspect.signature(scan).parameters.values()]
+    return {each.name for each in parameters if each.kind is each.KEYWORD_ONLY}
+
+
+def _check_names(options: dict[str, Any]) -> None:
+    known = option_names()
+    if unknown := options.keys() - known:
+        name = min(unknown)
+        if name == "follow":
+            hint = "`lake.Exporter(...).run()` follows a topic"
+        elif similar := get_close_matches(name, known, 1):
+            hint = f"did you mean `{similar[0]}`?"
+        else:
+            hint = "`help(headwater.lake.Exporter)` lists the options"
+        raise MisuseError(f"unknown option `{name}`", hint=hint)
 
 
 class _ExportWorker(Worker):

@@ -39,7 +39,10 @@ def _transfer(connector: Connector) -> Callable[[PipelineWorker], None]:
 
 def _validated(pipelines: Mapping[str, Connector]) -> dict[str, Connector]:
     if not isinstance(pipelines, Mapping) or not pipelines:
-        raise ConfigError("the first argument must map the name of at least one pipeline to its connector")
+        raise ConfigError(
+            "the first argument must map the name of at least one pipeline to its connector",
+            hint='pass `{"name": connector}` or `connect.load("pipelines.toml")`, and then the cluster',
+        )
     for name, connector in pipelines.items():
         if not _NAME.fullmatch(name):
             raise ConfigError(

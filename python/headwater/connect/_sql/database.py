@@ -261,10 +261,15 @@ class Postgres(Database):
     overriding = "overriding system value"
 
     def __init__(self, url: str, password: str | None, *, replication: bool = False) -> None:
+        if not url.startswith(("postgres://", "postgresql://")):
+            raise ConfigError(
+                "`url` must be `postgresql://user@host:port/database` or `sqlite:///path`",
+                hint="for the file `shop.db`, write `sqlite:///shop.db`. A `postgres-source` cannot read SQLite",
+            )
         # libpq would quote parts of a malformed password in its error, for example as the name of the host.
         if not re.fullmatch(r"postgres(ql)?://([^@/?]*@)?[^@]*", url):
             raise ConfigError(
-                "`url` must be `postgresql://user@host:port/database` or, except for changes, `sqlite:///path`",
+                "`url` must be `postgresql://user@host:port/database`",
                 hint="put a password with special characters into the setting `password`",
             )
         driver = self.driver = require("psycopg2", "connect")
