@@ -70,6 +70,8 @@ def _supported(column: pa.Field) -> pa.Field:
         kind = pa.list_(_supported(kind.value_field))
     elif pa.types.is_unsigned_integer(kind):
         kind = _SIGNED[kind.bit_width]
+    elif str(kind) in ("string_view", "binary_view"):  # pyarrow 15 has no predicates for them
+        kind = pa.string() if str(kind) == "string_view" else pa.binary()
     elif pa.types.is_time(kind) or (pa.types.is_decimal(kind) and kind.precision > 38):
         kind = pa.string()
     return column.with_type(kind)
@@ -98,9 +100,6 @@ def headwater_field(column: StructField, written_as: str | None = None, around: 
         arrow = pa.struct([inside(field.name, field.dataType, field.nullable) for field in kind])
     elif isinstance(kind, ArrayType):
         arrow = pa.list_(inside("element", kind.elementType, kind.containsNull))
-        if written_as:
-            # The JSON encoder takes the metadata of a list's items from the field of the list.
-            return pa.field(column.name, arrow, column.nullable, arrow.value_field.metadata)
     elif isinstance(kind, MapType) and isinstance(kind.keyType, StringType):
         arrow = pa.map_(pa.string(), inside("value", kind.valueType, kind.valueContainsNull))
     elif kind.typeName() == "time" and getattr(kind, "precision", 0) <= 6:
@@ -141,7 +140,7 @@ def convert(array: pa.Array, to: pa.Field, around: str = "", parent_nulls: int =
         raise SourceError(f"column `{path}` is not nullable, but a record has no value for it", hint="make it nullable")
     if array.type == kind:
         return array
-    if _is_json(to) and pa.types.is_string(kind):
+    if _is_json(to):
         array = _variants_to_json(array)
     elif pa.types.is_struct(kind) and is_variant(kind):
         variants = (None if text is None else VariantVal.parseJson(text) for text in array.to_pylist())

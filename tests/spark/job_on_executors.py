@@ -35,7 +35,8 @@ with headwater.Admin(options["kafka.bootstrap.servers"]) as admin:
 with pytest.raises(StreamingQueryException) as error:
     stream.run()
 print(error.value)
-stream.run(failOnDataLoss="false")
+for _ in range(2):  # the second run has nothing to read, so it must not warn again
+    stream.run(failOnDataLoss="false")
 start = json.dumps({topic: {"0": 0, "1": 3, "2": 0}})
 frame = spark.read.format("headwater").options(**options, startingOffsets=start, failOnDataLoss="false").load()
 frame.explain(True)

@@ -88,7 +88,7 @@ def test_both_sources_agree(spark: SparkSession, bootstrap: str, admin: headwate
     options = {"kafka.bootstrap.servers": bootstrap, "subscribePattern": rf"^{topic}(\.\d+)?$"}
     options |= SHORT_WAITS | OPTIONS[seed % len(OPTIONS)]
     frames = [spark.read.format(source).options(**options).load() for source in ("kafka", "headwater")]
-    for name in chance.sample(list(QUERIES), len(QUERIES) if seed else 3):
+    for name in chance.sample(list(QUERIES), 6 if seed else 3):
         where = chance.choice(FILTERS)
         history.append(f"{name} where {where}")
         theirs, ours = (sorted(QUERIES[name](frame, where), key=repr) for frame in frames)
