@@ -45,6 +45,7 @@ class Waits:
         self._log = log
         self._name, self.stopping, self._redact = name, stopping, redact
         self.open: list[_Wait] = []
+        self.stop_check: Callable[[], None] | None = None
 
     def attach(self) -> None:
         """Collects the waits of the calling thread from now on."""
@@ -108,13 +109,24 @@ def sleep(seconds: float) -> None:
 
 
 @contextmanager
-def interruptible() -> Iterator[None]:
-    """Makes scans and the calls of our clients end the attempt if the worker stops."""
-    set_stop_check(lambda: sleep(0))
+def interruptible(*, only_long_waits: bool = False) -> Iterator[None]:
+    """Makes scans and the calls of our clients end the attempt if the worker stops.
+
+    With `only_long_waits`, a call is only ended inside a reported wait, so a commit of normal length finishes.
+    """
+    waits = _waits()
+
+    def check() -> None:
+        if waits.stopping.is_set() and (not only_long_waits or waits.describe()):
+            raise Stopped
+
+    outer, waits.stop_check = waits.stop_check, check
+    set_stop_check(check)
     try:
         yield
     finally:
-        set_stop_check(None)
+        waits.stop_check = outer
+        set_stop_check(outer)
 
 
 def wait_while(is_blocked: Callable[[], object], what: str) -> None:
