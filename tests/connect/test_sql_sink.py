@@ -13,6 +13,7 @@ import pytest
 from cluster import until
 from headwater import connect, streams
 from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
+from headwater.connect._sql.key_order import KeyOrder
 from pipelines import Pipeline, SqliteFile
 from server import QUICK_GROUPS
 
@@ -212,6 +213,77 @@ def test_the_position_of_another_pipeline_is_rejected(pipeline, lite):
             other.run(sink)
     lite("delete from t")
     assert "was emptied" in pipeline.run(sink).warnings[0]
+
+
+def test_a_lost_position_does_not_append_rows_twice(pipeline, lite):
+    pipeline.send(*rows((1, 1)))
+    pipeline.run(sink := sink_of(pipeline, lite, mode="append"))
+    # This is all that a reset from another cluster does here.
+    sink.reset(pipeline.name)
+    with pytest.raises(PipelineError, match="has lost the position"):
+        pipeline.run(sink)
+    pipeline.reset(sink)
+    assert pipeline.run(sink).records == 1
+
+
+def test_a_cascade_spares_rows_that_have_moved(pipeline, pg):
+    for table in ("t", "notes"):
+        pg(f"create table {table} (id int primary key, parent int references t on delete cascade)")
+    pg("insert into t values (1, null), (2, 1), (3, 2)")
+    pipeline.send(*rows((2, None), (1, ...)))
+    (warning,) = pipeline.run(sink_of(pipeline, pg)).warnings
+    assert "rows of `notes`" in warning
+    assert pg("select * from t order by id") == [(2, None), (3, 2)]
+
+
+def test_rows_swap_unique_values_while_another_is_deferred(pipeline, pg):
+    pg("create table t (id int primary key, parent int unique references t); insert into t values (1, 1), (2, 2)")
+    pipeline.send(*rows((3, 404)))
+    with pytest.raises(PipelineError, match="holds back 1 change"):
+        pipeline.run(sink := sink_of(pipeline, pg, retries=0))
+    pipeline.send(*rows((1, None), (2, 1), (1, 2), (3, ...)))
+    pipeline.run(sink)
+    assert pg("select * from t order by id") == [(1, 2), (2, 1)]
+
+
+def test_a_table_of_the_user_gets_loosely_typed_json(pipeline, sql):
+    sql("create table t (id int primary key, note text, twice int generated always as (id * 2) stored)")
+    values = [{"id": id, "note": note, "twice": 2 * id} for id, note in ((1.0, ""), (2.0, True), (3.0, 0.1 + 0.2))]
+    pipeline.send(("2", None), *((None, value) for value in values), ("1", None))
+    assert "`twice` is not stored" in pipeline.run(sink_of(pipeline, sql)).warnings[0]
+    assert sql("select * from t order by id") == [(2, "true", 4), (3, "0.30000000000000004", 6)]
+
+
+def test_values_that_postgresql_changes_are_reported(pipeline, pg):
+    pg("create table t (day date, at timestamp(3), ok boolean, data bytea, userName text)")
+    midnight, noon = "2024-05-01T00:00:00+00:00", "2024-05-01T12:00:00+09:00"
+    pipeline.send((None, {"day": midnight, "at": midnight, "ok": "true", "data": r"\x00"}))
+    assert pipeline.run(sink := sink_of(pipeline, pg, mode="append")).warnings == []
+    pipeline.send((None, row := {"day": noon, "at": noon, "ok": "n", "data": "AA==", "userName": "a"}))
+    assert {warning.split("`")[1] for warning in pipeline.run(sink).warnings} == row.keys()
+
+
+def test_changed_schemas_are_reported(pipeline, pg, caplog):
+    for name, kind, value in (("a", "string", ""), ("a", "bytes", "AA=="), ("b", "int32", 1), ("b", "double", 1.5)):
+        schema = {"type": "struct", "fields": [{"field": name, "type": kind}]}
+        pipeline.send((None, {"schema": schema, "payload": {name: value}}))
+    pipeline.run(sink_of(pipeline, pg, mode="append"))
+    assert "another name for `a`" in caplog.text
+    assert "bytes as base64" in caplog.text
+    assert pg("select sum(b) from t") == [(2.5,)]
+
+
+def test_the_order_check_keeps_a_sample_of_old_keys(monkeypatch):
+    monkeypatch.setattr("headwater.connect._sql.key_order.KEYS_MAX", 10)
+    order = KeyOrder()
+    for key in range(1, 1000):
+        assert not order.check([(key, headwater.Record("t", 0, key))], 2)
+        order.commit()
+    assert order.check([(key, headwater.Record("t", 1, key)) for key in range(1, 500)], 2)
+
+
+def test_a_password_without_a_host_is_not_shown(pipeline):
+    assert "hunter2" not in pipeline.check(SqlSink(url="postgresql://me:hunter2/shop", topic="t", table="t"))
 
 
 def test_a_wait_for_a_lock_is_reported_and_can_be_stopped(pipeline, sql, monkeypatch):

@@ -8,6 +8,7 @@ import headwater
 import psycopg2
 import pytest
 from cluster import until
+from headwater import connect
 from headwater.connect import FileSource, MqttSource, PostgresSource, SqlSource
 from headwater.connect._runner.topics import position_topic
 
@@ -54,3 +55,11 @@ def test_a_new_file_and_a_foreign_transaction(pipeline, tmp_path, check_wait):
     with producer, producer.transaction():
         producer.send(position_topic(pipeline.name), "a", key="a").result()
         check_wait(source, ".position`, which may have an open transaction")
+
+
+def test_a_wait_for_the_cluster_can_be_stopped(tmp_path, monkeypatch):
+    monkeypatch.setattr("headwater._runtime.waits.SILENT_SECONDS_MAX", 0.1)
+    sink = connect.SqlSink(url=f"sqlite:///{tmp_path}/db", topic="t", table="t")
+    with connect.Runner({"p": sink}, "127.0.0.1:1", config={"default_api_timeout_ms": 3_600_000}) as runner:
+        until(lambda: runner.progress["p"].blocked_by)
+    assert (runner.progress["p"].state, runner.progress["p"].error) == ("stopped", None)

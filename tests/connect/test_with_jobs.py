@@ -6,7 +6,8 @@ import headwater
 import polars as pl
 import pytest
 from headwater import streams
-from headwater.connect import PostgresSource, SqlSink
+from headwater.connect import PostgresSource, SqlSink, SqlSource
+from pipelines import SqliteFile
 
 ORDER = "id long, shop string, price decimal(10,2), created timestamp"
 
@@ -45,6 +46,17 @@ def test_windows_over_changes(broker, pipeline, pg, caplog, *, kind, key):
     hourly = changes.key_by("__op").window("1h").agg(n=streams.count())
     assert job.catch_up().late == 0
     assert dict(hourly.state()["__op", "n"].rows()) == {"r": 2, "u": 1, "d": 1, "c": 1} | ({} if key else {"t": 1})
+
+
+def test_a_job_reads_the_bytes_and_booleans_of_a_polled_table(broker, pipeline, sql):
+    data = bytes(range(100))
+    kind, value = ("blob", f"x'{data.hex()}'") if isinstance(sql, SqliteFile) else ("bytea", rf"'\x{data.hex()}'")
+    sql(f"create table t (id int primary key, ok boolean, data {kind}); insert into t values (1, true, {value})")
+    pipeline.run(SqlSource(url=sql.url, table="t", increasing="id", topic=pipeline.name))
+    job = streams.Job(pipeline.name, broker)
+    rows = job.stream(pipeline.name, "ok boolean, data binary", key="id")
+    rows.filter(pl.col("ok") & (pl.col("data") == data)).to(f"{pipeline.name}-out")
+    assert job.catch_up().written == 1
 
 
 def test_a_table_equals_that_of_the_database(broker, pipeline, pg):

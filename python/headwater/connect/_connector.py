@@ -78,6 +78,7 @@ class Context(NamedTuple):
         admin: the runner's client of the cluster. The connector must not close it.
         table_topic: takes the name of a topic and whether its records have keys, and creates it with settings that keep
             every row of a table. Warns if an existing topic would lose rows. Returns whether the topic is compacted.
+        has_run: whether the cluster knows that the pipeline has moved records since its last reset.
     """
 
     name: str
@@ -85,6 +86,7 @@ class Context(NamedTuple):
     warn: Callable[[str], None]
     admin: Admin | None = None
     table_topic: Callable[[str, bool], bool] = lambda _topic, has_key: has_key
+    has_run: bool = False
 
 
 @dataclass(kw_only=True)

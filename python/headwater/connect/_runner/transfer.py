@@ -95,6 +95,7 @@ class Output:
             worker.warn,
             cluster.admin,
             table_topic=self._table_topic,
+            has_run=worker.has_run,
         )
 
     def _begin(self) -> None:

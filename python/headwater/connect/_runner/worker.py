@@ -18,6 +18,7 @@ from contextlib import closing, suppress
 from dataclasses import asdict, replace
 
 from headwater._headwater import Producer
+from headwater._runtime.waits import interruptible
 from headwater._runtime.worker import Goal, Worker
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._runner.identity import IDENTITY, Identity
@@ -38,6 +39,7 @@ class PipelineWorker(Worker):
         rounds: how often the pipeline has caught up.
         peers: all pipelines of the runner.
         has_position: whether the pipeline has stored something, which reserves its name.
+        has_run: whether an earlier run has stored something, or this one has moved records.
     """
 
     def __init__(
@@ -51,7 +53,7 @@ class PipelineWorker(Worker):
         self.status = Status(name, type(connector).__name__, runner, lag_unit=connector.lag_unit)
         self.rounds = self._peer_records = 0
         self.peers = [self]
-        self.has_position = self._is_reserved = self._is_fenced = self._is_finished = False
+        self.has_position = self.has_run = self._is_reserved = self._is_fenced = self._is_finished = False
         self._goals_of_round: list[Goal] = []
         self._topic = status_topic(name)
         self._claim: str | None = None
@@ -70,10 +72,12 @@ class PipelineWorker(Worker):
         if self._is_finished:
             goal.is_reached = True
 
+    @interruptible(only_long_waits=True)
     def attempt(self) -> None:
         if self._claim is None:
             self.cluster.create(self._topic)
-            self.identity.check_status(self.cluster.read(self._topic, self.warn))
+            self.identity.check_status(stored := self.cluster.read(self._topic, self.warn))
+            self.has_run = stored.get(IDENTITY) == self.identity.digests
             claim, self.status.updated_ms = uuid.uuid4().hex, int(time.time() * 1000)
             entries = {"owner": claim, "owner identity": self.identity.digests, "status": asdict(self.status)}
             self.cluster.write(self._topic, entries)
@@ -103,7 +107,7 @@ class PipelineWorker(Worker):
         self.status.state, self.status.error = "running", None
         self.status.records += records
         if records:
-            self.has_position = True
+            self.has_position = self.has_run = True
             self.succeeded()
 
     def have_peers_advanced(self) -> bool:

@@ -6,7 +6,6 @@ JSON has only text for them, and in SQLite any column can hold a BLOB. So a head
 from __future__ import annotations
 
 from base64 import b64decode
-from typing import Any
 
 from headwater.connect._connector import BadRecordError
 from headwater.connect._json import dumps, loads
@@ -37,12 +36,9 @@ def restore_binary(row: Row) -> None:
     if (headers := row.record.headers) and (names := dict(headers).get(_HEADER)):
         try:
             row.fields |= {
-                name: _bytes(text) for name in loads(names.decode()) if (text := row.fields.get(name)) is not None
+                name: b64decode(text, validate=True)
+                for name in loads(names.decode())
+                if (text := row.fields.get(name)) is not None
             }
         except (ValueError, TypeError, ArithmeticError, LookupError, RecursionError):
             raise BadRecordError(f"the header `{_HEADER}` does not match the value") from None
-
-
-def _bytes(text: Any) -> bytes:
-    """Reads the hexadecimal form of PostgreSQL, or base64."""
-    return bytes.fromhex(text[2:]) if text[:2] == "\\x" else b64decode(text, validate=True)

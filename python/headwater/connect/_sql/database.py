@@ -7,6 +7,7 @@ can corrupt the file. Its PostgreSQL driver lacks the replication protocol, so w
 
 from __future__ import annotations
 
+import json
 import math
 import os
 import re
@@ -137,6 +138,14 @@ class Database(ABC):
         """Returns the type of each column; nothing if the table does not exist."""
 
     @abstractmethod
+    def generated_columns(self, table: str) -> list[str]:
+        """Returns the columns that the table computes, and that an insert cannot set."""
+
+    def cascades(self, table: str) -> list[str | None]:
+        """Returns the tables whose rows a deletion in this one deletes or changes. None is the table itself."""
+        return []
+
+    @abstractmethod
     def primary_key(self, table: str) -> list[str]:
         """Returns the columns of the primary key."""
 
@@ -205,12 +214,18 @@ class Sqlite(Database):
     def columns(self, table: str) -> dict[str, str]:
         return dict(self.execute(f"select name, type from pragma_table_xinfo({MARK})", table))
 
+    def generated_columns(self, table: str) -> list[str]:
+        return [
+            name for (name,) in self.execute(f"select name from pragma_table_xinfo({MARK}) where hidden > 1", table)
+        ]
+
     def primary_key(self, table: str) -> list[str]:
         return [
             name for (name,) in self.execute(f"select name from pragma_table_info({MARK}) where pk order by pk", table)
         ]
 
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
+        flags = [name for name, kind in self.columns(table).items() if kind.lower() in ("bool", "boolean")]
         with closing(self.execute(f"select * from {quote_table(table)} {rest}", *parameters)) as cursor:
             names = [column[0] for column in cursor.description]
             for values in cursor:
@@ -218,12 +233,17 @@ class Sqlite(Database):
                 if any(isinstance(row[name], bytes) for name in order):
                     raise ConfigError("`increasing` and `key` cannot be BLOB columns")
                 binary = [name for name, value in row.items() if isinstance(value, bytes)]
-                yield mark_binary(dumps(row), binary), [row[name] for name in order]
+                at = [row[name] for name in order]
+                for name in flags:
+                    if row.get(name) in (0, 1):
+                        row[name] = bool(row[name])
+                yield mark_binary(dumps(row), binary), at
 
     def for_rows(self, before: str, types: Mapping[str, str], rows: Sequence[_rows.Row], after: str) -> int:
         # `where` keeps the parser from reading `on conflict` as part of a join.
         query = f"select {', '.join(f'? as {quote(name)}' for name in types)} where true"
-        values = ([_for_sqlite(row.fields.get(name)) for name in types] for row in rows)
+        columns = [(name, bool(re.search("char|clob|text", kind.lower()))) for name, kind in types.items()]
+        values = ([_for_sqlite(row.fields.get(name), is_text) for name, is_text in columns] for row in rows)
         return int(self.connection.executemany(f"{before} {query} {after}", values).rowcount)
 
     def rejects_data(self, error: Exception) -> bool:
@@ -248,12 +268,15 @@ class Sqlite(Database):
         return name.encode().lower().decode()
 
 
-def _for_sqlite(value: Any) -> Any:
+def _for_sqlite(value: Any, is_text: bool) -> Any:
     if isinstance(value, dict | list):
         return document(value)
     if isinstance(value, float) and math.isnan(value):
         # SQLite would store null.
         return "NaN"
+    if is_text and type(value) in (bool, float):
+        # SQLite would store true as `1`, and only 15 digits of a number.
+        return json.dumps(value)
     return str(value) if isinstance(value, Decimal) else value
 
 
@@ -277,6 +300,8 @@ class Postgres(Database):
             settings = _CONNECTION | driver.extensions.parse_dsn(url) | {"client_encoding": "UTF8"}
         except driver.ProgrammingError:
             raise ConfigError("`url` has an unknown parameter or an invalid `%` escape") from None
+        if not re.fullmatch(r"[\d,]*", str(settings.get("port", ""))):
+            raise ConfigError("the port in `url` is not a number", hint="a password must be followed by `@host`")
         if password is not None:
             settings["password"] = password
         if replication:
@@ -309,6 +334,15 @@ class Postgres(Database):
             where attrelid = to_regclass({MARK}) and attnum > 0 and not attisdropped order by attnum"""
         return dict(self.execute(sql, quote_table(table)).fetchall())
 
+    def generated_columns(self, table: str) -> list[str]:
+        sql = f"select attname from pg_attribute where attrelid = to_regclass({MARK}) and attgenerated <> ''"
+        return [name for (name,) in self.execute(sql, quote_table(table))]
+
+    def cascades(self, table: str) -> list[str | None]:
+        sql = f"""select distinct nullif(conrelid, confrelid)::regclass::text from pg_constraint
+            where confrelid = to_regclass({MARK}) and confdeltype in ('c', 'n', 'd') and conparentid = 0"""
+        return [name for (name,) in self.execute(sql, quote_table(table))]
+
     def primary_key(self, table: str) -> list[str]:
         return self.index_columns(table, "indisprimary")
 
@@ -320,8 +354,13 @@ class Postgres(Database):
 
     def select(self, table: str, order: Sequence[str], rest: str, *parameters: Any) -> Selected:
         texts = ", ".join(f"{quote(name)}::text" for name in order)
-        sql = f"select array[row_to_json(t.*)::text, {texts}] from (select * from {quote_table(table)} {rest}) t"
-        binary = [name for name, kind in self.columns(table).items() if kind == "bytea"]
+        columns, as_json = self.columns(table), "row_to_json(t.*)"
+        if binary := [name for name, kind in columns.items() if kind == "bytea"]:
+            # Scans and jobs read bytes as base64, not in the hexadecimal form of PostgreSQL.
+            encoded = "replace(encode({0}, 'base64'), chr(10), '') as {0}"
+            fields = ", ".join(encoded.format(quote(name)) if name in binary else quote(name) for name in columns)
+            as_json = f"(select row_to_json(r.*) from (select {fields}) r)"
+        sql = f"select array[{as_json}::text, {texts}] from (select * from {quote_table(table)} {rest}) t"
         self.execute("begin")
         try:
             yield from ((mark_binary(row[0], binary), row[1:]) for row in self.arrays(sql, *parameters))

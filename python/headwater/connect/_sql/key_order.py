@@ -1,7 +1,8 @@
 """Checks the order of a key's records when they are in several partitions.
 
 The runner interleaves partitions by timestamp. That is the order of writing unless timestamps are equal, are event
-times, or come from different clocks. This module finds such cases among the keys that a run has seen recently.
+times, or come from different clocks. This module finds such cases among the keys that a run has seen recently, and
+a sample of the earlier ones. A sample is enough, because adding partitions moves a large share of all keys.
 """
 
 from __future__ import annotations
@@ -16,13 +17,15 @@ KEYS_MAX = 100_000
 
 
 class KeyOrder:
-    """Remembers the partition and the timestamp of the last `KEYS_MAX` keys at least, and twice as many at most."""
+    """Remembers the partition and the timestamp of the last `KEYS_MAX` keys, and of a sample of up to as many."""
 
     def __init__(self) -> None:
         self.has_moves = False
         self._batch: dict[int, tuple[int, int]] = {}
         self._recent: dict[int, tuple[int, int]] = {}
         self._older: dict[int, tuple[int, int]] = {}
+        # The sample has the keys whose hash is a multiple of this.
+        self._stride = 1
 
     def check(self, batch: Iterable[tuple[Hashable, Record]], partition_count: int) -> str | None:
         """Returns why the order of a key is in doubt, or None."""
@@ -43,7 +46,9 @@ class KeyOrder:
     def commit(self) -> None:
         """Remembers the batch that was checked last."""
         if len(self._recent) >= KEYS_MAX:
-            self._older, self._recent = self._recent, {}
+            while len(sample := {key: at for key, at in self._older.items() if key % self._stride == 0}) > KEYS_MAX:
+                self._stride *= 2
+            self._older, self._recent = sample | self._recent, {}
         self._recent |= self._batch
 
 

@@ -9,11 +9,12 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from itertools import groupby
 from typing import Any, Literal
 
 from headwater._headwater import Record
 from headwater._runtime.waits import sleep
-from headwater.connect._connector import BadRecordError, Context, PipelineError, place
+from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, place
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql import deferred
@@ -126,7 +127,19 @@ class SqlSink(DatabaseConnector, RowSink):
         database.execute(sql, context.name, dumps({"columns": [], "created": [], "position": {}}))
         self._state = self._read_state(database, context.name)
         database.execute("commit")
+        self._cascades = database.cascades(self.table) if self._key else []
+        for other in filter(None, self._cascades):
+            context.warn(
+                f"a deletion in `{self.table}` also deletes or changes rows of `{other}`; if another pipeline writes"
+                " that table, rows can be lost, so remove `ON DELETE` from its foreign key"
+            )
         with self._transaction() as (state, table):
+            if context.has_run and not state["position"] and self.mode == "append" and table.has_rows():
+                raise PipelineError(
+                    f"`{_POSITIONS}` has lost the position of this pipeline, as after a reset from another cluster, so"
+                    f" `{self.table}` would get its rows twice",
+                    hint=f"empty the table, or accept that: {START_AGAIN}",
+                )
             if state.get("has_rows") and not table.has_rows():
                 context.warn(f"`{self.table}` was emptied, and gets only new records unless you reset the pipeline")
             if doubt := state.pop("unknown_order", None):
@@ -214,7 +227,12 @@ class SqlSink(DatabaseConnector, RowSink):
                     table.clear()
                     if state.pop("deferred", False):
                         self._deferred.clear()
-                self._apply(self._with_record_types(latest(keyed), state), state, table)
+                if None in self._cascades:
+                    # A deletion must not cascade to the rows that an earlier record has moved to another parent.
+                    for _, run in groupby(keyed, lambda change: change[1].op == "d"):
+                        self._apply(list(run), state, table)
+                else:
+                    self._apply(keyed, state, table)
                 state["has_rows"] = table.has_rows()
         except Exception as error:
             if not (isinstance(error, BadRecordError | RecursionError) or self._database.rejects_data(error)):
@@ -269,14 +287,16 @@ class SqlSink(DatabaseConnector, RowSink):
             self._context.warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
         return {key: replace(row, fields={"__type": row.record_type} | row.fields) for key, row in changes.items()}
 
-    def _apply(self, changes: Changes, state: dict[str, Any], table: Table) -> None:
+    def _apply(self, keyed: list[tuple[Key, Row]], state: dict[str, Any], table: Table) -> None:
+        changes = self._with_record_types(latest(keyed), state)
         table.extend(changes.values())
-        table.check_numbers(changes.values())
+        table.check_values(changes.values())
         state["columns"], state["created"] = list(table.types), table.created
         tolerated: Sequence[str] = _FOREIGN_KEY if self._has_foreign_keys else ()
         if state.get("deferred") and changes:
             changes = latest([*self._deferred.take(changes, table.types).items(), *changes.items()])
-            tolerated = _FOREIGN_OR_UNIQUE_KEY
+            # Rows that swap unique values need the skipped versions in between, so let the runner split such a batch.
+            tolerated = _FOREIGN_KEY if len(changes) < len(keyed) else _FOREIGN_OR_UNIQUE_KEY
         if reasons := table.apply(changes, tolerated):
             _create(self._database, self._deferred.table, deferred.COLUMNS)
             self._deferred.add(changes, reasons, table.types)

@@ -21,13 +21,23 @@ _NAME_BYTES_MAX = 63
 _INFERRED = {type(None): None, bool: "boolean", str: "text", bytes: "bytea", dict: "jsonb", list: "jsonb"}
 _NUMBER = re.compile(r"\s*[+-]?((\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?|0[xXoObB]\w+|\d+_[\d_.]+)\s*", re.ASCII)
 _PLAIN_NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?", re.ASCII)
+# The text that PostgreSQL accepts for a type although it changes its meaning, and what happens to it.
+_DROPS_OFFSET = (re.compile(r":\d\d(\.\d+)? ?[+-][0:]*[1-9]"), "drops the offsets of time zones")
+_CHANGED_TEXT = {
+    "date": (re.compile(r"\d[T ](?=\d\d:)[0:.]*[1-9]"), "drops the time of day"),
+    "time": _DROPS_OFFSET,
+    "timestamp": _DROPS_OFFSET,
+    "boolean": (re.compile(r"^(?!true$|false$)", re.I), "stores text such as `n` as true or false"),
+    "bytea": (re.compile(r"^(?!\\x)."), "stores the characters of text, and does not decode base64"),
+}
 
 
 def latest(changes: Iterable[tuple[Key, Row]]) -> Changes:
     """Returns the last change of each key. Values that it leaves out come from the changes before it."""
     found: Changes = {}
     for key, row in changes:
-        if row.unchanged and (earlier := found.get(key)) and "d" not in (earlier.op, row.op):
+        # Removing the key first keeps the changes in the order of their records.
+        if (earlier := found.pop(key, None)) and row.unchanged and "d" not in (earlier.op, row.op):
             fields = row.fields | {name: earlier.fields.get(name) for name in row.unchanged}
             unchanged = tuple(name for name in row.unchanged if name in earlier.unchanged)
             types = {**row.types, **{name: earlier.types.get(name, "") for name in row.unchanged}}
@@ -56,9 +66,11 @@ class Table:
         kinds = {column: self._existing.get(database.fold(column)) for column in (*key, *state["columns"])}
         self.types = {column: kind for column, kind in kinds.items() if kind is not None}
         self.created = [column for column in state["created"] if column in self.types]
+        self._generated = set(map(database.fold, database.generated_columns(name)))
 
     def has_rows(self) -> bool:
-        return bool(self.types and self._database.execute(f"select 1 from {self._name} limit 1").fetchall())
+        exists = self._existing or self.types
+        return bool(exists and self._database.execute(f"select 1 from {self._name} limit 1").fetchall())
 
     def clear(self) -> None:
         if self._existing:
@@ -70,14 +82,18 @@ class Table:
         for row in rows:
             if row.fields.keys() <= self.types.keys() or (self._key and row.op == "d"):
                 continue
+            earlier = list(self.types)
             for name in [name for name in row.fields if name not in self.types]:
                 if MARK in name or not 0 < len(name.encode()) <= _NAME_BYTES_MAX:
                     raise BadRecordError(f"the field name {name!r} must have 1 to {_NAME_BYTES_MAX} bytes, and no NUL")
                 if database.fold(name) in map(database.fold, self.types):
                     raise BadRecordError(f"the field `{name}` differs from another one only in case")
-                if database.fold(name) in self._existing:
+                if database.fold(name) in self._generated:
+                    self._warn(f"the field `{name}` is not stored, because the table computes that column")
+                elif database.fold(name) in self._existing:
                     self.types[name] = self._existing[database.fold(name)]
                 elif kind := row.types.get(name) or _INFERRED.get(type(row.fields[name]), "numeric"):
+                    self._report_renaming(name, row, earlier)
                     self.types[name] = database.column_type(kind)
                     self.created.append(name)
                     added.append(f"{quote(name)} {self.types[name]}")
@@ -88,12 +104,42 @@ class Table:
             key = f", primary key ({quote(*self._key)})" if self._key else ""
             database.execute(f"create table {self._name} ({', '.join(added)}{key})")
 
-    def check_numbers(self, rows: Collection[Row]) -> None:
-        """Rejects or reports the values that a column of numbers would change, such as the text `007`."""
+    def _report_renaming(self, name: str, row: Row, earlier: list[str]) -> None:
+        """Warns if the values of a new column probably belong into one that the row lacks."""
+        others = [column for column in self._existing if column.lower() == name.lower()]
+        if row.types.get(name) and "__type" not in row.fields:
+            others += earlier
+        if other := next((column for column in others if column not in row.fields), None):
+            self._warn(f"`{name}` is a new column; if it is another name for `{other}`, its values are split over both")
+
+    def check_values(self, rows: Collection[Row]) -> None:
+        """Handles the values that their column would reject or change, such as the text `007` among numbers."""
+        if isinstance(self._database, Postgres):
+            for name, kind in self.types.items():
+                self._check_postgres_column(name, re.sub(r"\(.*\)| without time zone", "", kind), rows)
         suspects = (str,) if isinstance(self._database, Postgres) else (str, Decimal)
         for name in [name for name, kind in self.types.items() if self._database.holds_numbers(kind)]:
             for value in [row.fields[name] for row in rows if type(row.fields.get(name)) in suspects]:
                 self._check_number(name, value)
+
+    def _check_postgres_column(self, name: str, kind: str, rows: Collection[Row]) -> None:
+        if kind in _CHANGED_TEXT:
+            pattern, effect = _CHANGED_TEXT[kind]
+            if any(type(value := row.fields.get(name)) is str and pattern.search(value) for row in rows):
+                self._warn(f"the column `{name}` has the type `{kind}`, so it {effect}")
+        elif kind in ("text", "character varying") and bytes in {type(row.fields.get(name)) for row in rows}:
+            self._warn(f"the column `{name}` holds text, so it stores bytes as base64")
+        elif kind in ("smallint", "integer", "bigint"):
+            for row in [row for row in rows if type(row.fields.get(name)) is float]:
+                if (number := row.fields[name]).is_integer() and abs(number) <= 2**53:
+                    # PostgreSQL rejects `2.0`, which pandas writes for integers in a column with nulls.
+                    row.fields[name] = int(number)
+                elif row.types.get(name) and name in self.created:
+                    # Avro allows this change of a schema, so the records must not become dead letters.
+                    self._warn(f"the column `{name}` becomes `numeric`, because its field now has fractions")
+                    self._database.execute(f"alter table {self._name} alter {quote(name)} type numeric")
+                    self.types[name] = "numeric"
+                    return
 
     def _check_number(self, name: str, value: str | Decimal) -> None:
         if not _NUMBER.fullmatch(text := str(value)):
@@ -129,18 +175,24 @@ class Table:
             before = f"update {self._name} as stored set {assignments} from ("
             return run(before, names, [key], f") as event where {matches}") > 0 or key in failed
 
+        def delete() -> int:
+            keys = [key for key, row in changes.items() if row.op == "d" and key not in failed]
+            return run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, keys, ")")
+
         rest, conflict = list(changes), ""
         if not self.types:
             if changes and not self._key:
                 raise BadRecordError("the record has no field with a value")
             return {}
         if self._key:
-            deleted = [key for key, row in changes.items() if row.op == "d"]
-            run(f"delete from {self._name} where ({quote(*self._key)}) in (", self._key, deleted, ")")
+            delete()
             rest = [key for key, row in changes.items() if row.op != "d" and not (row.unchanged and update(key, row))]
             action = f"update set {assignments}" if (assignments := self._assignments("excluded")) else "nothing"
             conflict = f"on conflict ({quote(*self._key)}) do {action}"
         run(f"insert into {self._name} ({quote(*self.types)}) {self._database.overriding}", self.types, rest, conflict)
+        if self._key and rest and not tolerated and delete():
+            # The runner then splits the batch, which applies the two records in their order.
+            raise BadRecordError("a row and a deletion spell the same key differently, like `1.0` and `1`")
         if any(changes[key].unchanged for key in rest):
             self._warn("large values that an event left out were stored as null; use REPLICA IDENTITY FULL")
         return failed
