@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import threading
 
 import pytest
 from cluster import until
 from headwater import Admin, Broker, Producer, TimedOutError, streams
+from server import QUICK_GROUPS
 from stream_jobs import EVENTS, create, events, read, send
 from test_jobs import add, broker, stuck_instance, totals  # noqa: F401
 
@@ -78,3 +80,22 @@ def test_an_interrupted_call_closes_no_windows(broker: Broker) -> None:
         assert job.catch_up().written == 0
         job.catch_up(close_windows=True)
     assert read(broker, "out", "n long").rows() == [(2,)]
+
+
+def test_a_commit_during_an_outage_is_reported_and_can_be_stopped():
+    with Broker(config=QUICK_GROUPS) as broker:
+        with Producer(broker) as producer:
+            producer.produce("in", '{"n": 1}')
+        is_down = threading.Event()
+
+        def stop_broker(rows):
+            if len(rows):
+                broker.stop()
+                is_down.set()
+            return rows
+
+        job = streams.Job("outage", broker.bootstrap_servers)
+        job.stream("in", "n long").map_batches(stop_broker).to("out")
+        with job:
+            until(lambda: is_down.is_set() and job.progress.blocked_by == "an answer from the cluster")
+        assert (job.progress.status, job.progress.written) == ("stopped", 0)

@@ -13,7 +13,7 @@ from functools import partial
 
 from headwater import errors
 from headwater._headwater import Consumer
-from headwater._runtime.waits import Stopped
+from headwater._runtime.waits import Stopped, interruptible
 from headwater._runtime.worker import Goal, Worker
 from headwater._types import TopicPartition
 from headwater.streams._errors import log
@@ -21,7 +21,7 @@ from headwater.streams._operators.inputs import Repartition, Source
 from headwater.streams._operators.node import Node, Output
 from headwater.streams._operators.task import Plan
 from headwater.streams._runner.definition import claim_name
-from headwater.streams._runner.progress import Obstacle, Progress, Wait
+from headwater.streams._runner.progress import Obstacle, Progress, Wait, waiting_for_cluster
 from headwater.streams._runner.reader import explain_lateness
 from headwater.streams._runner.session import CLOSED, Session
 from headwater.streams._runner.topics import (
@@ -70,8 +70,9 @@ class Instance(Worker):
 
     @property
     def progress(self) -> Progress:
-        return replace(self._progress, blocked_by=self._wait.reason)
+        return replace(self._progress, blocked_by=self.waits.describe() or self._wait.reason)
 
+    @interruptible(only_long_waits=True)
     def attempt(self) -> None:
         if time.monotonic() > self._polled_at + self._settings.batch_timeout_ms / 1000:
             # The consumer has left the group, and its next poll would fail this attempt too.
@@ -118,7 +119,8 @@ class Instance(Worker):
     def _leave(self) -> None:
         group, self._group, self._session = self._group, None, None
         if group:
-            group.close()
+            with interruptible(only_long_waits=True), waiting_for_cluster():
+                group.close()
 
     def _join(self) -> Consumer:
         """Joins the group with a consumer that reads nothing. Its partitions are the tasks."""
@@ -169,15 +171,16 @@ class Instance(Worker):
             self._set_status("running")
             output = session.step(member, self._note_wait, close_windows=self._is_closing_windows)
             self._report(session, output)
-            if self.stopping.wait(0 if output else _POLL_SECONDS) or (obstacle := next(pursuit, None)) is None:
-                return
-            self._note_wait(obstacle)
-            if time.monotonic() > maintained_at + _MAINTENANCE_SECONDS:
-                maintained_at = time.monotonic()
-                self.succeeded()
-                session.purge()
-                if self._replan():
+            with waiting_for_cluster():
+                if self.stopping.wait(0 if output else _POLL_SECONDS) or (obstacle := next(pursuit, None)) is None:
                     return
+                self._note_wait(obstacle)
+                if time.monotonic() > maintained_at + _MAINTENANCE_SECONDS:
+                    maintained_at = time.monotonic()
+                    self.succeeded()
+                    session.purge()
+                    if self._replan():
+                        return
 
     def _adopt(self, plan: Plan) -> None:
         create_definition_topic(self._admin, self._settings, plan)

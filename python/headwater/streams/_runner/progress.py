@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass
 
 from headwater import _html
+from headwater._runtime.waits import waiting
 from headwater.streams._errors import log
 
 _DESCRIBE_SECONDS = 0.5
@@ -60,6 +62,11 @@ class Progress:
 
 # What a job waits for, or a function that asks the cluster for that; "" if the job makes progress.
 Obstacle = str | Callable[[], str]
+
+
+def waiting_for_cluster() -> AbstractContextManager[None]:
+    """Marks calls that block during an outage, so that the wait is reported and `stop` can end it."""
+    return waiting("an answer from the cluster", after=_SILENT_SECONDS_MAX)
 
 
 class Wait:

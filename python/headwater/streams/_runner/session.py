@@ -24,7 +24,7 @@ from headwater.streams._operators.store import Store
 from headwater.streams._operators.task import Plan, Task
 from headwater.streams._runner.changelog import Restoration, changes
 from headwater.streams._runner.definition import Start
-from headwater.streams._runner.progress import Obstacle
+from headwater.streams._runner.progress import Obstacle, waiting_for_cluster
 from headwater.streams._runner.reader import Reader, TableReader
 from headwater.streams._runner.topics import Settings, offsets
 from headwater.streams._runner.writer import Writer
@@ -83,7 +83,8 @@ class Session:
         if missing := partitions - self.tasks.keys():
             if self._restoration is None:
                 # Ends the transaction that the previous session of this instance may have left open.
-                self._writer.producer.init_transactions()
+                with waiting_for_cluster():
+                    self._writer.producer.init_transactions()
                 self._restoration = Restoration(self._admin, self._settings, self._plan, sorted(missing))
             if self._restoration.poll(note_wait):
                 self.tasks |= self._restoration.tasks
@@ -116,7 +117,8 @@ class Session:
         if not self._due and time.monotonic() < self._tables_read_at + _TABLE_READ_SECONDS:
             return None
         output, self._output = self._output, Output(self._settings.dead_letters)
-        self._tables = [table.current(self._admin) for table in self._tables]
+        with waiting_for_cluster():
+            self._tables = [table.current(self._admin) for table in self._tables]
         for table in self._tables:
             for obstacle in table.catch_up(output):
                 note_wait(obstacle)
@@ -135,7 +137,8 @@ class Session:
         if (seconds := time.monotonic() - began_at) > self._settings.batch_timeout_ms / 1000:
             message = "job %s: a batch took %.0f s and must be repeated; raise `batch_timeout` or lower `batch_size`"
             log.warning(message, self._settings.name, seconds)
-        self._commit(output, tasks, member)
+        with waiting_for_cluster():
+            self._commit(output, tasks, member)
         return output
 
     def warn_of_null_fields(self) -> None:
