@@ -271,6 +271,71 @@ def test_other_record_types_share_no_aliases_or_defaults(subject):
     assert subject.rows(columns=["a", "b", "c"]) == [{"a": 1, "b": None, "c": None}, {"a": None} | AFTER]
 
 
+def test_avro_types_with_the_same_simple_name_are_unrelated(subject):
+    for name, own in [("shop.Created", "a"), ("billing.Created", "b")]:
+        subject.send(subject.encoded(record(field(own, default=7), name=name), {own: 1}, name))
+    assert subject.rows(columns=["a", "b"]) == [{"a": 1, "b": None}, {"a": None, "b": 1}]
+
+
+def test_messages_with_the_same_simple_name_are_unrelated(subject):
+    text = """syntax = "proto3"; message Order { message Created { int32 price = 1; } }
+        message User { message Created { int32 age = 1; } }"""
+    for indexes in ("040000", "040200"):
+        subject.send(subject.frame(text, "PROTOBUF") + bytes.fromhex(f"{indexes} 0801"))
+    assert subject.rows(columns=["price", "age"]) == [{"price": 1, "age": None}, {"price": None, "age": 1}]
+
+
+def test_a_type_moves_to_another_namespace_within_its_subject(subject):
+    subject.avro(OLD, {"a": 1})
+    subject.avro(NEW | {"name": "moved.In"}, AFTER)
+    assert subject.rows(columns=["b", "c"]) == [BEFORE, AFTER]
+
+
+def test_a_second_record_type_after_inference_gets_a_warning(subject, tmp_path):
+    subject.send(subject.encoded(CREATED, {"n": 1}, "shop.Created"))
+    schema = subject.scan().value_schema
+    headwater.export(subject.topic, subject.broker, tmp_path / "out", value_format="avro")
+    subject.send(subject.encoded(UPDATED, {"n": 1}, "shop.Updated"))
+    for options in ({"value_schema": schema}, {"sample": 1}):
+        with pytest.warns(RuntimeWarning, match=r"others have the type `shop\.Updated`"):
+            subject.rows(**options)
+        assert subject.rows(columns=["n", "__type"], **options) == subject.rows()
+    with pytest.warns(RuntimeWarning, match=r"earlier rows, whose record type is `shop\.Created`"):
+        headwater.export(subject.topic, subject.broker, tmp_path / "out")
+
+
+def test_an_export_without_columns_says_where_to_continue(subject, tmp_path, caplog):
+    subject.send(b'{"at": "2026-01-01"}')
+    options = {"value_format": "json", "partition_by": "at", "start": "latest"}
+    headwater.export(subject.topic, subject.broker, tmp_path / "out", **options)
+    assert "start the next export at 0:1" in caplog.text
+
+
+def test_records_in_a_union_that_is_text_keep_their_names(subject):
+    subject.avro(record(field("x", "string")), {"x": "a"})
+    for name in ("shop.Created", "shop.Updated"):
+        subject.avro(record(field("x", ["string", CREATED, UPDATED])), {"x": (name, {"n": 1})})
+    with pytest.warns(RuntimeWarning, match="read as text"):
+        assert [row["x"] for row in subject.rows()] == ["a", '{"Created":{"n":1}}', '{"Updated":{"n":1}}']
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (logical("long", "timestamp-millis"), dt.datetime(2026, 1, 1)),
+        (["null", logical("long", "timestamp-millis")], 1000),
+        (logical("int", "date"), dt.datetime(2026, 1, 1, tzinfo=UTC)),
+        ("long", dt.datetime(2026, 1, 1, tzinfo=UTC)),
+        (decimal(5, 2), "1.5"),
+    ],
+)
+def test_a_column_does_not_change_the_meaning_of_a_registered_field(subject, kind, value):
+    subject.frame(record(field("x", kind)))
+    with pytest.raises(headwater.MisuseError, match="`x`: the registered field holds"):
+        subject.write(pa.table({"x": [value]}))
+    assert subject.versions() == 1
+
+
 def test_a_decimal_with_a_larger_scale_stays_a_decimal(subject):
     subject.call("PUT", f"config/{subject.topic}-value", compatibility="NONE")
     for scale, value in [(2, "9.50"), (3, "10.255"), (2, "9" * 36)]:
@@ -408,6 +473,12 @@ def test_nullability_needs_no_new_version(subject, first):
     assert subject.versions() == 1
     subject.write(pa.table({"id": [2, None, 2**40]}))
     assert [row["id"] for row in subject.rows()] == [1, 1, 2, None, 2**40]
+
+
+def test_a_renamed_column_of_a_scan_is_written_to_its_field(subject):
+    subject.avro(record(field("timestamp"), field("key")), {"timestamp": 1, "key": 2})
+    subject.write(pa.table(subject.scan()))
+    assert subject.rows() == [{"value_timestamp": 1, "value_key": 2}] * 2
 
 
 def test_rows_are_written_with_the_registered_schema(subject):

@@ -192,6 +192,10 @@ class Source:
             inference = json.dumps(seen | {"records": 1, "bad": min(seen["bad"], 1), "first_bad": ""})
         offsets = state.offsets | {partition: end for partition, (_, end) in ranges.items()}
         columns = state.columns.widen(TableColumns(records).without(ERROR_COLUMNS if sets_bad_aside else ()))
+        if "__type" in columns.names and "__type" not in state.columns.names:
+            known = json.loads(state.inference or "{}").get("record_types", [])
+            if len(known) == 1:
+                warn(f"the new column `__type` is null in earlier rows, whose record type is `{known[0]}`")
         filled = TableColumns().widen(records).types()
         if names := [".".join(path) for path in columns.without(ERROR_COLUMNS).types() if path not in filled]:
             warn(f"the chosen schema or columns leave out fields of the table, so new rows lack {', '.join(names)}")

@@ -111,6 +111,12 @@ class Transfer:
             before, (state, ends) = state, self._look(table)
             goal = {partition: min(end, goal.get(partition, 0)) for partition, end in ends.items()}
             conflicts = conflicts if state.offsets == before.offsets else 0
+        if not (table.state or is_following):
+            log.warning(
+                "no table was created, because its columns need a record or a value schema; "
+                "to continue from here, start the next export at %s",
+                self.progress.end_offsets.text,
+            )
 
     def _look(self, table: Table) -> tuple[State, dict[int, int]]:
         """Loads the table, and returns the state to continue from and the ends of the partitions."""

@@ -104,7 +104,11 @@ impl TableOptions {
         let typed = |schema| TypedValues::new(&schema, bad_rows, self.decoding.clone());
         let seen = if let Some(FieldSource::Inferred(before)) = &self.fields { before } else { inferred };
         let has_several_types = seen.record_types.len() > 1;
-        let values = values.map(|schema| TypedValues { has_several_types, ..typed(schema) });
+        let values = values.map(|schema: ValueSchema| {
+            let only_type =
+                seen.record_types.first().filter(|_| !has_several_types && schema.guard.is_some()).cloned();
+            TypedValues { has_several_types, only_type, ..typed(schema) }
+        });
         Projection::decoded(names.as_deref(), key.map(typed), values, BytesLayout::Binary)
     }
 

@@ -129,6 +129,13 @@ impl ValueDecoder {
             let name = writer.record_type(content);
             state.add_bytes(name.map_or(0, str::len))?;
             types.append_option(name);
+        } else if let Some([Some(name)]) = found.1.map(|writer| &writer.record_types[..])
+            && let Some(only) = self.typed.only_type.take_if(|only| only.as_str() != name.as_str())
+        {
+            self.typed.decoding.warnings.add(format!(
+                "the columns were inferred from records of the type `{only}`, but others have the type `{name}`; \
+                 select the column `__type` to tell them apart"
+            ));
         }
         match found {
             (Content::Json(text), _) => {

@@ -88,6 +88,8 @@ pub(crate) struct TypedValues {
     pub(crate) decoding: Decoding,
     /// Whether the default columns include `__type`.
     pub(crate) has_several_types: bool,
+    /// The only record type that inference found, if other records may follow.
+    pub(crate) only_type: Option<String>,
 }
 
 impl TypedValues {
@@ -99,6 +101,7 @@ impl TypedValues {
             lineages: schema.lineages.clone(),
             decoding,
             has_several_types: false,
+            only_type: None,
         }
     }
 }

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::encode::{encoder, plain};
 use crate::send::bytes::{is_bytes, is_text};
+use crate::typed::formats::{Logical, avro_logical};
 
 /// Returns the schema for a column, as the version that follows `latest`. The error says why there is none.
 pub(super) fn schema(array: &ArrayRef, latest: Option<&Schema>) -> Result<Schema, String> {
@@ -32,6 +33,11 @@ fn type_of(array: &ArrayRef, path: &str, earlier: Earlier<'_>) -> Result<Value, 
     let array = &plain(array)?;
     if let Some(kept) = earlier.and_then(|(schema, ty)| kept(schema, ty, array, path)) {
         return Ok(kept);
+    }
+    if let Some(expected) = earlier.and_then(|(schema, ty)| lost_meaning(schema, ty, array.data_type())) {
+        return Err(format!(
+            "the registered field holds {expected}; cast the column, or register a new version"
+        ));
     }
     let items = earlier.and_then(|(schema, ty)| match &ty.kind {
         Kind::Array(item) | Kind::Map(item) => Some((schema, &**item)),
@@ -96,6 +102,20 @@ fn kept(schema: &Schema, ty: &Type, array: &ArrayRef, path: &str) -> Option<Valu
         nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) || write(row, &mut out).is_ok()
     };
     (array.data_type().is_temporal() || (0..array.len()).all(fits)).then_some(json)
+}
+
+/// Describes an earlier type that is not kept, if a column would give its stored numbers another meaning. The registry
+/// ignores logical types and would accept that version, but no type would hold the old and the new values.
+fn lost_meaning(schema: &Schema, ty: &Type, column: &DataType) -> Option<&'static str> {
+    match avro_logical(schema, ty) {
+        Some(Logical::Decimal { .. }) if !column.is_decimal() => Some("decimals"),
+        _ if !matches!(ty.kind, Kind::Int | Kind::Long) => None,
+        Some(Logical::Date) => Some("dates"),
+        Some(Logical::Time(_)) => Some("times of day"),
+        Some(Logical::Timestamp(_, true)) => Some("timestamps with a time zone"),
+        Some(Logical::Timestamp(_, false)) => Some("timestamps without a time zone"),
+        _ => column.is_temporal().then_some("integers"),
+    }
 }
 
 fn simple_name<'a>(schema: &'a Schema, ty: &Type) -> &'a str {

@@ -111,7 +111,7 @@ impl Lineage {
         let Some(row) = &model.row else { return Some((fields.clone(), Conversion::Keep)) };
         let mut walk = Walk {
             model,
-            family: self.family(&model.type_names, origin)?,
+            family: self.family(&model.type_names)?,
             renames: origin == Origin::NewSubject,
             bytes: &mut self.bytes,
             work: 0,
@@ -122,13 +122,18 @@ impl Lineage {
         })
     }
 
-    fn family(&mut self, names: &[String], origin: Origin) -> Option<Family> {
-        // The versions of a subject may move to another namespace.
-        let moved = || {
-            let simple = simple_name(names.first().filter(|_| origin != Origin::Record)?);
-            self.families.iter().find_map(|(name, family)| (simple_name(name) == simple).then_some(family))
-        };
-        let known = names.iter().find_map(|name| self.families.get(name)).or_else(moved);
+    /// Keeps a type in its family if it has moved to another namespace. `earlier` has the type names of the older
+    /// versions of its subject. A type with the same simple name in another subject is unrelated.
+    pub(super) fn follow_move(&mut self, names: &[String], earlier: &BTreeSet<String>) {
+        if let Some(name) = names.first()
+            && let Some(old) = earlier.iter().find(|old| simple_name(old) == simple_name(name))
+        {
+            self.family(&[names, std::slice::from_ref(old)].concat());
+        }
+    }
+
+    fn family(&mut self, names: &[String]) -> Option<Family> {
+        let known = names.iter().find_map(|name| self.families.get(name));
         let family = known.copied().unwrap_or(self.families.len());
         for name in names {
             if !self.families.contains_key(name) {
@@ -347,6 +352,10 @@ impl Walk<'_> {
                 self.value(place, ty, shape)?
             } else if let Some(member) = members.next() {
                 self.branch(&mut place.members[member], ty, shape)?
+            } else if matches!(shape, Shape::Object(_)) {
+                // The column becomes text, in which only the name tells two records with the same fields apart.
+                let column = branches.names[index].clone();
+                self.branch(&mut Member { column, ..Member::default() }, ty, shape)?
             } else {
                 (shape.clone(), Conversion::Keep)
             };

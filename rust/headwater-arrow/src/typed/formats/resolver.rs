@@ -3,7 +3,7 @@
 //! Inference builds the lineage and stores it in the schema, so decoding with an inferred schema needs no subject.
 //! Decoding with a chosen schema builds the lineage itself, and keeps it in the registry's cache between polls.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use arrow_schema::Fields;
@@ -183,9 +183,12 @@ impl Resolver {
         // The first pass settles the names, and the second collects the fields under these names.
         let first = if self.lineage.is_empty() { Origin::NewSubject } else { Origin::KnownSubject };
         for origin in [first, Origin::Record] {
+            let mut earlier = BTreeSet::new();
             for version in versions {
-                let added =
-                    self.compile(version, message).and_then(|writer| self.lineage.add(&writer, origin));
+                let Some(writer) = self.compile(version, message) else { continue };
+                self.lineage.follow_move(&writer.model.type_names, &earlier);
+                earlier.extend(writer.model.type_names.iter().cloned());
+                let added = self.lineage.add(&writer, origin);
                 self.declare(added.filter(|_| origin == Origin::Record).map(|(fields, _)| fields));
             }
         }
