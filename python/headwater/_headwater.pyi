@@ -1186,7 +1186,7 @@ def duration_seconds(name: str, duration: Duration) -> float:
 def error_codes() -> list[tuple[int, str, bool, str]]:
     """Returns number, name, whether it is retriable and meaning of each error code. Internal, for `headwater.kafka`."""
 
-_DecodedRow: TypeAlias = tuple[dict[str, Any], dict[str, str], str | None, tuple[str, ...], str | None]
+_DecodedRow: TypeAlias = tuple[dict[str, Any], dict[str, str], str | None, tuple[str, ...], str | None, str | None]
 
 @final
 class RowDecoder:

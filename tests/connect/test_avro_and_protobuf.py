@@ -106,3 +106,38 @@ def test_json_schema_values_do_not_depend_on_other_records(pipeline, broker, pg)
         pipeline.run(sink)
         expected = [(row | {"id": f"k{at}"},) for at, row in enumerate(rows[:end])]
         assert pg("select to_json(t) from t order by id") == expected
+
+
+def framed(broker, subject, text, kind):
+    with SchemaRegistryClient({"url": broker.schema_registry_url}) as registry:
+        return registry.register_schema(subject, Schema(text, kind)).to_bytes(5, "big")
+
+
+@pytest.mark.parametrize("has_table", [False, True])
+def test_renamed_avro_fields_keep_their_columns(pipeline, broker, sql, has_table):
+    def frame(part, **aliases):
+        fields = [{"name": name, "type": "int", "aliases": old} for name, old in aliases.items()]
+        schema = {"type": "record", "name": part, "fields": fields}
+        return framed(broker, f"{pipeline.name}-{part}", json.dumps(schema), "AVRO")
+
+    sink = SqlSink(url=sql.url, topic=pipeline.name, table="t", mode="upsert")
+    if has_table:
+        sql("create table t (id int primary key, a int); insert into t values (1, 1)")
+    else:
+        pipeline.send((frame("key", id=[]) + b"\2", frame("value", id=[], a=[]) + b"\2\2"))
+    key = frame("key", code=["id"])
+    pipeline.send((key + b"\4", frame("value", code=["id"], b=["a"]) + b"\4\4"))
+    assert pipeline.run(sink).warnings == []
+    pipeline.send((key + b"\6", frame("value", code=[], c=["b"]) + b"\6\6"), (key + b"\2", None))
+    assert pipeline.run(sink).warnings == []
+    assert sql("select * from t order by id") == [(2, 2), (3, 3)]
+
+
+def test_protobuf_numbers_keep_their_columns(pipeline, broker, sql, caplog):
+    versions = [("int32 a = 1;", "0801"), ("int32 b = 1;", "0802"), ("int32 a = 2; int32 b = 1;", "08031009")]
+    for fields, value in [*versions, versions[0]]:
+        frame = framed(broker, f"{pipeline.name}-value", f'syntax = "proto3"; message M {{ {fields} }}', "PROTOBUF")
+        pipeline.send((None, frame + b"\0" + bytes.fromhex(value)))
+        pipeline.run(SqlSink(url=sql.url, topic=pipeline.name, table="t"))
+    assert sql("select * from t order by a") == [(1, None), (1, None), (2, None), (3, 9)]
+    assert "`a` is stored in `a_2`" in caplog.text

@@ -192,3 +192,12 @@ def test_an_existing_topic_that_loses_rows_is_reported(pipeline, sqlite, broker)
             assert problem in pipeline.run(source).warnings[0]
             source.topic_config |= change
             assert pipeline.run(source).warnings == []
+
+
+def test_an_update_of_all_rows_is_named_as_a_cause(sql):
+    sql("create table t (id int primary key, at int, n int); insert into t values (1, 1, 0), (2, 2, 0), (3, 3, 0)")
+    poll = Polls(sql)
+    poll()
+    sql("update t set n = 1")
+    with pytest.raises(PipelineError, match="or an update of all compared rows"):
+        poll()

@@ -6,7 +6,7 @@ import headwater
 import polars as pl
 import pytest
 from headwater import streams
-from headwater.connect import PostgresSource, SqlSink, SqlSource
+from headwater.connect import PipelineError, PostgresSource, SqlSink, SqlSource
 from pipelines import SqliteFile
 
 ORDER = "id long, shop string, price decimal(10,2), created timestamp"
@@ -80,3 +80,16 @@ def test_a_table_equals_that_of_the_database(broker, pipeline, pg):
             assert joined["id", "n", "about"].rows() == shops.state().rows() == pg("select * from shops order by id")
     finally:
         job.stop()
+
+
+def test_a_null_group_key_stops_an_upsert_with_advice(broker, pipeline, tmp_path):
+    job, topic, lite = streams.Job(pipeline.name, broker), f"{pipeline.name}-counts", SqliteFile(tmp_path / "lite")
+    job.stream(pipeline.name, "shop string").key_by("shop").agg(n=streams.count()).to(topic)
+    pipeline.send((None, {"shop": None}), (None, {"shop": "a"}))
+    job.catch_up()
+    sink = SqlSink(url=lite.url, topic=topic, table="t", mode="upsert", key=["shop"])
+    with pytest.raises(PipelineError, match=r"(?s)`shop` is missing or null.*dead_letters.*fill_null"):
+        pipeline.run(sink)
+    sink.dead_letters = pipeline.dead
+    assert pipeline.run(sink).dead_letters == 1
+    assert lite("select shop, n from t") == [("a", 1)]

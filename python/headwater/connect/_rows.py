@@ -34,6 +34,8 @@ class Row:
     op: str | None = None
     unchanged: tuple[str, ...] = ()
     record_type: str | None = None
+    # For Avro and Protobuf, a JSON list with the name, the key and the aliases of each field. See `_sql/renames.py`.
+    _identities: str | None = field(default=None, repr=False)
 
 
 @dataclass(kw_only=True)

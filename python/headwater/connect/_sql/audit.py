@@ -137,7 +137,10 @@ class Audit:
         if changed & behind:
             problem = f"missed changes of rows in `{self._table}` that have kept their `{self._order[0]}`"
             if changed == compared and len(changed) >= _REPLACED_ROWS_MIN:
-                self._on_loss(f"{problem}: all compared rows differ, as if the table was recreated")
+                self._on_loss(
+                    f"{problem}: either the table was recreated, or an update of all compared rows did not set that"
+                    " column (to read updates, `increasing` must be a column that each of them sets)"
+                )
             else:
                 self._warn(f"{problem}: an update did not set that column, or the table was recreated")
         return sample

@@ -21,6 +21,7 @@ from headwater.connect._sql import deferred
 from headwater.connect._sql.binary import restore_binary
 from headwater.connect._sql.database import MARK, Database, DatabaseConnector, Postgres, marks, quote, quote_table
 from headwater.connect._sql.key_order import KeyOrder
+from headwater.connect._sql.renames import Renames
 from headwater.connect._sql.table import Changes, Key, Table, latest
 from headwater.errors import ConfigError, TransactionError
 
@@ -33,6 +34,10 @@ _FOREIGN_OR_UNIQUE_KEY = (*_FOREIGN_KEY, "23505", "23P01")
 _RETRY_SECONDS_MIN = 1.0
 # Retrying deferred changes without success takes at most this part of the time.
 _RETRY_SHARE = 0.2
+_NULL_KEY_HINT = (
+    "a primary key cannot be null, so set `dead_letters` to skip such records; if a job writes them, use `fill_null` or"
+    " `filter` before its `key_by`"
+)
 
 
 @dataclass(kw_only=True)
@@ -134,6 +139,7 @@ class SqlSink(DatabaseConnector, RowSink):
                 " that table, rows can be lost, so remove `ON DELETE` from its foreign key"
             )
         with self._transaction() as (state, table):
+            self._renames = Renames(state.get("fields", {}), table.had_column, context.warn)
             if context.has_run and not state["position"] and self.mode == "append" and table.has_rows():
                 raise PipelineError(
                     f"`{_POSITIONS}` has lost the position of this pipeline, as after a reset from another cluster, so"
@@ -170,7 +176,7 @@ class SqlSink(DatabaseConnector, RowSink):
             raise TransactionError("another runner has changed the position in the database")
 
     def parse(self, record: Record) -> Row | None:
-        row: Row = super().parse(record)
+        row = self._renames.apply(super().parse(record), "value")
         warn = self._context.warn
         if row.op is None:
             restore_binary(row)
@@ -192,6 +198,9 @@ class SqlSink(DatabaseConnector, RowSink):
             row.fields["__op"] = row.op
         return row
 
+    def parse_key(self, record: Record) -> Row:
+        return self._renames.apply(super().parse_key(record), "key")
+
     def _with_key(self, row: Row) -> Row:
         """Takes the key columns that the value lacks from the record's key."""
         if self._key and None not in map(row.fields.get, self._key):
@@ -202,7 +211,7 @@ class SqlSink(DatabaseConnector, RowSink):
         for name in [name for name in names if row.fields.get(name) is None]:
             source = "" if len(names) == 1 and "" in key.fields else name
             if key.fields.get(source) is None:
-                raise BadRecordError(f"the key column `{name}` is missing or null")
+                raise BadRecordError(f"the key column `{name}` is missing or null", hint=_NULL_KEY_HINT)
             row.fields[name] = key.fields[source]
             row.types = {name: key.types.get(source, ""), **row.types}
         self._key = names
@@ -222,7 +231,7 @@ class SqlSink(DatabaseConnector, RowSink):
             self._check_keys(keyed, partition_count)
         try:
             with self._transaction() as (state, table):
-                state["position"] = position
+                state["position"], state["fields"] = position, self._renames.state
                 if truncates:
                     table.clear()
                     if state.pop("deferred", False):

@@ -68,6 +68,10 @@ class Table:
         self.created = [column for column in state["created"] if column in self.types]
         self._generated = set(map(database.fold, database.generated_columns(name)))
 
+    def had_column(self, name: str) -> bool:
+        """Returns whether the column existed at the start of the transaction."""
+        return self._database.fold(name) in self._existing
+
     def has_rows(self) -> bool:
         exists = self._existing or self.types
         return bool(exists and self._database.execute(f"select 1 from {self._name} limit 1").fetchall())

@@ -25,8 +25,8 @@ pub(crate) struct RowDecoder {
 struct PartDecoder {
     part: Part,
     inner: headwater_arrow::RowDecoder,
-    /// The types of the last row, converted once for all rows that share them.
-    types: Option<(SqlTypes, Py<PyDict>)>,
+    /// The types and identities of the last row, converted once for all rows that share them.
+    types: Option<(SqlTypes, Py<PyDict>, Py<PyAny>)>,
 }
 
 #[pymethods]
@@ -79,12 +79,16 @@ impl PartDecoder {
             }
             fields => fields?,
         };
-        let types = match self.types.take() {
-            Some((last, types)) if Arc::ptr_eq(&last, &row.types) => types,
-            _ => row.types.iter().cloned().into_py_dict(py)?.unbind(),
+        let (types, identities) = match self.types.take() {
+            Some((last, types, identities)) if Arc::ptr_eq(&last, &row.types) => (types, identities),
+            _ => (
+                row.types.iter().cloned().into_py_dict(py)?.unbind(),
+                row.identities.as_deref().into_py_any(py)?,
+            ),
         };
-        self.types = Some((row.types, types.clone_ref(py)));
-        (fields, types, row.operation, PyTuple::new(py, row.unchanged)?, row.record_type).into_py_any(py)
+        self.types = Some((row.types, types.clone_ref(py), identities.clone_ref(py)));
+        (fields, types, row.operation, PyTuple::new(py, row.unchanged)?, row.record_type, identities)
+            .into_py_any(py)
     }
 }
 

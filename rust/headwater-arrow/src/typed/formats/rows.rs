@@ -32,6 +32,9 @@ pub struct DecodedRow {
     pub unchanged: Vec<String>,
     /// The full name of the record type.
     pub record_type: Option<String>,
+    /// How other versions of the schema recognize the fields, as a JSON list of `[name, key, aliases]`. The key is an
+    /// Avro name or a Protobuf number. Rows that share their types also share this.
+    pub identities: Option<Arc<str>>,
 }
 
 /// Decodes the keys or the values of records.
@@ -48,6 +51,7 @@ pub struct RowDecoder {
 struct Layout {
     writer: Arc<Writer>,
     is_event: bool,
+    identities: Option<Arc<str>>,
     types: SqlTypes,
 }
 
@@ -91,6 +95,7 @@ impl RowDecoder {
             self.last.take_if(|last| !Arc::ptr_eq(&last.writer, writer));
             let layout = self.last.get_or_insert_with(|| Layout::new(writer, self.part, self.envelope));
             (is_event, row.types) = (layout.is_event, layout.types.clone());
+            row.identities.clone_from(&layout.identities);
             row.record_type = writer.record_type(&content).map(str::to_owned);
         }
         let mut cell = match (content, writer) {
@@ -151,7 +156,14 @@ impl Layout {
             None => vec![(single_name(part), &model.root)],
         };
         let types = fields.into_iter().filter_map(|(name, ty)| Some((name, sql_type(model, ty)?))).collect();
-        Layout { writer: writer.clone(), is_event, types }
+        // The Protobuf numbers of a change event can be the positions of columns, which shift when one is dropped.
+        let identities = root.filter(|record| !is_event && !record.identities.is_empty()).map(|record| {
+            let fields = record.names.iter().zip(&record.identities);
+            let fields =
+                fields.map(|(name, identity)| serde_json::json!([name, identity.key, identity.aliases]));
+            fields.collect::<serde_json::Value>().to_string().into()
+        });
+        Layout { writer: writer.clone(), is_event, identities, types }
     }
 }
 
