@@ -6,6 +6,7 @@ import datetime as dt
 import io
 import json
 import pickle
+from contextlib import nullcontext
 from decimal import Decimal
 
 import fastavro
@@ -196,7 +197,19 @@ def test_protobuf_changes(subject, change):
     old, first, new, second, expected = PROTOBUF_CHANGES[change]
     subject.protobuf(old, bytes.fromhex(first))
     subject.protobuf(new, bytes.fromhex(second))
-    assert subject.rows() == subject.rows(value_schema=str(subject.scan().value_schema)) == expected
+    assert subject.rows() == expected
+    reuses_name = change in ("swapped", "name reused", "name of a removed field")
+    with pytest.warns(RuntimeWarning, match="belongs to different fields") if reuses_name else nullcontext():
+        assert subject.rows(value_schema=str(subject.scan().value_schema)) == expected
+
+
+@pytest.mark.parametrize("fields", ["int32 b = 1; int32 a = 2;", "int32 a = 2;"])
+def test_an_export_warns_if_a_chosen_name_gets_another_number(subject, tmp_path, fields):
+    subject.protobuf("int32 a = 1;", b"\x08\x01")
+    headwater.export(subject.topic, subject.broker, tmp_path / "out", value_format="protobuf", value_schema="a int")
+    subject.protobuf(fields, b"\x10\x02")
+    with pytest.warns(RuntimeWarning, match="`a` belongs to different fields"):
+        headwater.export(subject.topic, subject.broker, tmp_path / "out")
 
 
 @pytest.mark.parametrize(("old", "text"), [("bool a = 1;", "true"), ("enum E { X = 0; Y = 1; } E a = 1;", "Y")])
@@ -263,6 +276,54 @@ def test_a_union_gains_a_branch_with_the_same_name(subject):
         {"billing.Created": 3},
     ]
     assert subject.rows(value_schema="Created struct<n: int>", start=2) == [{"Created": {"n": 2}}, {"Created": None}]
+
+
+def test_a_replaced_branch_returns(subject, tmp_path):
+    def send(n, *branches):
+        subject.avro(record(field("x", [*branches, UPDATED])), {"x": (branches[0]["name"], {"n": n})})
+
+    def filled(rows):
+        return [(name, one["n"]) for row in rows for name, one in row["x"].items() if one]
+
+    send(1, CREATED)
+    send(2, BILLED)
+    headwater.export(subject.topic, subject.broker, tmp_path / "out", value_format="avro")
+    send(3, CREATED, BILLED)
+    send(4, BILLED, CREATED)
+    expected = [("Created", 1), ("billing.Created", 2), ("Created", 3), ("billing.Created", 4)]
+    assert filled(subject.rows()) == expected
+    with pytest.warns(RuntimeWarning, match="earlier rows have them in the same field"):
+        headwater.export(subject.topic, subject.broker, tmp_path / "out")
+    assert filled(pq.read_table(tmp_path / "out").sort_by("offset").to_pylist())[2:] == expected[2:]
+
+
+def test_a_replaced_type_returns_in_a_union(subject):
+    for kind in (CREATED, BILLED, [CREATED, BILLED]):
+        subject.avro(record(field("x", kind)), {"x": {"n": 1}})
+    with pytest.warns(RuntimeWarning, match="earlier rows have them in the same field"):
+        subject.rows()
+
+
+def test_several_record_types_in_a_chosen_schema_get_a_warning(subject):
+    options = {"value_format": "avro", "value_schema": "n int"}
+    subject.send(subject.encoded(CREATED, {"n": 1}, "shop.Created"))
+    with headwater.Consumer(subject.broker, [subject.topic]) as consumer:
+        consumer.poll_arrow(**options)
+        subject.send(subject.encoded(UPDATED, {"n": 1}, "shop.Updated"))
+        for read in (consumer.poll_arrow, subject.rows):
+            with pytest.warns(RuntimeWarning, match=r"other types besides `shop\.Created`"):
+                read(**options)
+    assert subject.rows(columns=["n", "__type"], **options) == subject.rows()
+
+
+def test_nanoseconds_of_a_json_schema_get_a_warning(subject):
+    frame = subject.frame({"type": "object", "properties": {"t": {"type": "string", "format": "date-time"}}}, "JSON")
+    for fraction in (b"123456000", b"123456789"):
+        subject.send(frame + b'{"t": "1970-01-01T00:00:00.%sZ"}' % fraction)
+    exact = subject.rows(end=1)
+    with pytest.warns(RuntimeWarning, match="`t` lose digits"):
+        assert subject.rows() == exact * 2
+    assert pa.table(subject.scan(value_schema="t timestamp[ns, UTC]"))["t"][1].value == 123456789
 
 
 def test_other_record_types_share_no_aliases_or_defaults(subject):

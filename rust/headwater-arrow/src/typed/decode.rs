@@ -49,6 +49,8 @@ pub(crate) struct ValueDecoder {
     resolver: Resolver,
     comparison: Comparison,
     names_schemas: bool,
+    /// The first two record types of the current topic, if the schema is chosen.
+    record_types: Vec<String>,
 }
 
 impl<T: Into<String>> From<T> for Undecodable {
@@ -90,6 +92,7 @@ impl ValueDecoder {
             resolver: resolver(typed, &Arc::default(), part),
             comparison: Comparison::default(),
             names_schemas: names_schemas && part == Part::Value,
+            record_types: Vec::new(),
         }
     }
 
@@ -136,7 +139,16 @@ impl ValueDecoder {
                 "the columns were inferred from records of the type `{only}`, but others have the type `{name}`; \
                  select the column `__type` to tell them apart"
             ));
+        } else if self.typed.lineages.is_none()
+            && self.part == Part::Value
+            && self.record_types.len() < 2
+            && let Some([Some(name)]) = found.1.map(|writer| &writer.record_types[..])
+            && !self.record_types.contains(name)
+        {
+            self.record_types.push(name.clone());
+            self.typed.decoding.warnings.check_record_type(&self.resolver.topic, name);
         }
+        state.has_json_schema = matches!(found, (Content::Json(_), Some(_)));
         match found {
             (Content::Json(text), _) => {
                 let (mut json, rows) = (Json::new(&text), columns.rows());
@@ -194,6 +206,7 @@ impl RowsInProgress<'_> {
     pub(crate) fn enter(&mut self, topic: &Arc<str>) {
         if self.decoder.resolver.topic != *topic {
             self.decoder.resolver = resolver(&self.decoder.typed, topic, self.decoder.part);
+            self.decoder.record_types.clear();
         }
     }
 

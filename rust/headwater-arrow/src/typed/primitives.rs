@@ -333,7 +333,7 @@ where
         Ok(())
     }
 
-    fn read(&mut self, json: &mut Json<'_>, _: &mut RowState) -> Result<(), String> {
+    fn read(&mut self, json: &mut Json<'_>, state: &mut RowState) -> Result<(), String> {
         let value = json.value()?;
         match (self.read)(&value) {
             Some(value) => self.values.push(value),
@@ -341,6 +341,12 @@ where
                 let advice = (self.advice)(&value).unwrap_or_default();
                 return Err(mismatch(&type_names::data_type(&self.data_type), &value) + advice);
             }
+        }
+        if state.has_json_schema
+            && let Value::Text(text) = value
+            && let Ok(text) = text.resolve()
+        {
+            state.is_rounded |= is_rounded(&Datum::Text(text), &self.data_type);
         }
         Ok(())
     }

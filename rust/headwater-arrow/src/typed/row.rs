@@ -38,6 +38,8 @@ pub(super) struct RowState {
     /// The size of its elements and decoded strings. Strings of JSON are no larger than the record, and do not count.
     pub(super) bytes: usize,
     bytes_max: usize,
+    /// Whether the record has a JSON Schema. Plain JSON is not checked for lost digits.
+    pub(super) has_json_schema: bool,
     /// Whether the value of the current field has lost digits.
     pub(super) is_rounded: bool,
     /// The names of all fields of the batch that have lost digits.
@@ -50,6 +52,14 @@ impl RowState {
         self.problems.clear();
         self.bytes = 0;
         self.bytes_max = GROWTH_USUAL * length + (GROWTH_MAX * (length + 8)).min(EXTRA_BYTES_MAX);
+    }
+
+    /// Records the name of the current field if it has lost digits.
+    #[inline]
+    fn end_field(&mut self, name: &str) {
+        if std::mem::take(&mut self.is_rounded) && !self.rounded.contains(name) {
+            self.rounded.insert(name.to_owned());
+        }
     }
 
     /// Accounts for memory before it is allocated.
@@ -169,9 +179,7 @@ impl Row {
                     state.problems.add(name, format!(": {reason}"));
                 }
             }
-            if std::mem::take(&mut state.is_rounded) && !state.rounded.contains(name) {
-                state.rounded.insert(name.clone());
-            }
+            state.end_field(name);
         }
         self.rows += 1;
     }
@@ -211,7 +219,9 @@ impl Row {
             column.null();
             return Ok(());
         } else {
-            match column.read(json, state) {
+            let read = column.read(json, state);
+            state.end_field(self.names.get(index));
+            match read {
                 Ok(()) => {
                     state.problems.add_parent(known, self.names.get(index));
                     return Ok(());

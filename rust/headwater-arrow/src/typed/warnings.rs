@@ -27,6 +27,8 @@ struct State {
     /// For each chosen field, the number of records that were searched for it; [`SAMPLE_RECORDS`] ends the search.
     searched: HashMap<String, usize>,
     allows_absent_fields: bool,
+    /// The first record type of each topic that is read with a chosen schema.
+    record_types: HashMap<Arc<str>, String>,
 }
 
 /// The path of a chosen field without values, and the chosen fields on its level.
@@ -51,6 +53,17 @@ impl Warnings {
         let (mut state, warning) = (self.0.lock(), warning.replace('\0', ""));
         if state.seen.len() < WARNINGS_MAX && state.seen.insert(warning.clone()) {
             state.pending.push(warning);
+        }
+    }
+
+    /// Warns if the topic has had another record type, also in an earlier poll.
+    pub(super) fn check_record_type(&self, topic: &Arc<str>, name: &str) {
+        let first =
+            self.0.lock().record_types.entry(topic.clone()).or_insert_with(|| name.to_owned()).clone();
+        if first != name {
+            self.add(format!(
+                "`{topic}` has records of other types besides `{first:.200}`; select the column `__type` to tell them apart"
+            ));
         }
     }
 

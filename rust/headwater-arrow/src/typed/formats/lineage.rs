@@ -38,6 +38,9 @@ pub(crate) struct Lineage {
     families: BTreeMap<String, Family>,
     root: Place,
     bytes: usize,
+    /// What the resolver has not reported yet.
+    #[serde(skip)]
+    pub(super) warnings: BTreeSet<String>,
 }
 
 /// What the versions have stored at one position of a row.
@@ -115,6 +118,7 @@ impl Lineage {
             renames: origin == Origin::NewSubject,
             bytes: &mut self.bytes,
             work: 0,
+            warnings: &mut self.warnings,
         };
         Some(match walk.value(&mut self.root, row, &Shape::Object(fields.clone()))? {
             (Shape::Object(columns), conversion) => (columns, conversion),
@@ -146,7 +150,7 @@ impl Lineage {
 
     /// Gives the columns the names in `chosen`, which may be those of any version.
     pub(super) fn name_as(&mut self, chosen: &Fields) {
-        self.root.name_as(&DataType::Struct(chosen.clone()));
+        self.root.name_as(&DataType::Struct(chosen.clone()), &mut self.warnings);
     }
 
     /// Returns whether any version has the column at this path.
@@ -162,7 +166,7 @@ impl Lineage {
 }
 
 impl Place {
-    fn name_as(&mut self, chosen: &DataType) {
+    fn name_as(&mut self, chosen: &DataType, warnings: &mut BTreeSet<String>) {
         let item = match chosen {
             DataType::List(item) | DataType::LargeList(item) => Some(item),
             DataType::Map(entries, _) if let DataType::Struct(pair) = entries.data_type() => pair.last(),
@@ -170,15 +174,15 @@ impl Place {
         };
         let is_repeated = self.is_repeated && item.is_some();
         match (item, &mut self.items, chosen) {
-            (Some(item), Some(items), _) => items.name_as(item.data_type()),
-            (Some(item), None, _) => self.name_as(item.data_type()),
-            (None, _, DataType::Struct(fields)) => self.name_members_as(fields),
+            (Some(item), Some(items), _) => items.name_as(item.data_type(), warnings),
+            (Some(item), None, _) => self.name_as(item.data_type(), warnings),
+            (None, _, DataType::Struct(fields)) => self.name_members_as(fields, warnings),
             _ => {}
         }
         self.is_repeated = is_repeated;
     }
 
-    fn name_members_as(&mut self, fields: &Fields) {
+    fn name_members_as(&mut self, fields: &Fields, warnings: &mut BTreeSet<String>) {
         let chosen: HashMap<_, _> = fields.iter().map(|field| (field.name(), field.data_type())).collect();
         let mut taken: HashSet<_> = self.members.iter().map(|member| member.column.clone()).collect();
         for member in &mut self.members {
@@ -190,9 +194,36 @@ impl Place {
                 member.column = name.clone();
             }
             if let Some(data_type) = chosen.get(&member.column) {
-                member.place.name_as(data_type);
+                member.place.name_as(data_type, warnings);
             }
         }
+        warnings.extend(self.reused_names().filter(|name| chosen.contains_key(name)).map(|name| {
+            format!(
+                "the chosen name `{name}` belongs to different fields in the versions of the schema, so its column \
+                 can switch between them, as in an export that began before the change"
+            )
+        }));
+    }
+
+    /// Returns the names that several fields have had, or several Protobuf numbers of one message.
+    fn reused_names(&self) -> impl Iterator<Item = &String> {
+        let (mut seen, mut reused) = (HashSet::new(), Vec::new());
+        // The branches of a union can share a simple name, but never exchange their columns.
+        let is_field = |member: &&Member| {
+            self.form != Form::Union && member.keys.iter().all(|(_, key)| !key.contains('.'))
+        };
+        for member in self.members.iter().filter(is_field) {
+            // The key of a Protobuf field is `message#number/wire type`.
+            let mut firsts = HashMap::new();
+            let is_renumbered = member.keys.iter().any(|(family, key)| {
+                let field = key.split_once('/').and_then(|(field, _)| field.split_once('#'));
+                field.is_some_and(|(message, number)| {
+                    *firsts.entry((family, message)).or_insert(number) != number
+                })
+            });
+            reused.extend(member.names.iter().filter(|name| !seen.insert(*name) || is_renumbered));
+        }
+        reused.into_iter()
     }
 }
 
@@ -216,6 +247,7 @@ struct Walk<'a> {
     renames: bool,
     bytes: &'a mut usize,
     work: usize,
+    warnings: &'a mut BTreeSet<String>,
 }
 
 impl Walk<'_> {
@@ -225,6 +257,9 @@ impl Walk<'_> {
             (Kind::Optional(_, inner), ..) => self.value(place, inner, shape),
             (Kind::Union(_, branches), Shape::Object(shapes), Form::Single(names), _) => {
                 let own = own_branch(branches, names);
+                let keys = branches.identities.iter().map(|branch| &*branch.key).collect();
+                let pairs = namesakes(names.iter(), &keys);
+                self.warnings.extend(pairs.iter().map(|(first, later)| shared_column(first, later)));
                 self.union_as_single(place, branches, shapes, own)
             }
             (Kind::Union(_, branches), Shape::Object(shapes), ..) => {
@@ -365,8 +400,24 @@ impl Walk<'_> {
         Some((all, Conversion::Unwrap(conversions)))
     }
 
+    /// Separates a type from the one that it had replaced, once a union has both. The older one keeps the member.
+    fn separate_namesakes(&mut self, place: &mut Place, entries: &[Entry<'_>]) {
+        let (family, keys) = (self.family, entries.iter().map(|(_, identity)| &*identity.key).collect());
+        for member in place.members.iter_mut().filter(|member| member.keys.len() > 1) {
+            let own = member.keys.iter().filter(|(owner, _)| *owner == family).map(|(_, key)| key);
+            for (first, later) in namesakes(own, &keys) {
+                member.keys.retain(|(owner, key)| *owner != family || *key != later);
+                // No rows exist yet while a subject is read for the first time.
+                if !self.renames {
+                    self.warnings.insert(shared_column(&first, &later));
+                }
+            }
+        }
+    }
+
     /// Returns the index of each entry's member, after adding those that are new.
     fn members(&mut self, place: &mut Place, entries: &[Entry<'_>], renames: bool) -> Option<Vec<usize>> {
+        self.separate_namesakes(place, entries);
         let (family, mut indexes, mut unnamed) = (self.family, Vec::new(), Vec::new());
         for (found, &(name, identity)) in matching(&place.members, entries, family).into_iter().zip(entries) {
             let index = found.unwrap_or(place.members.len());
@@ -410,6 +461,23 @@ impl Walk<'_> {
         }
         Some(())
     }
+}
+
+/// Returns the pairs of a column's `names` that differ only in their namespace, and are both `branches` of a union.
+fn namesakes<'a>(names: impl Iterator<Item = &'a String>, branches: &HashSet<&str>) -> Vec<(String, String)> {
+    let mut firsts = HashMap::new();
+    let pairs = names.filter(|name| branches.contains(name.as_str())).filter_map(|name| {
+        let first = *firsts.entry(simple_name(name)).or_insert(name);
+        (first != name).then(|| (first.clone(), name.clone()))
+    });
+    pairs.collect()
+}
+
+fn shared_column(first: &str, later: &str) -> String {
+    format!(
+        "a union now has both `{first}` and `{later}`, but earlier rows have them in the same field, because one had \
+         replaced the other"
+    )
 }
 
 /// Returns the member of each entry: by key, else by an alias on either side, else by name. Older members choose

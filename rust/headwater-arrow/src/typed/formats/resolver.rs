@@ -104,6 +104,7 @@ impl Resolver {
             self.add_subject_of(writer)?;
         }
         let mut added = self.lineage.add(writer, Origin::Record);
+        report(&mut self.lineage, &self.decoding);
         if let Some((fields, named)) = &mut self.chosen {
             if let Some(registry) = self.decoding.registry.as_ref().filter(|_| is_new) {
                 registry.keep_lineage(&self.subject, self.output.flattens, self.lineage.clone());
@@ -111,6 +112,7 @@ impl Resolver {
             named.clone_from(&self.lineage);
             named.name_as(fields);
             added = named.add(writer, Origin::Record);
+            report(named, &self.decoding);
         }
         let (fields, conversion) =
             added.map_or((None, Conversion::Keep), |(fields, how)| (Some(fields), how));
@@ -189,6 +191,7 @@ impl Resolver {
                 self.lineage.follow_move(&writer.model.type_names, &earlier);
                 earlier.extend(writer.model.type_names.iter().cloned());
                 let added = self.lineage.add(&writer, origin);
+                report(&mut self.lineage, &self.decoding);
                 self.declare(added.filter(|_| origin == Origin::Record).map(|(fields, _)| fields));
             }
         }
@@ -201,6 +204,12 @@ impl Resolver {
             _ => None,
         };
         Writer::of_schema(schema, message, format!("schema {id}"), self.output).ok()
+    }
+}
+
+fn report(lineage: &mut Lineage, decoding: &Decoding) {
+    for warning in std::mem::take(&mut lineage.warnings) {
+        decoding.warnings.add(warning);
     }
 }
 
