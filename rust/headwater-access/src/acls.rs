@@ -63,10 +63,11 @@ impl Acls {
     pub fn allows_any(&self, requester: Requester<'_>, operation: Operation, kind: ResourceKind) -> bool {
         let patterns = PatternKind::ALL.iter().filter_map(|pattern| self.0.get(&(kind, *pattern)));
         let acls = patterns.flat_map(ByName::values).flat_map(|pattern| requester.select(pattern, operation));
-        // No resource has the empty name, and only `*` covers it.
+        // Try one example name for each ACL that allows the operation. The empty name stands for all other resources,
+        // because only `*` matches it.
         let names = acls.filter(|acl| acl.permission == Permission::Allow).map(|acl| match acl.pattern {
             PatternKind::Literal => acl.name.clone(),
-            // A name with this prefix that no longer pattern covers.
+            // Appending NUL gives a name that matches this prefix, but no more specific pattern.
             PatternKind::Prefixed => format!("{}\0", acl.name),
         });
         std::iter::once(String::new()).chain(names).any(|name| self.allows(requester, operation, kind, &name))
@@ -82,7 +83,8 @@ impl Acls {
         let literals = self.0.get(&(kind, PatternKind::Literal));
         let prefixes = self.0.get(&(kind, PatternKind::Prefixed));
         let mut rest = name;
-        // The greatest key up to `rest` is a prefix of it, or shows how long such a prefix can be at most.
+        // Find the keys that are prefixes of the name, longest first. Each step looks up the greatest key up to `rest`,
+        // and shortens `rest` to the longest prefix that a smaller key could still match.
         let prefixed = std::iter::from_fn(move || {
             loop {
                 let (key, pattern) = prefixes?.get_prev(rest).filter(|_| !rest.is_empty())?;

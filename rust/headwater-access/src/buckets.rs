@@ -27,7 +27,7 @@ pub enum Account<'a> {
 /// The buckets of all accounts.
 #[derive(Debug, Default)]
 pub struct Buckets {
-    /// By the hash of the account, because clients choose their ids, and may choose long ones.
+    /// Keyed by the hash of the account, so that long client ids do not use more memory.
     buckets: HashMap<u64, Bucket>,
     hasher: RandomState,
     sweep_at: usize,
@@ -49,7 +49,7 @@ impl Bucket {
 
 impl Buckets {
     /// Takes `amount` from a bucket that holds the quota of `burst`, and returns the throttle time, which is zero
-    /// without a debt. An amount of 0 only asks, and a negative one returns what was taken.
+    /// without a debt. An amount of 0 only queries the throttle time, and a negative amount is a refund.
     pub fn charge(&mut self, quota: Quota<'_>, amount: f64, burst: Duration, now: Instant) -> Duration {
         if self.buckets.len() >= self.sweep_at {
             self.buckets.retain(|_, bucket| bucket.used_at(now) > 0.0);

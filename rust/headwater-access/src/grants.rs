@@ -10,13 +10,14 @@ use crate::{Access, Operation, Requester, ResourceKind};
 
 /// How many topics are remembered. The others are looked up each time.
 const TOPICS_MAX: usize = 64;
-/// Clients choose the names, and no topic has a longer one.
+/// Longer names are not cached. No valid topic has one, but a client could send them to fill the memory.
 const TOPIC_BYTES_MAX: usize = 255;
 
 /// The operations on topics that one [`Access`] has allowed one requester.
 #[derive(Debug, Default)]
 pub struct Grants {
-    /// Keeps the address in use, so no other `Access` gets it. `Arc::make_mut` also moves a value with weak references.
+    /// The `Access` that made the cached decisions, identified by its address. The weak reference prevents reuse of
+    /// that address, and makes `Arc::make_mut` move the value to a new one when it changes.
     access: Weak<Access>,
     /// Each topic has a bit for the code of each operation.
     topics: BTreeMap<Box<str>, u32>,

@@ -452,7 +452,8 @@ impl Client {
             reason: "no broker runs in this process".into(),
         };
         let outcome = first_success(self.candidates(lane), LATE_AFTER, no_broker, start).await;
-        // A broker that is down must not hide that the others reject this client.
+        // Prefer a rejection to the last error, so that a broker that is down does not hide a failed login at the
+        // others.
         let outcome = outcome.map_err(|last| rejection.get().cloned().unwrap_or(last));
         self.inner.connect_error.store(outcome.as_ref().err().cloned().map(Arc::new));
         outcome

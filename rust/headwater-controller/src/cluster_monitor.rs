@@ -383,7 +383,8 @@ impl ClusterMonitor {
             log_failure(self.quorum.set_voters(target).await);
             return true;
         }
-        // A leader that was removed steps down below: its successor would never contact it.
+        // A leader that is no longer a voter hands over. If it was removed from the cluster, it steps down below
+        // instead, because its successor would never contact it.
         if current.contains(&own_id) && members.get(&own_id).is_some_and(|own| !own.is_voter) {
             self.quorum.hand_over_leadership().await;
             return true;
@@ -395,7 +396,7 @@ impl ClusterMonitor {
             log_failure(self.quorum.remove_learner(*raft_id).await);
             return true;
         }
-        // No new image announces that a member has caught up.
+        // Ask to be called again while a member is behind, because no new image announces that it has caught up.
         let is_behind = |member: &MemberStatus| image.brokers.is_active(member.node_id) && !has_log(member);
         members.values().any(is_behind)
     }
@@ -470,7 +471,7 @@ fn candidates<'a>(
             outlook,
             is_voter: member.is_voter,
             is_leader,
-            // A fenced broker may be about to stop.
+            // Only active brokers count as running, because a fenced one may be about to stop.
             is_up: is_leader || (is_active && has_log(member)),
         }
     };

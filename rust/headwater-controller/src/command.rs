@@ -87,8 +87,8 @@ impl Command {
             | Command::AlterConfigs { validate_only, .. }
             | Command::AlterAccess { validate_only, .. } => !validate_only,
             Command::DeleteTopics(_) | Command::Reassign(_) | Command::UnregisterBroker { .. } => true,
-            // The others compare an epoch, an incarnation or a directory, or at worst waste a block of ids. If an
-            // election is repeated, the reply is that it was not needed.
+            // The other commands are safe to repeat: they compare an epoch, an incarnation or a directory, or at worst
+            // waste a block of ids. If an election is repeated, the reply is that it was not needed.
             _ => false,
         }
     }

@@ -359,7 +359,8 @@ impl Controller {
     /// Reports that the last connection from an incarnation of a broker has closed. If its process is dead, the leader
     /// fences it at once instead of waiting for its session to expire.
     pub fn connection_lost(&self, node_id: i32, incarnation: Uuid) {
-        // A process that ends before it has registered must not hide the end of the one before it.
+        // One lost incarnation is stored per node. Do not replace it with one that never registered, or the death of
+        // the registered process would go unnoticed.
         let is_registered =
             self.image().brokers.get(node_id).is_some_and(|known| known.incarnation == incarnation);
         if is_registered || !self.inner.liveness.has_lost(node_id) {
@@ -413,9 +414,9 @@ impl Controller {
             Some(broker) if Generation::of(broker.raft_id) != Generation::current(&image) => {
                 SessionReply::NotLeader
             }
-            // The image may be older than the registration.
+            // Only a higher epoch proves a replacement. A lower one means that this image lacks the registration.
             Some(broker) if broker.epoch > session.epoch => SessionReply::Replaced,
-            // A node that was removed must run until another one has its vote.
+            // Do not stop a removed node yet: it must run until another node has taken over its vote.
             None if self.is_voter(session.node_id) => SessionReply::NotLeader,
             None if image.index >= session.epoch.cast_unsigned() => SessionReply::Replaced,
             _ => {

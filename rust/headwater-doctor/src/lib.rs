@@ -1,12 +1,12 @@
-//! Finds what is wrong with a cluster, from where a client stands, and says what to do.
+//! Finds the problems of a cluster as a client sees them, and says what to do.
 //!
 //! ```text
 //!   Admin::cluster_health ─► connection, nodes, partitions ─┬► disks
 //!                                                           └► rebalances, retention, transactions
 //! ```
 //!
-//! A check only runs if those before it have left its result meaningful, so a cause is not buried under its effects.
-//! A check that fails or does not run is never reported as passed.
+//! A check is skipped if an earlier one has found a problem that makes its result meaningless. So the report shows the
+//! cause of a failure instead of all its effects. A check that fails or does not run is never reported as passed.
 //!
 //! Deliberately absent: repairs, and private access to Headwater's brokers. Every request only reads.
 
@@ -132,7 +132,7 @@ pub async fn examine(admin: &Admin, options: &Options) -> Report {
     if report.findings.is_empty() && partitions.is_empty() {
         partitions.extend(nodes::other_reasons(&health));
     }
-    // With failed nodes, no topics can also mean that no node has listed them.
+    // Skip this check if nodes have failed and no topics are known: perhaps no node could list them.
     if report.findings.is_empty() || !health.topics.is_empty() {
         report.add("partitions", partitions);
     }

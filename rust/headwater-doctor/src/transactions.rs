@@ -86,7 +86,7 @@ async fn blocked_partitions(
 ) -> Result<BTreeMap<i32, Vec<TopicPartition>>, ClientError> {
     let partitions = led_partitions(health);
     let specs = || partitions.iter().map(|partition| (partition.clone(), OffsetSpec::Latest));
-    // In this order, so that new records do not look like an open transaction.
+    // Read the ends before the stable offsets, so that records written in between do not look like an open transaction.
     let ends = offsets(admin, specs(), ReadUncommitted).await?;
     let mut stable = offsets(admin, specs(), ReadCommitted).await?;
     stable.retain(|partition, stable| ends.get(partition).is_some_and(|end| *end > *stable));

@@ -1,7 +1,7 @@
 //! Divides the file descriptors of the process (`ulimit -n`) between their uses.
 //!
 //! A new descriptor gets the lowest free number, so its number shows how many are in use. This needs no bookkeeping,
-//! and also counts those of other brokers and of the program that embeds them.
+//! and also counts the descriptors of other brokers and of the program that embeds them.
 //!
 //! ```text
 //!  0 ───────────────────── half ─────────── nodes ──── reserve ─────── limit
@@ -44,8 +44,9 @@ pub(crate) fn is_scarce(descriptor: impl AsFd) -> bool {
     limit().is_some_and(|limit| number(descriptor) >= limit / 2)
 }
 
-/// Returns whether a new connection uses one of the last descriptors for connections, which other nodes may need. There
-/// are half as many of these as in the reserve for files.
+/// Returns whether a new connection uses one of the descriptors that are kept for connections from other nodes.
+///
+/// They lie just below the reserve for files, and are half as many.
 pub fn is_for_nodes(accepted: impl AsFd) -> bool {
     limit().is_some_and(|limit| number(accepted) >= limit - RESERVED.min(limit / 4) * 3 / 2)
 }

@@ -28,7 +28,7 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const PART_TIMEOUT: Duration = Duration::from_secs(3);
 const CALLERS_MAX: usize = 256;
 const LOGINS_MAX: usize = 16;
-/// Longer than the usual intervals of Prometheus.
+/// How long the clients of an idle caller are kept. Longer than the usual scrape intervals of Prometheus.
 const IDLE_MAX: Duration = Duration::from_secs(75);
 /// After this time, credentials are checked again. Open connections would survive a change of the password.
 const LOGIN_LASTS: Duration = Duration::from_secs(30);
@@ -146,7 +146,7 @@ impl Callers {
 
     async fn log_in(&self, credentials: &Credentials) -> Result<Caller> {
         let Login::User(mechanisms) = &self.login else {
-            // Even if no broker answers: the console then explains why.
+            // Succeed even if no broker answers, so that the console can explain the problem.
             return Ok(self.connect(credentials, self.backend.client.clone()).await?.0);
         };
         // A user may have a password for only one of the mechanisms.
@@ -169,7 +169,8 @@ impl Callers {
         client: ClientConfig,
     ) -> Result<(Caller, Option<ClientError>)> {
         let config = AdminConfig { client, default_api_timeout_ms: CALL_TIMEOUT.as_millis() as u64 };
-        // Only as a fallback: the health check reports every bootstrap server, also one that was removed on purpose.
+        // Use the known brokers only if the bootstrap servers fail. The health check reports every address that a
+        // client starts with, even that of a node that was removed on purpose.
         let (mut bootstrap, mut fallback) =
             (self.backend.bootstrap.clone(), self.state.lock().brokers.clone());
         loop {

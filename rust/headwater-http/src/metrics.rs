@@ -86,7 +86,7 @@ fn cluster_timeout(parts: &Parts) -> Duration {
 async fn authorize(peer: &Peer, call: Option<&Call>, node: &dyn Node) -> Result<()> {
     let user = match call.map(|call| (call, &call.credentials)) {
         _ if peer.app.config.login == Login::Token => return Ok(()),
-        // Only the broker knows the user of a token.
+        // Only the broker knows the user of a token, so test the permission with a request that needs it.
         Some((call, Credentials::Bearer(_))) => {
             return Ok(call.briefly().describe_log_dirs(node.id(), Some(&[])).await.map(drop)?);
         }

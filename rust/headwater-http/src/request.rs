@@ -128,7 +128,7 @@ impl Body {
                     continue;
                 }
             };
-            // Most clients only read the answer after they have sent everything.
+            // Discard the rest of the body, because most clients only read the answer after they have sent everything.
             drop((bytes, memory));
             while app.env.now() < deadline
                 && matches!(timeout_at(deadline, chunks.next()).await, Ok(Some(Ok(_))))

@@ -119,7 +119,7 @@ async fn route(app: &App, mut request: Request<Incoming>) -> Result<Response> {
         }
         return Ok(file);
     }
-    // Another site cannot know a token.
+    // A request with a valid token needs no origin check, because another site cannot know the token.
     if app.tokens.find(&app.env, headers).is_none() {
         origin::check_host(headers, &app.config.hosts)?;
         origin::check_site(headers)?;
@@ -132,7 +132,7 @@ async fn route(app: &App, mut request: Request<Incoming>) -> Result<Response> {
         return Err(Error::new(StatusCode::NOT_FOUND, "NOT_FOUND", "schema contexts are not supported")
             .hint("remove `/contexts/NAME` from the URL"));
     }
-    // Handlers without parameters would ignore `?preview=true`, and make the change.
+    // Reject a query that the handler would ignore: with `?preview=true`, it would make the change anyway.
     let takes_query =
         request.method().is_safe() || request.method() == "DELETE" && request.uri().path() == "/api/v1/acls";
     if !takes_query && request.uri().path().starts_with("/api/") && request.uri().query() > Some("") {

@@ -86,7 +86,7 @@ impl Source for Buffered {
         if position < window.start || position + buffer.len() as u64 > window.start + window.length as u64 {
             let start = position - position % DIRECT_BLOCK_BYTES as u64;
             let fits = buffer.len() + DIRECT_BLOCK_BYTES <= self.window_bytes;
-            // If the window covers a bad sector, the requested bytes may still be readable.
+            // After an error, read only the requested bytes: a bad sector may lie elsewhere in the window.
             if !fits || self.move_window(&mut window, start).is_err() {
                 return self.file.read_at(buffer, position);
             }

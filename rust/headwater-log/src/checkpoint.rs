@@ -76,7 +76,8 @@ pub(crate) fn encode_offsets(offsets: &BTreeMap<TopicPartition, i64>) -> String 
     }))
 }
 
-/// Like [`encode_offsets`], with a checksum of the entries as one more entry. No topic can have its name.
+/// Like [`encode_offsets`], with a checksum of the entries as one more entry. The name of that entry is not a valid
+/// topic name.
 pub(crate) fn encode_offsets_with_checksum(offsets: &BTreeMap<TopicPartition, i64>) -> String {
     let mut all = offsets.clone();
     if !offsets.is_empty() {

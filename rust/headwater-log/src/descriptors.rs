@@ -3,9 +3,9 @@
 //! Active segments hold their own descriptor. Files are reference-counted, so a reader keeps its file open even after
 //! the cache evicts it or the file is deleted.
 //!
-//! While the process is short of descriptors ([`DiskFile::is_scarce`]), neither keeps a file: it is opened for each use.
-//! So the number of partitions does not depend on `ulimit -n`. A later fsync through a new descriptor still covers the
-//! earlier writes, and Linux reports their failure to it.
+//! While the process is short of descriptors ([`DiskFile::is_scarce`]), neither active segments nor the cache keep
+//! files open: a file is opened for each use. So the number of partitions does not depend on `ulimit -n`. A later fsync
+//! through a new descriptor still covers the earlier writes, and Linux reports their failure to that fsync.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher};

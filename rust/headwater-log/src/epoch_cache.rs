@@ -117,7 +117,7 @@ impl EpochCache {
             let (epoch, start) =
                 (epoch.parse().map_err(|_| malformed())?, start.parse().map_err(|_| malformed())?);
             let count = cache.entries.len();
-            // A repeated or contradicting entry does not make the list exactly one longer.
+            // A valid entry makes the list exactly one longer; a repeated or contradicting one does not.
             if !cache.assign(epoch, start) || cache.entries.len() != count + 1 {
                 return Err(CheckpointError { line: number, reason: "epochs and offsets must increase" });
             }

@@ -163,7 +163,7 @@ impl Flusher {
     pub(crate) async fn run(self: Arc<Self>, env: Env) {
         let mut running = FuturesUnordered::new();
         let mut waiting_for_room: Vec<Log> = Vec::new();
-        // Kept when other logs wake the task. Otherwise frequent appends elsewhere would postpone the retry forever.
+        // Keep the deadline across iterations, or frequent appends to other logs would postpone the retry forever.
         let mut retry_at = env.now();
         loop {
             if self.is_stopping() && running.is_empty() {

@@ -481,7 +481,8 @@ impl Segment {
             let next = walk.next().map_err(|error| self.walk_failed(error))?;
             let Some(next) = next else { return Ok(None) };
             if let Some(skipped) = found.filter(|_| next.header.base_offset > offset) {
-                // No batch seems to have the offset. A damaged header must not pass for compaction.
+                // The offset lies in a gap. Check the CRC of the batch before it, so that a damaged header is not
+                // mistaken for compaction.
                 verify_crc(file, &skipped, &mut Vec::new()).map_err(|error| self.walk_failed(error))?;
             }
             found = Some(next);
@@ -656,7 +657,8 @@ impl Segment {
 
     fn sync_file(&self, context: &Context, kind: FileKind) -> Result<(), StorageError> {
         let path = self.path(kind);
-        // A removed index is damage of one log, and must not take the directory offline.
+        // Create the file if it is missing. A removed index only damages one log, whereas an error here would take the
+        // whole directory offline.
         let file = context.env.disk().open(&path, OpenMode::Create);
         file.and_then(|file| file.sync()).map_err(|error| context.sync_failed(&path, error))?;
         Counters::add(&context.counters.fsyncs, 1);

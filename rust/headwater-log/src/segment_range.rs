@@ -1,12 +1,12 @@
-//! Which segments a log must have, so that a removed file does not pass for retention or compaction.
+//! Records which segments a log must have, so that a lost file is not mistaken for retention or compaction.
 //!
 //! The range is the name of an empty file, `headwater-<first>-<last>.segments`. A rename changes it atomically, and
 //! also works on a full disk. It promises that the segments with these two base offsets exist, that each segment
 //! between them ends where the next one begins, and that everything below `last` is on stable storage.
 //!
 //! The range grows after a flush has synced a new segment. That rename needs no fsync, because the old name is still
-//! true. It shrinks durably before a segment is removed. Logs of Apache Kafka have no such file, and may have gaps.
-//! If the file of one of our logs is missing, the checkpoints take its place.
+//! true. The range shrinks durably before a segment is removed. Logs of Apache Kafka have no such file, and may have
+//! gaps. If Headwater wrote the log and the file is missing, the checkpoints are used to detect lost segments.
 
 use std::path::{Path, PathBuf};
 

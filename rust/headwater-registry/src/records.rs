@@ -29,7 +29,7 @@ pub(crate) enum Key {
     ClearSubject {
         subject: Option<String>,
     },
-    /// Other registries ignore its value. Ours is a [`Marker`].
+    /// A record whose value other registries ignore. Headwater stores a [`Marker`] in it.
     Noop {},
     #[serde(other)]
     Other,

@@ -5,8 +5,8 @@
 //! first batch with that number (KIP-98). It rejects the others or takes them for retries, so each writer looks for its
 //! own [`Marker`] afterwards, and decides again if it has lost.
 //!
-//! The alternative, to append all writes and ignore the losers during replay, needs other keys than Confluent's:
-//! compaction would replace the winner with a later loser.
+//! Appending all writes and ignoring the losers during replay would not work with Confluent's record keys: compaction
+//! would replace the winner with a later loser that has the same key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,7 +118,8 @@ impl Topic {
             match snapshot.state.markers.iter().find(|marker| marker.sequence == own.sequence).copied() {
                 Some(winner) if winner == own => return Ok(reply),
                 _ if snapshot.next_sequence == own.sequence => sleep(PAUSE).await,
-                // Compaction has already removed the marker. A second deletion of `latest` would hit another version.
+                // Compaction has removed the marker, so the outcome is unknown. Do not retry: a second deletion of
+                // `latest` would delete another version.
                 None if request.method == "DELETE" => {
                     return Code::Timeout
                         .fail("the deletion may have taken effect; check before you repeat it");
@@ -166,7 +167,7 @@ impl Topic {
         let (topic_id, known) = (Some(topic.topic_id), self.cache.snapshot.lock().clone());
         // Unlike a fetch, this waits until a new leader knows the high watermark (KIP-207).
         let end = self.offset(OffsetSpec::Latest).await?;
-        // Also without news, so that the broker checks the caller's permission.
+        // Fetch even if there are no new records, so that the broker checks the caller's permission to read.
         self.fetch(end).await?;
         if known.topic_id == topic_id && known.end_offset == end {
             return Ok(known);
@@ -176,7 +177,8 @@ impl Topic {
             (self.offset(OffsetSpec::Earliest).await?, self.cache.snapshot.lock().clone());
         let can_continue =
             snapshot.topic_id == topic_id && known.end_offset <= end && start <= snapshot.end_offset;
-        // A gap may have held a tombstone for something that the snapshot still has.
+        // Replay from the start after a gap in the offsets: compaction may have removed a tombstone for something that
+        // the snapshot still has.
         if !can_continue || !self.replay(&mut snapshot, end).await? {
             snapshot = Snapshot { topic_id, end_offset: start, ..Snapshot::default() };
             self.replay(&mut snapshot, end).await?;
@@ -244,7 +246,7 @@ impl Topic {
             self.check_compacted().await?;
         }
         let env = self.admin.client().env();
-        // Every JSON parser can read 53 bits.
+        // Limit the nonce to 53 bits, which every JSON parser reads exactly.
         let (sequence, nonce) = (snapshot.next_sequence, env.random_below(1 << 53));
         let marker = Marker { sequence, nonce, max_id: snapshot.state.max_id };
         records.push((Key::Noop {}, Some(json!(marker))));

@@ -60,7 +60,8 @@ impl ClientSecurity {
     fn read(env: &Env, mut settings: Unread) -> Result<Self, SettingsError> {
         let protocols = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
         let Some(protocol) = settings.one_of("security.protocol", &protocols)? else {
-            // A warning is too little if the user expects protection and would get none.
+            // Security settings without a protocol are an error, because the user expects protection and would get
+            // none.
             return match settings.names().first() {
                 None => Ok(Self::default()),
                 Some(name) => Err(SettingsError(format!(

@@ -1,7 +1,7 @@
 //! The security settings, under the names of the Java client, librdkafka and kafka-python.
 //!
 //! Values stay text until [`ClientSecurity::load`](crate::ClientSecurity::load) takes those that it needs from
-//! [`Unread`]. What is left has no effect, so no setting can be ignored without a warning.
+//! [`Unread`]. Every setting that remains unread has no effect, and causes a warning.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -75,7 +75,7 @@ impl Departures {
 
     /// Returns whether Metadata still lists a fenced broker for librdkafka.
     pub(crate) fn is_still_listed(&self, node_id: i32) -> bool {
-        // The caller's image can be newer than the last one that `run` has seen.
+        // `is_present` covers a broker that was fenced so recently that `run` has not seen it yet.
         let is_listed =
             |known: &Presence| known.is_present || self.has_left_within(known, self.session_timeout);
         self.by_node_id.lock().get(&node_id).is_some_and(is_listed)

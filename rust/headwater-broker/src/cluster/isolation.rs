@@ -43,7 +43,7 @@ impl SessionExpiry {
         self.expires_at.borrow().is_some_and(|expires_at| expires_at <= self.env.now())
     }
 
-    /// Learns of all changes of leaders until now. Returns false if the quorum does not answer promptly.
+    /// Brings this broker's metadata up to date. Returns false if the quorum does not answer promptly.
     ///
     /// A reassignment or a preferred election can replace a leader during its session, so [`Self::still_leads`] is only
     /// certain after this call. It costs two round trips, and is therefore reserved for answers that reset a consumer.
@@ -60,8 +60,8 @@ impl SessionExpiry {
 
     /// Returns whether this broker leads a partition, and cannot have been fenced without learning it.
     pub(crate) fn still_leads(&self, topic: &str, index: i32) -> bool {
-        // In this order, because a session is renewed only after the metadata was updated. The roles of the replicas
-        // follow later.
+        // Check the session before reading the image: a session is renewed only after the metadata was updated. Use the
+        // image instead of the replica's role, which is updated later.
         let is_isolated = self.is_isolated();
         let (image, node_id) = (self.cluster.controller.image(), self.cluster.node_id);
         let partition = image.topics.partition(topic, index);
@@ -88,7 +88,8 @@ impl SessionExpiry {
 
     /// Records that the leader of the metadata quorum has answered a heartbeat that was sent at `sent_at`.
     pub(crate) async fn renew(&self, sent_at: Instant) {
-        // After an interruption, this broker must not reload a coordinator that another broker has taken over.
+        // After being cut off, update the metadata before renewing the session. Otherwise this broker could reload a
+        // coordinator that another broker has taken over.
         if self.is_isolated() && self.cluster.controller.catch_up().await.is_err() {
             return;
         }

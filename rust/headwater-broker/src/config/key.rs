@@ -1,8 +1,8 @@
 //! A config key: its type, default and valid values, and the parsing of a value.
 //!
-//! Names, types, defaults and ranges are those of Kafka 4.3; the descriptions are our own. A key for something that
-//! Headwater does not have is one of two kinds. If users could rely on what it promises, it has a [`Restriction`] to the
-//! values that describe what Headwater does. If it only tunes Kafka's implementation, it is [`Effect::Ignored`].
+//! Names, types, defaults and ranges are those of Kafka 4.3; the descriptions are our own. Keys for features that
+//! Headwater lacks are handled in two ways. If users could rely on what a key promises, the key has a [`Restriction`]
+//! to the values that describe what Headwater does. If it only tunes Kafka's implementation, it is [`Effect::Ignored`].
 
 use std::fmt::Write as _;
 use std::net::IpAddr;

@@ -42,7 +42,7 @@ fn check_broker_configs(values: &BTreeMap<String, String>, changed: &BTreeSet<St
         let Some(key) = broker_key(name) else {
             match values.contains_key(name) {
                 true => return Err(format!("unknown broker config name: {name}")),
-                // Deleting it has no effect.
+                // Deleting an unknown setting is allowed, and has no effect.
                 false => continue,
             }
         };

@@ -98,7 +98,8 @@ impl<S: Shard> Coordinator<S> {
             .partition_of(&self.context.cluster.controller.image(), name)
             .ok_or(Rejection::NotCoordinator)?;
         if !self.runtime.is_assigned(partition) && self.may_be_assigned(partition) {
-            // Another broker may already name this one as the coordinator, although it has not created its replica yet.
+            // Wait for the partition to load. Other brokers can name this one as the coordinator before its replica
+            // exists.
             let _hold = order.hold();
             self.wait_briefly_until_loaded(partition).await;
         }

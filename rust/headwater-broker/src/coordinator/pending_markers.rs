@@ -46,7 +46,8 @@ impl PendingMarkers {
             let writes = self.writes.clone();
             self.tasks.spawn_until_stop("write-marker", async move {
                 let code = write.await;
-                // Before the response, because the marker of the producer's next transaction may be equal.
+                // Forget the write before responding. The producer's next transaction may have an identical marker,
+                // which must be written again.
                 writes.lock().remove(&key);
                 sender.send_replace(Some(code));
             });

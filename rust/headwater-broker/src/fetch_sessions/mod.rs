@@ -33,7 +33,7 @@ const STALE_AFTER_MS: i64 = 120_000;
 /// send all their partitions with each request.
 const PARTITIONS_MAX: usize = 500_000;
 
-/// No topic has a longer name. A session must not keep one, or any client could fill the memory.
+/// The maximum length of a topic name. Sessions do not store longer names, with which any client could fill the memory.
 const NAME_BYTES_MAX: usize = 249;
 
 /// The minimum interval between checks of a follower's caught-up partitions. An idle follower fetches less often than

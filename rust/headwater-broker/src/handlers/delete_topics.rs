@@ -102,7 +102,8 @@ fn reference(
         return Ok(reference);
     }
     let plain = |code: ErrorCode| (code, code.message());
-    // The controller may already know an id that this node does not, and would delete it without a check.
+    // Reject an id that this node does not know, because authorization needs the name. The controller may already know
+    // the id, and would delete the topic without a permission check.
     let name = known
         .map(|known| Str::from(&*known.name))
         .or(topic.name.clone())

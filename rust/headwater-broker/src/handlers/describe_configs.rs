@@ -76,7 +76,8 @@ fn describe(
             let topic =
                 image.topics.by_name(name).ok_or_else(|| plain(ErrorCode::UnknownTopicOrPartition))?;
             let set = image.configs.of(ConfigResourceKind::Topic, name).map(AsRef::as_ref);
-            // Apache Kafka rejects all configs of a topic if one is unknown. MirrorMaker skips read-only ones.
+            // Report Headwater's own configs to MirrorMaker as read-only, so that it does not copy them. Apache Kafka
+            // rejects all configs of a topic if one is unknown.
             let is_mirror_maker = call.context.client_id().ends_with(MIRROR_MAKER_ROLE);
             lines(topic_keys(), |key| {
                 let read_only = is_mirror_maker && key.name.starts_with("headwater.");

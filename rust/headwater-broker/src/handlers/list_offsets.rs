@@ -156,7 +156,8 @@ fn look_up(
     }
     let partition = partitions.led(topic, requested.partition_index).map_err(error_codes::unavailable)?;
     check_leader_epoch(requested.current_leader_epoch, partition.leader_epoch())?;
-    // An outdated log start skips no records, and it keeps partitions readable while the cluster has no quorum.
+    // A leader that may have been replaced only reports the earliest offset. An outdated log start makes no consumer
+    // skip records, and it keeps partitions readable while the cluster has no quorum.
     if requested.timestamp != EARLIEST && !session_expiry.still_leads(topic, requested.partition_index) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }

@@ -178,7 +178,8 @@ fn brokers(
     departures: &Departures,
     requested: Option<&[MetadataRequestTopic]>,
 ) -> Vec<MetadataResponseBroker> {
-    // Producers name their topics. An admin client that does not would send requests to the fenced broker.
+    // List fenced brokers only if the request names topics, as those of producers do. An admin client would send
+    // requests to every listed broker.
     let may_hang =
         call.context.connection.is_from_librdkafka() && requested.is_some_and(|topics| !topics.is_empty());
     image
@@ -293,7 +294,7 @@ pub(super) fn offline_replicas(
     let ours_is_offline = || {
         let table = partitions.table();
         let found = table.topic_by_id(topic.id).map(|entry| entry.partition(index).map(|_| ()));
-        // Consumers must reach the leader to learn that its log is damaged.
+        // Do not report a leader with irreparable damage as offline: consumers must reach it to get the error.
         found == Some(Err(Unavailable::Offline)) && !partitions.leads_beyond_repair(&topic.name, index)
     };
     let is_offline = |id: &i32| !brokers.is_unfenced(*id) || (*id == cluster.node_id && ours_is_offline());

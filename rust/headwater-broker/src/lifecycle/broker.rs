@@ -249,8 +249,8 @@ async fn start_in(
     Ok(handle)
 }
 
-/// Creates the users of `headwater.initial.users`. Without them the node still runs, so that the next one of a rolling
-/// upgrade can be stopped, and create them when it starts.
+/// Creates the users of `headwater.initial.users`. The node starts even if that fails. A rolling upgrade can then
+/// continue with the next node, which tries again.
 async fn create_initial_users(node: &Node, security: &Security) {
     node.startup.wait_for("the cluster to create the users of `headwater.initial.users`");
     loop {
@@ -343,8 +343,10 @@ async fn register(
     Ok(registration)
 }
 
-/// Returns the id of the data directory. The replicas of a directory with a new id count as lost, so it keeps its
-/// registered id if only `meta.properties` has changed. The list of created partitions then reveals lost folders.
+/// Returns the directory id to register.
+///
+/// A new id would make all replicas count as lost. So if only `meta.properties` was lost or changed, the registered id
+/// is kept. Folders that are really lost are still detected through the list of created partitions.
 fn directories(node: &Node, created: &CreatedPartitions) -> Vec<Uuid> {
     let (controller, own) = (&node.cluster.controller, vec![node.partitions.log_dir.directory_id()]);
     match controller.image().brokers.get(node.cluster.node_id) {
@@ -365,7 +367,8 @@ async fn open_logs(
 ) -> Result<Reconciler, StartError> {
     let Node { env, config, partitions, .. } = node;
     node.startup.wait_for(format!("the logs in {} to be opened and recovered", config.data_dir().display()));
-    // Only after the registration: if it fails, the next start must detect the lost page cache again.
+    // Store the boot id only after the registration. If the registration fails, the next start must detect the lost
+    // page cache again.
     membership::remember_boot(env, config).await?;
     if !lost_page_cache {
         partitions.log_dir.assume_page_cache_survived();

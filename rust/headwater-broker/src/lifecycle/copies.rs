@@ -1,8 +1,8 @@
 //! Stops a copy of a data directory that is started while the original is running.
 //!
-//! The copy has the identity of the original. So before a node votes or registers, it asks who listens at the address
-//! that its directory has registered last. The leader of the metadata quorum checks this again, in case the copy has an
-//! old address or cannot reach it.
+//! The copy has the identity of the original. So before a node votes or registers, it checks whether the original
+//! answers at the address of the last registration. The leader of the metadata quorum checks this again, in case the
+//! copy has an old address or cannot reach the original.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The file in which a data directory remembers the registrations of its node. Compared with the metadata, it shows
-//! whether one of the two was restored from a backup.
+//! The file in which a data directory remembers the registrations of its node. Comparing the file with the cluster's
+//! metadata shows whether the directory or the metadata was restored from a backup.
 //!
 //! ```text
 //!   version u8 | `LastRun` in postcard | CRC-32C of all before
@@ -73,7 +73,8 @@ fn read(disk: &Disk, path: &Path) -> io::Result<LastRun> {
 fn write(disk: &Disk, path: &Path, last_run: &LastRun) -> io::Result<()> {
     let content = encode(last_run);
     match crashsafe::write_file(disk, path, &[&content[..], &crc32c(&content).to_be_bytes()].concat()) {
-        // A node must start with a full disk. With the old file, the next start would take it for a restored backup.
+        // On a full disk, remove the file and continue. If the old file stayed, the next start would mistake the
+        // directory for a restored backup.
         Err(error) if is_full(&error) => crashsafe::remove_file_durably(disk, path),
         written => written,
     }

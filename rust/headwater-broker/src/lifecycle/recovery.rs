@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Old voters can still form their own quorum while they cannot reach a node of the new one. They stop as soon as they
-//! can.
+//! reach such a node.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -174,7 +174,8 @@ async fn lock(env: &Env, data_dir: &Path) -> Result<DirLock, LockError> {
     env.blocking(move || owned_env.disk().lock(&path)).await
 }
 
-/// Asks other nodes for their standing. It does not name this node, or they would probe it after every question.
+/// Asks other nodes for their `Standing` in the metadata quorum. The requests omit this node's id, or the others would
+/// probe this node whenever a connection closes.
 struct Asker {
     peers: Peers,
     _disconnect_on_drop: DropGuard,
@@ -208,7 +209,7 @@ impl Asker {
             .send_to_address((&address.host, address.port), (Kind::Hello, encode(&hello)), ASK_TIMEOUT)
             .await
         {
-            // Errors of the network have other kinds.
+            // `Other` means that the node has rejected the connection; network errors have more specific kinds.
             Err(error) if error.kind() == io::ErrorKind::Other => {
                 Err(RecoveryError::Rejected { address: address.to_string(), reason: error.to_string() })
             }

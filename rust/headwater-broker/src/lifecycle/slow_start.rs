@@ -1,4 +1,4 @@
-//! What a node does beside the last steps of its start, if they take long.
+//! Runs during a slow start: reports a missing quorum, and sends waiting clients to other brokers.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The way of a connection from its accept to its first request.
+//! The steps between accepting a connection and serving its first request.
 //!
 //! ```text
 //!   room for a client? ─► TLS ─► login ─► wait for the start ─► first request ─┬► a node: its own memory, no limits
@@ -6,8 +6,9 @@
 //!         └► closed, except on the listener between nodes
 //! ```
 //!
-//! Nodes can share a listener and an address with clients, and only the first request shows what a connection is. So
-//! on that listener, a connection for which there is no room may still authenticate and send one request.
+//! Nodes can share a listener and an address with clients, and only the first request shows whether a connection comes
+//! from a node. So on that listener, a connection above the limits for clients may still authenticate and send one
+//! request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +63,8 @@ impl Arrival {
             newcomer: None,
         };
         if arrival.context.is_between_nodes && newcomers.is_some() {
-            // A node must not be delayed. A client gets its second chance after its first request.
+            // This may be another node, so neither delay nor reject it. If its first request shows that it is a client,
+            // the limits are checked again.
             drop(arrival.count_as_client(Duration::ZERO));
         } else {
             arrival.count_as_client(DELAY_MAX)?;
@@ -94,7 +96,8 @@ impl Arrival {
         open: impl Future<Output = Result<(T, Option<String>), ConnectionError>>,
     ) -> Result<(), ConnectionError> {
         let (stop, evicted) = (self.entrance.tasks.stop.clone(), CancellationToken::new());
-        // Not at the accept: in a burst, connections that need no login would evict each other before they have run.
+        // Count the newcomer here and not when it is accepted. Otherwise, in a burst, connections that need no login
+        // would evict each other before their tasks have run.
         self.newcomer = self.newcomers.as_ref().map(|all| all.add(self.context.peer.ip(), evicted.clone()));
         let admitted = tokio::select! { biased;
             () = stop.cancelled() => None,

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! A request that is not polled keeps its locks and its place in their queues, and so blocks other connections. That is
-//! why the handlers are polled beside [`exchange`] and not by it: it may wait for anything, such as a client that does
-//! not read, without pausing a request or delaying a stop.
+//! why the handlers are polled beside [`exchange`] and not by it. `exchange` can then wait for anything, such as a
+//! client that does not read, without pausing a request or delaying a stop.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(super) async fn run(
         Ok(()) => Poll::Pending,
         Err(error) => Poll::Ready(error),
     });
-    // In this order, `exchange` sees every change that the handlers cause, so they need not wake it.
+    // Poll the handlers before `exchange`. It then sees every change that they cause, so they need not wake it.
     tokio::select! { biased;
         () = stop => Ok(()),
         error = handlers => Err(error),

@@ -1,4 +1,4 @@
-//! Counts connections: those of clients, and those that have not shown yet who they are.
+//! Counts the connections of clients, and the connections that are not authenticated yet.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -50,8 +50,8 @@ impl Drop for Client {
 
 /// The connections of one listener that have not authenticated yet, or that may only stay if they come from a node.
 ///
-/// If there are too many, the oldest one of the address with the most is closed. Rejecting the new one would let an
-/// attacker lock out all clients with connections that stay silent.
+/// If there are too many, the address with the most connections loses its oldest one. Rejecting the new one would let
+/// an attacker lock out all clients with connections that stay silent.
 pub(super) struct Newcomers {
     count_max: usize,
     state: Mutex<Waiting>,

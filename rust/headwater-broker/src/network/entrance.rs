@@ -1,8 +1,8 @@
 //! The first request of a connection that arrives while the node starts.
 //!
-//! Scripts wait for an open port and then expect an answer, so a client's request is held until the node serves.
-//! Other nodes and monitors must not wait for that: the start may depend on the former, and the latter ask why it
-//! takes so long.
+//! Scripts wait for an open port and then expect an answer, so a client's request is held until the node serves. Other
+//! nodes and monitors must not wait for that: the start may depend on other nodes, and monitors such as
+//! `headwater cluster status` ask why it takes so long.
 //!
 //! | sender | until the metadata is open | until the node serves |
 //! |---|---|---|

@@ -87,7 +87,7 @@ impl Requests {
             && self.outbox.len() < READY_REPLIES_MAX
             && self.bytes_in_flight + self.outbox_bytes < limits.connection_bytes_max;
         let can_start = has_room && self.deferred.is_none() && !self.order.is_held();
-        // A muted connection is not read, so it would not notice that its client has left.
+        // Apply the idle limit to a muted connection too. It is not read, so it cannot notice that its client has left.
         let is_idle = (can_start || self.muted_until.is_some()) && self.pending.is_empty();
         Status {
             has_replies: !self.outbox.is_empty(),

@@ -109,8 +109,9 @@ impl Partition {
     }
 
     /// Returns whether this log may have records whose tombstones or markers the leader has removed, below `forgotten`.
-    /// The leader waits for all replicas before it removes any, so this log has gone back in time, as after a restore
-    /// from a backup. A new replica has copied all its records after the removal, which its own value shows.
+    /// The leader waits for all replicas before it removes any, so this only happens to an outdated copy, such as a
+    /// restored backup. A new replica is not affected: it has copied its records after the removal, as its own
+    /// `forgotten` offset shows.
     pub(crate) fn has_missed_deletions(&self, forgotten: i64) -> bool {
         let Progress { log_start, log_end, .. } = self.log.progress();
         log_end < forgotten && log_start.max(self.log.forgotten()) < log_end

@@ -23,7 +23,8 @@ pub(crate) struct LocalPartitions {
     applied: watch::Sender<u64>,
     /// The damaged replicas of which no intact copy was found.
     beyond_repair: Mutex<BTreeSet<TopicPartition>>,
-    /// By topic id. They outlast single replicas, so that they do not decrease when one moves away.
+    /// The counters of each topic, by id. They are kept outside the replicas, so that they do not decrease when a
+    /// replica moves away.
     topic_metrics: Mutex<BTreeMap<Uuid, Arc<TopicMetrics>>>,
     stop: CancellationToken,
 }

@@ -238,7 +238,7 @@ impl ReplicaState {
     /// has never fetched from this leader has no usable log.
     pub(crate) fn followers_start(&self) -> i64 {
         if self.members.isr.len() < self.members.needed {
-            // A replica that is not running is eligible to lead, and would bring the records back.
+            // Confirm no deletion: a stopped replica is now eligible to lead, and would bring the records back.
             return -1;
         }
         let has_log = |id, one: &Follower| one.log_start >= 0 || self.members.isr.contains(id);

@@ -261,7 +261,8 @@ impl Partition {
             let moved =
                 term.replicas.apply(event(&self.log), now).map(|offset| self.log.set_high_watermark(offset));
             self.log.set_replicated_offset(term.replicas.replicated());
-            // After the high watermark: a producer with acks=1 can read its record as soon as it gets the response.
+            // Update this after the high watermark, so that a producer with acks=1 can read its record as soon as it
+            // gets the response.
             let durable = term.replicas.leader_durable();
             let advanced = self.leader_durable.swap(durable, Ordering::AcqRel) < durable;
             (moved, advanced.then_some(durable), term.replicas.is_isr_outdated(now))

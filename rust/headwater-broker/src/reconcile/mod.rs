@@ -76,8 +76,8 @@ pub(crate) async fn open_partitions(
         .partitions
         .log_dir
         .set_compaction_check_interval(context.config.compaction_check_interval(&image));
-    // Metadata that was lost with a quorum may have moved replicas here. These may be the only copies.
-    // The same holds for metadata that was restored from a backup.
+    // Delete no folders after a quorum recovery or a restore from a backup. The lost metadata may have moved replicas
+    // to this node, and they may be the only copies.
     let may_delete = !context.config.flag("headwater.accept.data.loss") && {
         let old = metadata_before_recovery(&context.config.data_dir().join(METADATA_DIRECTORY));
         let env = context.env.clone();
@@ -167,7 +167,7 @@ impl Reconciler {
 
     async fn run(mut self, mut replacements: mpsc::Receiver<Replacement>) {
         let mut images = self.context.cluster.controller.watch();
-        // Outside the loop, because a busy cluster would otherwise postpone the retry forever.
+        // Keep the deadline across iterations, or frequent metadata changes would postpone the retry forever.
         let mut retry_at = self.context.env.now() + CREATION_RETRY;
         let mut retried = BTreeSet::new();
         loop {

@@ -53,8 +53,8 @@ impl Reconciler {
             Some(Slot::Offline) => {}
             _ => return,
         }
-        // After the replica has stopped fetching. The report begins a new leader epoch, in which nothing counts that
-        // the old log has confirmed.
+        // Report the loss only now that the replica has stopped fetching. The report begins a new leader epoch, in
+        // which the leader forgets which offsets the old log has confirmed.
         let (rebuilt, is_replaced) = match log {
             NewLog::Rebuilt(segments) => (Some(segments), true),
             NewLog::Empty if self.report_lost(&topic, index).await => (None, true),

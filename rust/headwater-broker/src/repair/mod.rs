@@ -11,7 +11,8 @@
 //! ```
 //!
 //! A replica keeps its intact records, unless the leader has just checked its whole log. So replicas with damage at
-//! different places repair each other. A replica that cannot be repaired is no worse than the others, and stays.
+//! different places repair each other. If no replica has the damaged records, this one is no worse than the others, so
+//! it rejoins the ISR.
 
 mod sources;
 
@@ -148,7 +149,7 @@ impl Repair<'_> {
     async fn can_succeed(&self, failure: Option<&Failure>) -> bool {
         match failure {
             Some(Failure::NoCopy(Some(offsets))) => {
-                // No other replica needs records that are not committed.
+                // If the damaged records are not committed, another replica can take over without them.
                 let blocks_followers = |replica: Arc<Partition>| {
                     replica.is_leader() && replica.log().high_watermark() <= offsets.start
                 };
@@ -195,7 +196,7 @@ impl Repair<'_> {
             }
         }
         if !rebuilt.is_empty() {
-            // Remaining damage is found again.
+            // Install the segments that could be rebuilt. Any remaining damage is detected again later.
             self.replace(NewLog::Rebuilt(rebuilt)).await;
             return Ok(());
         }

@@ -143,7 +143,8 @@ pub(super) async fn save_high_watermarks(context: Arc<ReplicationContext>) {
 }
 
 /// Waits before a stop until the followers on this broker know which of their records are committed. They learn it only
-/// from the next fetch response. A backup without it would give up acknowledged records for an older backup that leads.
+/// from the next fetch response. Otherwise, after a restore, this replica would delete acknowledged records if a node
+/// with an older backup became the leader.
 pub(crate) async fn learn_high_watermarks(config: &BrokerConfig, partitions: &LocalPartitions) {
     let table = partitions.table_owned();
     let replicas = table.topics().flat_map(|topic| topic.online());
@@ -155,7 +156,7 @@ pub(crate) async fn learn_high_watermarks(config: &BrokerConfig, partitions: &Lo
             }
         }
     };
-    // After that, the records are not committed, or their leader is down.
+    // Limit the wait. If it takes longer, the records are not committed, or their leader is down.
     let wait = config.duration("replica.fetch.wait.max.ms") + RESPONSE_TIME;
     let _ = tokio::time::timeout(wait.min(STOP_DELAY_MAX), learning).await;
 }

@@ -23,7 +23,7 @@ struct Proposal {
 pub(super) async fn maintain_isrs(context: Arc<ReplicationContext>, caught_up: Arc<PendingPartitions>) {
     let lag_max = context.config.replica_lag_max();
     let mut applied = context.partitions.watch_applied();
-    // Outside the loop, because a busy cluster would otherwise postpone the check forever.
+    // Keep the deadline across iterations, or frequent events would postpone the check forever.
     let mut check_lag_at = context.env.now() + lag_max / 2;
     loop {
         applied.borrow_and_update();

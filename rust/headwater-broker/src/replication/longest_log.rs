@@ -1,9 +1,9 @@
 //! Lets the replica with the longest log lead after an outage.
 //!
 //! All eligible replicas should have all committed records. But one that was restored from a snapshot of a running node
-//! lacks some, and looks like one that has crashed. So a starting broker compares its logs with those of the
-//! other eligible replicas that are running, and leaves a partition to one that has more. It does not wait for nodes
-//! that are down; see [`super::conflicts`] for what happens when they return.
+//! lacks some, and looks like one that has crashed. So a starting broker compares its logs with those of the other
+//! eligible replicas that are running, and lets a replica with a longer log lead. It does not wait for nodes that are
+//! down; see [`super::conflicts`] for what happens when they return.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

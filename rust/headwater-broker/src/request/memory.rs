@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Large requests that arrive slowly can occupy the whole shared part. Heartbeats, elections and usual writes then
-//! still get through, and the slow requests are dropped once others have waited for a moment.
+//! still get through, using the part for small requests. The slow requests are dropped once others have waited for a
+//! moment.
 
 use std::io;
 use std::pin::pin;

@@ -1,7 +1,7 @@
 //! Reloads the certificates of the listeners when their files change, and warns before they expire.
 //!
 //! Open connections keep working. If the new files are unusable, for example while they are being written, the listener
-//! keeps what it has.
+//! keeps its current certificate.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -58,7 +58,7 @@ impl Security {
     /// Checks the settings, and reads the files that they name.
     pub(crate) async fn load(env: &Env, config: &BrokerConfig) -> Result<Self, ConfigError> {
         if !config.has_secured_listener() {
-            // Does not wait for the blocking pool, which a disk that hangs may occupy.
+            // There are no keys to read, so avoid the blocking pool, which a hanging disk may occupy.
             return Self::read(env, config);
         }
         let (own_env, config) = (env.clone(), config.clone());
@@ -95,7 +95,7 @@ impl Security {
         for name in config.listeners().iter().map(|listener| listener.name.as_str()) {
             let failed = |error| ConfigError::Listener { name: name.to_owned(), error };
             let (settings, is_between_nodes) = (config.listener_settings(name)?, name == between_nodes);
-            // First, so that a change while the files are read is noticed later.
+            // Take the fingerprint before loading the files, so that a change during the load is noticed later.
             let fingerprint = Mutex::new(settings.fingerprint(env));
             if is_between_nodes {
                 credentials = settings.load_client(env);

@@ -121,7 +121,7 @@ impl Session {
         self.state.lock().has_failed = true;
         Ok(SaslAuthenticateResponse {
             error_code: ErrorCode::SaslAuthenticationFailed.code(),
-            // Tools look for Kafka's first words.
+            // Start the message as Kafka does, because tools match this text.
             error_message: Some(format!("Authentication failed: {reason}").into()),
             ..success()
         })

@@ -1,4 +1,4 @@
-//! The users of the cluster, and the first ones, which come from the settings.
+//! Looks up the users of the cluster, and creates the initial ones from `headwater.initial.users`.
 
 use headwater_access::{Access, AccessRequest, Verifier};
 use headwater_controller::{AccessError, Controller, FeatureError, METADATA_FEATURE, METADATA_LEVEL_MAX};

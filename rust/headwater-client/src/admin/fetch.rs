@@ -91,7 +91,7 @@ fn verified(
     for batch in batches(&bytes) {
         match batch.and_then(|batch| batch.verify_crc().map(|()| *batch.header())) {
             Ok(header) => (size, end) = (size + header.size(), end.max(header.next_offset())),
-            // A fetch at `end` reports it.
+            // Return the intact batches first. The next fetch, at `end`, reports the damage.
             Err(_) if size > 0 => break,
             Err(error) => {
                 return Err(ClientError::CorruptBatch {

@@ -69,7 +69,8 @@ impl Admin {
         if users.is_some_and(<[_]>::is_empty) {
             return Ok(ItemResults::new());
         }
-        // An empty list means all users. So does null, but Apache Kafka then does not answer a client that it denies.
+        // Request all users with an empty list. Null means the same, but Apache Kafka then sends no response to a
+        // client without the permission.
         let users: BTreeSet<&str> = users.into_iter().flatten().copied().collect();
         let operation = || "describing users".to_owned();
         let attempt = || async {

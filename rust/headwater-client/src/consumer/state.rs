@@ -125,7 +125,7 @@ impl State {
             self.acknowledge.clear();
             self.partitions.values_mut().for_each(|partition| partition.revoking = false);
         }
-        // They are reported again if they also apply to the new subscription.
+        // Drop queued authorization errors. They are reported again if they also apply to the new subscription.
         self.errors.retain(|error| !error.is_authorization());
         self.subscription = subscription;
         self.subscription_version += 1;

@@ -161,7 +161,8 @@ impl Connector {
         if let Some(explained) = self.explain(address, &error) {
             return Err(explained);
         }
-        // The version handshake has no secrets, and nothing else is sent on this connection.
+        // Probe whether the port works without TLS. This is safe: only the version handshake is sent, which has no
+        // secrets.
         if let Ok(plain) = self.env.connect(host, port).await
             && self
                 .start(address, self.unencrypted(plain))

@@ -2,7 +2,8 @@
 //!
 //! No other request may be sent during a login. The first one therefore ends before the connection is used, and the
 //! writer task performs the later ones itself, between two writes. If a later one fails, the connection closes, and the
-//! login of the next connection reports the error. Some brokers reject a repeated login that a new one would pass.
+//! login of the next connection reports the error. The first failure is not reported, because some brokers reject a
+//! re-authentication but accept the same credentials on a new connection.
 
 use std::time::Duration;
 

@@ -223,7 +223,8 @@ impl TcpReader {
                         "this port speaks HTTP, not Kafka's protocol",
                     ));
                 }
-                // An alert and the major version 3. As a length, this would be more than 350 MB.
+                // These bytes start a TLS alert (type 21, major version 3). As a frame length, they would mean over 350
+                // MB.
                 if std::mem::take(&mut self.is_first_frame) && prefix.starts_with(&[21, 3]) {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, SpeaksTls));
                 }
@@ -284,7 +285,7 @@ impl Source {
                 }
             },
             Self::Tls(stream) => match stream.read_buf(&mut buffer).await {
-                // The broker has not ended the TLS session. That hides nothing, because frames have a length.
+                // Accept a close without TLS's `close_notify`. A truncated frame is still detected by its length.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
                 outcome => outcome,
             },

@@ -81,7 +81,8 @@ impl Controller {
         let submission = Submission { request_id, command, answer };
         self.inner.commands.send(submission).await.map_err(|_| ProposeError::Stopped)?;
         let decided = answered.await.map_err(|_| ProposeError::Stopped)??;
-        // A rejection commits nothing, so a leader that was replaced could make it with outdated metadata.
+        // Confirm the leadership before rejecting a directory. A rejection is not committed through raft, so a replaced
+        // leader could otherwise base it on outdated metadata.
         if rejects_directory(&decided.reply) && !self.is_confirmed_leader().await {
             return Err(ProposeError::NotLeader { leader: None });
         }
@@ -125,7 +126,7 @@ impl Controller {
 
     /// Returns the reply once the image here has reached its index.
     async fn wait_for(&self, Decided { index, reply }: Decided) -> Result<Reply, ProposeError> {
-        // A machine that was rejected may receive no more images.
+        // Do not wait after a rejection: a rejected machine may receive no more images.
         if rejects_directory(&reply) || self.image().index >= index {
             return Ok(reply);
         }

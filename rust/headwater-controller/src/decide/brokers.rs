@@ -250,7 +250,7 @@ pub(crate) fn unregister(
         let leaving = BTreeSet::from([node_id]);
         election::on_departure(image, policy, (node_id, &leaving), false, |_, _| Loss::Nothing)
     };
-    // A later node with the same id must not inherit them: it would be drained, for example.
+    // Remove the broker's settings. A later node with the same id would inherit them, and be drained, for example.
     let resource = ConfigResource::broker(Some(node_id));
     for key in image.configs.of(resource.kind, &resource.name).into_iter().flat_map(|values| values.keys()) {
         let record = ConfigRecord { resource: resource.clone(), key: key.clone(), value: None };

@@ -4,8 +4,8 @@
 //! have new raft ids, and messages name the raft id of their receiver. So raft never connects two generations, and
 //! voters that return cannot overwrite the recovered metadata.
 //!
-//! The lost quorum may have made decisions that the survivor never saw. Every counter therefore skips far more values
-//! than those decisions can have used.
+//! The lost quorum may have made decisions that the survivor never saw. To avoid reusing their ids and epochs, every
+//! counter skips far more values than those decisions can have used.
 
 use headwater_record::Uuid;
 

@@ -1,4 +1,4 @@
-//! Data directories that have gone back in time, because they were restored from a backup.
+//! Handles data directories that are outdated because they were restored from a backup.
 //!
 //! Three rules keep such a directory from deciding what a partition contains:
 //!
@@ -20,7 +20,7 @@ use crate::error::{BrokerError, PartitionError};
 use crate::image::{BrokerState, MetadataImage, PartitionImage};
 use crate::records::{MetadataRecord, PartitionChangeRecord};
 
-/// What a data directory remembers of the registrations of its node. The default proves nothing.
+/// What a data directory remembers of the registrations of its node. The default value means that nothing is known.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastRun {
     /// The epoch of the last registration that is known to have succeeded.

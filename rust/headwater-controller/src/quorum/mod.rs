@@ -227,7 +227,8 @@ impl Quorum {
             let voter = metrics.membership_config.membership().get_node(&voted_for);
             return voter.map_or(QuorumLeader::Unknown, |voter| QuorumLeader::At(self.published.peer(voter)));
         }
-        // A leader that has stepped down keeps its vote. If it was removed, no successor contacts it.
+        // Check the state too: raft's vote still names a leader that has stepped down, and stays so if that node was
+        // removed, because no successor contacts it.
         if metrics.state.is_leader() { QuorumLeader::Here { term } } else { QuorumLeader::Unknown }
     }
 

@@ -1,5 +1,7 @@
-//! Replaces a metadata directory: by the first one of a new generation of the quorum, or by an empty member of it.
-//! `decide::recovery` explains generations.
+//! Replaces a metadata directory when a lost quorum is recovered.
+//!
+//! The survivor gets a directory that starts the new generation of the quorum. Every other node gets an empty one, with
+//! which it joins that generation. `decide::recovery` explains generations.
 //!
 //! ```text
 //!   write DIR.new ─▶ rename DIR to DIR.old ─▶ rename DIR.new to DIR

@@ -241,7 +241,7 @@ impl SnapshotStore {
                 false => crashsafe::write_file(&disk, &target, &bytes),
             })
             .await?;
-        // Before the old file is removed, so that readers always find one.
+        // Switch to the new snapshot before removing the old file, so that readers always find one.
         *self.current() = Some((meta.clone(), path.clone()));
         let (disk, directory) = (self.env.disk().clone(), self.directory.clone());
         if let Err(error) = self.env.blocking(move || remove_others(&disk, &directory, &path)).await {

@@ -1,14 +1,15 @@
 //! Keeps a directory that was restored from a backup from electing a leader that lacks committed entries.
 //!
-//! Raft assumes that a member never forgets what it has acknowledged. A restored member has, and cannot tell by itself.
-//! So a starting member asks the others what they know, until its broker has registered:
+//! Raft assumes that a member never forgets what it has acknowledged. A restored member has forgotten entries, and
+//! cannot detect that by itself. So a starting member asks the others what they know, until its broker has registered:
 //!
 //! * It only supports a candidate, including itself, that has every entry that one of them knows to be committed.
 //! * If one of them knows a later registration of this node, the directory is outdated. Entries may then be committed
 //!   that only one other voter has, so it waits for all voters, and supports the longest log.
 //!
-//! It follows a leader that was elected without it at once. If the restored members are a majority and reach no other
-//! node, they cannot know. The other nodes then stop instead of giving up committed entries.
+//! If the others have elected a leader, the member follows it at once. If the restored members are a majority and reach
+//! no other node, they cannot detect the restore, and elect a leader among themselves. The other nodes then stop
+//! instead of giving up committed entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -176,7 +177,7 @@ impl Quorum {
         });
         let answers = join_all(calls).await.into_iter();
         let answers = answers.filter_map(|answer| command::decode::<History>(&answer.ok()?.ok()?));
-        // A node may have another directory by now.
+        // Ignore answers from raft ids that are not members, such as that of a node with a new directory.
         answers.filter(|answer| members.membership().get_node(&answer.raft_id).is_some()).collect()
     }
 
@@ -204,7 +205,7 @@ impl Quorum {
         };
         let votes_alone = voters.keys().eq([&self.identity.raft_id]);
         if is_first_round && can_lead && votes_alone && self.leader() == QuorumLeader::Unknown {
-            // Only saves the time until the next tick, so a failure does not matter.
+            // Start the election now instead of at the next tick. If this fails, the tick starts it.
             let _ = self.raft.trigger().elect(false).await;
         }
         match missing.is_empty() {
@@ -260,7 +261,7 @@ impl Quorum {
             Request::Snapshot(piece) => piece.meta.last_log_id.iter().any(contradicts),
             Request::Vote(_) | Request::PreVote(_) | Request::TransferLeader(_) => false,
         };
-        // A former leader may have any entries; raft rejects them.
+        // Ignore conflicts with the leader of an older term, because raft rejects its entries anyway.
         match is_behind && request.term() >= self.wal.status().term {
             true => Err(RecordError::LeaderIsBehind(committed.index)),
             false => Ok(()),

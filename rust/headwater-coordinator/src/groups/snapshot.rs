@@ -58,7 +58,8 @@ fn walk(state: &DurableState, after: Option<SnapshotCursor>, piece: &mut Piece) 
     }
     if let Some(after) = after_offset {
         for (group, topic, partition, offset) in offsets_after(state, after) {
-            // The rewritten committed value must not follow the value of the open transaction in the log.
+            // Skip offsets that an open transaction changes. The rewritten old value would follow the new one in the
+            // log, and override it.
             if state.has_pending(group, topic, partition) {
                 continue;
             }

@@ -371,7 +371,7 @@ impl Machine {
                 tokio::time::sleep(delay).await;
             }
             if *disk_hangs.borrow() {
-                // The sender belongs to the machine, which this task keeps alive.
+                // Cannot fail: the sender belongs to the machine, which this task keeps alive.
                 disk_hangs.wait_for(|hangs| !hangs).await.ok();
             }
             yield_times(before).await;

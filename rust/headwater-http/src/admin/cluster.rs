@@ -32,7 +32,7 @@ pub(crate) async fn ready(Extension(peer): Extension<Arc<Peer>>) -> Answer {
     match node.not_ready_reason().await {
         None => Ok(live().await),
         Some(reason) if peer.app.config.login == Login::Anonymous => Err(Error::not_ready(reason)),
-        // This call needs no login, and a reason can name paths and other nodes.
+        // Hide the reason: it can name paths and other nodes, and this call needs no login.
         Some(_) => Err(Error::not_ready("the node does not serve clients")),
     }
 }

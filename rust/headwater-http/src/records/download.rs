@@ -112,7 +112,7 @@ pub(crate) async fn download(
         ..ScanPlan::default()
     };
     let disposition = format!("attachment; filename=\"{topic}.{extension}\"");
-    // An error in the first piece can still be the status of the response.
+    // Encode the first piece before responding, so that an early error can still set the HTTP status.
     let begin = move || {
         let mut download = begin(&call, &topic, parameters.isolation_level, plan, &table, format)?;
         Ok::<_, Error>((download.next_piece()?, download, slot))

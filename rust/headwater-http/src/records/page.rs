@@ -1,11 +1,12 @@
 //! Reads one page of records, oldest or newest first, without state on the server.
 //!
-//! Each partition offers its matches in the order of reading, and the page keeps those of the lowest rank. The rank
-//! follows the timestamps, but never falls within a partition. So a page has a prefix of each partition even if
-//! timestamps are out of order, and one offset per partition says where the next page begins.
+//! The matching records of all partitions are merged by a rank, and the page keeps those with the lowest ranks. The
+//! rank is derived from the timestamp, but never decreases in the order in which a partition is read. So a page has a
+//! prefix of each partition even if timestamps are out of order, and one offset per partition says where the next page
+//! begins.
 //!
-//! Kafka only reads forwards. To read backwards, a partition fetches a window before its end, and a smaller one if the
-//! response does not reach that end.
+//! Kafka only reads forwards. To read backwards, a partition fetches a window before its end, and retries with a
+//! smaller window if the response does not cover all of it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -152,8 +153,8 @@ async fn committed(call: &Call, group: &str, topic: &str) -> Result<ScanBound> {
     Ok(ScanBound::continuing(offsets.collect(), Uuid::ZERO))
 }
 
-/// Reads until the page is final or the time is up. The slot goes with the page, because decoding continues after the
-/// caller has left.
+/// Reads until the page is final or the time is up. The concurrency permit moves to the decoding thread with the page,
+/// because decoding continues after the caller has disconnected.
 async fn fill(
     call: &Call,
     (mut page, mut slot): (Page, OwnedSemaphorePermit),

@@ -129,7 +129,8 @@ impl Written {
     }
 }
 
-/// The producer of a caller. It is replaced when one of its topics changes, which it would only notice much later.
+/// The producer of a caller. It is replaced when one of its topics changes, because a producer would notice the change
+/// only at its next metadata refresh.
 #[derive(Default)]
 pub(crate) struct Writer {
     topics: HashMap<String, Target>,
@@ -188,7 +189,8 @@ pub(crate) async fn write(
     };
     let rejected = written.rejected();
     if !rejected.is_empty() {
-        // A broker rejects a whole batch for one invalid record, which may belong to another request.
+        // Retry the rejected records with a separate producer. A broker rejects a whole batch for one invalid record,
+        // which may have come from another request.
         let alone = new_producer(call)?;
         let handle = alone.existing_topic(topic).map_err(ClientError::from)?;
         let again = Vec::from_iter(rejected.iter().map(|index| &records[*index]));
@@ -197,14 +199,15 @@ pub(crate) async fn write(
         let has_failed = written.offsets.iter().any(|outcome| outcome.error.is_some());
         written.error = again.error.or(written.error.filter(|_| has_failed));
     }
-    // The producer would keep rejecting the topic for a while after an ACL allows it.
+    // Drop the producer after a denial. It would keep rejecting the topic for a while after an ACL allows it.
     if written.error.as_ref().is_some_and(|error| error.status == StatusCode::FORBIDDEN) {
         call.writer.lock().forget(topic);
     }
     Ok(written)
 }
 
-/// Waits until the topic is gone. The producer would wait for it to come back.
+/// Waits until the topic is deleted, so that the request can fail. The producer alone would wait for the topic to
+/// reappear.
 async fn deletion(call: &Call, topic: &str) -> Error {
     loop {
         tokio::time::sleep(LOOKUP_LASTS).await;

@@ -104,7 +104,7 @@ impl Tail {
         let selection =
             Selection::find(&call, topic, partitions.as_ref(), (&start, &ScanBound::LATEST), isolation_level)
                 .await?;
-        // A missing permission must be found while it can still be the status of the response.
+        // Check the permission before the stream starts, while an error can still set the HTTP status.
         let first = selection
             .ranges
             .iter()
@@ -216,7 +216,7 @@ impl Tail {
             let wait = self.check_at.min(self.ends_at).saturating_duration_since(env.now());
             let polled = self.consumer.poll(PollLimits::bytes(PIECE_BYTES), wait).await;
             if polled.is_err() {
-                // It names the cause if the topic or the login is gone.
+                // Prefer the error of `check`, which names the cause if the topic or the login is gone.
                 self.check().await?;
             }
             self.polled = polled?.partitions.into();

@@ -120,7 +120,7 @@ impl Journal {
             tracing::error!(%damage, "damaged journal");
             let folders = disk.read_dir(&self.directory).into_iter().flatten();
             for folder in folders.filter(|entry| TopicPartition::from_folder_name(&entry.name).is_some()) {
-                // Only matters if this process ends before it has reported the loss.
+                // Ignore errors: the mark is only needed if this process ends before it has reported the loss.
                 mark_incomplete(disk, &self.directory.join(folder.name)).ok();
             }
         }

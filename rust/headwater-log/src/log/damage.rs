@@ -15,7 +15,8 @@ use crate::segment_range::SegmentRange;
 /// Marks the folder of a log that may lack records at its end that it once had on stable storage.
 pub(crate) const INCOMPLETE_FILE: &str = "headwater-incomplete";
 
-/// Durably marks a log as incomplete. Call this before the evidence is removed.
+/// Durably marks a log as incomplete. Call this before removing the damaged data, so that the next start still knows of
+/// the loss after a crash.
 pub(crate) fn mark_incomplete(disk: &Disk, folder: &Path) -> std::io::Result<()> {
     disk.open(&folder.join(INCOMPLETE_FILE), OpenMode::Create)?;
     disk.sync_dir(folder)
@@ -128,7 +129,7 @@ impl Inner {
             written.map_err(|error| self.context.write_failed(&known.path(&self.folder), "rename", error))?;
             *range = Some(next);
         }
-        // Also without a change: an earlier attempt may have stopped after the rename.
+        // Sync even if the range is unchanged: an earlier attempt may have stopped between the rename and the sync.
         self.context.try_sync_dir(&self.folder)
     }
 

@@ -149,8 +149,9 @@ impl Log {
     /// Flushes as much as the configuration requires. With `headwater.flush=none` and no flush limits, only sealed
     /// segments are flushed, which moves the recovery point to the start of the active one.
     ///
-    /// If the disk is full, the log waits for space until the flusher's retry succeeds. Only this flush starts such a
-    /// wait, because no other one is retried. A follower would wait forever: it appends nothing that starts a new flush.
+    /// If the disk is full, the log waits for space until the flusher's retry succeeds. Other flushes must not start
+    /// this wait, because they are not retried. A waiting follower appends nothing, so no new flush would ever end its
+    /// wait.
     pub(crate) fn flush_as_configured(&self) -> Result<i64, StorageError> {
         let _flush_guard = self.0.lock_flushing();
         self.0.check_open()?;

@@ -510,7 +510,7 @@ fn headers_before(
     let segment = &segments[index];
     let end = segment.locate(context, offset, segment.size())?.map_or(segment.size(), |found| found.position);
     let from = match segment.first_indexed_from(context, end.saturating_sub(RECALL_BYTES))? {
-        // At least one batch, even if it is larger.
+        // Read at least one batch, even if it is larger than `RECALL_BYTES`.
         Some(indexed) if end > RECALL_BYTES => indexed.min(offset - 1),
         _ => segment.base_offset(),
     };

@@ -68,7 +68,7 @@ impl Log {
             state.active.writable_file(context)?.write_all_at(&ZEROS[..block_bytes as usize], block_start);
         match written.map_err(|error| context.write_failed(&state.active.path(FileKind::Log), "write", error))
         {
-            // The batch alone may still fit.
+            // There is no room for the zeros. Remove them and continue, because the batch alone may still fit.
             Err(StorageError::StorageFull { .. }) => self.trim(state),
             outcome => outcome,
         }

@@ -98,7 +98,7 @@ pub(super) fn apply(context: &Context, loaded: &mut LoadedLog) -> Result<(), Sto
         segment.sync_log(context)?;
     }
     if !repairs.drop_segments.is_empty() {
-        // If a crash undid the removal, these records could follow newer ones.
+        // Make the removal durable. If a crash undid it, the removed records could reappear after newer ones.
         context.try_sync_dir(&folder)?;
     }
     for segment in &repairs.reindexed {

@@ -1,8 +1,8 @@
 //! Deleting old records: retention by time and size, and DeleteRecords.
 //!
 //! First the log start is moved durably, then whole segments below it are deleted. After a crash in between, the next
-//! pass deletes them. If the disk is too full to write the new log start, the oldest segment is deleted without it:
-//! the range of segments, whose change needs no space, then defines the log start.
+//! pass deletes them. If the disk is too full to write the new log start, the oldest segment is deleted anyway. The
+//! segment range (see `segment_range`) then defines the log start; changing it is a rename, which needs no space.
 
 use std::sync::Arc;
 

@@ -54,7 +54,7 @@ impl Log {
 impl Scrub {
     /// Returns the offset at which the check of the next segment begins.
     pub(crate) fn next_offset(&self) -> i64 {
-        // Otherwise the pass over a log that keeps growing would never end.
+        // End the pass after the active segment, or it would never end for a log that keeps growing.
         if self.is_active { i64::MAX } else { self.end_offset }
     }
 
@@ -122,7 +122,7 @@ impl Scrub {
         let producers = (self.size.is_none() && has_snapshot())
             .then(|| read_snapshot(&inner.context, &inner.folder, base).ok().flatten())
             .flatten();
-        // Before the log start, so that the epochs cover everything above it.
+        // Read the epochs before the log start, so that they cover every offset from that start on.
         let epochs = inner.epochs();
         Expectations {
             hints: OpenHints {

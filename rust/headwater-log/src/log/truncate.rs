@@ -126,8 +126,9 @@ impl Log {
         let snapshots = self.snapshots()?;
         let sync_folder = self.0.context.open_folder(&self.0.folder)?;
         let segment = Segment::create_temporary(&self.0.context, &self.0.folder, offset)?;
-        // After a crash, missing leader epochs are restored from the log. This needs no space, unlike a new file, and
-        // includes those of deleted records that a lower log start makes visible again.
+        // Remove the file of leader epochs instead of rewriting it, which would need disk space. After a crash,
+        // recovery rebuilds the epochs from the log, including those of deleted records that a lower log start makes
+        // visible again.
         state.epochs_dirty = true;
         remove_if_there(&self.0.context, &self.0.folder.join(epoch_cache::FILE_NAME))?;
         self.0.remove_range()?;
@@ -248,7 +249,8 @@ impl Log {
         offset: i64,
         then: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        // This is never above the recovery point, so a change is always persisted below.
+        // `cleaned` is never above the recovery point. If it is lowered, so is the recovery point, and both are
+        // persisted below.
         self.0.cleaned.fetch_min(offset, Ordering::Relaxed);
         self.0.forgotten.fetch_min(offset, Ordering::Relaxed);
         // Lowered in memory first, because a concurrent checkpoint would write the old value again.

@@ -26,9 +26,9 @@ impl Log {
         let context = &self.0.context;
         let active = Arc::clone(&self.0.state().active);
         let unsynced = active.synced()..active.size();
-        // Linux reports a failed write once per open file. With the segment's own handle, this thread could take the
-        // error from a concurrent flush, which would then acknowledge lost records. Other systems may report it only
-        // once for all handles.
+        // Use a separate file handle, because Linux reports a failed write once per handle. With the segment's own,
+        // this thread could consume the error, and a concurrent flush would acknowledge lost records. Skip the
+        // write-back on other systems, which may report the error only once for all handles.
         if unsynced.end < unsynced.start + PIECE_BYTES || !cfg!(target_os = "linux") {
             return Ok(());
         }

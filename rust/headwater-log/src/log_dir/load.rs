@@ -182,7 +182,8 @@ impl LogDir {
             let there: BTreeSet<_> = found.iter().map(|found| &found.topic_partition).collect();
             let carried = &mut self.0.checkpoints().carried;
             carried.retain(|partition, _| there.contains(partition));
-            // Also without checkpoints, damage must not pass for an incomplete write after a clean shutdown.
+            // Note the clean shutdown also for logs without a checkpoint, so that recovery does not mistake their
+            // damage for an incomplete write.
             for partition in there.into_iter().filter(|_| self.0.was_closed) {
                 carried.entry(partition.clone()).or_default().clean_shutdown = true;
             }

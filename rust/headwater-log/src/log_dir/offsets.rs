@@ -68,7 +68,8 @@ impl StoredOffsets {
                 Err(error) => damaged.push((path, error.to_string())),
             }
         }
-        // Only Headwater writes the forgotten offsets, and it writes the log starts before them.
+        // An intact file of forgotten offsets shows that Headwater has also written the log starts: Apache Kafka has no
+        // such file, and Headwater writes the log starts first.
         let knows_forgotten = intact.contains(&FORGOTTEN);
         for hints in offsets.values_mut() {
             hints.clean_shutdown = clean_shutdown;
@@ -113,7 +114,7 @@ impl CheckpointFiles {
             let values = offsets.iter().map(|(partition, hints)| (partition, *field(&mut { *hints })));
             let values = values.filter(|(_, offset)| lists_zeros || *offset > 0);
             let values = values.map(|(partition, offset)| (partition.clone(), offset)).collect();
-            // A damaged log start would delete records, also on the followers.
+            // Protect the log starts with a checksum: a damaged one would delete records, also on the followers.
             let encode = if name == LOG_STARTS { encode_offsets_with_checksum } else { encode_offsets };
             self.write(context, directory, name, encode(&values))?;
         }

@@ -64,7 +64,7 @@ pub struct CopiedBatches {
 impl LogFiles {
     pub(crate) fn of_open(log: &Log) -> LogFiles {
         let generation = Some(log.0.generation());
-        // In this order, so that the segments and the epochs cover all offsets.
+        // Read the log end first, so that the segments and epochs that are read next cover all offsets below it.
         let end = log.log_end();
         let (bases, epochs) = (log.0.bases().into_iter().collect(), Arc::new(log.0.epochs()));
         let (context, folder) = (log.0.context.clone(), Arc::clone(&log.0.folder));

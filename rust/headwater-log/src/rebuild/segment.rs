@@ -279,7 +279,8 @@ impl SegmentRebuild {
                 mark_incomplete(&self.disk, &self.folder)?;
             }
             if self.rebuilds_aborted {
-                // Recovery rebuilds an invalid transaction index. A missing one can mean that nothing was aborted.
+                // Write an invalid transaction index, so that recovery rebuilds it. Removing the file is not enough,
+                // because a missing index can mean that nothing was aborted.
                 crashsafe::write_file(&self.disk, &path(FileKind::TransactionIndex), &[0])?;
             }
             crashsafe::remove_file_durably(&self.disk, &path(FileKind::OffsetIndex))?;

@@ -135,7 +135,8 @@ impl Call<'_> {
         }))
     }
 
-    /// Repeats the schema only if the registry may have added to it, because clients replace their own with it.
+    /// Returns the reply to a registration. It includes the schema only if the registry may have changed it, because
+    /// clients replace their own copy with the returned one.
     fn answer(&self, version: &Version) -> Result<Value> {
         let Version { id, guid, content, .. } = version;
         if content.metadata.is_null()
@@ -163,7 +164,7 @@ impl Call<'_> {
     }
 
     fn check_new(&self, subject: &str, candidate: &Candidate) -> Result<()> {
-        // Readers get the printed text, not the one of the request.
+        // Validate the text that will be stored, which can differ from that of the request.
         self.validate(subject, &self.state.parse(&candidate.content)?)?;
         for reference in &candidate.content.references {
             self.state
@@ -205,7 +206,8 @@ impl Call<'_> {
         {
             return Ok((requested.unwrap_or(same.id), same.guid.clone()));
         }
-        // The hash leaves out the format, and MD5 has known collisions.
+        // Hash again until the GUID is unused. Two schemas can have the same one, because the hash leaves out the
+        // format, and MD5 has known collisions.
         let mut guid = content.guid();
         while self.by_guid(&guid).is_ok() {
             guid = guid_text(md5::compute(guid).0);

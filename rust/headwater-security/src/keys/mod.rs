@@ -60,7 +60,7 @@ pub(crate) struct Passwords<'a> {
 impl Store {
     /// Reads the file that a setting names, or the PEM certificates in that directory.
     pub(crate) fn of_file(env: &Env, path: &Given, passwords: Passwords<'_>) -> Result<Self, SettingsError> {
-        // The error below would show the key.
+        // Reject PEM text in place of a path here. The error below prints the path, and would reveal the key.
         if path.value.contains("-----BEGIN") {
             return Err(SettingsError(format!(
                 "`{}` expects the path of a file, not its content",

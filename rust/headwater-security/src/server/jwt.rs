@@ -122,7 +122,8 @@ impl Validator {
         let (keys, read_at_ms) = self.keys.lock().clone();
         let is_old = env.wall_ms().saturating_sub(read_at_ms) >= self.refresh_ms;
         if !keys.iter().any(|key| token.names(key)) {
-            // The key may be new, so only a request that starts from now on can show that there is none.
+            // The issuer may have just added the key. Fetch the keys again, unless another login starts a fetch after
+            // this point.
             let earlier = self.requests.load(Ordering::Relaxed);
             let mut last = self.last_request.lock().await;
             if self.requests.load(Ordering::Relaxed) == earlier {
@@ -205,7 +206,8 @@ impl<'a> Jwt<'a> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let header = decode(header)?;
-        // Anyone can send a header, and a `Value` has no limit of depth below serde_json's reserved key.
+        // Parse the fields as `RawValue`, because the header is untrusted. A `Value` can be nested without limit
+        // through serde_json's reserved key.
         let header: BTreeMap<String, &RawValue> = serde_json::from_slice(&header).ok()?;
         let text = |name: &str| serde_json::from_str::<String>(header.get(name)?.get()).ok();
         Some(Self {

@@ -159,8 +159,10 @@ impl ListenerSettings {
         self.protocol.has_tls() && self.client_auth().is_some_and(|given| given.value == "required")
     }
 
-    /// Returns the settings with which this node connects to the listener on behalf of a user, without a login. They
-    /// have the node's certificate only if it is required and a login names the user, so they never act as the node.
+    /// Returns the settings with which this node connects to the listener on behalf of a user, without a login.
+    ///
+    /// They include the node's certificate only if the listener requires one and also uses SASL. The SASL login then
+    /// determines the principal, so the user never gets the node's rights.
     pub fn settings_for_users(&self) -> SecuritySettings {
         let mut settings = SecuritySettings::default();
         settings.set("security.protocol", self.protocol.name());

@@ -70,7 +70,8 @@ impl ServerTls {
         let verifier: Arc<dyn ClientCertVerifier> = match client_auth {
             None => WebPkiClientVerifier::no_client_auth(),
             Some(given) => {
-                // Java would use the system's CAs, and accept the certificate of any website.
+                // Require a trust store. Java falls back to the system's CAs, and so accepts the certificate of any
+                // website.
                 let (store, _) = trust::read_store(env, &mut settings)?.ok_or_else(|| {
                     SettingsError(format!(
                         "`{}` needs the CA of the clients; set `ssl.truststore.location`",
@@ -94,7 +95,7 @@ impl ServerTls {
             .with_cert_resolver(Arc::new(identities));
         // Connections live long, so resuming saves little, and it would skip the check of the client's certificate.
         (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
-        // Most clients prefer a slower cipher.
+        // Use the server's order of ciphers, because most clients prefer a slower one.
         config.ignore_client_order = true;
         let rules = listener.get("ssl.principal.mapping.rules");
         let rules = MappingRules::parse(rules.as_ref().map_or("DEFAULT", |given| &given.value))

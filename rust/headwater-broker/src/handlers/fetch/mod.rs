@@ -150,7 +150,8 @@ pub(crate) async fn handle(mut call: Call, request: FetchRequest, parts: &Parts<
     let bytes_max = u64::try_from(request.max_bytes.min(parts.config.int("fetch.max.bytes"))).unwrap_or(0);
     let allowance = if follower.is_some() { u64::MAX } else { quota::allowance(&call, parts.quotas) };
     let bytes_max = bytes_max.min(allowance);
-    // Otherwise each of many waiting requests would get the whole allowance.
+    // With a quota, handle one fetch of the connection at a time. Otherwise each of many waiting requests would get the
+    // whole allowance.
     let order = (allowance < u64::MAX).then(|| call.order.clone());
     let _hold = order.as_ref().map(Order::hold);
     let params = FetchParams {
@@ -454,7 +455,7 @@ fn read(
     // A follower whose disk is full requests 0 bytes.
     let at_least_one = is_first && (requested.bytes_max > 0 || params.follower.is_none());
     let slice = partition.read(requested.offset, bytes_max, at_least_one, params.isolation).map_err(|error| {
-        // The repair reports damage.
+        // Do not log damage here, because the repair task reports it.
         if let headwater_log::ReadError::Storage(error) = &error
             && error.as_damage().is_none()
             && !matches!(error, headwater_log::StorageError::Closed)

@@ -9,8 +9,8 @@ use crate::server::quotas::QuotaUsage;
 
 /// Returns how many bytes a response may have: no more than the quota of one window, so that throttle times stay short.
 ///
-/// If the quota is exceeded, it is 0, and so a new connection does not escape the throttle time. A connection that has
-/// waited for its throttle time gets its turn anyway, or others with the same quota could always be faster.
+/// Returns 0 while the quota is exceeded, so that a client cannot avoid its throttle time by reconnecting. A connection
+/// that has just waited for its throttle time is exempt, or others that share the quota could starve it.
 pub(super) fn allowance(call: &Call, usage: &QuotaUsage) -> u64 {
     let Some(quota) = call.context.quota(QuotaKind::Fetch) else { return u64::MAX };
     let has_waited = call.context.connection.was_fetch_throttled.load(Ordering::Relaxed);

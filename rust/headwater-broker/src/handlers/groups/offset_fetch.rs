@@ -89,8 +89,8 @@ fn as_single(
     version: i16,
 ) -> OffsetFetchResponse {
     let mut response = OffsetFetchResponse { error_code: group.error_code, ..OffsetFetchResponse::default() };
-    // Some clients ignore the error of the whole group, and would take an empty response for "no committed offsets".
-    // A denial has already stopped them at FindCoordinator.
+    // Repeat the group's error for each partition. Some clients ignore the group's error, and would take an empty
+    // response for "no committed offsets". An authorization error has already stopped these clients at FindCoordinator.
     let is_denied = group.error_code == ErrorCode::GroupAuthorizationFailed.code();
     if group.error_code != ErrorCode::None.code() && !(is_denied && version >= GROUP_ERROR_FROM) {
         let topics = request.topics.iter().flatten().map(|topic| OffsetFetchResponseTopic {

@@ -27,7 +27,8 @@ pub(crate) async fn handle(
 ) -> HandlerResult {
     let outcome = add(&call, controller, groups, transactions, &request).await;
     if call.context.connection.is_from_librdkafka() {
-        // Until EndTxn, not only until the next request: a producer that hangs still adds partitions.
+        // Disconnect the producer if it becomes silent; see `departures`. The limit applies until EndTxn and not only
+        // until the next request, because a producer that hangs still adds partitions.
         *call.context.connection.idle_max.lock() = departures.silence_max();
     }
     call.reply(&AddOffsetsToTxnResponse { throttle_time_ms: call.throttle_ms(), error_code: code(&outcome) })

@@ -20,7 +20,7 @@ pub(crate) async fn handle(
     request: EndTxnRequest,
     transactions: &TransactionCoordinator,
 ) -> HandlerResult {
-    // AddOffsetsToTxn may have set it.
+    // Remove the short idle limit that AddOffsetsToTxn may have set.
     *call.context.connection.idle_max.lock() = None;
     let end = Change::End {
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },

@@ -85,7 +85,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Also returns whether the client may not read the setting of a topic.
+    /// Returns `min.insync.replicas` by topic, and whether the client lacks the permission to read it for some topic.
     async fn min_isr(
         &self,
         topics: &[MetadataResponseTopic],

@@ -1,4 +1,4 @@
-//! Turns the answers of the nodes into a verdict. Nothing here waits.
+//! Turns the answers of the nodes into a verdict, without any I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

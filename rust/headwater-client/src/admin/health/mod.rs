@@ -186,7 +186,7 @@ impl Admin {
     pub async fn cluster_health(&self) -> ClusterHealth {
         let deadline = self.client.env().now() + CHECK_TIMEOUT;
         let survey = Survey::take(&self.client, self.monitored_addresses(), |_| false).await;
-        // The next check still finds the cluster if the bootstrap servers have failed.
+        // Remember the nodes, so that the next check finds the cluster even if the bootstrap servers have failed.
         let cluster = survey.source().and_then(|source| source.cluster.as_ref());
         if let Some(cluster) = cluster {
             self.monitored.lock().clone_from(&cluster.nodes);

@@ -95,7 +95,8 @@ pub(super) struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    /// Asks the nodes at `addresses` and all that they name, until they have answered or `is_done` holds. Nodes in a passing state are asked again.
+    /// Asks the nodes at `addresses` and all that they name, until they have answered or `is_done` holds. Nodes in a
+    /// temporary state are asked again.
     pub(super) async fn take(
         client: &'a Client,
         addresses: BTreeSet<Address>,
@@ -104,7 +105,7 @@ impl<'a> Survey<'a> {
         let patient_until = client.env().now() + PATIENCE;
         let mut survey = Survey { client, outcomes: BTreeMap::new() };
         survey.ask(addresses, patient_until, &is_done).await;
-        // At least once, because the first answers may be old by the time that the last one is given up.
+        // Ask the doubtful nodes again at least once: their answers may be outdated after the wait for a silent node.
         loop {
             let in_doubt = survey.in_doubt();
             if in_doubt.is_empty() || is_done(&survey) {
@@ -144,7 +145,7 @@ impl<'a> Survey<'a> {
             let named = outcome.iter().flat_map(|answer| &answer.cluster).flat_map(|cluster| &cluster.nodes);
             let addresses = named.filter_map(|node| client.address_of(node));
             asking.extend(addresses.filter(|address| asked.insert(address.clone())).map(ask_one));
-            // A repeated question has less time, so its failure does not refute the first answer.
+            // Keep the first answer if a repeated request fails, because the repetition had a shorter timeout.
             if outcome.is_ok() || !self.outcomes.contains_key(&address) {
                 self.outcomes.insert(address, outcome);
             }

@@ -186,7 +186,8 @@ impl Fetcher {
         });
         if data.preferred_read_replica >= 0 {
             partition.preferred = Some((data.preferred_read_replica, now + PREFERRED_REPLICA));
-            // Until the metadata has this broker, the leader is asked again and gives the same answer.
+            // If the preferred replica is not in the metadata yet, pause and refresh it. Fetching at once would only
+            // get the same answer from the leader.
             let is_unknown = !self.shared.client.metadata().nodes.contains_key(&data.preferred_read_replica);
             partition.not_before = is_unknown.then_some(pause);
             return is_unknown;

@@ -187,7 +187,7 @@ impl Member {
     }
 
     async fn polled_too_late(&mut self) {
-        // Before leaving: a poll in the meantime must not return any more records.
+        // Drop the partitions before leaving the group, so that a poll in between returns no more records.
         self.lost();
         let interval = Duration::from_millis(self.shared.config.max_poll_interval_ms);
         self.shared.state().fail(ClientError::PolledTooLate(interval));

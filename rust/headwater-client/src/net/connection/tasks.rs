@@ -100,7 +100,7 @@ async fn write_all(
         if let Some(session) = &mut session
             && let Err(error) = session.renew_if_due(Route { shared, path: Path::Wire(wire) }).await
         {
-            // Before the batch is dropped, so that its requests fail with this reason.
+            // Close the connection before the batch is dropped, so that its requests fail with this reason.
             shared.close(|| format!("re-authentication failed: {error}"));
             return String::new();
         }

@@ -258,7 +258,8 @@ impl Sender {
             if !is_affected(self, index) {
                 continue;
             }
-            // Taken first: a record that the application produces after it has seen the error gets its own attempt.
+            // Take the unsent batches before reporting any error, so that a record which the application produces in
+            // reaction is not failed with them.
             let unsent = self.partitions[index].queue.take_all();
             while let Some(batch) = self.partitions[index].retry.pop_front() {
                 self.fail_with_possible_gap(index, batch, error.clone());

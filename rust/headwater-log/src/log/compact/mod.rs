@@ -138,7 +138,7 @@ impl Log {
             let Some(filtered) = filter.filter_segment(self, segment)? else { continue };
             let size = filtered.size();
             if filter.forgotten() > persisted {
-                // Durable before the records are gone.
+                // Durably record up to which offset tombstones and markers are removed, before removing them.
                 self.inherit_forgotten(filter.forgotten());
                 self.0.context.persist_offsets()?;
                 persisted = filter.forgotten();
