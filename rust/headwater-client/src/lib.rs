@@ -11,6 +11,9 @@
 //! dropped. Fetched data is returned as the bytes of whole batches; the caller decodes it.
 //!
 //! Not supported: the KIP-848 group protocol and Kerberos. Keys and values are bytes; the caller serializes them.
+//!
+//! A missing permission is reported at once, but the background tasks keep trying. So a client works again shortly
+//! after an ACL allows the operation.
 
 pub mod admin;
 pub mod assignor;

@@ -1,4 +1,7 @@
 //! The Kafka clients of each caller. They are created by the first request, and closed when they have been idle.
+//!
+//! Requests with the same credentials share an admin client and a producer. A page of records needs no consumer; a tail
+//! or a download has one until it ends.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};

@@ -1,4 +1,6 @@
 //! The embedded files: the web console and the OpenAPI document.
+//!
+//! The console consists of plain ES modules in `console/`, and uses only the public REST API.
 
 use axum::http::Method;
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};

@@ -9,6 +9,9 @@
 //! Brokers decide what a caller may do. Only the metrics and the readiness of a [`Node`] do not come through a client.
 //! Without callers, the server has one task, which waits for connections. `openapi.yaml` describes the API.
 //!
+//! Even inside a node, the server is a Kafka client. `headwater-cli/src/http.rs` chooses the listener that it connects
+//! to, and never gives it the node's own login. HTTP needs byte streams, so it does not run in the simulation.
+//!
 //! Deliberately absent: cookies, which browsers also send to other ports of a host; CORS; and consumers that the server
 //! keeps between requests.
 

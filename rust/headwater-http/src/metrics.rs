@@ -2,6 +2,9 @@
 //!
 //! A node reports only the partitions that it leads and the groups that it coordinates, so a sum over all nodes counts
 //! each once. A server without a node reports the whole cluster.
+//!
+//! Offsets and lag are read through the caller's Kafka client. The node's own metrics come directly from the broker,
+//! which checks the permission for them.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};

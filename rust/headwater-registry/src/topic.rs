@@ -1,4 +1,5 @@
-//! The registry in the topic `_schemas`. It has no leader: each call reads the topic to its end, decides, and appends.
+//! The registry in the topic `_schemas`. It has no leader: each call reads the topic to its end with the caller's
+//! login, decides, and appends.
 //!
 //! Two writers can decide on the same state, and only one of them may succeed. So all writers use the same producer
 //! id, and continue the sequence number of the last batch that they have read. The partition's leader appends only the

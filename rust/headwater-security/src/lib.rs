@@ -10,6 +10,9 @@
 //!   part of a broker └─ load_client ─► ClientSecurity, for connections to other nodes
 //! ```
 //!
+//! Key derivation and token callbacks run on the blocking pool. TLS needs a real socket and takes its randomness from
+//! the system, so it does not run in the simulation.
+//!
 //! No type of this crate shows a password, key or token in `Debug` or in an error.
 //!
 //! Deliberately absent: Kafka's messages, which the caller wraps around those of a login, and Kerberos.

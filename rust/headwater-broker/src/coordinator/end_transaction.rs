@@ -1,4 +1,9 @@
 //! Ends transactions: writes a marker to each of their partitions.
+//!
+//! Before a transaction writes its first batch to a partition, the coordinator durably records that the partition takes
+//! part. Later, one record in `__transaction_state` decides between commit and abort. The markers follow, and move the
+//! last stable offset of each partition forward. The producer gets its answer when all markers are committed. After a
+//! crash in between, the next coordinator finds the decision in its log and writes the markers.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! The health of this node, which monitors request with ApiVersions. The client's `Admin::cluster_health` combines the
 //! answers of all nodes.
+//!
+//! Request and answer are tagged fields, which Apache Kafka ignores. A node also answers while it starts or is cut off.
 
 use std::time::Duration;
 

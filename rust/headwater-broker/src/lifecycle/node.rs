@@ -1,6 +1,20 @@
 //! Creates the parts of a broker, and gives each task the parts that it uses.
 //!
 //! Only [`lifecycle`](crate::lifecycle) imports this file: no part, task or handler knows the whole node.
+//!
+//! * `Tasks` spawns and stops tasks, and records why the broker has failed.
+//! * `BrokerConfig` resolves the settings from the configuration and a metadata image.
+//! * `Cluster` has the broker's id and epoch, the controller, and the connections to other nodes.
+//! * `LocalPartitions` has the data directory, looks up partitions, and knows how far they reflect the metadata.
+//! * `SessionExpiry` knows whether this broker is cut off, and `FailedBrokers` which others have probably failed.
+//! * `Security` has TLS and SASL of each listener, the node's own credentials, and the super users.
+//! * `QuotaUsage` counts how much of their quotas the clients of this node have used.
+//! * `Entrance` counts and authenticates connections, and holds requests that arrive during the start.
+//! * `Startup` records what the start is waiting for.
+//! * `ProducerIds` assigns producer ids.
+//!
+//! Coordinators, replication and the other tasks each list the parts that they use in a struct. A handler names its
+//! parts in its signature, and its row in `handlers/table.rs` passes them.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

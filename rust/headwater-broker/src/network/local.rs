@@ -5,6 +5,9 @@
 //! Replies contain the same ranges as over TCP, because the handler has already decided what the client may read. A
 //! passed range stays readable after its segment is deleted, and occupies disk space until the client closes the
 //! descriptor.
+//!
+//! A client only gets this transport if it runs as the same user, and the broker has no TLS, SASL or ACLs. It learns
+//! the name of the socket in the version handshake.
 
 use std::collections::VecDeque;
 use std::io;

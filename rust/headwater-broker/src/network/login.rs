@@ -1,6 +1,9 @@
 //! Authenticates a new connection: the TLS handshake, then the SASL login.
 //!
 //! Until then, the connection can send only a few small requests, one at a time, and reaches no handler.
+//!
+//! The resulting identity never changes during the connection. A starting node delays logins until its users are up to
+//! date. Only a monitor, such as `headwater cluster status`, gets a provisional session before that.
 
 use bytes::Bytes;
 use headwater_protocol::frame::decode_request;

@@ -1,4 +1,7 @@
 //! The fetched data of one partition, which polls return piece by piece.
+//!
+//! Checksums are verified before records are returned, also those of skipped batches. A scan leaves the batches that it
+//! receives to its decoder, which verifies each one right before reading it.
 
 use std::sync::Arc;
 

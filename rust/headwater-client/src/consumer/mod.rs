@@ -8,6 +8,10 @@
 //!
 //! Checksums, decompression and decoding run on the polling thread; records never pass between tasks one by one.
 //! Applications that receive a poll one record at a time add a [`ReadAhead`].
+//!
+//! The tasks fetch, rebalance and commit while the application processes records, but the application sees its
+//! partitions change only inside a poll. If the group reassigns them while the application is busy, the consumer keeps
+//! its old member id until the next poll, so that the coordinator rejects its outdated commits.
 
 mod buffer;
 mod fetched;

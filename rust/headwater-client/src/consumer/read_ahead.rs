@@ -8,6 +8,9 @@
 //!
 //! Commits, positions and the lag only count returned records. If the application fails, the records of the last call
 //! are delivered again too.
+//!
+//! Python's `headwater.Consumer` and `headwater.kafka` both use this to iterate over a poll one record at a time, and
+//! to return to a record whose deserializer has failed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

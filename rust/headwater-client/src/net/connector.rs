@@ -1,7 +1,10 @@
 //! Opens a connection: TCP, TLS, the version handshake, SASL.
 //!
-//! A broker that expects another protocol closes the connection, just as one that restarts does. Only a definite answer
-//! ends the retries, so after such a close the connector asks the broker what it expects.
+//! A broker that expects another security protocol just closes the connection, which looks like a restart and would be
+//! retried. So after such a close, the connector probes which protocol the broker expects, and reports a mismatch.
+//!
+//! A rejected handshake or login is not retried. The error is also published in the client's metadata image, so that
+//! calls which wait for metadata fail at once. Secured connections never read segment files directly.
 
 use std::io;
 

@@ -1,5 +1,8 @@
 //! Transports of a connection: TCP or TLS with length-prefixed frames, a local socket whose responses may contain file
 //! ranges, and in-memory frames.
+//!
+//! A large response is read into a buffer of a `Recycler`, and the decoder gets slices of it without a copy. The buffer
+//! is reused after the last slice is dropped.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! What a log knows about its own damage: the errors that reads have found, and which segments it must have.
+//! Records the damage that reads, compaction and the background check find in a log, and which segments must exist.
+//!
+//! The broker repairs a damaged replica with batches from other nodes, and `headwater repair` with empty batches. Both
+//! use the module `rebuild`.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -11,6 +11,8 @@
 //! markers that are older than `delete.retention.ms` and that every replica has. Offsets never change. The new file
 //! replaces the old one in a single rename ([`replace`]), so a crash leaves either the old or the new version.
 //!
+//! Readers continue where they were. The leader tells its followers up to which offset every replica has the records.
+//!
 //! Deliberately absent: merging small segments, and removing abort markers, because their entries in the transaction
 //! index would have to be removed in the same atomic step.
 
