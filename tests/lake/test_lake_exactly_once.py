@@ -159,7 +159,7 @@ def test_an_exporter_can_be_used_again_after_it_has_stopped(directory: Lake) -> 
 
 def test_the_end_offsets_know_their_topic(directory: Lake) -> None:
     directory.send(2)
-    starts = [directory.export().end_offsets, lake.describe(directory.to).offsets]
+    starts = [directory.export().end_offsets, lake.describe(directory.to).end_offsets]
     starts.append(headwater.scan(directory.topic, directory.target, lake=directory.to).end_offsets)
     headwater.Admin(directory.target).delete_topics(directory.topic)
     directory.create_topic().send(6)

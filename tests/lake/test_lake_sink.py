@@ -61,7 +61,7 @@ def test_runner_and_broker_are_killed(tmp_path: Path) -> None:
     file.write_text(
         "".join(
             f'[{name}]\ntype="lake-sink"\ntopic="numbers"\nto="{tmp_path / name}"\ndead_letters="{name}-dead"\n'
-            f'interval=0.05\noptions={{format="{name}", value_format="json", commit_records=15}}\n'
+            f'commit_interval=0.05\noptions={{format="{name}", value_format="json", commit_records=15}}\n'
             for name in FORMATS
         )
     )

@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from headwater import lake
 from headwater._durations import Duration, seconds
+from headwater._types import Position
 from headwater.connect._connector import Connector, PipelineError
 from headwater.connect._runner.transfer import Output, await_topic, dead_letter
 from headwater.connect._runner.worker import PipelineWorker
@@ -28,13 +29,17 @@ class LakeSink(Connector):
     Attributes:
         topic: the topic to read. The sink waits until it exists.
         to: the directory, URL or name of the table.
-        interval: the time between commits once the sink has caught up.
+        start: where a new table starts, as in `headwater.scan`; default: the oldest record.
+        on_data_loss: "warn" continues with the oldest record if the next one was deleted, or the topic was recreated.
+        commit_interval: the time between commits once the sink has caught up.
         options: more arguments of `headwater.lake.Exporter`, such as `format`, `partition_by` and `value_format`.
     """
 
     topic: str
     to: str | os.PathLike[str]
-    interval: Duration = "1m"
+    start: Position | None = None
+    on_data_loss: Literal["fail", "warn"] = "fail"
+    commit_interval: Duration = "1m"
     options: dict[str, Any] = field(default_factory=dict, repr=False)
 
     def __post_init__(self) -> None:
@@ -59,7 +64,10 @@ class LakeSink(Connector):
 
 
 def _check_options(options: dict[str, Any]) -> None:
-    known = option_names() - {"end", "lake", "overwrite", "dead_letters", "commit_interval"}
+    settings = {each.name for each in fields(LakeSink)}
+    if misplaced := options.keys() & settings:
+        raise ConfigError(f"`{min(misplaced)}` is a setting of the sink", hint="move it out of `options`")
+    known = option_names() - settings - {"end", "lake", "overwrite"}
     if unknown := options.keys() - known:
         raise ConfigError(f"unknown option `{min(unknown)}`", hint=f"the options are {', '.join(sorted(known))}")
 
@@ -91,8 +99,9 @@ def _export(sink: LakeSink, worker: PipelineWorker, set_aside: Callable[[list[Ba
         counted = progress.records
 
     options: dict[str, Any] = {"config": clients.for_scans, **sink.options}
+    options |= {"start": sink.start, "on_data_loss": sink.on_data_loss}
     transfer = Transfer(lake.Exporter(sink.topic, clients.target, sink.to, **options)._settings, set_aside, report)
     while await_topic(worker, sink.topic):
         transfer.catch_up(is_following=True)
         report()
-        worker.end_round(seconds("interval", sink.interval))
+        worker.end_round(seconds("commit_interval", sink.commit_interval))

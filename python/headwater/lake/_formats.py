@@ -16,11 +16,11 @@ Location = str | os.PathLike[str]
 
 
 class TableDescription(NamedTuple):
-    """What a table holds. `offsets` has the next offset of each partition, and `size` is in bytes."""
+    """What a table holds. `end_offsets` has the next offset of each partition, and `size` is in bytes."""
 
     topic: str
     format: Format
-    offsets: Offsets
+    end_offsets: Offsets
     records: int
     files: int
     size: int

@@ -171,6 +171,10 @@ impl IntoPyErr for ConfigError {
             Self::Unknown { key, nearest: None } if key.starts_with("bootstrap") => {
                 Some("pass the address as the first argument, target")
             }
+            Self::Unknown { key, .. } if key == "start" => {
+                Some("a consumer starts at `auto_offset_reset` or after `seek()`, and `scan` takes `start`")
+            }
+            Self::Unknown { key, .. } if key == "timeout" => Some("pass it to a call, such as `poll()`"),
             Self::Unknown { nearest: None, .. } => {
                 Some("settings use Kafka's names, with dots or underscores, such as linger_ms")
             }
