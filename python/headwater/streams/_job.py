@@ -113,7 +113,7 @@ class Job(Runnable[Instance, Progress]):
                 default: the record's timestamp.
             start: where the first run starts: "earliest", "latest", offsets or a time, as in `scan`. The job stores the
                 offsets, and ignores this argument until `reset`.
-            future: in a stream that feeds windows, a record is invalid if its `time` is further ahead of its own
+            future: in a stream that feeds windows, a record is invalid if its `time` is further ahead of its
                 timestamp, because it would make other records late. None allows any time.
             decoding: `value_format` (default: "json"), `key_format`, `envelope` and `schema_registry`, as in `scan`.
                 With `envelope="debezium"`, the stream has the new rows, or all changes if the schema has `__op string`.

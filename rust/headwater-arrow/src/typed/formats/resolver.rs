@@ -182,7 +182,7 @@ impl Resolver {
     }
 
     fn add_versions(&mut self, versions: &[Version], message: Option<&String>) {
-        // The first pass settles the names, and the second collects the fields under these names.
+        // The first pass chooses the names, and the second collects the fields under these names.
         let first = if self.lineage.is_empty() { Origin::NewSubject } else { Origin::KnownSubject };
         for origin in [first, Origin::Record] {
             let mut earlier = BTreeSet::new();
