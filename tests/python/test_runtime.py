@@ -122,7 +122,8 @@ def test_stop_from_another_thread() -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.usefixtures("_ctrl_c")
-def test_a_signal_ends_run(number: int) -> None:
+def test_a_signal_ends_run_in_the_background(number: int) -> None:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     handler = signal.getsignal(number)
     assert Script().run(progress=lambda report: report.closed or signal.raise_signal(number)).closed == 1
     assert signal.getsignal(number) == handler

@@ -72,7 +72,7 @@ class Runnable(ABC, Generic[W, R]):
         """Processes data as it arrives, until Ctrl-C, SIGTERM or `stop`. Outages are retried without a limit."""
         with self._display(progress) as display:
             try:
-                with _sigterm_as_interrupt(), suppress(KeyboardInterrupt):
+                with _interrupt_on_signals(), suppress(KeyboardInterrupt):
                     self._start(is_watched=True)
                     self._wait(lambda: not self._is_running, display)
             finally:
@@ -187,12 +187,14 @@ class Runnable(ABC, Generic[W, R]):
 
 
 @contextmanager
-def _sigterm_as_interrupt() -> Iterator[None]:
+def _interrupt_on_signals() -> Iterator[None]:
+    """Makes both signals raise `KeyboardInterrupt`. A shell disables SIGINT for a command in the background."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    earlier = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    earlier = {number: signal.signal(number, signal.default_int_handler) for number in (signal.SIGINT, signal.SIGTERM)}
     try:
         yield
     finally:
-        signal.signal(signal.SIGTERM, signal.SIG_DFL if earlier is None else earlier)
+        for number, handler in earlier.items():
+            signal.signal(number, signal.SIG_DFL if handler is None else handler)
