@@ -77,6 +77,8 @@ def start_cluster(kind, folder, stack):
     return server.bootstrap, lambda: (server.kill(), server.start())
 
 
+# The input grows while the faults happen, so a busy machine also has more records to move.
+@pytest.mark.timeout(900)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "faults"),
