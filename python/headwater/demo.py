@@ -193,7 +193,9 @@ def summarize_arrow(table: Any) -> Summary:
     seen = Summary()
     for batch in table.select(["key", "value", "timestamp"]).to_batches():
         key, value, timestamp = batch.columns
-        seen.add(Flights(key.to_pylist(), value.to_pylist(), timestamp.cast("int64").to_pylist()))
+        # An export stores microseconds.
+        timestamps_ms = timestamp.cast(pa.timestamp("ms", "UTC")).cast("int64")
+        seen.add(Flights(key.to_pylist(), value.to_pylist(), timestamps_ms.to_pylist()))
     return seen
 
 
@@ -234,7 +236,7 @@ def run(data: Path) -> None:
         step("scan as typed columns", total, size, lambda _: tables.append(pa.table(scan_delays(broker))))
         delays = mean_delays(tables.pop())
 
-        target = data / "flights.parquet"
+        target = data / "flights"
         step(
             "export to Parquet",
             total,

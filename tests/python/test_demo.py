@@ -1,4 +1,4 @@
-"""The parts of `make demo` that need no broker, and the progress display of its build."""
+"""The program of `make demo`, and the progress display of its build."""
 
 import json
 import os
@@ -19,6 +19,15 @@ def test_rows_become_json_objects():
     rows = [{"year": 2013, "carrier": "UA", "delay": -3}, {"year": 2013, "carrier": None, "delay": None}]
     values = demo.to_json(pa.Table.from_pylist(rows)).to_pylist()
     assert [json.loads(value) for value in values] == rows
+
+
+def test_the_whole_demo_with_fewer_flights(tmp_path, monkeypatch, capsys):
+    flights = demo.read_csv()[:5000]
+    monkeypatch.setattr(demo, "read_csv", lambda: flights)
+    # It would affect the other tests of this process.
+    monkeypatch.setattr("gc.freeze", lambda: None)
+    demo.run(tmp_path / "demo")
+    assert "match the CSV" in capsys.readouterr().out
 
 
 def test_different_summaries_end_the_demo():
