@@ -14,8 +14,6 @@ from headwater._headwater import Admin, Consumer, Producer, connection_settings
 from headwater._types import Target
 from headwater.errors import ConfigError
 
-__all__ = ["Clients", "Target"]
-
 _PRODUCER_TUNING = ("batch_size", "compression_type", "linger_ms")
 _CONSUMER_TUNING = ("client_rack", "fetch_max_wait_ms", "fetch_min_bytes", "max_partition_fetch_bytes")
 

@@ -10,10 +10,9 @@ import polars as pl
 
 from headwater._durations import Duration, milliseconds
 from headwater._headwater import InferredSchema, scan
-from headwater._runtime.clients import Target
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.worker import Goal
-from headwater._types import Position
+from headwater._types import Position, Target
 from headwater.errors import MisuseError
 from headwater.streams._operators.inputs import OPERATION, Source, TableSource
 from headwater.streams._operators.node import Node

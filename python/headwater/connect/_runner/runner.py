@@ -9,9 +9,9 @@ from contextlib import closing
 from functools import partial
 from typing import Any
 
-from headwater._runtime.clients import Target
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.waits import watched
+from headwater._types import Target
 from headwater.connect._config import validate
 from headwater.connect._connector import Connector, PipelineError, Sink, Source
 from headwater.connect._lake import LakeSink, run_lake

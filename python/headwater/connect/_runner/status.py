@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from typing import Any, get_type_hints
 
 from headwater import _html
-from headwater._runtime.clients import Target
 from headwater._runtime.waits import watched
+from headwater._types import Target
 from headwater.connect._config import fits
 from headwater.connect._runner.topics import Cluster, status_topic
 from headwater.errors import AuthorizationError

@@ -14,9 +14,10 @@ from contextlib import suppress
 from typing import Any
 
 from headwater._headwater import Producer, Record
-from headwater._runtime.clients import Clients, Target
+from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic, read_to_end
 from headwater._runtime.waits import sleep, waiting
+from headwater._types import Target
 from headwater.connect._json import dumps
 
 CLOSE_SECONDS_MAX = 5

@@ -10,8 +10,9 @@ from functools import cached_property
 from typing import Any, Literal
 
 from headwater._headwater import Admin, Consumer
-from headwater._runtime.clients import Clients, Target
+from headwater._runtime.clients import Clients
 from headwater._runtime.topics import ensure_topic
+from headwater._types import Target
 from headwater.errors import BrokerError, MisuseError
 from headwater.streams._errors import RESET_HINT, StateError, log
 from headwater.streams._operators.inputs import Source
