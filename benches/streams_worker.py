@@ -14,7 +14,7 @@ def run_headwater(address: str, topic: str, records: int, _: str) -> float:
     job = streams.Job(f"headwater-{topic}", address)
     windows = job.stream(topic, "v long", key="k").window("1m")
     windows.agg(n=streams.count(), total=streams.sum("v")).to(f"{topic}-headwater")
-    assert job.catch_up(progress=False).read == records
+    assert job.catch_up(progress=False).records == records
     return time.process_time() - began
 
 

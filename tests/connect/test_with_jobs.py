@@ -37,7 +37,7 @@ def test_windows_over_changes(broker, pipeline, pg, caplog, *, kind, key):
     orders = job.stream(topic, ORDER, key=key, time="created", envelope="debezium")
     hourly = orders.key_by("shop").window("1h").agg(n=streams.count(), total=streams.sum("price"))
     progress = job.catch_up()
-    assert (progress.read, progress.skipped, progress.late) == (7, 4, 0)
+    assert (progress.records, progress.skipped, progress.late) == (7, 4, 0)
     assert hourly.state().select("shop", "n", "total").rows() == [("a", 3, Decimal("7.5"))]
     assert caplog.text.count("has only new rows") == 1
 

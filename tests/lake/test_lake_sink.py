@@ -37,7 +37,7 @@ def test_bad_records_go_to_the_dead_letter_topic(directory: Lake, schema: str | 
     assert [(letter.key, letter.value) for letter in letters] == [(b'{"id": 1}', b"{"), (b"\xff", b'{"n": -1}')]
     headers = dict(letters[0].headers)
     assert headers["trace"] == b"7"
-    assert b"partition 1, offset 0: " in headers["headwater.error"]
+    assert (headers["headwater.partition"], headers["headwater.offset"]) == (b"1", b"0")
 
 
 def test_no_commit_before_the_dead_letters_are_stored(directory: Lake) -> None:

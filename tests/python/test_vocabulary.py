@@ -190,6 +190,11 @@ def test_running(python: Calls, cli: Calls) -> None:
         assert words("Running", "Command line") <= cli[command].keys()
 
 
+def test_progress() -> None:
+    for report in (streams.Progress, connect.Status, lake.Progress):
+        assert words("Progress", "Python") <= report.__annotations__.keys()
+
+
 def test_hints(openapi: Any) -> None:
     assert words("Hints", "Python") <= vars(headwater.HeadwaterError()).keys()
     assert words("Hints", "REST") <= set(openapi["components"]["schemas"]["Error"]["required"])

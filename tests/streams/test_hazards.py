@@ -47,7 +47,7 @@ def test_a_result_that_its_topic_rejects(
     with pytest.raises(streams.RecordError, match=f"`one`, partition 0, offset 1: .*`out`.*{reason}"):
         job().catch_up()
     progress = job(dead_letters="dead").catch_up()
-    assert (progress.written, progress.bad) == (5, 1)
+    assert (progress.written, progress.dead_letters) == (5, 1)
     assert read(broker, "out", EVENTS)["k"].to_list() == ["b", "c"]
     assert len(read(broker, "copy", EVENTS)) == 3
     (letter,) = pl.DataFrame(headwater.scan("dead", broker)).to_dicts()
@@ -161,7 +161,7 @@ def test_catching_up_follows_rows_through_an_output_topic(broker: Broker) -> Non
     result = job.stream("middle", EVENTS, key="k").agg(v=streams.sum("v"))
     with job:
         add(broker, 1)
-        assert job.catch_up().read == 2
+        assert job.catch_up().records == 2
     assert result.state().rows() == [("a", 1)]
 
 

@@ -127,9 +127,9 @@ def test_restoring_waits_for_an_open_transaction(broker: Broker, outcome: str, t
         previous.send("job-changelog", value.replace(b'"v":1', b'"v":5'), key=key).result()
         add(broker, 10)
         with job:
-            until(lambda: "open transaction" in job.progress.blocked_by)
+            until(lambda: "open transaction" in str(job.progress.blocked_by))
             assert "`job-changelog-0`" in job.progress.blocked_by
-            assert job.progress.status == "restoring"
+            assert job.progress.state == "restoring"
             getattr(previous, f"{outcome}_transaction")()
             job.catch_up()
     assert read(broker, "out", "v long")["v"].to_list() == [1, total]
@@ -147,7 +147,7 @@ def test_a_compacted_changelog_and_expired_offsets(broker: Broker) -> None:
     until(lambda: len(changelog(broker)) <= 7)
     Admin(broker).delete_groups("job")
     add(broker, 1)
-    assert job.catch_up().read == 1
+    assert job.catch_up().records == 1
     assert result.state().rows() == [("a", 6)]
 
 
@@ -261,7 +261,7 @@ def test_a_bad_record_stops_the_job_or_is_set_aside(broker: Broker, key: Any, va
         producer.produce_many("one", ['{"t":0,"v":2}', None, value, '{"t":0,"v":3}'], ["a", "a", key, "a"])
     with pytest.raises(streams.RecordError, match=f"topic `one`, partition 0, offset 2: .*{reason}"):
         job().catch_up()
-    assert job(dead_letters="dead").catch_up(close_windows=True).bad == 1
+    assert job(dead_letters="dead").catch_up(close_windows=True).dead_letters == 1
     assert read(broker, "out", "v long").rows() == [(5,)]
     (letter,) = pl.DataFrame(headwater.scan("dead", broker)).to_dicts()
     assert letter["value"] == value
@@ -297,7 +297,7 @@ def test_changes_of_topics_are_reported(broker: Broker) -> None:
     admin.delete_records({("one", 0): 2})
     with pytest.raises(headwater.OffsetError, match="offsets 0 to 1 of `one-0`"):
         job.catch_up()
-    assert totals(broker, on_data_loss="warn")[0].catch_up().read == 1
+    assert totals(broker, on_data_loss="warn")[0].catch_up().records == 1
     admin.delete_topics("one")
     create(broker, one=1)
     add(broker, 1, "aaaa")

@@ -21,7 +21,7 @@ def test_fields_that_are_always_null(
     job = streams.Job("job", broker, batch_size=2 if ending == "none" else 1)
     job.stream("one", "prize long, rare long, to struct<city: string, citty: string>").to("out")
     with job:
-        until(lambda: job.progress.read == 2)
+        until(lambda: job.progress.records == 2)
         if ending == "catch_up":
             job.catch_up()
         if ending != "stop":

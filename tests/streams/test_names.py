@@ -38,12 +38,12 @@ def test_other_topics_are_rejected_unless_the_user_accepts_them(
         producer.produce_many("job-definition", [None, b"\xff", "[]", '{"version":2}'])
     copy(broker, to="new", on_topic_change="warn").catch_up()
     assert "only applies to new records" in caplog.text
-    assert copy(broker, to="new").catch_up().read == 0
+    assert copy(broker, to="new").catch_up().records == 0
     assert (values(broker), values(broker, "new")) == ([1], [2])
     with pytest.raises(streams.StateError, match="writes `new`, but"):
         job.catch_up()
     job.reset()
-    assert job.catch_up().read == 2
+    assert job.catch_up().records == 2
 
 
 def test_only_one_of_several_new_jobs_gets_the_name(broker: Broker) -> None:
@@ -73,9 +73,9 @@ def test_a_new_start_needs_a_reset(broker: Broker, caplog: pytest.LogCaptureFixt
     add(broker, 1)
     with pytest.raises(OffsetError):
         copy(broker, start=5).catch_up()
-    assert copy(broker, start="latest").catch_up().read == 0
+    assert copy(broker, start="latest").catch_up().records == 0
     job = copy(broker)
-    assert job.catch_up().read == 0
+    assert job.catch_up().records == 0
     assert "ignoring the new `start` of `one`" in caplog.text
     job.reset()
-    assert job.catch_up().read == 1
+    assert job.catch_up().records == 1

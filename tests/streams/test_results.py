@@ -68,7 +68,7 @@ def test_a_fast_device_is_found_by_the_timestamp_of_its_record_however_old_that_
     with pytest.raises(streams.RecordError, match=r"offset 1: .*`future`"):
         counts(broker).catch_up()
     progress = counts(broker, dead_letters="dead").catch_up(close_windows=True)
-    assert (progress.bad, progress.late) == (1, 0)
+    assert (progress.dead_letters, progress.late) == (1, 0)
     assert read(broker, "out", "k string, n long").rows() == [("good", 100)]
 
 

@@ -23,7 +23,7 @@ def _report_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def interrupt_while_waiting(job: streams.Job, what: str, *, close_windows: bool = False) -> None:
     def watch(progress: streams.Progress) -> None:
-        if what in progress.blocked_by:
+        if what in str(progress.blocked_by):
             raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
@@ -37,7 +37,7 @@ def test_the_group(caplog: pytest.LogCaptureFixture) -> None:
             until(lambda: "waiting for the group `job`" in caplog.text)
             with pytest.raises(TimedOutError, match="waiting for the group `job`"):
                 job.catch_up(timeout="1ms")
-    assert (job.progress.status, job.progress.blocked_by) == ("stopped", "")
+    assert (job.progress.state, job.progress.blocked_by) == ("stopped", None)
 
 
 def test_a_stuck_instance_that_was_removed_and_has_joined_again(
@@ -98,4 +98,4 @@ def test_a_commit_during_an_outage_is_reported_and_can_be_stopped():
         job.stream("in", "n long").map_batches(stop_broker).to("out")
         with job:
             until(lambda: is_down.is_set() and job.progress.blocked_by == "an answer from the cluster")
-        assert (job.progress.status, job.progress.written) == ("stopped", 0)
+        assert (job.progress.state, job.progress.written) == ("stopped", 0)

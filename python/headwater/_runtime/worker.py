@@ -39,6 +39,7 @@ class Worker(ABC):
     Attributes:
         retries: the limit for failed attempts in a row; None for no limit.
         is_following: False if `catch_up` has started the worker, and will stop it.
+        state: "starting", "running", "retrying", "stopped" or "failed".
         error: what has ended the thread.
         goals: the requests of callers that wait in `catch_up`.
     """
@@ -49,7 +50,7 @@ class Worker(ABC):
         self.name, self.log, self.retries = name, log, retries
         self.stopping, self.ended = threading.Event(), threading.Event()
         self.waits = Waits(name, log, self.stopping, redact)
-        self.is_following = True
+        self.is_following, self.state = True, "starting"
         self.error: BaseException | None = None
         self.goals: list[Goal] = []
         # Whether a caller is waiting who will raise `error`, so that it need not be logged.
@@ -99,6 +100,7 @@ class Worker(ABC):
 
     def succeeded(self) -> None:
         """Records progress, so that the next failure counts as the first."""
+        self.state = "running"
         self._failures, self._backoff_seconds = 0, BACKOFF_SECONDS_MIN
 
     def pause(self, seconds: float) -> None:
@@ -118,6 +120,7 @@ class Worker(ABC):
                 self.error = self.error or error
         if self.error and not self.is_watched:
             self.log.error("%s: failed: %s", self.name, self.describe(self.error))
+        self.state = "failed" if self.error else "stopped"
         self.abandon()
         self.ended.set()
 
@@ -129,6 +132,7 @@ class Worker(ABC):
                 if not self.is_temporary(error) or (self.retries is not None and self._failures >= self.retries):
                     raise
                 self._failures += 1
+                self.state = "retrying"
                 self.on_retry(error)
                 self.log.warning("%s: retrying in %.1f s: %s", self.name, self._backoff_seconds, self.describe(error))
                 self.stopping.wait(self._backoff_seconds)

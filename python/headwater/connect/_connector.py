@@ -7,16 +7,13 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple
+from typing import Any, ClassVar, Literal, NamedTuple
 
 from headwater._durations import Duration
 from headwater._headwater import Admin, Record
 from headwater._runtime.worker import is_temporary
 from headwater._types import Position
 from headwater.errors import HeadwaterError, TransactionError
-
-if TYPE_CHECKING:
-    from headwater.lake._transfer import BadRecord
 
 BATCH_RECORDS_MAX = 5000
 BATCH_BYTES_MAX = 8 << 20
@@ -29,10 +26,6 @@ class PipelineError(HeadwaterError):
 
 class BadRecordError(PipelineError):
     """A sink cannot store a record. It goes to the dead-letter topic, or else stops the pipeline."""
-
-
-def place(record: Record | BadRecord) -> str:
-    return f"topic `{record.topic}`, partition {record.partition}, offset {record.offset}"
 
 
 class Message(NamedTuple):

@@ -11,13 +11,14 @@ from typing import Any, Literal
 
 from headwater import lake
 from headwater._durations import Duration, seconds
+from headwater._runtime.dead_letters import BadRecord
 from headwater._types import Position
 from headwater.connect._connector import Connector, PipelineError
-from headwater.connect._runner.transfer import Output, await_topic, dead_letter
+from headwater.connect._runner.transfer import Output, await_topic
 from headwater.connect._runner.worker import PipelineWorker
 from headwater.errors import ConfigError
 from headwater.lake._exporter import option_names
-from headwater.lake._transfer import BadRecord, Transfer
+from headwater.lake._transfer import Transfer
 
 
 @dataclass(kw_only=True)
@@ -79,7 +80,8 @@ def run_lake(sink: LakeSink, worker: PipelineWorker) -> None:
         return
 
     def send(records: list[BadRecord]) -> None:
-        output.send([dead_letter(record, record.error) for record in records])
+        for record in records:
+            output.reject(record)
         output.commit()
 
     with closing(Output(worker)) as output:

@@ -71,7 +71,7 @@ def main(
         raise
     if json:
         summary = {"to": options["to"], **progress._asdict(), "end_offsets": progress.end_offsets.text}
-        del summary["uncommitted"]
+        del summary["uncommitted"], summary["state"], summary["blocked_by"]
         print(dumps(summary | {"warnings": notes.warnings}, indent=2))
     else:
         log.info("%s; the next export to `%s` continues from here", progress, options["to"])

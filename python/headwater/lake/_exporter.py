@@ -13,6 +13,7 @@ from typing import Any
 from headwater._durations import Duration, seconds
 from headwater._headwater import scan
 from headwater._runtime.clients import Clients
+from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, send_dead_letter
 from headwater._runtime.runnable import Runnable
 from headwater._runtime.topics import ensure_topic
 from headwater._runtime.waits import waiting
@@ -23,7 +24,7 @@ from headwater.lake._formats import Location
 from headwater.lake._progress import Progress
 from headwater.lake._source import OnDataLoss, Source
 from headwater.lake._table import Format, log
-from headwater.lake._transfer import BadRecord, Settings, Transfer
+from headwater.lake._transfer import Settings, Transfer
 
 # How often the lag is looked up between two commits.
 LAG_SECONDS = 5.0
@@ -122,7 +123,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
     @property
     def progress(self) -> Progress:
         """What the current or last run has done, and its lag."""
-        return self._workers[0].transfer.progress if self._workers else Progress()
+        return self._workers[0].progress() if self._workers else Progress()
 
     def _create_workers(self) -> list[_ExportWorker]:
         return [_ExportWorker(self)]
@@ -134,9 +135,7 @@ class Exporter(Runnable["_ExportWorker", Progress]):
             producer = self._clients.producer(max_request_size=limit, buffer_memory=2 * limit)
             try:
                 for record in records:
-                    origin = ("error", "topic", "partition", "offset")
-                    headers = [(f"headwater.{name}", str(getattr(record, name)).encode()) for name in origin]
-                    producer.produce(topic, record.value, key=record.key, headers=[*record.headers, *headers])
+                    send_dead_letter(producer, topic, record, limit - OVERHEAD_BYTES)
                 producer.flush()
             finally:
                 with suppress(HeadwaterError):
@@ -168,6 +167,12 @@ class _ExportWorker(Worker):
         self._exporter = exporter
         set_aside = exporter._send_dead_letters if exporter._dead_letters else None
         self.transfer = Transfer(exporter._settings, set_aside, on_commit=self.succeeded)
+
+    def progress(self) -> Progress:
+        done = self.transfer.progress
+        # The first commit can take long, so the export counts as running once the cluster has answered.
+        state = "running" if self.state == "starting" and done.lag is not None else self.state
+        return done._replace(state=state, blocked_by=self.waits.describe())
 
     def attempt(self) -> None:
         if self.is_following and not self._exporter._can_follow:

@@ -21,6 +21,8 @@ class Progress(NamedTuple):
             selects the remaining records; see `Scan.end_offsets`.
         uncommitted: the records that it has read for the next commit.
         dead_letters: the records that it has sent to the topic `dead_letters` instead of the table.
+        state: "starting", "running", "retrying", "stopped" or "failed".
+        blocked_by: what it has been waiting for unusually long, or None.
     """
 
     records: int = 0
@@ -31,6 +33,8 @@ class Progress(NamedTuple):
     end_offsets: Offsets = Offsets({}, None)
     uncommitted: int = 0
     dead_letters: int = 0
+    state: str = "stopped"
+    blocked_by: str | None = None
 
     def __str__(self) -> str:
         lag = "unknown" if self.lag is None else f"{self.lag:,}"
@@ -40,7 +44,7 @@ class Progress(NamedTuple):
         return f"exported {self.records:,} record{plural}, {self.bytes_written / 1e6:.1f} MB, lag {lag}{rest}"
 
     def _line(self) -> str:
-        return str(self)
+        return f"waiting for {self.blocked_by}, {self}" if self.blocked_by else str(self)
 
     def _counts(self) -> tuple[int, int]:
         return self.records + self.uncommitted, self.records + (self.lag or 0)

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any
 
 from headwater._headwater import Scan, TableRows
+from headwater._runtime.dead_letters import BadRecord
 from headwater._runtime.waits import interruptible, sleep, waiting
 from headwater.lake._columns import check_new_text, check_partitioning, retyped, warn_about_neighbours
 from headwater.lake._directory import ParquetDirectory, replacing
@@ -21,18 +22,6 @@ from headwater.lake._source import Source, check_unchanged
 from headwater.lake._table import CONFLICTS_MAX, SLOW_SECONDS, ConflictError, Format, State, Table, log
 
 COMMIT_RECORDS = 2_000_000
-
-
-class BadRecord(NamedTuple):
-    """A record as it is in the topic, and the reason why it cannot be decoded."""
-
-    topic: str
-    partition: int
-    offset: int
-    key: bytes | None
-    value: bytes | None
-    headers: list[tuple[str, bytes | None]]
-    error: str
 
 
 @dataclass

@@ -334,8 +334,8 @@ class Table:
             with reader.consumer:
                 for obstacle in reader.load(admin, output):
                     wait.note(obstacle)
-        if output.counts["bad"]:
-            output.warnings.add(f"skipped bad records of `{self._node.topic}`: {output.counts['bad']:,}")
+        if output.counts["dead_letters"]:
+            output.warnings.add(f"skipped bad records of `{self._node.topic}`: {output.counts['dead_letters']:,}")
         for warning in sorted(output.warnings):
             log.warning("job %s: %s", self._settings.name, warning)
         return reader.store.rows()[self._node.schema.names()].sort(self._node.key)

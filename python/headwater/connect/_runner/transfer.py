@@ -9,21 +9,13 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from headwater._durations import milliseconds, seconds
 from headwater._headwater import Consumer, Record, offsets_at
+from headwater._runtime.dead_letters import OVERHEAD_BYTES, BadRecord, place, send_dead_letter
 from headwater._runtime.waits import sleep, waiting
-from headwater.connect._connector import (
-    START_AGAIN,
-    BadRecordError,
-    Context,
-    Message,
-    PipelineError,
-    Sink,
-    Source,
-    place,
-)
+from headwater.connect._connector import START_AGAIN, BadRecordError, Context, Message, PipelineError, Sink, Source
 from headwater.connect._json import to_bytes
 from headwater.connect._rows import RowSink
 from headwater.connect._runner.identity import IDENTITY
@@ -32,15 +24,8 @@ from headwater.connect._runner.topics import CLOSE_SECONDS_MAX, CLUSTER, positio
 from headwater.connect._runner.worker import TEXT_LENGTH_MAX, PipelineWorker
 from headwater.errors import AuthorizationError, BrokerError, HeadwaterError, OffsetError
 
-if TYPE_CHECKING:
-    from headwater.lake._transfer import BadRecord
-
 _WAITING = "waiting for "
 BUFFER_BYTES_MAX = 8 << 20
-# Room for headers and framing. With the default `record_bytes_max`, the sum is Kafka's default limit.
-OVERHEAD_BYTES = 48_588
-_HEADERS_BYTES_MAX = 32 << 10
-_HEADER_FRAMING_BYTES = 6
 _DAY_MS = 86_400_000
 # Every change stays for Kafka's usual 7 days, and the last one of each row stays for good. Tombstones stay for 10
 # years, because a sink that has missed one would keep the deleted row.
@@ -157,26 +142,27 @@ class Output:
             value, key = to_bytes(value), to_bytes(key)
             if (size := len(value or b"") + len(key or b"")) > self._bytes_max:
                 error = error or f"a record for `{topic}` has {size:,} bytes, more than `record_bytes_max`"
-                headers = [*(headers or ()), ("headwater.truncated", str(size))]
-                value, key = value and value[: self._bytes_max // 2], key and key[: self._bytes_max // 2]
-            if error is None:
-                self.records += 1
-            else:
-                reason = self._worker.redact(error)[:TEXT_LENGTH_MAX]
-                headers = [*(headers or ()), ("headwater.error", reason), ("headwater.topic", topic)]
-                topic, timestamp = self._dead_letter_topic(reason), None
-                self._dead_letters += 1
+            if error is not None:
+                self.reject(BadRecord(topic, None, None, key, value, headers or (), error))
+                continue
             if topic not in self._topics:
                 self._create(topic)
             self._producer.produce(topic, value, key=key, headers=headers, timestamp=timestamp)
+            self.records += 1
         put(self._producer, position_topic(self._worker.name), position or {})
 
-    def _dead_letter_topic(self, reason: str) -> str:
-        topic = self._worker.connector.dead_letters
+    def reject(self, record: BadRecord, hint: str | None = None) -> None:
+        """Sends a dead letter, or stops a pipeline that has no topic for them."""
+        topic, reason = self._worker.connector.dead_letters, self._worker.redact(record.error)
         if topic is None:
-            raise PipelineError(reason, hint="set `dead_letters` to a topic to continue after bad records")
+            hint = hint or "set `dead_letters` to a topic to continue after bad records"
+            raise PipelineError(reason if record.offset is None else f"{place(record)}: {reason}", hint=hint)
         self._worker.warn(f"bad records were sent to `{topic}`")
-        return topic
+        self._begin()
+        if topic not in self._topics:
+            self._create(topic)
+        send_dead_letter(self._producer, topic, record._replace(error=reason), self._bytes_max)
+        self._dead_letters += 1
 
     def commit(self) -> None:
         if self._is_open:
@@ -194,16 +180,6 @@ class Output:
                 self._producer.abort_transaction(CLOSE_SECONDS_MAX)
         with suppress(HeadwaterError):
             self._producer.close(CLOSE_SECONDS_MAX)
-
-
-def dead_letter(record: Record | BadRecord, error: str) -> Message:
-    reason = f"{place(record)}: {error}"
-    origin = [("headwater.partition", str(record.partition)), ("headwater.offset", str(record.offset))]
-    headers = [*record.headers, *origin]
-    size = sum(len(name.encode()) + len(value or b"") + _HEADER_FRAMING_BYTES for name, value in record.headers)
-    if size > _HEADERS_BYTES_MAX:
-        headers = [*origin, ("headwater.truncated", "headers")]
-    return Message(record.topic, record.value, record.key, headers, error=reason)
 
 
 def run_source(source: Source, worker: PipelineWorker) -> None:
@@ -377,9 +353,8 @@ class _Delivery:
         return parsed
 
     def _reject(self, record: Record, error: BadRecordError) -> None:
-        if self._sink.dead_letters is None and error.hint:
-            raise PipelineError(f"{place(record)}: {error.message}", hint=error.hint)
-        self._output.send([dead_letter(record, error.message)])
+        origin = record.topic, record.partition, record.offset
+        self._output.reject(BadRecord(*origin, record.key, record.value, record.headers, error.message), error.hint)
 
     def _write(self, parsed: list[tuple[Record, Any]], offsets: dict[str, int]) -> None:
         sleep(0)

@@ -11,7 +11,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from headwater._headwater import Record
-from headwater.connect._connector import BATCH_BYTES_MAX, place
+from headwater._runtime.dead_letters import place
+from headwater.connect._connector import BATCH_BYTES_MAX
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row
 from headwater.connect._sql.database import MARK, Database, for_postgres, quote_table

@@ -11,7 +11,7 @@ from collections.abc import Hashable, Iterable
 from zlib import crc32
 
 from headwater._headwater import Record, murmur2
-from headwater.connect._connector import place
+from headwater._runtime.dead_letters import place
 
 KEYS_MAX = 100_000
 

@@ -13,8 +13,9 @@ from itertools import groupby
 from typing import Any, Literal
 
 from headwater._headwater import Record
+from headwater._runtime.dead_letters import place
 from headwater._runtime.waits import sleep
-from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError, place
+from headwater.connect._connector import START_AGAIN, BadRecordError, Context, PipelineError
 from headwater.connect._json import dumps, loads
 from headwater.connect._rows import Row, RowSink
 from headwater.connect._sql import deferred

@@ -91,7 +91,7 @@ class Source(Node):
     ) -> pl.DataFrame:
         """Returns the valid rows of one partition. The record at `clock_offset` had moved its clock to `clock`."""
         events = self._events(records, output)
-        output.counts.update(read=len(records), skipped=len(records) - len(events))
+        output.counts.update(records=len(records), skipped=len(records) - len(events))
         name = self.time_column or "timestamp"
         time, written = (_epoch_ms(records.schema, column) for column in (self.time_column or TIME, TIME))
         problems = {"is null": time.is_null() & ~self.is_operation("d", "t")}

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 import polars as pl
 
+from headwater._runtime.dead_letters import HEADERS
 from headwater.errors import MisuseError
 from headwater.streams._errors import RecordError, StateError
 from headwater.streams._operators.rows import CLOCK, CLOCK_OFFSET, HIDDEN, KEY, ORIGIN, PREFIX, START, TIME, empty
@@ -15,7 +16,7 @@ from headwater.streams._operators.store import Store
 
 # Why a row is bad, and the bytes of its record's value and key.
 REASON, RAW, RAW_KEY = "@@reason", "@@raw", "@@raw key"
-_HEADERS = {"error": REASON, "topic": "@@topic", "partition": "@@partition", "offset": "@@offset"}
+_HEADER_COLUMNS = {"error": REASON, "topic": "@@topic", "partition": "@@partition", "offset": "@@offset"}
 
 
 def record_error(rows: pl.DataFrame, hint: str) -> RecordError:
@@ -57,12 +58,12 @@ class Output:
             hint = "correct the job's schema or code, or set such records aside with `Job(..., dead_letters=TOPIC)`"
             raise record_error(rows, hint) from cause
         headers = [
-            pl.struct(key=pl.lit(f"headwater.{name}"), value=pl.col(column).cast(pl.String))
-            for name, column in _HEADERS.items()
+            pl.struct(key=pl.lit(header), value=pl.col(_HEADER_COLUMNS[name]).cast(pl.String))
+            for name, header in HEADERS.items()
         ]
         original = {"key": pl.col(RAW_KEY), "value": pl.col(RAW)} if RAW in rows else {}
         self.write(self.dead_letters, rows, headers=pl.concat_list(headers), **original)
-        self.counts["bad"] += len(rows)
+        self.counts["dead_letters"] += len(rows)
 
 
 @dataclass

@@ -70,7 +70,7 @@ class Instance(Worker):
 
     @property
     def progress(self) -> Progress:
-        return replace(self._progress, blocked_by=self.waits.describe() or self._wait.reason)
+        return replace(self._progress, blocked_by=self.waits.describe() or self._wait.reason or None)
 
     @interruptible(only_long_waits=True)
     def attempt(self) -> None:
@@ -99,16 +99,16 @@ class Instance(Worker):
         self._rejections = 0
 
     def on_retry(self, error: Exception) -> None:
-        self._set_status("recovering")
+        self._set_state("retrying")
 
     def close(self) -> None:
-        self._set_status("failed" if self.error else "stopped")
+        self._set_state("failed" if self.error else "stopped")
         with self._admin:
             self._leave()
 
-    def _set_status(self, status: str) -> None:
-        if status != self._progress.status:
-            self._progress = replace(self._progress, status=status)
+    def _set_state(self, state: str) -> None:
+        if state != self._progress.state:
+            self._progress = replace(self._progress, state=state)
             self._wait.note("")
 
     def _note_wait(self, obstacle: Obstacle) -> None:
@@ -161,14 +161,14 @@ class Instance(Worker):
             member = group.group_metadata
             # The group does not check who commits offsets without a generation, so wait for one.
             if member.generation < 0 or not self._has_joined:
-                self._set_status("joining")
+                self._set_state("joining")
                 self._note_wait(self._describe_rebalance)
                 self.stopping.wait(_POLL_SECONDS)
                 continue
             if not session.restore(self._partitions, self._note_wait):
-                self._set_status("restoring")
+                self._set_state("restoring")
                 continue
-            self._set_status("running")
+            self._set_state("running")
             output = session.step(member, self._note_wait, close_windows=self._is_closing_windows)
             self._report(session, output)
             with waiting_for_cluster():
@@ -199,7 +199,7 @@ class Instance(Worker):
         if output:
             self._counts += output.counts
             self._warn(output)
-            if output.counts["read"] or output.counts["written"]:
+            if output.counts["records"] or output.counts["written"]:
                 self.succeeded()
         stores = [store for _, store in session.stores()]
         self._progress = Progress(
@@ -209,15 +209,15 @@ class Instance(Worker):
             state_rows=sum(map(len, stores)),
             state_bytes=sum(store.size_bytes for store in stores),
             waiting_for=session.waiting_for(),
-            blocked_by="",
+            blocked_by=None,
             **self._counts,
         )
         self._warn_of_open_windows(after_ms=_WAITING_WARNING_MS + (self._settings.idle_ms or 0))
 
     def _warn(self, output: Output) -> None:
         """Logs each warning once. Late rows are explained again after a while, or when there are ten times as many."""
-        if output.counts["bad"]:
-            output.warnings.add(f"bad records go to `{output.dead_letters}`; `job.progress.bad` counts them")
+        if output.counts["dead_letters"]:
+            output.warnings.add(f"bad records go to `{output.dead_letters}`; `job.progress.dead_letters` counts them")
         for warning in sorted(output.warnings - self._warned_of):
             log.warning("%s: %s", self.name, warning)
         self._warned_of |= output.warnings

@@ -21,39 +21,39 @@ class Progress:
     """What this instance has committed since it was started.
 
     Attributes:
-        status: "stopped", "joining", "restoring", "running", "recovering" or "failed".
+        state: "stopped", "joining", "restoring", "running", "retrying" or "failed".
         partitions: the partition numbers that it works on.
-        read: records of streams, including bad and skipped ones.
+        records: records read from streams, including bad and skipped ones.
         written: records written by `to`.
         late: rows that were too far behind their partition's clock for a window, a join or `deduplicate`.
-        bad: records sent to the dead-letter topic.
+        dead_letters: records sent to the dead-letter topic.
         skipped: tombstones in streams, and database changes that a stream does not include.
         lag: offsets that it has yet to read in its partitions of the streams.
         state_rows: rows in its state, including tables.
         state_bytes: their estimated size.
         waiting_for: its partitions, like "orders-2", that keep windows open because they lack newer events.
-        blocked_by: what the instance or `catch_up` waits for, such as an open transaction or another instance; or "".
+        blocked_by: what the instance or `catch_up` waits for, such as an open transaction or another instance; or None.
     """
 
-    status: str = "stopped"
+    state: str = "stopped"
     partitions: tuple[int, ...] = ()
-    read: int = 0
+    records: int = 0
     written: int = 0
     late: int = 0
-    bad: int = 0
+    dead_letters: int = 0
     skipped: int = 0
     lag: int = 0
     state_rows: int = 0
     state_bytes: int = 0
     waiting_for: tuple[str, ...] = ()
-    blocked_by: str = ""
+    blocked_by: str | None = None
 
     def _counts(self) -> tuple[int, int]:
-        return self.read, self.read + self.lag
+        return self.records, self.records + self.lag
 
     def _line(self) -> str:
-        status = f"waiting for {self.blocked_by}" if self.blocked_by else self.status
-        return f"{status}, {self.read:,} read, {self.written:,} written, {self.late:,} late, lag {self.lag:,}"
+        state = f"waiting for {self.blocked_by}" if self.blocked_by else self.state
+        return f"{state}, {self.records:,} read, {self.written:,} written, {self.late:,} late, lag {self.lag:,}"
 
     def _repr_html_(self) -> str:
         values = asdict(self)
